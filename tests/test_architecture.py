@@ -5,6 +5,7 @@ import re
 import tomllib
 from collections.abc import Iterator
 from functools import cache
+from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 import grimp
@@ -195,6 +196,15 @@ def test_other_packages_never_import_the_nodes_shell(room: str) -> None:
         if graph().find_shortest_chain(importer=importer, imported=module)
     }
     assert not reached, f"{room} reaches {chains}"
+
+
+def test_imports_form_no_ring() -> None:
+    """The graph also has the imports inside functions, and those under `TYPE_CHECKING`."""
+    imports = {module: graph().find_modules_directly_imported_by(module) for module in graph().modules}
+    try:
+        TopologicalSorter(imports).prepare()
+    except CycleError as ring:
+        pytest.fail("these modules import each other: " + " → ".join(reversed(ring.args[1])))
 
 
 def test_only_signing_imports_secp256k1_and_only_keccak_imports_sha3() -> None:

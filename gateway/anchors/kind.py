@@ -13,6 +13,7 @@ from gateway.outbox.delivery import WORDS_CHARS_MAX
 from gateway.outbox.entry import Entry
 from gateway.outbox.kind import ENTRY_BYTES, Kind
 from gateway.outbox.sender import Included, PendingTransaction
+from gateway.outbox.steps import Enqueue, FindRefusal, Reject, Settle, Step
 from light.checking.records import Anchor, Refusal, anchor_call, anchor_difference, anchored_index, call_gas
 from light.reading.reads import ChainReader
 
@@ -39,12 +40,6 @@ class AnchorKind(Kind[Anchor]):
     def failed(self) -> list[Entry[Anchor]]:
         """The anchors that were refused too often."""
         return [entry for entry in self._off_chain.values() if entry.failed is not None]
-
-    def retry(self, entry: Entry[Anchor]) -> None:
-        """Send a failed anchor once more, as if it were new."""
-        entry.failed, entry.attempts = None, 0
-        entry.updated_at_ms = time.time_ns() // 1_000_000
-        self.delivery.enqueue([entry])
 
     def on_added(self, entry: Entry[Anchor]) -> None:
         if entry.location is None:
@@ -74,45 +69,43 @@ class AnchorKind(Kind[Anchor]):
         data = anchor_call(entries[0].record)
         return PendingTransaction(ANCHORS, data, call_gas(data), entries)
 
-    def settle(self, included: Included) -> bool:
+    def settle(self, included: Included) -> list[Step]:
         entries = included.pending.entries
         index = anchored_index(included.encoded_receipt, entries[0].key)
-        if index is not None:
-            self.delivery.settle(entries, included.location, first_index=index)
-        return index is not None
+        if index is None:
+            return [FindRefusal(included)]
+        return [Settle(entries, included.location, first_index=index)]
 
-    async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> None:
+    async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> list[Step]:
         """Check a validator's claim that a batch is anchored already; then settle, reject or retry the anchor."""
         (entry,) = pending.entries
         if refusal.name != "AnchorExists":
-            self.on_refused(entry, refusal)
-            return
-        on_chain = await self.delivery.ask(partial(self._chain.anchor, entry.key, by_quorum=True))
+            return self.on_refused(entry, refusal)
+        on_chain = await self.queries.ask(partial(self._chain.anchor, entry.key, by_quorum=True))
         if on_chain is None:
-            self._back_off(entry, "one validator says that the batch is anchored, but a quorum says that it is not")
-        elif (difference := anchor_difference(on_chain.record, entry.record)) is not None:
-            self.delivery.reject(entry, Refusal("AnchorExists", f"the batch is anchored with {difference}"))
-        else:
-            self.delivery.settle([entry], on_chain.location, "repeated", on_chain.index)
+            claim = "one validator says that the batch is anchored, but a quorum says that it is not"
+            return self._back_off(entry, claim)
+        if (difference := anchor_difference(on_chain.record, entry.record)) is not None:
+            return [Reject([entry], Refusal("AnchorExists", f"the batch is anchored with {difference}"))]
+        return [Settle([entry], on_chain.location, "repeated", on_chain.index)]
 
-    def on_refused(self, entry: Entry[Anchor], refusal: Refusal) -> None:
+    def on_refused(self, entry: Entry[Anchor], refusal: Refusal) -> list[Step]:
         if refusal.name == "InvalidAnchor":  # no later attempt can change this
-            self.delivery.reject(entry, refusal)
-        else:
-            self._back_off(entry, str(refusal))
+            return [Reject([entry], refusal)]
+        return self._back_off(entry, str(refusal))
 
-    def _back_off(self, entry: Entry[Anchor], error: str) -> None:
+    def _back_off(self, entry: Entry[Anchor], error: str) -> list[Step]:
         """Retry an anchor that validators refuse, with exponential back-off; after `attempts_max`, mark it failed."""
         entry.attempts += 1
         entry.updated_at_ms = time.time_ns() // 1_000_000
         entry.queued = False
         if entry.attempts < self._config.attempts_max:
-            self.delivery.defer([entry], self._config.backoff_ms / 1000 * 2 ** (entry.attempts - 1))
-            return
+            return [Enqueue([entry], self._config.backoff_ms / 1000 * 2 ** (entry.attempts - 1))]
         entry.failed = error[:WORDS_CHARS_MAX]
         log.warning("an anchor was refused %d times: %s", entry.attempts, entry.failed)
         entry.wake()
         self._on_outcome(entry)
+        return []
 
 
 def anchor_order(entry: Entry[Anchor]) -> tuple[int, bytes]:

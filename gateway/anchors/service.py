@@ -148,6 +148,12 @@ class AnchorService:
         self._callbacks.hold(anchor.batch_id)
         return "pending" if is_new else self.status(known), is_new
 
+    def retry(self, entry: Entry[Anchor]) -> None:
+        """Send a failed anchor once more, as if it were new."""
+        entry.failed, entry.attempts = None, 0
+        entry.updated_at_ms = time.time_ns() // 1_000_000
+        self._outbox.delivery.enqueue([entry])
+
     async def retry_callback(self, anchor: Anchor, known: Entry[Anchor] | ChainRecord) -> bool:
         """Send an anchor's callback anew if it has failed. Returns whether it had. Raises Forbidden or Unavailable."""
         if (url := await self._callbacks.failed_url(anchor.batch_id)) is not None:
@@ -290,7 +296,7 @@ class AnchorService:
             if failed:
                 log.info("trying %d failed anchors again", len(failed))
             for entry in failed:
-                self.kind.retry(entry)
+                self.retry(entry)
 
     async def _log_stats_periodically(self) -> None:
         while True:

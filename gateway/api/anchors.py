@@ -131,7 +131,7 @@ async def retry(request: web.Request) -> Json[answers.AnchorRetried]:
     else:
         status = status_of(entry)
         if entry.failed is not None:
-            gateway.anchors.kind.retry(entry)
+            gateway.anchors.retry(entry)
         elif entry.refusal is not None:
             entry = gateway.outbox.add(entry.record)  # needs a new entry: the old one is marked as rejected
             await entry.durable()

@@ -17,11 +17,12 @@ from gateway.config import BatchConfig
 from gateway.elections.contents import KIND_CHOICE, completed
 from gateway.elections.registry import Elections
 from gateway.elections.secret_pace import SecretPace
-from gateway.outbox.delivery import ASK_AGAIN_S
 from gateway.outbox.entry import Entry
 from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue
 from gateway.outbox.linger import Linger
+from gateway.outbox.queries import ASK_AGAIN_S
 from gateway.outbox.sender import Included, PendingTransaction
+from gateway.outbox.steps import Amend, Enqueue, FindRefusal, Later, Reject, Resend, Settle, Split, Step
 from light.checking.records import (
     Ballot,
     Location,
@@ -131,7 +132,9 @@ class BallotKind(Kind[Ballot]):
         ballot = entry.record
         last = self._last.setdefault(ballot[:2], entry)
         if last is not entry:  # a journal's records may be in another order
-            earlier, self._last[ballot[:2]] = (last, entry) if last.record.cast_at <= ballot.cast_at else (entry, last)
+            earlier = entry
+            if last.record.cast_at <= ballot.cast_at:
+                earlier, self._last[ballot[:2]] = last, entry
             self._earlier.setdefault(ballot[:2], {})[earlier.key] = earlier
         named = self.by_record_id.setdefault(ballot.record_id, entry)
         if named.refusal is not None or entry.refusal is None:
@@ -165,10 +168,10 @@ class BallotKind(Kind[Ballot]):
         (ballot,) = unpack_ballots(int.from_bytes(data[:32], "big"), data[32:])
         return ballot
 
-    def due(self, in_flight: int) -> Queue[Ballot] | float:
+    def due(self, in_flight: int) -> Queue[Ballot] | float | list[Step]:
         now_s, wait_s = asyncio.get_running_loop().time(), math.inf
         waiting_count = sum(map(len, self.queues.values()))
-        for queue in list(self.queues.values()):
+        for queue in self.queues.values():
             if queue[0].record.kind == KIND_SECRET:
                 left_s = self._secret_pace.due_s(queue.since_s, len(queue)) - now_s
             elif len(queue) < self._ballots_max:
@@ -177,27 +180,24 @@ class BallotKind(Kind[Ballot]):
                 left_s = 0
             if left_s > 0:
                 wait_s = min(wait_s, left_s)
-            elif self._may_cast(queue):
+            elif steps := self._prepare(queue):
+                return steps
+            elif queue.group in self._missing or self._elections.known(queue[0].record.election) is not None:
                 return queue
         return wait_s
 
-    def _may_cast(self, queue: Queue[Ballot]) -> bool:
-        """Whether an election's ballots may be sent now. May also reject ballots, or start a lookup of the election."""
+    def _prepare(self, queue: Queue[Ballot]) -> list[Step]:
+        """The steps that a due queue needs first: a lookup of its election, or fitting its ballots to that."""
         first = queue[0].record
         election = self._elections.known(first.election)
         if election is None:
-            if first.election not in self._missing and first.election not in self._lookups:
-                self._lookups.add(first.election)
-                self.delivery.tasks.spawn(self._look_up_election(first.election))
-            return first.election in self._missing
+            if first.election in self._missing or first.election in self._lookups:
+                return []
+            self._lookups.add(first.election)
+            return [Later([partial(self._look_up_election, first.election)])]
         if first.kind in self._sendable(election, queue[0]):
-            return True
-        for entry in self.queues.pop(queue.group):
-            if (refusal := self._complete(election, entry)) is not None:
-                self.delivery.reject(entry, refusal)
-            else:
-                self.delivery.enqueue([entry])
-        return False
+            return []
+        return [step for entry in self.queues.pop(queue.group) for step in self._complete(election, entry)]
 
     def _sendable(self, election: ProvenElection | None, first: Entry[Ballot]) -> tuple[int, ...]:
         """The kinds of ballots that may go to the chain, in a batch that begins with `first`.
@@ -211,27 +211,28 @@ class BallotKind(Kind[Ballot]):
             return ()
         return kinds_taken(election.definition)
 
-    def _complete(self, election: ProvenElection, entry: Entry[Ballot]) -> Refusal | None:
-        """Fit a ballot to its election, which may have been unknown when it was accepted; or say why it does not."""
+    def _complete(self, election: ProvenElection, entry: Entry[Ballot]) -> list[Step]:
+        """Fit a ballot to its election, which may have been unknown when it was accepted; or reject it."""
         kinds, kind = self._sendable(election, entry), entry.record.kind
         if not kinds:
-            return Refusal("KeyMismatch", "this gateway lacks the key that the election was created with")
+            words = "this gateway lacks the key that the election was created with"
+            return [Reject([entry], Refusal("KeyMismatch", words))]
         if (KIND_OPEN if kind == KIND_CHOICE else kind) not in kinds:
             if not election.definition.is_secret:
-                return Refusal.of_outcome(Outcome.NOT_ALLOWED)
+                return [Reject([entry], Refusal.of_outcome(Outcome.NOT_ALLOWED))]
             words = "the gateway did not know yet that this election is secret; send the vote again"
-            return Refusal("KindNotAllowed", words)
+            return [Reject([entry], Refusal("KindNotAllowed", words))]
         if (ballot := completed(election.paper, entry.record)) is None:
-            return Refusal.of_outcome(Outcome.CHOICE_OUTSIDE)
-        if ballot is not entry.record:
-            self.delivery.amend(entry, ballot, entry.note)
-        return None
+            return [Reject([entry], Refusal.of_outcome(Outcome.CHOICE_OUTSIDE))]
+        if ballot is entry.record:
+            return [Enqueue([entry])]
+        return [Amend(entry, ballot, entry.note), Enqueue([entry])]
 
-    async def _look_up_election(self, election: int) -> None:
-        if not await self.delivery.ask(partial(self._elections.ensure, election)):
+    async def _look_up_election(self, election: int) -> list[Step]:
+        if not await self.queries.ask(partial(self._elections.ensure, election)):
             self._missing.add(election)
         self._lookups.discard(election)
-        self.delivery.wake.set()
+        return []
 
     def take(self, queue: Queue[Ballot]) -> list[Entry[Ballot]]:
         """Take one batch, within the limits of ballots, bytes and gas."""
@@ -280,65 +281,59 @@ class BallotKind(Kind[Ballot]):
         self._secret_pace.ended(pending, now_s - self._chain.block_time_s, self._chain.round_trip_s)
         self._linger.answered(pending.entries, self.queues, self._last_received_ms, now_s)
 
-    def settle(self, included: Included) -> bool:
-        receipt, entries, delivery = included.receipt, included.pending.entries, self.delivery
+    def settle(self, included: Included) -> list[Step]:
+        receipt, entries = included.receipt, included.pending.entries
         if not receipt.succeeded:
-            return False
+            return [FindRefusal(included)]
         cast, location = read_cast_event(receipt), included.location
         if cast is None or len(cast.outcomes) != len(entries):
             raise RuntimeError(f"block {location.block_number}: a batch of ballots has no matching BallotsCast event")
         accepted: list[Entry[Ballot]] = []
+        steps: list[Step] = []
         for entry, code in zip(entries, cast.outcomes, strict=True):
             if code == _ACCEPTED:
                 accepted.append(entry)
             elif code in (Outcome.REPEATED, Outcome.SUPERSEDED):
-                delivery.tasks.spawn(self._settle_seen(entry, location))
+                steps.append(Later([partial(self._settle_seen, entry, location)]))
             elif code == Outcome.DEFERRED:
                 due_s = (entry.record.cast_at - self._elections.rules.cast_ahead_ms_max) // 1000 + 1
-                delivery.defer([entry], min(due_s - included.block.header.timestamp, DEFERRED_S_MAX))
+                steps.append(Enqueue([entry], min(due_s - included.block.header.timestamp, DEFERRED_S_MAX)))
             elif code == Outcome.NULLIFIER_USED and entry.record.kind in (KIND_SECRET, KIND_SIGNED):
                 # The voter's ballot on the chain may be from an earlier attempt, which was made with other randomness.
-                delivery.tasks.spawn(self._settle_or_reject(entry, Refusal.of_outcome(Outcome.NULLIFIER_USED)))
+                refusal = Refusal.of_outcome(Outcome.NULLIFIER_USED)
+                steps.append(Later([partial(self._settle_or_reject, entry, refusal)]))
             else:
-                self._reject(entry, Outcome(code))
+                steps.append(_reject(entry, Outcome(code)))
         if accepted:
-            delivery.settle(accepted, location, first_index=cast.first_index)
-        return True
+            steps.append(Settle(accepted, location, first_index=cast.first_index))
+        return steps
 
-    async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> None:
-        election = pending.entries[0].record.election
-        if not pending.data.startswith(CAST_BATCH) or refusal.name == "UnknownElection":
-            if not await self.delivery.ask(partial(self._elections.ensure, election)):
-                for entry in pending.entries:
-                    self.delivery.reject(entry, Refusal.of_error("UnknownElection", election))
-            elif pending.data.startswith(CAST_BATCH):
-                self.delivery.resend(pending, refusal)
-            else:
-                self.delivery.enqueue(pending.entries)
-        elif refusal.name == "ElectionNotOpen":
+    async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> list[Step]:
+        entries, election = pending.entries, pending.entries[0].record.election
+        was_cast = pending.data.startswith(CAST_BATCH)  # else another call stood in for the ballots: see `pack`
+        if not was_cast or refusal.name == "UnknownElection":
+            if not await self.queries.ask(partial(self._elections.ensure, election)):
+                return [Reject(entries, Refusal.of_error("UnknownElection", election))]
+            return [Resend(pending, refusal) if was_cast else Enqueue(entries)]
+        if refusal.name == "ElectionNotOpen":
             if refusal.arguments[1] == ElectionState.SCHEDULED:
-                await self._wait_for_opening(pending.entries, header.timestamp, refusal)
-            else:  # too late, but an earlier attempt may have arrived in time
-                for entry in pending.entries:
-                    await self._settle_or_reject(entry, refusal)
-        elif refusal.name in _BATCHWIDE:
-            for entry in pending.entries:
-                self.delivery.reject(entry, refusal)
-        else:
-            self.delivery.split(pending, refusal)
+                return [await self._wait_for_opening(entries, header.timestamp, refusal)]
+            # Too late, but an earlier attempt may have arrived in time.
+            return [Later([partial(self._settle_or_reject, entry, refusal) for entry in entries])]
+        if refusal.name in _BATCHWIDE:
+            return [Reject(entries, refusal)]
+        return [Split(pending, refusal)]
 
-    async def _wait_for_opening(self, entries: list[Entry[Ballot]], now_s: int, refusal: Refusal) -> None:
+    async def _wait_for_opening(self, entries: list[Entry[Ballot]], now_s: int, refusal: Refusal) -> Step:
         """Handle ballots that were refused as too early: retry them if their election opens soon, else reject them.
 
         "Soon" means within OPENING_S of `now_s`, which is the validators' time. The local clock is not used, because it
         may have been adjusted after the ballots arrived.
         """
-        left_s = (await self.delivery.ask(partial(self._election, entries[0].record))).stored.opens_at - now_s
+        left_s = (await self.queries.ask(partial(self._election, entries[0].record))).stored.opens_at - now_s
         if 0 < left_s <= OPENING_S:
-            self.delivery.defer(entries, max(left_s - 1, ASK_AGAIN_S))
-            return
-        for entry in entries:  # far too early: the ballots were accepted unchecked while no validator was reachable
-            self.delivery.reject(entry, refusal)
+            return Enqueue(entries, max(left_s - 1, ASK_AGAIN_S))
+        return Reject(entries, refusal)  # far too early: they were accepted unchecked while no validator was reachable
 
     async def _election(self, sent: Ballot) -> ProvenElection:
         """The election of a ballot that was sent. Raises NoValidator."""
@@ -347,7 +342,7 @@ class BallotKind(Kind[Ballot]):
             raise NoValidator(f"election {sent.election} has not been seen here yet")
         return election
 
-    async def _settle_seen(self, entry: Entry[Ballot], location: Location) -> None:
+    async def _settle_seen(self, entry: Entry[Ballot], location: Location) -> list[Step]:
         """Settle a ballot that changed nothing at `location`: the chain has it already, or a later one of its voter."""
         ballot = entry.record
 
@@ -358,46 +353,47 @@ class BallotKind(Kind[Ballot]):
                 raise NoValidator("the ballot is in a final block, but no reachable validator has it")
             return found, found.record, same_ballot(found.record, ballot, revote=election.definition.revote)
 
-        found, recorded, is_same = await self.delivery.ask(query)
+        found, recorded, is_same = await self.queries.ask(query)
         if is_same:
-            self._settle_as_repeated(entry, found)
-            return
+            return self._settle_as_repeated(entry, found)
         self._note_time(recorded)
-        self.delivery.settle([entry], location, "superseded" if recorded.cast_at >= ballot.cast_at else "replayed")
+        return [Settle([entry], location, "superseded" if recorded.cast_at >= ballot.cast_at else "replayed")]
 
-    async def _settle_or_reject(self, entry: Entry[Ballot], refusal: Refusal) -> None:
+    async def _settle_or_reject(self, entry: Entry[Ballot], refusal: Refusal) -> list[Step]:
         """Settle a refused ballot if the chain already has an identical ballot. Otherwise, reject it."""
         ballot = entry.record
-        election = await self.delivery.ask(partial(self._election, ballot))
-        on_chain = await self.delivery.ask(partial(self.recorded, election, ballot))
+        election = await self.queries.ask(partial(self._election, ballot))
+        on_chain = await self.queries.ask(partial(self.recorded, election, ballot))
         revote = election.definition.revote
         if on_chain is not None and same_ballot(on_chain.record, ballot, revote=revote):
-            self._settle_as_repeated(entry, on_chain)
-        elif on_chain is None or revote:
-            self.delivery.reject(entry, refusal)
-        else:
-            self._reject(entry, Outcome.NULLIFIER_USED)
+            return self._settle_as_repeated(entry, on_chain)
+        if on_chain is None or revote:
+            return [Reject([entry], refusal)]
+        return [_reject(entry, Outcome.NULLIFIER_USED)]
 
-    def _settle_as_repeated(self, entry: Entry[Ballot], on_chain: ChainRecord) -> None:
+    def _settle_as_repeated(self, entry: Entry[Ballot], on_chain: ChainRecord) -> list[Step]:
         """Settle an entry as the chain's copy of its ballot. If that has another record id, both ids stay valid."""
         own, recorded = entry.record, on_chain.record
         assert isinstance(recorded, Ballot)
         self._note_time(recorded)
-        if (recorded := recorded._replace(cast_at=own.cast_at)) != own:  # the entry's key must stay
-            if self.by_record_id.get(own.record_id) is entry:
-                del self.by_record_id[own.record_id]
-            self.delivery.amend(entry, recorded, entry.note + own.record_id)
-            self.by_record_id.setdefault(recorded.record_id, entry)
-            self.alias(own.record_id, entry)
-        self.delivery.settle([entry], on_chain.location, "repeated", on_chain.index)
+        settle = Settle([entry], on_chain.location, "repeated", on_chain.index)
+        recorded = recorded._replace(cast_at=own.cast_at)  # the entry's key must stay
+        if recorded == own:
+            return [settle]
+        if self.by_record_id.get(own.record_id) is entry:
+            del self.by_record_id[own.record_id]
+        self.by_record_id.setdefault(recorded.record_id, entry)
+        self.alias(own.record_id, entry)
+        return [Amend(entry, recorded, entry.note + own.record_id), settle]
 
     def _note_time(self, recorded: Ballot) -> None:
         """Make sure that the voter's next ballot is later than one that was seen on the chain."""
         if 0 < self.last_cast_at(*recorded[:2]) < recorded.cast_at:
             self._later_at[recorded[:2]] = recorded.cast_at
 
-    def _reject(self, entry: Entry[Ballot], outcome: Outcome) -> None:
-        self.delivery.reject(entry, Refusal.of_outcome(outcome), outcome.name.lower())
+
+def _reject(entry: Entry[Ballot], outcome: Outcome) -> Reject:
+    return Reject([entry], Refusal.of_outcome(outcome), outcome.name.lower())
 
 
 # One sealed ballot of the largest size always fits into a transaction.

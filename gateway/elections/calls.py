@@ -8,6 +8,7 @@ from chain.contracts.elections.storage import Flag, read_election
 from gateway.outbox.entry import Entry
 from gateway.outbox.kind import ENTRY_BYTES, Kind
 from gateway.outbox.sender import PendingTransaction
+from gateway.outbox.steps import Resend, Settle, Step
 from light.checking.records import ELECTIONS_ABI, CallRecord, Location, Refusal, call_gas, election_call
 from light.reading.definitions import ProvenSlots
 from light.reading.reads import ChainReader
@@ -23,9 +24,8 @@ class CallKind(Kind[CallRecord]):
     def __init__(self, chain: ChainReader) -> None:
         super().__init__()
         self._chain = chain
-        self._recovered: set[Entry[CallRecord]] = (
-            set()
-        )  # pending at the start, so an earlier process may have sent them
+        # The calls that were pending at the start, so that an earlier process may have sent them.
+        self._recovered: set[Entry[CallRecord]] = set()
 
     def on_added(self, entry: Entry[CallRecord]) -> None:
         if entry.pending and entry.sequence >= 0:
@@ -48,7 +48,7 @@ class CallKind(Kind[CallRecord]):
         call = entries[0].record
         return PendingTransaction(call.to, call.data, call_gas(call.data), entries)
 
-    async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> None:
+    async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> list[Step]:
         """Settle a recovered call as "repeated" if its effect is proven. A rewind would leave out a rejected one.
 
         Its location is then a block at or after that of the effect, and names no transaction.
@@ -57,11 +57,10 @@ class CallKind(Kind[CallRecord]):
         is_done = partial(self._chain.read_storage, partial(_is_done, entry.record))
         if refusal.name == "UnknownFunction" and (id_ := election_of(entry.record, "closeAt")) is not None:
             pending.data = election_call("close", id_).data  # the change of the rules was in lost blocks
-            self.delivery.resend(pending, refusal)
-        elif entry in self._recovered and await self.delivery.ask(is_done):
-            self.delivery.settle([entry], Location(header.number, header.hash, bytes(32)), "repeated")
-        else:
-            self.on_refused(entry, refusal)
+            return [Resend(pending, refusal)]
+        if entry in self._recovered and await self.queries.ask(is_done):
+            return [Settle([entry], Location(header.number, header.hash, bytes(32)), "repeated")]
+        return self.on_refused(entry, refusal)
 
 
 def _is_done(call: CallRecord, slots: ProvenSlots) -> bool:

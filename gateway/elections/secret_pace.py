@@ -38,7 +38,9 @@ class SecretPace:
         if len(self._sent) >= IN_FLIGHT_MAX:
             return math.inf
         is_busy = bool(self._sent) or self._last_had_several
-        return since_s + GATHER_S * (is_busy and count < self.ballots_max)
+        if is_busy and count < self.ballots_max:
+            return since_s + GATHER_S
+        return since_s
 
     def sent(self, pending: PendingTransaction, now_s: float) -> None:
         """Record when a transaction was sent, if it carries secret ballots."""

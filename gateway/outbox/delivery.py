@@ -1,4 +1,4 @@
-"""Carries durable records to the chain: gives each kind its turn, and records the outcomes that the kinds read."""
+"""Carries durable records to the chain: gives each kind its turn, and takes the steps that the kinds return."""
 
 import asyncio
 import logging
@@ -9,28 +9,25 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import groupby
-from typing import Any, TypeVar
+from typing import Any, assert_never
 
 from gateway.outbox.entry import Entry
 from gateway.outbox.journal import Journal
 from gateway.outbox.kind import Kind, Queue
+from gateway.outbox.queries import ASK_AGAIN_S, Queries
 from gateway.outbox.sender import Included, PendingTransaction, Sender
-from gateway.problems import Problem
+from gateway.outbox.steps import Amend, Enqueue, FindRefusal, Later, Reject, Resend, Settle, Split, Step
 from light.checking.records import Location, Refusal
 from light.following.pool import NoValidator
 from light.reading.reads import ChainReader
 from serving.histogram import Histogram
 from serving.tasks import BackgroundTasks, wait_at_most
 
-T = TypeVar("T")
-
 log = logging.getLogger(__name__)
 
 ATTEMPTS_MAX = 5
-ASK_AGAIN_S = 0.3
 REPLAY_POLL_S = 0.005
 WOKEN_AT_ONCE = 32
-QUERIES_MAX = 16  # limit on concurrent queries to the validators
 WORDS_CHARS_MAX = 500  # the words of a refusal are truncated to this length for the journal
 
 # Waits until the chain is ready for rewound entries of one kind and group, or returns why it never will be.
@@ -40,7 +37,7 @@ Prepare = Callable[[Sequence[Entry[Any]]], Awaitable[Refusal | None]]
 class Delivery:
     """Delivers every durable record until its kind settles or rejects it. Kinds, and the groups of a kind, take turns.
 
-    `on_ended` is called with the entries that are no longer pending. `tasks` runs the kinds' background work, too.
+    `on_ended` is called with the entries that are no longer pending. `tasks` runs the jobs of `Later`, too.
     """
 
     def __init__(
@@ -51,19 +48,21 @@ class Delivery:
         on_ended: Callable[[Sequence[Entry[Any]]], None],
     ) -> None:
         self._sender, self._chain, self._journal, self._on_ended = sender, chain, journal, on_ended
+        self._kinds: dict[str, Kind[Any]] = {}  # by name
         self._turns: list[Kind[Any]] = []  # the kinds in round-robin order
         self._again: deque[PendingTransaction] = deque()
-        self._query_slots = asyncio.Semaphore(QUERIES_MAX)
+        self._queries = Queries(chain)
         self._ended: deque[Entry[Any]] = deque()  # entries with an outcome, whose callers are still to be notified
         self._has_ended = asyncio.Event()
         self.newer: list[Entry[Any]] | None = None  # during `replay`: the entries that wait for its end
-        self.wake = asyncio.Event()  # set this to have `Kind.due` asked again
+        self._wake = asyncio.Event()  # set to have `Kind.due` asked again
         self.tasks = BackgroundTasks()
         self.ends: Counter[tuple[str, str]] = Counter()  # counts final and refused records by (kind, outcome)
         self.finality = Histogram()  # seconds from acceptance to verified finality
 
     def register(self, kind: Kind[Any]) -> None:
-        kind.delivery = self
+        kind.queries = self._queries
+        self._kinds[kind.name] = kind
         self._turns.append(kind)
 
     def start(self) -> None:
@@ -76,9 +75,8 @@ class Delivery:
         await self.tasks.stop()
         await self._sender.stop()
 
-    def holds(self, height: int) -> bool:
-        """Whether what was settled in this block may still be called final."""
-        return self._chain.holds(height)
+    def _kind_of(self, entry: Entry[Any]) -> Kind[Any]:
+        return self._kinds[entry.kind.name]
 
     def replay(self, rewound: Sequence[Entry[Any]], prepare: Prepare | None) -> None:
         """Deliver the records of lost blocks in this order, and before all others. Call this before `enqueue`."""
@@ -89,13 +87,15 @@ class Delivery:
         """Queue one kind and group at a time. Nonces then keep the order, unless a transaction is sent again."""
         log.info("delivering %d records of lost blocks again, before all others", len(rewound))
         sent: deque[Entry[Any]] = deque()
-        for (kind, _), run in groupby(rewound, lambda one: (one.kind, one if one.kind.is_barrier else one.group)):
+        for _, run in groupby(rewound, self._run_key):
             entries = list(run)
-            if kind.is_barrier or (sent and sent[-1].kind.is_barrier):
+            kind = self._kind_of(entries[0])
+            follows_barrier = bool(sent) and self._kind_of(sent[-1]).is_barrier
+            if kind.is_barrier or follows_barrier:
                 await _drain(sent)
-            if prepare is not None and (refusal := await self.ask(partial(prepare, entries))) is not None:
-                for entry in entries:
-                    self.reject(entry, refusal)
+            refusal = None if prepare is None else await self._queries.ask(partial(prepare, entries))
+            if refusal is not None:
+                self._take([Reject(entries, refusal)])
                 continue
             self.enqueue(entries)
             kind.queues[entries[0].group].since_s = -math.inf  # no others will join them
@@ -110,6 +110,42 @@ class Delivery:
         newer, self.newer = self.newer or [], None
         self.enqueue(newer)
 
+    def _run_key(self, entry: Entry[Any]) -> object:
+        """Neighbours with equal keys are replayed together. A barrier has no equal."""
+        kind = self._kind_of(entry)
+        return entry if kind.is_barrier else (kind, entry.group)
+
+    def _take(self, steps: Sequence[Step]) -> None:
+        for step in steps:
+            match step:
+                case Settle(entries, location, outcome, first_index):
+                    self.settle(entries, location, outcome, first_index)
+                case Reject(rejected, refusal, outcome):
+                    for entry in rejected:
+                        self.reject(entry, refusal, outcome)
+                case Amend(entry, record, note):
+                    self._amend(entry, record, note)
+                case Enqueue(waiting, pause_s):
+                    if pause_s is None:
+                        self.enqueue(waiting)
+                    else:
+                        self.tasks.spawn(self._enqueue_after(pause_s, waiting))
+                case Resend(pending, refusal):
+                    self._resend(pending, refusal)
+                case Split(pending, refusal):
+                    self._split(pending, refusal)
+                case FindRefusal(included):
+                    self.tasks.spawn(self._find_refusal(included))
+                case Later():
+                    self.tasks.spawn(self._run_jobs(step))
+                case _:
+                    assert_never(step)
+
+    async def _run_jobs(self, later: Later) -> None:
+        for job in later.jobs:
+            self._take(await job())
+        self._wake.set()  # a queue may have waited for them
+
     def enqueue(self, entries: Sequence[Entry[Any]]) -> None:
         """Add durable entries to their queues, in order."""
         if self.newer is not None:
@@ -117,28 +153,21 @@ class Delivery:
             entries = [entry for entry in entries if entry.is_rewound]
         for entry in entries:
             entry.queued = True
-            queue = entry.kind.queues.get(entry.group)
+            queues = self._kinds[entry.kind.name].queues
+            queue = queues.get(entry.group)
             if queue is None:
-                queue = entry.kind.queues[entry.group] = Queue(entry.group, asyncio.get_running_loop().time())
+                queue = queues[entry.group] = Queue(entry.group, asyncio.get_running_loop().time())
             queue.append(entry)
-        self.wake.set()
+        self._wake.set()
 
-    def defer(self, entries: Sequence[Entry[Any]], pause_s: float) -> None:
-        """Queue entries again after `pause_s` seconds. They stay pending meanwhile."""
-
-        async def enqueue_later() -> None:
-            await asyncio.sleep(pause_s)
-            self.enqueue(entries)
-
-        self.tasks.spawn(enqueue_later())
+    async def _enqueue_after(self, pause_s: float, entries: Sequence[Entry[Any]]) -> None:
+        await asyncio.sleep(pause_s)
+        self.enqueue(entries)
 
     def settle(
         self, entries: list[Entry[Any]], location: Location, outcome: str = "accepted", first_index: int | None = None
     ) -> None:
-        """Record that entries of one transaction are on the chain.
-
-        If they are in a log, they are at consecutive positions from `first_index` on.
-        """
+        """Record that entries of one transaction are on the chain: see `Settle`."""
         for entry in entries:
             entry.outcome, entry.location = outcome, location
         if first_index is not None:
@@ -151,67 +180,48 @@ class Delivery:
         self.finality.observe(max(0, first.updated_at_ms - first.received_at_ms) / 1000, len(entries))
 
     def reject(self, entry: Entry[Any], refusal: Refusal, outcome: str = "refused") -> None:
-        """Record that an entry will never be on the chain. `outcome` labels it in the metrics."""
+        """Record that an entry will never be on the chain: see `Reject`."""
         entry.refusal = replace(refusal, words=refusal.words[:WORDS_CHARS_MAX])
         if self._journal is not None:
             self._journal.reject(entry)
         self._end([entry], outcome)
 
-    def amend(self, entry: Entry[T], record: T, note: bytes) -> None:
-        """Give a pending entry another record with the same key, and a note. Both are journaled before its outcome."""
+    def _amend(self, entry: Entry[Any], record: object, note: bytes) -> None:
         entry.note = note  # first, because the journal's thread may be reading: a new record needs its note
         entry.record = record
         if self._journal is not None:
             self._journal.amend(entry)
 
-    def resend(self, pending: PendingTransaction, refusal: Refusal) -> None:
-        """Send a failed transaction again, before all others. After ATTEMPTS_MAX attempts, `split` it."""
+    def _resend(self, pending: PendingTransaction, refusal: Refusal) -> None:
         pending.attempts += 1
         if pending.attempts >= ATTEMPTS_MAX:
-            self.split(pending, refusal)
+            self._split(pending, refusal)
             return
         log.debug("sending a transaction again: %s", refusal)
         self._again.append(pending)
-        self.wake.set()
+        self._wake.set()
 
-    def split(self, pending: PendingTransaction, refusal: Refusal) -> None:
-        """Send a transaction again in two halves, so that one bad record does not fail the others.
-
-        A lone entry is passed to its kind's `on_refused`.
-        """
-        entries, kind = pending.entries, pending.entries[0].kind
+    def _split(self, pending: PendingTransaction, refusal: Refusal) -> None:
+        entries, kind = pending.entries, self._kind_of(pending.entries[0])
         if len(entries) == 1:
-            kind.on_refused(entries[0], refusal)
+            self._take(kind.on_refused(entries[0], refusal))
             return
         middle = len(entries) // 2
         self._again += kind.pack(entries[:middle]), kind.pack(entries[middle:])
-        self.wake.set()
-
-    async def ask(self, query: Callable[[], Awaitable[T]]) -> T:
-        """Repeat a query to the validators until it succeeds. Giving up would leave records pending forever."""
-        while True:
-            try:
-                async with self._query_slots:
-                    return await query()
-            except (NoValidator, Problem) as fault:
-                log.debug("asking again: %s", fault)
-            except Exception:
-                log.exception("a query to the validators failed and will be retried; records stay pending meanwhile")
-            await asyncio.sleep(ASK_AGAIN_S)
+        self._wake.set()
 
     def on_included(self, included: Included) -> None:
         """Process the outcome of a transaction that is in a verified final block."""
-        kind = included.pending.entries[0].kind
+        kind = self._kind_of(included.pending.entries[0])
         kind.on_returned(included.pending)
-        self.wake.set()
-        if not kind.settle(included):
-            self.tasks.spawn(self._find_refusal(included))
+        self._wake.set()
+        self._take(kind.settle(included))
 
     def on_refused(self, pending: PendingTransaction, refusal: Refusal) -> None:
         """Split a transaction that a quorum of validators will not take into a block."""
-        pending.entries[0].kind.on_returned(pending)
-        self.wake.set()
-        self.split(pending, refusal)
+        self._kind_of(pending.entries[0]).on_returned(pending)
+        self._wake.set()
+        self._split(pending, refusal)
 
     async def _run(self) -> None:
         sender = self._sender
@@ -220,13 +230,13 @@ class Delivery:
                 sender.capacity_freed.clear()
                 await sender.capacity_freed.wait()
                 continue
-            self.wake.clear()
+            self._wake.clear()
             due = self._next_transaction(sender.in_flight_count)
             if isinstance(due, PendingTransaction):
                 sender.submit(due)
-                due.entries[0].kind.on_sent(due)
+                self._kind_of(due.entries[0]).on_sent(due)
             else:
-                await wait_at_most(None if due == math.inf else due, self.wake.wait())
+                await wait_at_most(None if due == math.inf else due, self._wake.wait())
 
     def _next_transaction(self, in_flight: int = 0) -> PendingTransaction | float:
         """Return a transaction that is ready to send, or else the seconds to wait."""
@@ -234,7 +244,7 @@ class Delivery:
             return self._again.popleft()
         wait_s = math.inf
         for kind in self._turns:
-            due = kind.due(in_flight) if kind.queues else math.inf
+            due = self._due(kind, in_flight)
             if not isinstance(due, Queue):
                 wait_s = min(wait_s, due)
                 continue
@@ -247,15 +257,24 @@ class Delivery:
             return kind.pack(entries)
         return wait_s
 
+    def _due(self, kind: Kind[Any], in_flight: int) -> Queue[Any] | float:
+        """Ask a kind for its next queue, and take the steps that it wants first."""
+        while kind.queues:
+            due = kind.due(in_flight)
+            if not isinstance(due, list):
+                return due
+            self._take(due)
+        return math.inf
+
     def _end(self, entries: list[Entry[Any]], outcome: str) -> None:
-        now_ms, kind = time.time_ns() // 1_000_000, entries[0].kind
+        now_ms, kind = time.time_ns() // 1_000_000, self._kind_of(entries[0])
         for entry in entries:
             entry.failed, entry.updated_at_ms = None, now_ms
         self._on_ended(entries)
         self.ends[kind.name, outcome] += len(entries)
         self._ended += entries
         self._has_ended.set()
-        self.wake.set()  # other records may be due by now
+        self._wake.set()  # other records may be due by now
         kind.on_ended(entries)
 
     async def _wake_callers(self) -> None:
@@ -273,7 +292,7 @@ class Delivery:
         pending, header = included.pending, included.block.header
         if included.gas_used >= pending.gas_limit:
             pending.gas_limit *= 2
-            self.resend(pending, Refusal.unnamed("the transaction ran out of gas"))
+            self._resend(pending, Refusal.unnamed("the transaction ran out of gas"))
             return
         data: bytes | None = None
         for _ in range(ATTEMPTS_MAX):
@@ -286,11 +305,12 @@ class Delivery:
                 log.exception("the validators could not say why a transaction failed")
             await asyncio.sleep(ASK_AGAIN_S)
         if data is None:
-            self.resend(
+            self._resend(
                 pending, Refusal.unnamed("the transaction failed, but no validator could reproduce the failure")
             )
         else:
-            await pending.entries[0].kind.on_reverted(pending, Refusal.of_revert(data), header)
+            kind = self._kind_of(pending.entries[0])
+            self._take(await kind.on_reverted(pending, Refusal.of_revert(data), header))
 
 
 async def _drain(entries: deque[Entry[Any]]) -> None:

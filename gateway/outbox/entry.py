@@ -1,19 +1,18 @@
 """An entry of the outbox: one record and its state. Callers wait here until a record is durable, or final."""
 
 import asyncio
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
+from collections.abc import Hashable, Sequence
+from typing import Any, Generic, Protocol, TypeVar
 from weakref import WeakKeyDictionary
 
+from gateway.outbox.queries import Queries
 from gateway.problems import Unavailable
 from light.checking.records import Location, Refusal
 from serving.batcher import Batch
 from serving.tasks import call_later
 
-if TYPE_CHECKING:
-    from gateway.outbox.kind import Kind
-
 R = TypeVar("R")
+R_contra = TypeVar("R_contra", contravariant=True)
 
 FOREVER_S = 1e9
 TICK_S = 0.02  # timer resolution: a timeout may fire up to this much too late
@@ -34,6 +33,18 @@ class Waiter(Protocol):
 
     def on_timeout(self) -> None:
         """Called if the caller's timeout expires while some records are still pending."""
+
+
+class EntryKind(Protocol[R_contra]):
+    """The part of a `Kind` that is needed to make an entry and to journal it."""
+
+    name: str
+    version: int
+    queries: Queries
+
+    def describe(self, record: R_contra) -> tuple[bytes, Hashable, int]: ...
+
+    def encode(self, record: R_contra) -> bytes: ...
 
 
 class Entry(Generic[R]):
@@ -73,11 +84,11 @@ class Entry(Generic[R]):
         "waiters",
     )
 
-    def __init__(self, kind: "Kind[R]", record: R, received_at_ms: int, caller: str = "") -> None:
+    def __init__(self, kind: EntryKind[R], record: R, received_at_ms: int, caller: str = "") -> None:
         self.kind, self.record = kind, record
         self.key, self.group, self.size = kind.describe(record)
         self.caller = caller  # the API key's name or the client's address; may be empty
-        self.note = b""  # anything that the kind wants to keep with the record: see `Delivery.amend`
+        self.note = b""  # anything that the kind wants to keep with the record: see `steps.Amend`
         self.received_at_ms = self.updated_at_ms = received_at_ms
         self.sequence = -1  # the record's number in the journal
         # The group commit that writes the record; None once the record is durable. Its result says why it has failed.
@@ -101,7 +112,7 @@ class Entry(Generic[R]):
     def proven(self) -> Location | None:
         """The `location` that callers are told: none while the validators may have lost its block."""
         location = self.location
-        return location if location is not None and self.kind.delivery.holds(location.block_number) else None
+        return location if location is not None and self.kind.queries.holds(location.block_number) else None
 
     @property
     def waits(self) -> bool:
@@ -168,19 +179,19 @@ class _Deadlines:
     def __init__(self) -> None:
         self._due: dict[int, set[Waiter]] = {}  # by tick
 
-    def add(self, ends: Waiter, over_at_s: float) -> set[Waiter]:
+    def add(self, waiter: Waiter, over_at_s: float) -> set[Waiter]:
         """Schedule a timeout at the loop time `over_at_s`. To cancel it, remove the waiter from the returned set."""
         tick = int(over_at_s / TICK_S) + 1
         due = self._due.get(tick)
         if due is None:
             due = self._due[tick] = set()
             call_later(tick * TICK_S - asyncio.get_running_loop().time(), lambda: self._expire(tick))
-        due.add(ends)
+        due.add(waiter)
         return due
 
     def _expire(self, tick: int) -> None:
-        for ends in self._due.pop(tick):
-            ends.on_timeout()
+        for waiter in self._due.pop(tick):
+            waiter.on_timeout()
 
 
 _DEADLINES: WeakKeyDictionary[asyncio.AbstractEventLoop, _Deadlines] = WeakKeyDictionary()
@@ -200,15 +211,15 @@ async def wait_until_final(entries: Sequence[Entry[Any]], timeout_s: float) -> N
     waiting = [entry for entry in entries if entry.pending]
     if not waiting or timeout_s <= 0:
         return
-    ends = _OutcomeWaiter(asyncio.get_running_loop().create_future(), len(waiting))
+    waiter = _OutcomeWaiter(asyncio.get_running_loop().create_future(), len(waiting))
     for entry in waiting:
-        entry.waiters.append(ends)
-    due = _schedule_timeout(ends, timeout_s)
+        entry.waiters.append(waiter)
+    due = _schedule_timeout(waiter, timeout_s)
     try:
-        await ends.future
+        await waiter.future
     finally:
-        due.discard(ends)
-        if ends.left > 0:  # timed out or cancelled: remove this waiter from the records that are still pending
+        due.discard(waiter)
+        if waiter.left > 0:  # timed out or cancelled: remove this waiter from the records that are still pending
             for entry in waiting:
-                if ends in entry.waiters:
-                    entry.waiters.remove(ends)
+                if waiter in entry.waiters:
+                    entry.waiters.remove(waiter)

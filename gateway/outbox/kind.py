@@ -3,15 +3,14 @@
 from abc import ABC, abstractmethod
 from collections import defaultdict, deque
 from collections.abc import Hashable, Iterator, Sequence
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from chain.block import Header
 from gateway.outbox.entry import Entry
+from gateway.outbox.queries import Queries
 from gateway.outbox.sender import Included, PendingTransaction
+from gateway.outbox.steps import FindRefusal, Reject, Settle, Split, Step
 from light.checking.records import Refusal
-
-if TYPE_CHECKING:
-    from gateway.outbox.delivery import Delivery
 
 R = TypeVar("R")
 
@@ -31,7 +30,7 @@ class Kind(ABC, Generic[R]):
 
     A new kind sets `name` and `record_type`, implements the four abstract methods, and is passed to `Outbox.register`.
     By default, each record is sent at once in a transaction of its own. It is settled if that transaction succeeds, and
-    rejected otherwise. A kind overrides the other methods to change that, and reports outcomes to `delivery`.
+    rejected otherwise. A kind overrides the other methods to change that, and returns what should happen as `steps`.
 
     A record may be sent more than once, for example after a crash. So the chain must count a repeated record only once.
     """
@@ -40,7 +39,7 @@ class Kind(ABC, Generic[R]):
     record_type: type[R]
     version = 1  # raise it (up to 255) if `encode` changes, so that an older journal is refused, not misread
     is_barrier = False  # whether other records depend on these: after a rewind, none is in flight together with one
-    delivery: "Delivery"  # set by `Outbox.register`
+    queries: Queries  # set by `Outbox.register`
 
     def __init__(self) -> None:
         self.entries: dict[bytes, Entry[R]] = {}  # by key: all that are pending, and the most recent others
@@ -76,10 +75,11 @@ class Kind(ABC, Generic[R]):
     def pack(self, entries: list[Entry[R]]) -> PendingTransaction:
         """Build the transaction for the entries that `take` has returned, or for a part of them."""
 
-    def due(self, in_flight: int) -> Queue[R] | float:
+    def due(self, in_flight: int) -> Queue[R] | float | list[Step]:
         """Return one of `queues` to send from now, or else the seconds to wait (infinite: until something happens).
 
         Called only if there is a queue. `in_flight`: how many of the gateway's transactions are sent and not final.
+        If a queue needs work first, return the steps for that. They are taken, and this is called again.
         """
         return next(iter(self.queues.values()))
 
@@ -87,22 +87,22 @@ class Kind(ABC, Generic[R]):
         """Remove and return the entries for one transaction: at least one."""
         return [queue.popleft()]
 
-    def settle(self, included: Included) -> bool:
-        """Read the outcomes from a transaction in a final block. Returns False if the transaction has failed.
+    def settle(self, included: Included) -> list[Step]:
+        """Read the outcomes from a transaction in a final block.
 
-        Otherwise, each of its entries must be settled, rejected or sent again, now or later.
+        The steps must settle, reject or queue each of its entries, now or `Later`; or else be one `FindRefusal`.
         """
-        if succeeded := included.receipt.succeeded:
-            self.delivery.settle(included.pending.entries, included.location)
-        return succeeded
+        if not included.receipt.succeeded:
+            return [FindRefusal(included)]
+        return [Settle(included.pending.entries, included.location)]
 
-    async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> None:
+    async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> list[Step]:
         """Handle a transaction that failed in the block `header`. `refusal` is one validator's unproven claim."""
-        self.delivery.split(pending, refusal)
+        return [Split(pending, refusal)]
 
-    def on_refused(self, entry: Entry[R], refusal: Refusal) -> None:
+    def on_refused(self, entry: Entry[R], refusal: Refusal) -> list[Step]:
         """Handle an entry that was refused although it was alone in its transaction."""
-        self.delivery.reject(entry, refusal)
+        return [Reject([entry], refusal)]
 
     def on_sent(self, pending: PendingTransaction) -> None:
         """Called when a transaction is passed to the sender."""

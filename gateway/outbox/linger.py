@@ -39,7 +39,10 @@ class Linger:
         """
         if not in_flight and waiting_count >= self._expected:
             return since_s
-        linger_s = self._linger_s * (DELAY_FACTOR if in_flight else self._last_had_several)
+        if in_flight:
+            linger_s = DELAY_FACTOR * self._linger_s
+        else:
+            linger_s = self._linger_s if self._last_had_several else 0.0
         return max(since_s + linger_s, self._expected_until_s)
 
     def answered(
@@ -60,8 +63,13 @@ class Linger:
             return
         now_ms = time.time_ns() // 1_000_000
         is_expecting = self._is_expecting and now_s < self._expected_until_s  # the callers of the batch before, too
-        self._expected = (self._expected if is_expecting else sum(map(len, waiting.values()))) + len(entries)
+        if not is_expecting:
+            self._expected = sum(map(len, waiting.values()))
+        self._expected += len(entries)
         took_ms = now_ms - entries[0].received_at_ms
-        if is_expecting or (now_ms - last_ms) * self._expected > IDLE_GAPS * took_ms:
+        # `_expected` records came within `took_ms`, which gives the average gap between two.
+        is_idle = (now_ms - last_ms) * self._expected > IDLE_GAPS * took_ms
+        if is_expecting or is_idle:
             return_s = min(took_ms / 1000, RETURN_S_MAX)
-            self._is_expecting, self._expected_until_s = True, now_s + max(DELAY_FACTOR * self._linger_s, return_s)
+            self._is_expecting = True
+            self._expected_until_s = now_s + max(DELAY_FACTOR * self._linger_s, return_s)

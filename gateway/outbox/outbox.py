@@ -120,13 +120,13 @@ class Outbox:
             return False
         if entry.caller and self._by_caller.get(entry.caller, 0) > CALLER_SHARE * free:
             return True
-        return entry.kind.charged_bytes.get(entry.group, 0) > GROUP_SHARE * free
+        return self._kinds[type(entry.record)].charged_bytes.get(entry.group, 0) > GROUP_SHARE * free
 
     def _insert(self, entry: Entry[Any]) -> None:
-        kind = entry.kind
+        kind = self._kinds[type(entry.record)]
         replaced = kind.entries.get(entry.key)
         if replaced is not None:
-            _drop(replaced)
+            self._drop(replaced)
         kind.entries[entry.key] = entry
         kind.on_added(entry)
         if entry.pending:
@@ -138,7 +138,7 @@ class Outbox:
         """Forget entries that never became durable, and tell their callers."""
         for entry in entries:
             self._count(entry, -1)
-            _drop(entry)
+            self._drop(entry)
             entry.wake()
 
     def _on_ended(self, entries: Sequence[Entry[Any]]) -> None:
@@ -149,7 +149,8 @@ class Outbox:
 
     def _count(self, entry: Entry[Any], by: int) -> None:
         """Add an entry to the pending totals (`by` is 1), or take it off them (-1). Totals of zero are deleted."""
-        kind, group, size, caller = entry.kind, entry.group, entry.size, entry.caller
+        kind = self._kinds[type(entry.record)]
+        group, size, caller = entry.group, entry.size, entry.caller
         charge = by * (size if size > self._charge_min else self._charge_min)
         self.pending_count += by
         self.pending_bytes += by * size
@@ -165,11 +166,10 @@ class Outbox:
     def _remember(self, entries: Sequence[Entry[Any]]) -> None:
         self._recent.extend(entries)
         while len(self._recent) > RECENT_MAX:
-            _drop(self._recent.popleft())
+            self._drop(self._recent.popleft())
 
-
-def _drop(entry: Entry[Any]) -> None:
-    kind = entry.kind
-    if kind.entries.get(entry.key) is entry:
-        del kind.entries[entry.key]
-    kind.on_dropped(entry)
+    def _drop(self, entry: Entry[Any]) -> None:
+        kind = self._kinds[type(entry.record)]
+        if kind.entries.get(entry.key) is entry:
+            del kind.entries[entry.key]
+        kind.on_dropped(entry)

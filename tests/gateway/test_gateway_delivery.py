@@ -227,7 +227,7 @@ async def failed(delivery: Delivery, entries: list[Entry[Any]], to: bytes) -> No
 async def test_election_creation_is_retried_while_no_validator_answers(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("gateway.outbox.delivery.ASK_AGAIN_S", 0.001)
+    monkeypatch.setattr("gateway.outbox.queries.ASK_AGAIN_S", 0.001)
     asked: list[int] = []
 
     async def make(election: int) -> bool:

@@ -65,7 +65,7 @@ async def settle_as_standing(disk: FragileDisk, once_durable: Callable[[], None]
     entry = outbox.add(OWN)
     await entry.durable()
     once_durable()
-    ballots._settle_as_repeated(entry, ChainRecord(STANDING, 3, LOCATION, 0, 0, 0))
+    outbox.delivery._take(ballots._settle_as_repeated(entry, ChainRecord(STANDING, 3, LOCATION, 0, 0, 0)))
     await journal.stop()
     return journal
 

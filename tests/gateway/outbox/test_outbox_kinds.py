@@ -10,6 +10,7 @@ from gateway.outbox.format import JournalCorrupt
 from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import Included, PendingTransaction
+from gateway.outbox.steps import Enqueue, Reject, Settle, Step
 from light.checking.records import Refusal, call_gas
 from tests.support.gateway_network import Network
 from tests.support.records import FragileDisk, idle_outbox, journal_on
@@ -44,16 +45,17 @@ class MemoKind(Kind[Memo]):
         data = b" ".join(entry.key for entry in entries)
         return PendingTransaction(RECIPIENT, data, call_gas(data), entries)
 
-    def settle(self, included: Included) -> bool:
+    def settle(self, included: Included) -> list[Step]:
+        steps: list[Step] = []
         for index, entry in enumerate(included.pending.entries):
             entry.attempts += 1
             if entry.record.text == "early" and entry.attempts == 1:
-                self.delivery.defer([entry], 0.01)
+                steps.append(Enqueue([entry], 0.01))
             elif entry.record.text == "rude":
-                self.delivery.reject(entry, Refusal("Rude", "mind: your words"))
+                steps.append(Reject([entry], Refusal("Rude", "mind: your words")))
             else:
-                self.delivery.settle([entry], included.location, f"noted-{entry.record.text}", index)
-        return True
+                steps.append(Settle([entry], included.location, f"noted-{entry.record.text}", index))
+        return steps
 
 
 def states(outbox: Outbox) -> dict[str, tuple[Any, ...]]:
