@@ -1,6 +1,5 @@
 """Checks the health of a network's processes, all at the same time and with a short timeout."""
 
-import ssl
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
@@ -14,6 +13,7 @@ import httpx
 from chain.errors import CommandError
 from cluster.network import NODES, Process
 from cluster.processes import POLL_S, ProcessTable
+from serving.authorities import HTTPS
 
 TIMEOUT_S = 1.0
 
@@ -46,11 +46,10 @@ class Prober:
     """Keeps one connection to each process; `close` it at the end."""
 
     def __init__(self) -> None:
-        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # all URLs are plain HTTP, so httpx need not load certificates
         # Use a separate client for each probed process: threads that share a client can close each other's connections.
         # trust_env=False: requests to the processes must not go through a proxy that environment variables name.
         self._clients = defaultdict[str, httpx.Client](
-            lambda: httpx.Client(timeout=TIMEOUT_S, trust_env=False, verify=tls)
+            lambda: httpx.Client(timeout=TIMEOUT_S, trust_env=False, verify=HTTPS)
         )
         self._threads = ThreadPoolExecutor(max_workers=10, thread_name_prefix="probe")
 

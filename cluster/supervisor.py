@@ -21,6 +21,7 @@ from cluster.processes import SUPERVISOR, ProcessTable, identify, stop_all
 from gateway.config import load_config
 from gateway.elections.demos import DEMO_ELECTION, SECRET_ELECTION, demo_elections
 from node.warnings import TOO_FEW_SIGN
+from serving.authorities import HTTPS
 from serving.interrupts import hangups_are_ignored
 from serving.settings import load_genesis
 
@@ -209,7 +210,7 @@ class Supervisor:
         if not self.network.dev or gateway is None or self._states.get(gateway.name) != "running" or interrupts.stop:
             return
         headers = {"Authorization": f"Bearer {self.admin_key}"} if self.admin_key else {}
-        with httpx.Client(timeout=15, trust_env=False, headers=headers) as client:
+        with httpx.Client(timeout=15, trust_env=False, verify=HTTPS, headers=headers) as client:
             self._create(client, gateway, DEMO_ELECTION, "takes open and sealed ballots")
             self._create(client, gateway, SECRET_ELECTION, "encrypts its ballots")
 

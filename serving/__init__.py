@@ -11,6 +11,7 @@ A process uses it in this order:
   `histogram` and `metrics` measure. `forks` names and remembers forks. `links` describes cuts for experiments.
   `cells` keeps formulas out of CSV files.
 - **Asking others.** `fetching` bounds the size of another server's answer, and `documents` the work of parsing JSON.
+  `authorities` says whose certificates HTTPS clients trust.
 - **Stopping.** `stopping` turns a signal into a server's orderly end, and `interrupts` into a command's. `outputs`
   keeps a closed terminal from causing one.
 

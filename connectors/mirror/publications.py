@@ -10,6 +10,7 @@ from chain.domain import Domain
 from chain.errors import describe
 from light.checking.publication import DOCUMENT_BYTES_MAX, Published, check_publication, parse_publication
 from light.checking.receipt import InvalidReceipt
+from serving.authorities import HTTPS
 from serving.documents import parse_json
 from serving.fetching import fetch_async
 
@@ -27,7 +28,7 @@ class PublicationReader:
     def __init__(self, gateway: str, domain: Domain, api_key: str | None = None) -> None:
         headers = {} if api_key is None else {"X-API-Key": api_key}
         self._url, self._domain = f"{gateway.rstrip('/')}/api/publications", domain
-        self._http = httpx.AsyncClient(timeout=TIMEOUT_S, trust_env=False, headers=headers)
+        self._http = httpx.AsyncClient(timeout=TIMEOUT_S, trust_env=False, verify=HTTPS, headers=headers)
         self._after = 0
 
     async def close(self) -> None:

@@ -11,6 +11,7 @@ import httpx
 from chain.errors import describe
 from connectors.publish.endpoints import host_of
 from light.checking.identifiers import JSON_SAFE_MAX
+from serving.authorities import HTTPS
 from serving.documents import parse_json
 from serving.fetching import fetch_async
 
@@ -32,7 +33,7 @@ class Deliveries:
 
     def __init__(self, gateways: tuple[str, ...], network: int, api_key: str | None) -> None:
         headers = {} if api_key is None else {"X-API-Key": api_key}
-        self._http = httpx.AsyncClient(timeout=TIMEOUT_S, trust_env=False, headers=headers)
+        self._http = httpx.AsyncClient(timeout=TIMEOUT_S, trust_env=False, verify=HTTPS, headers=headers)
         self._network = network
         self._latest: dict[str, int | None] = dict.fromkeys(gateways)  # gateway -> height of its newest publication
         self._retry_at_s = dict.fromkeys(gateways, 0.0)

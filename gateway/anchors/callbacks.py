@@ -18,6 +18,7 @@ from gateway.answers import CallbackAnswer
 from gateway.config import CallbacksConfig
 from gateway.problems import Forbidden, Invalid, Problem, Unavailable
 from gateway.requests import show_batch_id
+from serving.authorities import HTTPS
 from serving.keyfiles import read_or_make_secret
 from serving.tasks import BackgroundTasks, in_thread
 
@@ -41,10 +42,10 @@ _PORTS = {"http": 80, "https": 443}
 
 
 def _make_client() -> "httpx.AsyncClient":
-    import httpx  # imported here: with its certificates it takes 0.2 s, and most gateways send no callbacks
+    import httpx  # imported here: it is slow to load, and most gateways send no callbacks
 
     # There is no connection limit, so that one slow server does not delay callbacks to others.
-    return httpx.AsyncClient(trust_env=False, limits=httpx.Limits(max_connections=None))
+    return httpx.AsyncClient(trust_env=False, verify=HTTPS, limits=httpx.Limits(max_connections=None))
 
 
 class Callbacks:

@@ -18,6 +18,7 @@ from chain.secret.ballot import derive_credential, read_election
 from chain.secret.packed import encrypt_and_pack, packed_text
 from gateway.elections.keys import ElectionKeys
 from laboratory.bench.testbed import Testbed
+from serving.authorities import HTTPS
 from serving.keyfiles import random_scalar, read_secret
 from serving.settings import load_genesis
 
@@ -55,7 +56,9 @@ class Encrypter:
         domain = domain_of(load_genesis(folder / "genesis.json"))
         secret = read_secret(folder / "master.secret", "the master secret")
         self._key = ElectionKeys(secret, domain, None).derived(election)
-        self._text = httpx.get(f"{bed.gateway_url}/api/elections/{election}", trust_env=False).json()["encryption"]
+        self._text = httpx.get(f"{bed.gateway_url}/api/elections/{election}", trust_env=False, verify=HTTPS).json()[
+            "encryption"
+        ]
 
     def __call__(self, votes: list[dict[str, object]]) -> None:
         """Replace each vote's choice with an encrypted ballot."""
@@ -82,7 +85,7 @@ def _encrypt(text: str, is_packed: bool, code: str, marks: bytes) -> str:
 async def check(bed: Testbed, election: int, expected: Counter[int]) -> list[str]:
     """Close the election, and check that the decrypted counts match the votes cast."""
     wanted = [expected[option] for option in range(len(OPTIONS))]
-    async with httpx.AsyncClient(timeout=COUNTED_S, trust_env=False) as client:
+    async with httpx.AsyncClient(timeout=COUNTED_S, trust_env=False, verify=HTTPS) as client:
         await client.post(f"{bed.gateway_url}/api/elections/{election}/close", headers={"prefer": "wait=20"})
     told = await _poll_until(f"{bed.gateway_url}/api/votes/results?election_id={election}", "counted", COUNTED_S)
     if not told:
@@ -94,7 +97,7 @@ async def check(bed: Testbed, election: int, expected: Counter[int]) -> list[str
 async def _poll_until(url: str, name: str, within_s: float) -> dict[str, Any]:
     """Poll `url` until the answer's field `name` is true. Returns that answer, or an empty dict after a timeout."""
     end_s = time.monotonic() + within_s
-    async with httpx.AsyncClient(timeout=within_s, trust_env=False) as client:
+    async with httpx.AsyncClient(timeout=within_s, trust_env=False, verify=HTTPS) as client:
         while time.monotonic() < end_s:
             answer: dict[str, Any] = (await client.get(url)).json()
             if answer.get(name):

@@ -18,6 +18,7 @@ from laboratory.bench.generator import Requests
 from laboratory.bench.run import Workload
 from laboratory.bench.testbed import Testbed
 from laboratory.bench.wire import HttpTarget, RpcFailed
+from serving.authorities import HTTPS
 
 OPTIONS = ("red", "green", "blue")
 BATCH = 500  # the default number of votes in a batch
@@ -35,7 +36,7 @@ async def create_election(gateway_url: str, options: Sequence[str], id_: int | N
     document = {"election_id": id_, "title": "Benchmark", "kinds": "both", **more}
     document |= {"options": list(options)} if options else {}
     try:
-        async with httpx.AsyncClient(timeout=CREATE_TIMEOUT_S, trust_env=False) as client:
+        async with httpx.AsyncClient(timeout=CREATE_TIMEOUT_S, trust_env=False, verify=HTTPS) as client:
             answer = await client.post(f"{gateway_url}/api/elections", json=document, headers={"prefer": "wait=20"})
     except httpx.HTTPError as error:
         raise CommandError(f"{gateway_url} does not answer: {error!r}") from None
@@ -107,7 +108,7 @@ async def _check(bed: Testbed, election: int, expected: Counter[int]) -> list[st
             problems.append(f"{name} reports the tally {counts}, expected {wanted}")
     if len(roots) != 1:
         problems.append(f"the validators report {len(roots)} different roots for the election's log")
-    async with httpx.AsyncClient(timeout=CREATE_TIMEOUT_S, trust_env=False) as client:
+    async with httpx.AsyncClient(timeout=CREATE_TIMEOUT_S, trust_env=False, verify=HTTPS) as client:
         told = (await client.get(f"{bed.gateway_url}/api/votes/results?election_id={election}")).json()
     counts = [int(option["count"]) for option in told.get("results", [])]
     if counts != wanted:

@@ -14,6 +14,7 @@ import aiohttp
 import orjson
 
 from chain.errors import NotAdmitted, describe
+from serving.authorities import HTTPS
 from serving.documents import BadDocument, parse_json
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
 
@@ -141,7 +142,7 @@ class RpcClient:
     def _open(self) -> aiohttp.ClientSession:
         # A call takes 180 µs of CPU with aiohttp, and 1,000 to 1,400 µs with httpx: docs/adr/0005.
         self._session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=self._connections_max, limit_per_host=self._per_host_max),
+            connector=aiohttp.TCPConnector(limit=self._connections_max, limit_per_host=self._per_host_max, ssl=HTTPS),
             headers=self._headers,
             cookie_jar=aiohttp.DummyCookieJar(),
             auto_decompress=False,  # guards against decompression bombs; compression is never requested

@@ -21,6 +21,7 @@ from chain.domain import Domain
 from chain.errors import PeerError, describe
 from chain.signing import SigningKey
 from node.p2p.policy import NetworkPolicy
+from serving.authorities import HTTPS
 from serving.documents import BadDocument, parse_json
 from serving.tasks import wait_at_most
 
@@ -80,7 +81,10 @@ class Discovery:
             return
         timeout = aiohttp.ClientTimeout(total=self._policy.bootnode_ms_max / 1000)
         async with aiohttp.ClientSession(
-            timeout=timeout, auto_decompress=False, skip_auto_headers=("Accept-Encoding",)
+            connector=aiohttp.TCPConnector(ssl=HTTPS),
+            timeout=timeout,
+            auto_decompress=False,
+            skip_auto_headers=("Accept-Encoding",),
         ) as client:
             while True:
                 self._wakeup.clear()

@@ -21,6 +21,7 @@ from node.storage.leveldb import LevelDB
 from psephos.helpers.backups import CHAIN, MANIFEST, Manifest, checksum, proven_head
 from psephos.helpers.options import config_file
 from psephos.helpers.progress import progress
+from serving.authorities import HTTPS
 from serving.files import SHARED, make_folder, sync_file, sync_folder, write_atomically
 from serving.keyfiles import read_secret
 from serving.settings import load_genesis
@@ -97,7 +98,12 @@ def _snapshot(config: NodeConfig) -> Iterator[dict[bytes, bytes]]:
     pieces = msgpack.Unpacker(max_buffer_size=0)  # no limit, as one value may be a whole block
     try:
         with httpx.stream(
-            "GET", f"{url}/snapshot", headers={"Authorization": SCHEME + token}, timeout=SILENCE_S_MAX, trust_env=False
+            "GET",
+            f"{url}/snapshot",
+            headers={"Authorization": SCHEME + token},
+            timeout=SILENCE_S_MAX,
+            trust_env=False,
+            verify=HTTPS,
         ) as answer:
             if answer.status_code != httpx.codes.OK:
                 raise CommandError(

@@ -21,6 +21,7 @@ from merkle.errors import InvalidProof
 from merkle.log import verify_consistency
 from psephos.helpers.output import Document, add_json, result
 from psephos.helpers.trust import add_trust_options, trusted_domain
+from serving.authorities import HTTPS
 from serving.documents import parse_json
 from serving.fetching import fetch
 from serving.files import write_atomically
@@ -70,7 +71,7 @@ def run(options: argparse.Namespace) -> int:
     if not re.search(r"/log/[^/]+$", url):
         url += "/log/anchors"
     state = options.state or Path(f"monitor-{url.rpartition('/')[2]}.json")
-    with httpx.Client(timeout=TIMEOUT_S, trust_env=False) as client:
+    with httpx.Client(timeout=TIMEOUT_S, trust_env=False, verify=HTTPS) as client:
         while True:
             with result(options) as document:  # with --every-s, one line of JSON for each check
                 code = _check_log(client, url, state, options, document)

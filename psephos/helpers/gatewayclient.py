@@ -10,6 +10,7 @@ import httpx
 from chain.errors import CommandError, as_command_error, describe
 from cluster.network import require
 from cluster.processes import ProcessTable
+from serving.authorities import HTTPS
 from serving.documents import parse_json
 from serving.fetching import fetch
 
@@ -41,7 +42,7 @@ class GatewayClient:
         headers = {"Prefer": f"wait={WAIT_S}"}
         if api_key is not None:
             headers["X-API-Key"] = api_key
-        self._http = httpx.Client(timeout=2 * WAIT_S, trust_env=False, headers=headers)
+        self._http = httpx.Client(timeout=2 * WAIT_S, trust_env=False, verify=HTTPS, headers=headers)
 
     def close(self) -> None:
         """Close the connection."""

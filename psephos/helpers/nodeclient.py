@@ -17,6 +17,7 @@ from chain.transaction import sign_transaction
 from cluster.network import NetworkLayout, load, require
 from cluster.processes import ProcessTable
 from light.following.rpc_client import ANSWER_BYTES_MAX, ANSWER_VALUES_MAX
+from serving.authorities import HTTPS
 from serving.documents import parse_json
 from serving.fetching import fetch
 
@@ -40,7 +41,7 @@ class NodeClient:
         """`network` supplies the names of accounts."""
         self.url = url
         self._names = {process.address: process.name for process in network or ()}
-        self._http = httpx.Client(timeout=TIMEOUT_S, trust_env=False)
+        self._http = httpx.Client(timeout=TIMEOUT_S, trust_env=False, verify=HTTPS)
 
     def close(self) -> None:
         """Close the connection."""
