@@ -50,18 +50,7 @@ class GatewayClient:
 
     def get(self, path: str) -> dict[str, Any]:
         """Send a GET request and return the answer."""
-        try:
-            return self._ask("GET", path, None)
-        except GatewayFault as fault:
-            if fault.status != httpx.codes.FORBIDDEN or "X-API-Key" not in self._http.headers:
-                raise
-            key = self._http.headers.pop("X-API-Key")  # it lacks the scope `read`, which a public call does not need
-            try:
-                return self._ask("GET", path, None)
-            except GatewayFault as plain:
-                raise (fault if plain.status == httpx.codes.UNAUTHORIZED else plain) from None
-            finally:
-                self._http.headers["X-API-Key"] = key
+        return self._ask("GET", path, None)
 
     def send(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
         """Send a POST request and return the answer, even if the change is not final."""
