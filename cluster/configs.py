@@ -87,7 +87,14 @@ ballots_max = 500             # the maximum number of ballots in one transaction
 [limits]
 wait_s = 2.0                  # how long requests without `Prefer: wait=SECONDS` wait for finality
 
-{monitoring}{validators}"""
+{callbacks}{monitoring}{validators}"""
+
+# Only for containers. Elsewhere the default is right, and operators append this table themselves.
+_CALLBACKS = """\
+[callbacks]
+secret = {secret}   # signs callbacks; all gateways of a network share it
+
+"""
 
 _MONITORING = """\
 [log]
@@ -161,7 +168,7 @@ def _node(network: NetworkLayout, process: Process, *, is_trustee: bool) -> str:
 
 
 def secrets_folder(network: NetworkLayout, process: Process) -> str:
-    """The folder of the gateway's key and secret, relative to the gateway's own folder; empty outside containers.
+    """The folder of the gateway's key and secrets, relative to the gateway's own folder; empty outside containers.
 
     In containers, the secrets have their own read-only volume, because the data volume is writable and gets backed up.
     """
@@ -177,11 +184,13 @@ def _gateway(network: NetworkLayout, process: Process) -> str:
         )
         for validator in network.of_kind("validator")
     )
+    secrets = secrets_folder(network, process)
     return _COMMON.format(prefix="PSEPHOS_GATEWAY", example="PSEPHOS_GATEWAY_BATCH__GATHER_MS") + _GATEWAY.format(
         **_shared(network, process),
-        key=_text(f"{secrets_folder(network, process)}gateway.key"),
-        secret=_text(f"{secrets_folder(network, process)}master.secret"),
+        key=_text(f"{secrets}gateway.key"),
+        secret=_text(f"{secrets}master.secret"),
         auto_create="true" if network.dev else "false",
+        callbacks=_CALLBACKS.format(secret=_text(f"{secrets}callback.secret")) if network.containers else "",
         validators=validators,
     )
 

@@ -28,7 +28,7 @@ from serving.keyfiles import create_key
 from serving.settings import ConfigError, load_genesis
 
 KEY_FILES = {"validator": "node.key", "observer": "node.key", "gateway": "gateway.key"}
-SECRET_FILE = "master.secret"  # nosec B105 # the name of a file
+SHARED_SECRETS = ("master.secret", "callback.secret")  # the files that are the same at all gateways of a network
 # Only development networks have this key file, which is for programs that use the client library.
 # The key's account has the same rights as a gateway.
 CLIENT_KEY_FILE = "client.key"
@@ -45,7 +45,7 @@ DEV_BALANCE_WEI = 1_000_000 * 10**18  # the balance of each test account of a de
 def new_keys(folder: Path, kind: str, password: bytes | None = None) -> str:
     """Make a process's key in `folder`, and return its address (0x-hex). With a password, the key file is a keystore.
 
-    A gateway also gets a master secret, unless the folder has one: all gateways of a network share the same secret.
+    A gateway also gets each of SHARED_SECRETS that the folder lacks.
     Raises CommandError if the folder has a key already.
     """
     make_folder(folder, mode=SHARED)
@@ -60,9 +60,10 @@ def new_keys(folder: Path, kind: str, password: bytes | None = None) -> str:
 
 
 def finish_gateway(folder: Path) -> None:
-    """Make the master secret beside a gateway's key, unless the folder has one."""
-    if not (folder / SECRET_FILE).exists():
-        write_atomically(folder / SECRET_FILE, f"0x{secrets.token_hex(32)}\n", mode=0o600)
+    """Make the secrets beside a gateway's key. One that is there is kept: it may be a copy of another gateway's."""
+    for name in SHARED_SECRETS:
+        if not (folder / name).exists():
+            write_atomically(folder / name, f"0x{secrets.token_hex(32)}\n", mode=0o600)
 
 
 def join(folder: Path, kind: str, address: str, genesis_file: Path) -> None:
@@ -146,7 +147,7 @@ def create(
     write_atomically(unfinished, dump(network))
     if keys:
         processes: list[Process] = []
-        shared = b""  # the first gateway's master secret
+        shared: dict[str, bytes] = {}  # the first gateway's secrets
         for process in network:
             if process.kind != "bootnode":
                 folder = data_dir / process.name
@@ -156,8 +157,9 @@ def create(
                 (folder / KEY_FILES[process.kind]).unlink(missing_ok=True)
                 process = replace(process, address=new_keys(folder, process.kind))
                 if process.kind == "gateway":
-                    shared = shared or (folder / SECRET_FILE).read_bytes()
-                    write_atomically(folder / SECRET_FILE, shared, mode=0o600)
+                    shared = shared or {name: (folder / name).read_bytes() for name in SHARED_SECRETS}
+                    for name, secret in shared.items():
+                        write_atomically(folder / name, secret, mode=0o600)
             processes.append(process)
         network = replace(network, processes=tuple(processes))
     client = _client_key(data_dir, network) if keys else ""

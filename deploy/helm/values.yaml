@@ -29,7 +29,7 @@ bootnode:
 gateway:
   first: 1
   count: 2              # with two gateways, a restart causes no downtime
-  keys: gateway-keys    # a Secret with gateway-1.key, gateway-2.key … and the master.secret that they share
+  keys: gateway-keys    # a Secret with gateway-1.key, gateway-2.key …, their master.secret and, optionally, callback.secret
   rewind: false         # only after blocks were lost: see docs/KUBERNETES.md
   env: {}
   storage: {size: 10Gi, class: ""}

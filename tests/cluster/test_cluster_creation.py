@@ -16,13 +16,14 @@ from chain.genesis import domain_of, parse_genesis
 from cluster.configs import render
 from cluster.creation import DEV_BALANCE_WEI, create, new_keys, reconfigure
 from cluster.network import FILE, NetworkLayout, Ports, dump, load, local_network, parse
+from gateway.config import GatewayConfig
 from gateway.config import load_config as load_gateway
 from node.config import load_config
 from node.rpc.dev_accounts import MNEMONIC
 from node.storage.guardfile import GuardFile
 from psephos.cli import main
-from serving.keyfiles import load_key
-from serving.settings import load_genesis
+from serving.keyfiles import load_key, read_secret
+from serving.settings import load_genesis, load_settings
 
 
 def blank(validators: int = 3, *, dev: bool = True, containers: bool = False) -> NetworkLayout:
@@ -68,8 +69,8 @@ def test_every_folder_is_self_contained(made: tuple[Path, NetworkLayout]) -> Non
 
 def test_secret_files_are_readable_only_by_their_owner(made: tuple[Path, NetworkLayout]) -> None:
     data_dir, _ = made
-    secret_files = [*data_dir.rglob("*.key"), *data_dir.rglob("master.secret")]
-    assert len(secret_files) == 6
+    secret_files = [*data_dir.rglob("*.key"), *data_dir.rglob("*.secret")]
+    assert len(secret_files) == 7
     for path in secret_files:
         assert stat.S_IMODE(path.stat().st_mode) == 0o600
         assert len(bytes.fromhex(path.read_text().strip().removeprefix("0x"))) == 32
@@ -164,13 +165,13 @@ def test_interrupted_creation_can_be_repeated(tmp_path: Path) -> None:
 
 def test_a_key_is_never_replaced(tmp_path: Path) -> None:
     address = new_keys(tmp_path, "gateway")
-    secret = (tmp_path / "master.secret").read_text()
+    secrets = {name: (tmp_path / name).read_text() for name in ("master.secret", "callback.secret")}
     with pytest.raises(CommandError, match="exists already"):
         new_keys(tmp_path, "gateway")
     assert "0x" + load_key(tmp_path / "gateway.key").address.hex() == address
     (tmp_path / "gateway.key").unlink()
     new_keys(tmp_path, "gateway")
-    assert (tmp_path / "master.secret").read_text() == secret
+    assert {name: (tmp_path / name).read_text() for name in secrets} == secrets
 
 
 def test_reconfigure_changes_ports_and_keeps_keys(made: tuple[Path, NetworkLayout]) -> None:
@@ -309,9 +310,21 @@ def test_evm_gas_and_alloc_reach_genesis_and_cannot_change(tmp_path: Path, capsy
     assert "without some accounts" in refusal("up", "--evm")
 
 
-def test_gateways_share_their_secret_and_no_election_waits_for_the_client(tmp_path: Path) -> None:
+def test_gateways_have_their_own_ports_and_no_election_waits_for_the_client(tmp_path: Path) -> None:
     network = create(tmp_path, local_network(3, Ports(), chain_id=1, dev=True, block_interval_ms=100, gateways=2))
     assert [(one.name, one.port) for one in network.of_kind("gateway")] == [("gateway", 8000), ("gateway-2", 8004)]
-    assert len({(tmp_path / name / "master.secret").read_text() for name in ("gateway", "gateway-2")}) == 1
     genesis = load_genesis(tmp_path / "genesis.json")
     assert [genesis.names[address] for address in genesis.clients] == ["client"]
+
+
+@pytest.mark.parametrize("containers", [False, True])
+def test_the_gateways_of_a_new_network_share_their_secrets(tmp_path: Path, containers: bool) -> None:
+    network = local_network(3, Ports(), chain_id=1, dev=True, block_interval_ms=100, gateways=3, containers=containers)
+    found = []
+    for gateway in create(tmp_path, network).of_kind("gateway"):
+        config = load_settings(GatewayConfig, tmp_path / gateway.name / "gateway.toml")
+        assert config.callbacks.secret.parent == config.master_secret.parent
+        found.append((read_secret(config.master_secret, "master"), read_secret(config.callbacks.secret, "callbacks'")))
+    ((master_secret, callback_secret),) = set(found)
+    assert len(found) == 3
+    assert master_secret != callback_secret, "the receivers of callbacks know the second"

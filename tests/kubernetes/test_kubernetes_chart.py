@@ -1,5 +1,6 @@
 """Checks the Helm chart in deploy/helm with files from `psephos genesis` and with the real settings loaders."""
 
+import os
 import re
 import shutil
 import subprocess
@@ -128,6 +129,40 @@ def test_user_variables_override_the_charts_defaults(network: Path) -> None:
     container = pod_of(objects["StatefulSet", "validator"])["spec"]["containers"][0]
     binds = [variable["value"] for variable in container["env"] if variable["name"] == "PSEPHOS_NODE_METRICS__BIND"]
     assert binds == ["127.0.0.1:9700"]
+
+
+@pytest.mark.slow
+def test_gateways_take_the_callback_secret_of_the_keys_only_if_it_is_there(
+    network: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    spec = pod_of(render(network, "gateway.keys=ours")["StatefulSet", "gateway"])["spec"]
+    (container,) = spec["containers"]
+    (volume,) = (one for one in spec["volumes"] if one.get("secret", {}).get("optional"))
+    (mount,) = (one for one in container["volumeMounts"] if one["name"] == volume["name"])
+    (item,) = volume["secret"]["items"]
+    assert (volume["secret"]["secretName"], item["key"]) == ("ours", "callback.secret")
+    assert "subPath" not in mount, "Kubernetes would make a folder of a missing key"
+    (tmp_path / "psephos").write_text('#!/bin/sh\necho "$@"; env\n')
+    (tmp_path / "psephos").chmod(0o755)
+    config = tmp_path / "gateway.toml"
+    config.write_text((network / FILES["gatewayConfig"]).read_text() + '[callbacks]\nhosts = ["factory"]\n')
+    monkeypatch.setenv("PSEPHOS_GATEWAY_ALLOW_ANONYMOUS", "true")
+
+    def secret_in_use() -> Path:
+        words = [word.replace(mount["mountPath"], str(tmp_path / "mounted")) for word in container["command"]]
+        path = {"PATH": f"{tmp_path}:{os.defpath}"}
+        arguments, *variables = subprocess.check_output(words + container["args"], env=path, text=True).splitlines()
+        assert arguments.split() == container["args"]
+        for variable in (one for one in variables if one.startswith("PSEPHOS")):
+            monkeypatch.setenv(*variable.split("="))
+        callbacks = load_gateway(config).callbacks
+        assert callbacks.hosts == ("factory",)
+        return callbacks.secret
+
+    (tmp_path / "mounted").mkdir()
+    assert secret_in_use() == tmp_path / "callback.secret"
+    (tmp_path / "mounted" / item["path"]).touch()
+    assert secret_in_use() == tmp_path / "mounted" / item["path"]
 
 
 def test_every_pod_is_locked_down(network: Path) -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from chain.contracts import trustees
 from psephos.cli import main
-from serving.files import write_atomically
+from serving.files import delete, write_atomically
 from tests.power.disk import Disk
 from tests.power.tree import LOSSES, Loss
 from tests.support.organiser import Organiser, in_process
@@ -92,7 +92,8 @@ def test_a_gateway_starts_again(disk: Disk, cluster: Cluster, loss: Loss) -> Non
         return Organiser(cluster, 1).vote(voter_id=str(next(voters)), choice=0).status_code == 200
 
     in_process(None, "init", "--dev", *cluster.up_arguments[1:])
-    config = cluster.data_dir / "gateway" / "gateway.toml"  # with callbacks, the first start makes their secret
+    config = cluster.data_dir / "gateway" / "gateway.toml"
+    delete(config.with_name("callback.secret"))  # with callbacks, the first start makes it again
     write_atomically(config, config.read_text() + '[callbacks]\nhosts = ["127.0.0.1:9"]\n')
     voters = itertools.count()
     with running("node", cluster.data_dir / "validator-1", lambda: has_made_a_key(cluster)):

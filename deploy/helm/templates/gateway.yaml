@@ -10,6 +10,7 @@ volumeMounts:
   - {name: configuration, mountPath: /network/gateway/genesis.json, subPath: genesis.json}
   - {name: keys, mountPath: /network/gateway/gateway.key, subPathExpr: $(PSEPHOS_GATEWAY_NAME).key, readOnly: true}
   - {name: keys, mountPath: /network/gateway/master.secret, subPath: master.secret, readOnly: true}
+  - {name: callback-secret, mountPath: /network/gateway-secrets, readOnly: true}
 {{- end }}
 
 {{- with .Values.gateway }}
@@ -44,6 +45,15 @@ spec:
       {{- end }}
       containers:
         - name: gateway
+          # Without a callback.secret in the keys' Secret, the gateway goes on with the one on its volume.
+          command:
+            - sh
+            - -c
+            - |
+              shared=/network/gateway-secrets/callback.secret
+              if [ -f "$shared" ]; then export PSEPHOS_GATEWAY_CALLBACKS__SECRET="${PSEPHOS_GATEWAY_CALLBACKS__SECRET:-$shared}"; fi
+              exec psephos "$@"
+            - sh
           args: [gateway, --config, /network/gateway/gateway.toml]
           {{- include "container" $ | nindent 10 }}
           ports: [{name: http, containerPort: 8000}, {name: metrics, containerPort: 9700}]
@@ -51,6 +61,8 @@ spec:
       volumes:
         {{- include "volumes" $ | nindent 8 }}
         - {name: keys, secret: {secretName: {{ .keys }}, defaultMode: 0400}}
+        - name: callback-secret
+          secret: {secretName: {{ .keys }}, defaultMode: 0400, optional: true, items: [{key: callback.secret, path: callback.secret}]}
   volumeClaimTemplates: {{- include "claim" .storage | nindent 4 }}
 ---
 apiVersion: policy/v1
