@@ -33,7 +33,7 @@ from gateway.problems import refused
 from light.checking.proofs import FinalBlock
 from light.checking.records import Anchor, Refusal, anchor_call
 from light.following.follower import Follower
-from light.following.history import History
+from light.following.loss_watch import LossWatch
 from light.following.overrides import load_overrides
 from light.following.pool import NoValidator, Pool, ValidatorNode
 from light.following.rpc_client import RpcClient
@@ -111,7 +111,7 @@ class Gateway:
             wants_blocks=lambda: self.sender.wants_blocks,
         )
         forks = Forks(config.state.parent, AT_A_FORK) if journal else Forks(None, AT_A_FORK_IN_MEMORY)
-        self.history = History(self.pool, self.follower, forks)
+        self.loss_watch = LossWatch(self.pool, self.follower, forks)
         self.chain = ChainReader(self.pool, self.follower)
         self.auditor = Auditor(self.pool, self.follower, self.domain, state.checked)
         self.sender: Sender = Sender(
@@ -166,12 +166,12 @@ class Gateway:
         """Recover the journal's records, and start, even if no validator answers. Raises JournalCorrupt."""
         if self.journal is not None:
             self.publications.load()
-            self.history.forks.remind()
-            self.history.remember(*self.journal.trails(), *self.publications.trails())
-            self.journal.delete_only_if(lambda: self.history.is_backed and self.outbox.delivery.newer is None)
+            self.loss_watch.forks.remind()
+            self.loss_watch.remember(*self.journal.trails(), *self.publications.trails())
+            self.journal.delete_only_if(lambda: self.loss_watch.is_backed and self.outbox.delivery.newer is None)
         self.outbox.recover(Prerequisites(self.chain, self.elections, self.outbox, self.address).wait)
         # Probe first: otherwise the first callers would be told that there is no quorum.
-        await wait_at_most(FIRST_PROBE_S, self.history.meet())
+        await wait_at_most(FIRST_PROBE_S, self.loss_watch.meet())
         await self.pool.start()
         self.follower.watchers.append(self._note_head)
         await self.follower.start()
@@ -232,7 +232,7 @@ class Gateway:
 
     def meaning(self, level: int) -> str:
         """The present level in words."""
-        return STOPPED[self.history.status] if level == 3 and self.history.status else self._levels[level]
+        return STOPPED[self.loss_watch.status] if level == 3 and self.loss_watch.status else self._levels[level]
 
     def level_fields(self) -> Degradation:
         """The `level` of degradation for an answer. At level 3 and above, there is also a `warning`."""

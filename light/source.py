@@ -8,7 +8,7 @@ from chain.genesis import Genesis, domain_of
 from chain.override import Override
 from light.following.agreed import AgreedChain, find_agreed
 from light.following.follower import Follower
-from light.following.history import History, Trail
+from light.following.loss_watch import LossWatch, Trail
 from light.following.pool import NoValidator, Pool, ValidatorNode
 from light.following.rpc_client import RpcClient
 from light.reading.reads import ChainReader
@@ -54,18 +54,18 @@ class Source:
             await self._rpc.close()
 
     @contextlib.asynccontextmanager
-    async def running(self, forks: Forks | None = None, remembered: Sequence[Trail] = ()) -> AsyncIterator[History]:
+    async def running(self, forks: Forks | None = None, remembered: Sequence[Trail] = ()) -> AsyncIterator[LossWatch]:
         """Follow the network inside the `with` block. If no validator can be reached, wait for one.
 
         No validator is followed that has another block in the place of a `remembered` one. It is reported to `forks`.
         """
-        history = History(self.pool, self.follower, forks or Forks(None, NEXT_STEP))
-        history.remember(*remembered)
-        await history.meet()
+        loss_watch = LossWatch(self.pool, self.follower, forks or Forks(None, NEXT_STEP))
+        loss_watch.remember(*remembered)
+        await loss_watch.meet()
         await self.pool.start()
         await self.follower.start()
         try:
-            yield history
+            yield loss_watch
         finally:
             await self.follower.stop()
             await self.pool.stop()

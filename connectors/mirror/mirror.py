@@ -61,12 +61,12 @@ class Mirror:
         Raises MirrorError, or StoreNotFound if the first attempt finds no database, since the URL may be wrong.
         """
         try:
-            async with self._source.running(self.forks) as history:
+            async with self._source.running(self.forks) as loss_watch:
                 for attempt in itertools.count():
                     try:
                         if (last := await self._store.open(self._source.domain)) is not None:
                             header = decode_header(last)
-                            history.remember([(header.number, header.hash)])
+                            loss_watch.remember([(header.number, header.hash)])
                             await self._source.pool.probe_all()
                         await self._follow(last)
                         return

@@ -20,7 +20,7 @@ from light.checking.publication import (
     publication_document,
 )
 from light.checking.receipt import InvalidReceipt
-from light.following.history import Trail
+from light.following.loss_watch import Trail
 from light.reading.reads import ChainReader
 from serving.files import make_folder, write_atomically
 

@@ -40,13 +40,13 @@ async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
     head = gateway.follower.head.header
     shown: answers.ReadyAnswer = {
         "ready": is_ready,
-        "status": gateway.history.status or ("ready" if is_ready else "not_ready"),
+        "status": gateway.loss_watch.status or ("ready" if is_ready else "not_ready"),
         "level": level,
         "meaning": "stopping" if stopping else gateway.meaning(level),
         "validators": gateway.pool.taking_part(),
         "height": head.number,
         "block_hash": "0x" + head.hash.hex(),
         "journal_depth": gateway.outbox.pending_count,
-        "concerns": [*gateway.history.concerns(), *gateway.concerns.sentences()],
+        "concerns": [*gateway.loss_watch.concerns(), *gateway.concerns.sentences()],
     }
     return answer(shown, 200 if is_ready else 503)

@@ -28,7 +28,7 @@ from gateway.outbox.format import (
 )
 from gateway.outbox.kind import Kind
 from gateway.outbox.segments import Replay, Replayed, Segments, segment_name
-from light.following.history import Trail
+from light.following.loss_watch import Trail
 from serving.batcher import Batcher, BatchFailed
 from serving.tasks import call_later
 

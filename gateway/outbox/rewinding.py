@@ -15,7 +15,7 @@ from gateway.outbox.format import Accepted, Start, encode_start, frame
 from gateway.outbox.journal import newer_in_spool
 from gateway.outbox.segments import Replayed, Segments, copy_events, segment_name
 from light.checking.records import Refusal
-from light.following.history import BlockId, Trail
+from light.following.loss_watch import BlockId, Trail
 from serving.files import write_atomically
 
 WITHDRAWN = Refusal.unnamed("it was meant for a history that is lost")

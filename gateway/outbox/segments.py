@@ -27,7 +27,7 @@ from gateway.outbox.format import (
 )
 from light.checking.records import Location, Refusal
 from light.following.follower import JUMP_HEIGHTS
-from light.following.history import BlockId, Trail
+from light.following.loss_watch import BlockId, Trail
 
 SEGMENT_BYTES = 32 << 20
 SEGMENTS_KEPT = 2

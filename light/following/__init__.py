@@ -3,7 +3,7 @@
 - `pool` chooses a validator, and `rpc_client` calls it.
 - `follower` keeps a verified head; `walk` visits every block instead. `overrides` reads the files that replace a set
   of validators.
-- `history` notices a lost block: it compares the blocks that this process remembers with the validators'. `agreed`
+- `loss_watch` notices a lost block: it compares the blocks that this process remembers with the validators'. `agreed`
   finds the chain that they have now, and `publication_files` sets aside the publications of lost blocks.
 - `traces` merges what validators say that they saw of consensus. This alone cannot be proven.
 

@@ -11,7 +11,7 @@ from chain.override import OverrideError
 from light.checking.proofs import NotProven, VerifiedHead
 from light.checking.validator_sets import ValidatorSets
 from light.following.follower import Follower
-from light.following.history import BlockId, Trail, count_shared
+from light.following.loss_watch import BlockId, Trail, count_shared
 from light.following.pool import NoValidator, Pool, Validator
 from light.following.rpc_client import RpcFailure, ValidatorRefusal, gather_answers
 

@@ -99,7 +99,7 @@ class Validator:
     busy: int = 0  # calls under way
     recent: deque[bool] = field(default_factory=lambda: deque(maxlen=PROBE_RESULTS_KEPT))  # True: a probe was answered
     faults: int = 0  # how often this validator served an invalid block, or withheld a block
-    lacks: bool = False  # it does not have all the blocks that this process remembers: see `light.following.history`
+    lacks: bool = False  # it does not have all the blocks that this process remembers: see `light.following.loss_watch`
     is_forked: bool = False  # it even has another certified block in the place of one, so it is only probed
 
 

@@ -39,7 +39,7 @@ WAIT = {"Prefer": "wait=20"}
 
 @pytest.fixture(autouse=True)
 def soon_ahead_and_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("light.following.history.AHEAD_AFTER_S", 0.2)
+    monkeypatch.setattr("light.following.loss_watch.AHEAD_AFTER_S", 0.2)
     monkeypatch.setattr("gateway.outbox.segments.SMALL_SEGMENTS_KEPT", 3)
 
 
@@ -53,7 +53,7 @@ async def create(api: Caller, id_: int, **more: object) -> None:
 
 
 async def becomes(gateway: Gateway, status: str) -> None:
-    await until(lambda: (gateway.history.status, bool(gateway.pool.doubt)) == (status, bool(status)), status, 30)
+    await until(lambda: (gateway.loss_watch.status, bool(gateway.pool.doubt)) == (status, bool(status)), status, 30)
 
 
 async def delivers(gateway: Gateway) -> None:
@@ -133,7 +133,7 @@ async def test_forked_gateway_confirms_nothing_and_sends_nothing(
     assert "wrong data" not in caplog.text
     network.kill_all()
     async with network.gateway() as (gateway, api):
-        assert (gateway.history.status, (await vote(api, "lost", wait=0))["status"]) == ("forked", "pending")
+        assert (gateway.loss_watch.status, (await vote(api, "lost", wait=0))["status"]) == ("forked", "pending")
     before = files_of(network.folder / "gateway")
     network.proxies[0].alive = True
     with pytest.raises(NoValidator, match="no quorum"):
@@ -149,7 +149,7 @@ async def test_ahead_ends_by_itself(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         await becomes(gateway, "ahead")
         statuses = [(await vote(api, voter, wait=0))["status"] for voter in ("kept", "lost", "new")]
-        assert (statuses, gateway.history.forks.open) == (["confirmed", "pending", "pending"], ())
+        assert (statuses, gateway.loss_watch.forks.open) == (["confirmed", "pending", "pending"], ())
         network.node = node
         for proxy in network.proxies:
             proxy.behind = url
@@ -217,7 +217,7 @@ async def test_rewind_keeps_the_order_also_in_a_second_recovery(network: Network
             assert calls(network, shared)[:6] == ["create", "changeRoll", "castBatch", "anchor", "closeAt", "castBatch"]
             assert calls(network, shared).count("delivered") == 1
             assert (await api.get("/log/2/head")).json()["log"]["root"] == root
-            assert (gateway.history.status, gateway.history.forks.open) == ("", ())
+            assert (gateway.loss_watch.status, gateway.loss_watch.forks.open) == ("", ())
 
 
 @pytest.mark.parametrize(
@@ -277,13 +277,13 @@ async def test_one_validator_with_another_history_stops_nobody(network: Network)
     await network.lose_blocks(shared, (1, 2))
     network.go_on(2)
     async with network.gateway("fresh") as (gateway, api):
-        await until(lambda: gateway.history.forks.open, "the fork is named")
+        await until(lambda: gateway.loss_watch.forks.open, "the fork is named")
         assert [(await vote(api, "fresh"))[name] for name in ("status", "level")] == ["confirmed", 2]
     await rewind(network)
     async with network.gateway() as (gateway, api):
         assert (await vote(api, "lost"))["status"] == "confirmed"
         await until(lambda: gateway.pool.validators[0].is_forked, "the loser is left out")
-        assert gateway.history.forks.open == (), "this one has accepted the fork"
+        assert gateway.loss_watch.forks.open == (), "this one has accepted the fork"
 
 
 async def test_rewind_and_receipts_obey_an_override(network: Network, tmp_path: Path) -> None:
@@ -317,7 +317,7 @@ async def test_a_claim_without_a_certificate_is_no_fork(network: Network) -> Non
         proxy.tamper = lambda _, told: told | {"blockHash": "0x" + "11" * 32} if isinstance(told, dict) else told
     async with network.gateway() as (gateway, _):
         await gateway.pool.probe_all()
-        assert (gateway.history.forks.open, gateway.pool.is_forked) == ((), False)
+        assert (gateway.loss_watch.forks.open, gateway.pool.is_forked) == ((), False)
 
 
 async def test_ballots_wait_for_the_gateway_that_created_their_election(
@@ -416,7 +416,7 @@ async def test_liar_with_a_great_height_and_another_hash_is_not_waited_for(netwo
     network.proxies[0].tamper = lambda method, told: told | lies[method] if told and method in lies else told
     async with network.gateway() as (gateway, _):
         await until(lambda: gateway.follower.caught_up, "the follower has caught up", 20)
-        assert (gateway.history.status, gateway.history.forks.open) == ("", ())
+        assert (gateway.loss_watch.status, gateway.loss_watch.forks.open) == ("", ())
 
 
 @pytest.mark.parametrize("end", [("close", 2), ("closeAt", 2, 9), ("cancel", 2)])

@@ -56,7 +56,7 @@ class _Seen:
     fork: Fork | None = None
 
 
-class History:
+class LossWatch:
     """The blocks that a process remembers, and whether the validators have them. Create it before the first probe."""
 
     def __init__(self, pool: Pool, follower: Follower, forks: Forks) -> None:
