@@ -203,11 +203,11 @@ class BlockchainClient:
     async def _unless_forked(self, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Make a call. Raises ClientError instead if the client is on the losing side of a fork, before or after it."""
         pool = (await self._ensure_gateway()).pool
-        if not pool.is_forked:
+        if not pool.verdict.is_forked:
             result = await call()
-            if not pool.is_forked:
+            if not pool.verdict.is_forked:
                 return result
-        raise ClientError(pool.doubt)
+        raise ClientError(pool.verdict.doubt)
 
     async def __aenter__(self) -> Self:
         await self.start()

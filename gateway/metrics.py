@@ -61,7 +61,7 @@ async def fill(page: Page, gateway: Gateway, calls: Calls, guard: ConnectionGuar
     head, now_s = gateway.follower.head.header, time.time()
     page.put(INFO, 1, VERSION, "gateway", gateway.config.name, "0x" + gateway.address.hex())
     page.put(LEVEL, gateway.level())
-    page.put(FORK_DETECTED, bool(gateway.loss_watch.forks.open) or gateway.pool.is_forked)
+    page.put(FORK_DETECTED, bool(gateway.loss_watch.forks.open) or gateway.pool.verdict.is_forked)
     page.put(HEIGHT, head.number)
     page.put(HEAD_TIME, head.timestamp)
     for validator in gateway.pool.validators:

@@ -5,6 +5,8 @@ import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
+from enum import IntEnum
+from typing import NamedTuple
 
 from chain.genesis import domain_of
 from gateway.anchors.callback_files import drop_messages
@@ -108,21 +110,43 @@ def _is_delivered(record: Accepted) -> bool:
     return _called(record, "delivered") is not None
 
 
+class _Side(IntEnum):
+    BEFORE = -1
+    AT = 0
+    BEHIND = 1
+
+
+class _Place(NamedTuple):
+    """A place in the order of delivery: at, just before or just behind the `position` of a record in the first one."""
+
+    position: int
+    side: _Side
+
+
 def _in_order(records: Sequence[Accepted]) -> list[Accepted]:
     """Move each `close` and `cancel` behind the ballots of its election that were delivered after it.
 
     Move each `create` before them: one that was repeated after a crash has the block of its repeat.
     """
-    cast = [(BallotKind.decode(one.data).election, at) for at, one in enumerate(records) if one.kind == BallotKind.name]
-    first, last = dict(reversed(cast)), dict(cast)
+    first_ballot: dict[int, int] = {}  # positions, by election
+    last_ballot: dict[int, int] = {}
+    for position, record in enumerate(records):
+        if record.kind == BallotKind.name:
+            election = BallotKind.decode(record.data).election
+            first_ballot.setdefault(election, position)
+            last_ballot[election] = position
 
-    def place(at: int) -> float:
-        if (id_ := _called(records[at], "create")) is not None:
-            return min(at, first.get(id_, at) - 0.25)
-        id_ = _called(records[at], "close", "closeAt", "cancel")
-        return at if id_ is None else max(at, last.get(id_, -1) + 0.5)
+    def place(position: int) -> _Place:
+        own = _Place(position, _Side.AT)
+        created = _called(records[position], "create")
+        if created in first_ballot:
+            return min(own, _Place(first_ballot[created], _Side.BEFORE))
+        ended = _called(records[position], "close", "closeAt", "cancel")
+        if ended in last_ballot:
+            return max(own, _Place(last_ballot[ended], _Side.BEHIND))
+        return own
 
-    return [records[at] for at in sorted(range(len(records)), key=place)]
+    return [records[position] for position in sorted(range(len(records)), key=place)]
 
 
 def _report(loss: Loss, records: Sequence[Accepted], missing: tuple[float, float] | None) -> RewindResult:

@@ -125,7 +125,7 @@ class Gateway:
         )
         self.outbox = Outbox(journal, self.sender, self.chain, config.limits)
         self.outbox.register(CallKind(self.chain))
-        self.callbacks = Callbacks(config.callbacks, lambda: bool(self.pool.doubt))
+        self.callbacks = Callbacks(config.callbacks, lambda: not self.pool.verdict.may_confirm())
         self.publications = Publications(config.publications, self.domain)
         self.anchors = AnchorService(
             self.outbox, self.pool, self.chain, self.domain, config.anchors, self.callbacks, self.publications
@@ -168,7 +168,7 @@ class Gateway:
             self.publications.load()
             self.loss_watch.forks.remind()
             self.loss_watch.remember(*self.journal.trails(), *self.publications.trails())
-            self.journal.delete_only_if(lambda: self.loss_watch.is_backed and self.outbox.delivery.newer is None)
+            self.journal.delete_only_if(lambda: self.pool.verdict.is_backed and self.outbox.delivery.newer is None)
         self.outbox.recover(Prerequisites(self.chain, self.elections, self.outbox, self.address).wait)
         # Probe first: otherwise the first callers would be told that there is no quorum.
         await wait_at_most(FIRST_PROBE_S, self.loss_watch.meet())
@@ -228,11 +228,12 @@ class Gateway:
             return 4 if self.journal.storage is Storage.SPOOL else 5
         # A stalled sender also means level 3. Validators that cannot reach each other still answer this gateway's
         # probes, although they cannot finalise blocks.
-        return 3 if self.sender.stalled or self.pool.doubt else self.pool.level()
+        return 3 if self.sender.stalled or not self.pool.verdict.may_confirm() else self.pool.level()
 
     def meaning(self, level: int) -> str:
         """The present level in words."""
-        return STOPPED[self.loss_watch.status] if level == 3 and self.loss_watch.status else self._levels[level]
+        status = self.pool.verdict.status
+        return STOPPED[status] if level == 3 and status else self._levels[level]
 
     def level_fields(self) -> Degradation:
         """The `level` of degradation for an answer. At level 3 and above, there is also a `warning`."""
@@ -311,7 +312,7 @@ class Gateway:
             await asyncio.sleep(SAVE_INTERVAL_S)
             await self._refresh_tallies()
             try:
-                if not self.pool.doubt:  # else an election that has ended may be open again
+                if self.pool.verdict.may_confirm():  # else an election that has ended may be open again
                     await self.elections.erase_old_keys()
             except OSError as error:
                 log.warning("an election's key cannot be erased: %s", error)

@@ -68,7 +68,9 @@ class Forks:
         try:
             self._write(self.open, self.accepted)
         except OSError as error:
-            log.warning("cannot write %s, so a restart will forget the next error: %s", self._path, error)
+            log.warning(
+                "cannot write %s (%s), so a restart would forget a fork. Mend the disk first", self._path, error
+            )
 
     def accept(self, *others: Fork) -> None:
         """Durably accept all open forks, and `others`, which replace the same ones seen from the other side.

@@ -109,8 +109,8 @@ class Mirror:
 
     def _end_at_fork(self) -> None:
         """A mirror that somebody waits for raises MirrorError. Any other stays, so that its alert fires."""
-        if self._until is not None and self._source.pool.is_forked:
-            raise MirrorError(self._source.pool.doubt)
+        if self._until is not None and self._source.pool.verdict.is_forked:
+            raise MirrorError(self._source.pool.verdict.doubt)
 
     async def _write(self, rows: Rows, newest_s: int) -> None:
         await self._store.write(rows)
@@ -131,7 +131,7 @@ class Mirror:
         # The follower must reach this block before it knows the validators of the next block.
         while not await follower.wait_for(header.number, WAIT_S):
             self._end_at_fork()
-            if not self._source.pool.is_forked:
+            if not self._source.pool.verdict.is_forked:
                 log.warning("⚠ waiting until the network has block %d, the last one in the database", header.number)
         return Walk(self._source.pool, follower, header)
 

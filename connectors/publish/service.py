@@ -50,11 +50,12 @@ async def publish(
         remembered += [[block] for _, block in islice(published_blocks(config.folder, source.domain), 1)]
         async with (
             serve_metric(config.metrics, "publisher", AFFORDABLE, lambda: publisher.affordable, forks),
-            source.running(forks, remembered) as loss_watch,
+            source.running(forks, remembered),
         ):
             while True:
                 before = said
-                said = _STOPPED[loss_watch.status] if source.pool.doubt else await publisher.step(time.time())
+                verdict = source.pool.verdict
+                said = await publisher.step(time.time()) if verdict.may_confirm() else _STOPPED[verdict.status]
                 if said != before:
                     log.info("%s", said)
                     documents = sorted(config.folder.glob("*.json"))  # each new publication is news, too

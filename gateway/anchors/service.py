@@ -343,7 +343,7 @@ class AnchorService:
             self._completed = await self._chain.anchor_count()
         except NoValidator:
             stale = True
-            if self._pool.doubt:
+            if not self._pool.verdict.may_confirm():
                 self._completed = None
         times = sorted(self._times_s)
         since = time.monotonic() - WINDOW_S

@@ -40,7 +40,7 @@ async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
     head = gateway.follower.head.header
     shown: answers.ReadyAnswer = {
         "ready": is_ready,
-        "status": gateway.loss_watch.status or ("ready" if is_ready else "not_ready"),
+        "status": gateway.pool.verdict.status or ("ready" if is_ready else "not_ready"),
         "level": level,
         "meaning": "stopping" if stopping else gateway.meaning(level),
         "validators": gateway.pool.taking_part(),

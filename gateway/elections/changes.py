@@ -104,7 +104,7 @@ async def end(
 ) -> answers.ElectionChanged:
     """Close or cancel an election. A repeat changes nothing. Raises Problem or NoValidator."""
     election = await _own(gateway, id_, caller, "vote")
-    is_sure = not gateway.pool.doubt  # else the block that has ended it may be lost, and the chain must decide
+    is_sure = gateway.pool.verdict.may_confirm()  # else the block that has ended it may be lost: the chain decides
     if is_sure and election.state in _ENDED[how]:
         return _confirmed(gateway, election, {})
     last = ElectionState.DELIVERING if election.stored.is_secret else ElectionState.OPEN

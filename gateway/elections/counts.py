@@ -103,7 +103,7 @@ class Counts:
         A result whose block may be lost is neither `fresh` nor `verified`.
         """
         counted = await self._counted(found)
-        if self._chain.holds(counted.found.tally.block_number):
+        if self._chain.verdict.may_confirm(counted.found.tally.block_number):
             return counted
         return counted._replace(found=counted.found._replace(fresh=False, verified=False))
 

@@ -85,7 +85,7 @@ class FinalResults:
             height = gateway.follower.head.header.number
             with contextlib.suppress(NoValidator, Unavailable):
                 has_ended = (await gateway.elections.require(id_)).state >= ElectionState.CLOSED
-                if has_ended and is_settled(await read_results(gateway, id_)) and not gateway.pool.doubt:
+                if has_ended and is_settled(await read_results(gateway, id_)) and gateway.pool.verdict.may_confirm():
                     return
             await asyncio.sleep(PAUSE_S)
             await gateway.follower.wait_for(height + 1, AGAIN_S)

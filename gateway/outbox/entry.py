@@ -112,7 +112,7 @@ class Entry(Generic[R]):
     def proven(self) -> Location | None:
         """The `location` that callers are told: none while the validators may have lost its block."""
         location = self.location
-        return location if location is not None and self.kind.queries.holds(location.block_number) else None
+        return location if location is not None and self.kind.queries.may_confirm(location.block_number) else None
 
     @property
     def waits(self) -> bool:

@@ -24,9 +24,9 @@ class Queries:
         self._chain = chain
         self._slots = asyncio.Semaphore(QUERIES_MAX)
 
-    def holds(self, height: int) -> bool:
+    def may_confirm(self, height: int) -> bool:
         """Whether what was settled in this block may still be called final."""
-        return self._chain.holds(height)
+        return self._chain.verdict.may_confirm(height)
 
     async def ask(self, query: Callable[[], Awaitable[T]]) -> T:
         """Repeat a query to the validators until it succeeds. Giving up would leave records pending forever."""

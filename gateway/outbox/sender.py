@@ -380,7 +380,7 @@ class Sender:
         while True:
             # A validator that has lost blocks would keep a transaction until its nonce is reached again. It would then
             # run among the records that are delivered anew, and a `close` could overtake its ballots.
-            if not validator.reachable or validator.lacks or self._pool.doubt:
+            if not validator.reachable or validator.lacks or not self._pool.verdict.may_confirm():
                 queue.restart(self._in_flight.values())
                 await self._pool.changed()
                 continue

@@ -3,8 +3,9 @@
 - `pool` chooses a validator, and `rpc_client` calls it.
 - `follower` keeps a verified head; `walk` visits every block instead. `overrides` reads the files that replace a set
   of validators.
-- `loss_watch` notices a lost block: it compares the blocks that this process remembers with the validators'. `agreed`
-  finds the chain that they have now, and `publication_files` sets aside the publications of lost blocks.
+- `loss_watch` notices a lost block: it compares the blocks that this process remembers with the validators'. `verdict`
+  concludes what may still be called final. `agreed` finds the chain that the validators have now, and
+  `publication_files` sets aside the publications of lost blocks.
 - `traces` merges what validators say that they saw of consensus. This alone cannot be proven.
 
 Begin with `follower`.

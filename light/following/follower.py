@@ -258,14 +258,16 @@ class Follower:
         await self._pool.probe(validator)
         shares = validator.reachable and not validator.lacks
         is_behind = self._pool.witness is not None and validator.height < self._pool.witness.newest
-        validator.faults += was_reachable and not (shares or is_behind or validator.is_forked)
+        if was_reachable and not (shares or is_behind or validator.is_forked):
+            validator.faults += 1
         return shares
 
     def _note_time(self, header: Header, *, is_new: bool) -> None:
         """Learn the validators' time from a block. `is_new`: the follower was already waiting for it."""
         offset_s = header.timestamp - time.monotonic()
         if self._offset_s is not None:  # a block that was held up on its way must not set the time back by much
-            self._offset_s = max(offset_s, self._offset_s - is_new)
+            set_back_s_max = 1.0 if is_new else 0.0
+            self._offset_s = max(offset_s, self._offset_s - set_back_s_max)
         elif is_new and header.number >= self._pool.best_height():
             self._offset_s = offset_s
 

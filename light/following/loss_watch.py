@@ -1,47 +1,46 @@
 """Checks at every probe that a validator still has the blocks which this process remembers.
 
-A validator has them, lacks the newest of them, or has a certified other block in the place of one: a fork. The process
-is *forked* if so many validators have another block that the rest are no quorum, and *ahead* if a quorum has lacked its
-blocks for AHEAD_AFTER_S. What follows for readers and senders is written into the pool: see `Pool.holds`.
+This is where a lost block is noticed. A validator has the blocks, lacks the newest of them, or has a certified other
+block in the place of one: a fork. `light.following.verdict` draws the conclusion, and `Pool.verdict` keeps it.
 """
 
 import contextlib
 import logging
-import math
 import time
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Literal
 
 from chain.errors import PeerError
-from chain.finality import quorum
 from chain.fork import Fork
 from chain.override import OverrideError
 from light.checking.proofs import FinalBlock
 from light.following.follower import Follower
 from light.following.pool import Pool, Validator
 from light.following.rpc_client import ValidatorRefusal, gather_answers
+from light.following.verdict import Evidence, FinalityVerdict, Testimony, judge
 from serving.forks import Forks
 
 log = logging.getLogger(__name__)
 
-AHEAD_AFTER_S = 10.0
 FOLLOWED_MAX = 2_048  # beyond this, ever fewer of the older blocks are remembered
 
 BlockId = tuple[int, bytes]  # a height and a hash
 # Blocks of one chain, ascending, perhaps with gaps. So whoever has one of them has all before it.
 Trail = Sequence[BlockId]
-Status = Literal["", "ahead", "forked"]
 
 
 async def count_shared(trail: Trail, has: Callable[[BlockId], Awaitable[bool]]) -> int:
     """How many blocks of a trail another chain `has`. It asks about the newest first, and then by bisection."""
-    low, high, at = 0, len(trail), len(trail) - 1
+    low, high = 0, len(trail)
+    at = high - 1
     while low < high:
-        low, high = (at + 1, high) if await has(trail[at]) else (low, at)
+        if await has(trail[at]):
+            low = at + 1
+        else:
+            high = at
         at = (low + high) // 2
     return low
 
@@ -66,17 +65,15 @@ class LossWatch:
         # The first head is also a trail of its own, since the follower may skip from it on one validator's word.
         self._trails: list[Trail] = [self._followed, self._followed.copy()]
         self._seen: dict[Validator, _Seen] = {}
-        self._lacking_since_s = math.inf
         self.newest = head.number  # the height of the newest block that is remembered
-        self.status: Status = "forked" if forks.is_losing else ""
-        self.is_backed = False  # whether the validators have just shown that nothing which is remembered is lost
-        self._overridden = ""  # why an override rules out the remembered head; then it is forked, whoever answers
+        self._ruled_out = ""  # why an override rules out the remembered head; then it is forked, whoever answers
         try:
             follower.sets.check_overrides_fit(head)
         except OverrideError as error:
-            self._overridden = str(error)
+            self._ruled_out = str(error)
             log.error("%s", error)
         pool.witness = self
+        pool.verdict = FinalityVerdict(lost_fork=forks.open[-1] if forks.is_losing else None)
         follower.watchers.append(self._note)
         self.remember(*([(fork.height, fork.ours)] for fork in forks.open))
 
@@ -89,20 +86,29 @@ class LossWatch:
 
     def concerns(self) -> list[str]:
         """A sentence for each open fork, and for being ahead or overridden."""
-        ahead = f"ahead: {self._pool.doubt}. If it is lost for good, run `psephos rewind` (docs/OPERATIONS.md, Forks)"
-        stopped = ahead if self.status == "ahead" else self._overridden
-        return [*map(self.forks.describe, self.forks.open), *[stopped] * bool(stopped)]
+        found = [self.forks.describe(fork) for fork in self.forks.open]
+        verdict = self._pool.verdict
+        if verdict.status == "ahead":
+            advice = "If it is lost for good, run `psephos rewind` (docs/OPERATIONS.md, Forks)"
+            found.append(f"ahead: {verdict.doubt}. {advice}")
+        elif self._ruled_out:
+            found.append(self._ruled_out)
+        return found
 
     async def meet(self) -> None:
         """Probe all validators, before the follower starts. If they differ among themselves, it will join the most."""
         await self._pool.probe_all()
         present = [one for one in self._pool.validators if one.reachable and not one.is_forked]
         height = min((one.height for one in present), default=0)
-        if height > self.newest and len(present) > 2:
-            hashes = await gather_answers(self._follower.reported_hash(one, height) for one in present)
-            ((commonest, count),) = Counter(hashes).most_common(1)
-            for one, told in zip(present, hashes, strict=True):
-                one.faults += count > 1 and bool(commonest) and isinstance(told, bytes) and told != commonest
+        if height <= self.newest or len(present) <= 2:
+            return
+        hashes = await gather_answers(self._follower.reported_hash(validator, height) for validator in present)
+        ((commonest, count),) = Counter(hashes).most_common(1)
+        if count == 1 or not commonest:
+            return
+        for validator, told in zip(present, hashes, strict=True):
+            if isinstance(told, bytes) and told != commonest:
+                validator.faults += 1
 
     def _note(self, block: FinalBlock) -> None:
         self._followed.append((block.header.number, block.header.hash))
@@ -119,8 +125,10 @@ class LossWatch:
         else:
             with contextlib.suppress(ValidatorRefusal):  # it is busy, and what it has shown still holds
                 await self._compare(validator, head, seen)
-        self._seen[validator], seen.due = seen, max(seen.due, due)
-        validator.is_forked, validator.lacks = seen.fork is not None, seen.shared < 0 or head[0] < seen.due
+        self._seen[validator] = seen
+        seen.due = max(seen.due, due)
+        validator.is_forked = seen.fork is not None
+        validator.lacks = seen.shared < 0 or head[0] < seen.due
 
     async def _compare(self, validator: Validator, head: BlockId, seen: _Seen) -> None:
         has = partial(self._has, validator, head)
@@ -161,39 +169,24 @@ class LossWatch:
         return fork
 
     def judge(self) -> None:
-        """Conclude from all validators how this process stands."""
+        """Renew the pool's verdict, and store whether this process is on the losing side of a fork."""
         pool = self._pool
-        present = {one: seen for one, seen in self._seen.items() if one.reachable}
-        having, lacking = ([one for one in present if one.lacks is lacks] for lacks in (False, True))
-        forked = {one: seen.fork for one, seen in present.items() if seen.fork is not None}
-        needed, now_s = quorum(pool.set_size), time.monotonic()
-        is_held = self._are_enough(having, needed)
-        if forked and self._are_enough(list(forked), pool.set_size - needed + 1):
-            self.forks.set_losing(next(iter(forked.values())))
-        elif is_held:
-            self.forks.set_losing(None)
-        if self._are_enough(lacking, needed):
-            self._lacking_since_s = min(self._lacking_since_s, now_s)
-        elif having or not self.status:
-            self._lacking_since_s = math.inf
-        is_ahead = now_s - self._lacking_since_s >= AHEAD_AFTER_S
-        self.status = "forked" if self.forks.is_losing or self._overridden else "ahead" if is_ahead else ""
-        pool.is_forked = self.status == "forked"
-        if pool.is_forked:
-            pool.held_height, pool.doubt = -1, self._overridden or self.forks.describe(self.forks.open[-1])
-        elif is_ahead or (lacking and not having):
-            pool.held_height = max((present[one].shared for one in lacking), default=pool.held_height)
-            pool.doubt = f"the validators that answer lack block {self.newest}, which was verified here"
-        elif self.newest and not having and not all(one.probed for one in pool.validators):
-            pool.held_height, pool.doubt = -1, "the validators have not answered yet"
-        else:
-            pool.held_height, pool.doubt = math.inf, ""
-        is_growing = (
-            bool(having) and not lacking and self._followed[-1][0] > max(one[-1][0] for one in self._trails[1:])
+        evidence = Evidence(
+            testimonies=[
+                Testimony(validator.address, validator.lacks, seen.shared, seen.fork)
+                for validator, seen in self._seen.items()
+                if validator.reachable
+            ],
+            members=self._follower.head.validators,
+            nodes=len(pool.validators),
+            all_probed=all(validator.probed for validator in pool.validators),
+            newest=self.newest,
+            has_grown=self._followed[-1][0] > max(trail[-1][0] for trail in self._trails[1:]),
+            ruled_out=self._ruled_out,
         )
-        self.is_backed = not pool.doubt and (is_held or is_growing)
+        pool.verdict = judge(pool.verdict, time.monotonic(), evidence, self._describe)
+        self.forks.set_losing(pool.verdict.lost_fork)
 
-    def _are_enough(self, nodes: Sequence[Validator], needed: int) -> bool:
-        """Whether these nodes are `needed` of the present validators, or else all that this process can ask."""
-        members = {one.address for one in nodes}.intersection(self._follower.head.validators)
-        return len(members) >= needed or len(nodes) == len(self._pool.validators)
+    def _describe(self, lost_fork: Fork) -> str:
+        """Name the fork that the log has named last, if there is one: it may be the same at another height."""
+        return self.forks.describe(self.forks.open[-1] if self.forks.open else lost_fork)

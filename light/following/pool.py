@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import logging
-import math
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
@@ -25,6 +24,7 @@ from light.following.rpc_client import (
     hex_bytes,
     hex_int,
 )
+from light.following.verdict import ALL_BLOCKS, FinalityVerdict
 from serving.settings import BLOCK_TIME_S_MAX
 from serving.tasks import cancel_and_wait, spawn
 
@@ -99,7 +99,7 @@ class Validator:
     busy: int = 0  # calls under way
     recent: deque[bool] = field(default_factory=lambda: deque(maxlen=PROBE_RESULTS_KEPT))  # True: a probe was answered
     faults: int = 0  # how often this validator served an invalid block, or withheld a block
-    lacks: bool = False  # it does not have all the blocks that this process remembers: see `light.following.loss_watch`
+    lacks: bool = False  # it does not have all the blocks that this process remembers: see `loss_watch`
     is_forked: bool = False  # it even has another certified block in the place of one, so it is only probed
 
 
@@ -142,19 +142,13 @@ class Pool:
         self._heads: deque[tuple[float, int]] = deque()  # (time, height) of recently verified heads, oldest first
         self._taking_part = 0
         self._all_take_part = False
-        self.witness: Witness | None = None  # it sets the next three
-        self.held_height: float = math.inf
-        self.doubt = ""  # why some verified blocks may be lost; empty if nothing points to that
-        self.is_forked = False  # this process is on the losing side of a fork, so it reads and sends nothing
+        self.witness: Witness | None = None
+        self.verdict = FinalityVerdict()  # the witness renews it
 
-    def holds(self, height: int) -> bool:
-        """Whether the verified block at this height may still be called final. In an outage, memory is believed."""
-        return height <= self.held_height
-
-    def require(self, height: float = math.inf) -> None:
-        """Raise NoValidator unless the pool `holds` a verified block; by default, all of them."""
-        if height > self.held_height:
-            raise NoValidator(self.doubt)
+    def require(self, height: float = ALL_BLOCKS) -> None:
+        """Raise NoValidator, with the reason, unless `verdict.may_confirm(height)`."""
+        if not self.verdict.may_confirm(height):
+            raise NoValidator(self.verdict.doubt)
 
     async def start(self) -> None:
         self._tasks = [spawn(self._watch(validator), forever=True) for validator in self.validators]
@@ -246,7 +240,7 @@ class Pool:
         """
         rank = {ValidatorStatus.HEALTHY: 0, ValidatorStatus.DEGRADED: 1, ValidatorStatus.UNREACHABLE: 2}
         return sorted(
-            [] if self.is_forked else [one for one in self.validators if not one.is_forked],
+            [] if self.verdict.is_forked else [one for one in self.validators if not one.is_forked],
             key=lambda one: (rank[one.status], one.faults, one.busy, -one.height // 4, one.latency_ms or 0.0),
         )
 
@@ -257,7 +251,7 @@ class Pool:
     def askable(self) -> list[Validator]:
         """Like `ordered`, but raises NoValidator instead of returning none."""
         if not (ordered := self.ordered()):
-            raise NoValidator(self.doubt or "every validator has another history")
+            raise NoValidator(self.verdict.doubt or "every validator has another history")
         return ordered
 
     async def changed(self) -> None:

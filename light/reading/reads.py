@@ -52,6 +52,7 @@ from light.checking.records import ANCHORS_ABI, ELECTIONS_ABI, Anchor, Ballot, L
 from light.following.follower import BLOCKS_MAX, Follower
 from light.following.pool import REVERTED, NewerElection, NoValidator, Pool, Validator
 from light.following.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int, hex_list
+from light.following.verdict import FinalityVerdict
 from light.reading.contents import accepted_ballots, read_anchored
 from light.reading.definitions import ProvenElection, ProvenSlots, ProvenTally, read_election, read_tally
 from light.reading.rolls import Voters
@@ -135,9 +136,10 @@ class ChainReader:
         """The usual time of a round trip between two validators, as they report it. It is not proven."""
         return self._pool.round_trip_s
 
-    def holds(self, height: int) -> bool:
-        """Whether a block that was verified earlier may still be called final: see `Pool.holds`."""
-        return self._pool.holds(height)
+    @property
+    def verdict(self) -> FinalityVerdict:
+        """Which of the blocks that were verified earlier may still be called final."""
+        return self._pool.verdict
 
     async def election(self, id_: int, known: ProvenElection | None = None) -> ProvenElection | None:
         """An election at the verified head; None if it is proven not to exist.
@@ -468,7 +470,8 @@ class ChainReader:
             async with lock:
                 if len(voters) < roll.entries:
                     voters.extend(packed := await self._pool.first_proof("the roll", ask), roll.hash)
-                    self._roll_entries += len(packed) // ENTRY.size * (self.known_voters(id_) is voters)
+                    if self.known_voters(id_) is voters:  # else it was forgotten meanwhile
+                        self._roll_entries += len(packed) // ENTRY.size
             while len(self._rolls) > 1 and self._roll_entries > ROLL_ENTRIES_KEPT:
                 self._roll_entries -= len(self._rolls.popitem(last=False)[1][0])
         return voters
@@ -565,7 +568,7 @@ class ChainReader:
 
     async def block(self, height: int) -> FinalBlock:
         """A checked block at or below the verified head."""
-        if self._pool.is_forked or height in self._blocks:
+        if self.verdict.is_forked or height in self._blocks:
             self._pool.require(height)
         cached = self._blocks.get(height)
         if cached is not None:

@@ -79,14 +79,16 @@ class Recount:
     def add_roll(self, entries: Sequence[tuple[bytes, int]]) -> None:
         """Apply entries of the roll: each is a key and its weight, or 0 to revoke it."""
         for key, weight in entries:
-            self.faults += key in self._last or bool(weight and key in self._weights)
+            if key in self._last or (weight and key in self._weights):
+                self.faults += 1
             self._weights[key] = weight
         self.roll_hash = next_hash(self.roll_hash, pack_entries(entries))
 
     def add_ballots(self, accepted: Iterable[tuple[int, Ballot]]) -> None:
         """Count accepted ballots, each with its index in the log."""
         for index, ballot in accepted:
-            self.faults += index != self.log.size
+            if index != self.log.size:
+                self.faults += 1
             self._count(ballot)
 
     def _count(self, ballot: Ballot) -> None:

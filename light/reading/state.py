@@ -196,11 +196,12 @@ class VerifiedState:
         line, before = _line(name, value), self._lines.get(name, b"")
         if line == before or (value is None and not before):
             return
+        self._lines_bytes -= len(before)
         if value is None:
             del self._lines[name]
         else:
             self._lines[name] = line
-        self._lines_bytes += (value is not None) * len(line) - len(before)
+            self._lines_bytes += len(line)
         self._unsaved.pop(name, None)
         self._unsaved[name] = line
 

@@ -70,7 +70,7 @@ def network_view(gateway: Gateway) -> answers.NetworkAnswer:
         "genesis_hash": "0x" + gateway.domain.genesis_hash.hex(),
         "level": gateway.level(),
         "meaning": gateway.meaning(gateway.level()),
-        "history": gateway.loss_watch.status or None,
+        "history": gateway.pool.verdict.status or None,
         "height": head.header.number,
         "time": head.header.timestamp,
         "waiting": gateway.outbox.pending_count,

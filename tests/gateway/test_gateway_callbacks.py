@@ -270,7 +270,7 @@ async def test_no_callback_and_no_awaited_result_rests_on_a_lost_block(network: 
         assert (await api.get("/api/votes/results", election_id=1)).json()["state"] == "cancelled"
         await network.lose_blocks(shared)
         network.go_on(8)
-        await until(lambda: gateway.loss_watch.status == "forked", "it has seen the fork", 30)
+        await until(lambda: gateway.pool.verdict.status == "forked", "it has seen the fork", 30)
         await api.post("/v1/anchor", body(batch, backend.url))
         asked_s = time.monotonic()
         results = await api.get("/api/votes/results", election_id=1, final=True, headers={"Prefer": "wait=2"})

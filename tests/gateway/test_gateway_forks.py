@@ -39,7 +39,7 @@ WAIT = {"Prefer": "wait=20"}
 
 @pytest.fixture(autouse=True)
 def soon_ahead_and_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("light.following.loss_watch.AHEAD_AFTER_S", 0.2)
+    monkeypatch.setattr("light.following.verdict.AHEAD_AFTER_S", 0.2)
     monkeypatch.setattr("gateway.outbox.segments.SMALL_SEGMENTS_KEPT", 3)
 
 
@@ -53,7 +53,9 @@ async def create(api: Caller, id_: int, **more: object) -> None:
 
 
 async def becomes(gateway: Gateway, status: str) -> None:
-    await until(lambda: (gateway.loss_watch.status, bool(gateway.pool.doubt)) == (status, bool(status)), status, 30)
+    await until(
+        lambda: (gateway.pool.verdict.status, bool(gateway.pool.verdict.doubt)) == (status, bool(status)), status, 30
+    )
 
 
 async def delivers(gateway: Gateway) -> None:
@@ -133,7 +135,7 @@ async def test_forked_gateway_confirms_nothing_and_sends_nothing(
     assert "wrong data" not in caplog.text
     network.kill_all()
     async with network.gateway() as (gateway, api):
-        assert (gateway.loss_watch.status, (await vote(api, "lost", wait=0))["status"]) == ("forked", "pending")
+        assert (gateway.pool.verdict.status, (await vote(api, "lost", wait=0))["status"]) == ("forked", "pending")
     before = files_of(network.folder / "gateway")
     network.proxies[0].alive = True
     with pytest.raises(NoValidator, match="no quorum"):
@@ -217,7 +219,7 @@ async def test_rewind_keeps_the_order_also_in_a_second_recovery(network: Network
             assert calls(network, shared)[:6] == ["create", "changeRoll", "castBatch", "anchor", "closeAt", "castBatch"]
             assert calls(network, shared).count("delivered") == 1
             assert (await api.get("/log/2/head")).json()["log"]["root"] == root
-            assert (gateway.loss_watch.status, gateway.loss_watch.forks.open) == ("", ())
+            assert (gateway.pool.verdict.status, gateway.loss_watch.forks.open) == ("", ())
 
 
 @pytest.mark.parametrize(
@@ -317,7 +319,7 @@ async def test_a_claim_without_a_certificate_is_no_fork(network: Network) -> Non
         proxy.tamper = lambda _, told: told | {"blockHash": "0x" + "11" * 32} if isinstance(told, dict) else told
     async with network.gateway() as (gateway, _):
         await gateway.pool.probe_all()
-        assert (gateway.loss_watch.forks.open, gateway.pool.is_forked) == ((), False)
+        assert (gateway.loss_watch.forks.open, gateway.pool.verdict.is_forked) == ((), False)
 
 
 async def test_ballots_wait_for_the_gateway_that_created_their_election(
@@ -416,7 +418,7 @@ async def test_liar_with_a_great_height_and_another_hash_is_not_waited_for(netwo
     network.proxies[0].tamper = lambda method, told: told | lies[method] if told and method in lies else told
     async with network.gateway() as (gateway, _):
         await until(lambda: gateway.follower.caught_up, "the follower has caught up", 20)
-        assert (gateway.loss_watch.status, gateway.loss_watch.forks.open) == ("", ())
+        assert (gateway.pool.verdict.status, gateway.loss_watch.forks.open) == ("", ())
 
 
 @pytest.mark.parametrize("end", [("close", 2), ("closeAt", 2, 9), ("cancel", 2)])

@@ -1,0 +1,118 @@
+"""May this process say "confirmed"? One pure function decides it, from what the validators have shown.
+
+docs/ARCHITECTURE.md has the table of its states. `light.following.loss_watch` gathers the evidence.
+"""
+
+import math
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from typing import Literal, NamedTuple
+
+from chain.finality import quorum
+from chain.fork import Fork
+
+AHEAD_AFTER_S = 10.0
+ALL_BLOCKS = math.inf
+NO_BLOCK = -1
+
+
+@dataclass(frozen=True, slots=True)
+class FinalityVerdict:
+    """Which of the blocks that a process has verified it may still call final. Callers ask `may_confirm`.
+
+    `status` is "forked" if the process reads and sends nothing more, and "ahead" if a quorum has lacked its blocks for
+    AHEAD_AFTER_S. `doubt` says why blocks above `held_height` may be lost; it is empty if nothing points to that.
+    `is_backed`: the validators have just shown that nothing is lost, so records may be deleted from the journal.
+    `lost_fork` is the fork on whose losing side the process is, until a quorum shows its blocks again.
+    `lacking_since_s` is the time since which a quorum has lacked the blocks, on the clock that `judge` is given.
+    """
+
+    status: Literal["", "ahead", "forked"] = ""
+    held_height: float = ALL_BLOCKS
+    doubt: str = ""
+    is_backed: bool = False
+    lost_fork: Fork | None = None
+    lacking_since_s: float = math.inf
+
+    def may_confirm(self, height: float = ALL_BLOCKS) -> bool:
+        """Whether the verified block at `height` may be called final; by default, whether all of them may."""
+        return height <= self.held_height
+
+    @property
+    def is_forked(self) -> bool:
+        return self.status == "forked"
+
+
+class Testimony(NamedTuple):
+    """What a node that can be reached has shown of the remembered blocks. `address` is the one that it claims.
+
+    Unless it `lacks` some, it has them all. It has those up to `shared_height`. With a `fork`, it has shown a certified
+    other block in the place of one.
+    """
+
+    address: bytes
+    lacks: bool
+    shared_height: int
+    fork: Fork | None = None
+
+
+class Evidence(NamedTuple):
+    """All that a verdict rests on, beside the previous one and the time."""
+
+    testimonies: Sequence[Testimony]
+    members: Collection[bytes]  # the addresses of the validators that decide the next height
+    nodes: int  # how many nodes the process can ask
+    all_probed: bool  # whether each of them has answered or failed at least once
+    newest: int  # the height of the newest remembered block
+    has_grown: bool = False  # whether this process has followed the chain beyond all that earlier ones left to it
+    ruled_out: str = ""  # why the operator's own files rule the remembered blocks out, whoever answers
+
+    def are_enough(self, nodes: Sequence[Testimony], needed: int) -> bool:
+        """Whether these nodes claim the addresses of `needed` validators, or else are all that the process can ask."""
+        addresses = {node.address for node in nodes}
+        return len(addresses.intersection(self.members)) >= needed or len(nodes) == self.nodes
+
+
+def judge(
+    before: FinalityVerdict, now_s: float, evidence: Evidence, describe: Callable[[Fork], str] = str
+) -> FinalityVerdict:
+    """The verdict that follows on `before`. `now_s` is a monotonic time; `describe` puts a lost fork into words.
+
+    In an outage nothing speaks against the remembered blocks, so they are believed, unless the process had stopped.
+    """
+    having = [node for node in evidence.testimonies if not node.lacks]
+    lacking = [node for node in evidence.testimonies if node.lacks]
+    needed = quorum(len(evidence.members))
+    is_held = evidence.are_enough(having, needed)
+
+    lost_fork = _lost_fork(before, evidence, is_held)
+    if evidence.are_enough(lacking, needed):
+        since_s = min(before.lacking_since_s, now_s)
+    elif before.status and not having:
+        since_s = before.lacking_since_s  # silence ends no stop
+    else:
+        since_s = math.inf
+
+    if doubt := evidence.ruled_out or (lost_fork and describe(lost_fork)):
+        return FinalityVerdict("forked", NO_BLOCK, doubt, lost_fork=lost_fork, lacking_since_s=since_s)
+    is_ahead = now_s - since_s >= AHEAD_AFTER_S
+    if is_ahead or (lacking and not having):
+        held_height = max((node.shared_height for node in lacking), default=before.held_height)
+        doubt = f"the validators that answer lack block {evidence.newest}, which was verified here"
+        return FinalityVerdict("ahead" if is_ahead else "", held_height, doubt, lacking_since_s=since_s)
+    if evidence.newest > 0 and not having and not evidence.all_probed:
+        return FinalityVerdict("", NO_BLOCK, "the validators have not answered yet", lacking_since_s=since_s)
+    is_growing = evidence.has_grown and bool(having) and not lacking
+    return FinalityVerdict(is_backed=is_held or is_growing, lacking_since_s=since_s)
+
+
+def _lost_fork(before: FinalityVerdict, evidence: Evidence, is_held: bool) -> Fork | None:
+    """A fork is lost once so many validators have the other block that the rest are no quorum.
+
+    That outweighs a quorum for the remembered blocks, since addresses are only claimed.
+    """
+    forked = [node for node in evidence.testimonies if node.fork is not None]
+    size = len(evidence.members)
+    if forked and evidence.are_enough(forked, size - quorum(size) + 1):
+        return forked[0].fork
+    return None if is_held else before.lost_fork
