@@ -13,9 +13,8 @@ from rich.console import Console
 from laboratory import report
 from laboratory.bench.testbed import fresh_network
 from laboratory.chaos.chaos import Chaos
-from laboratory.chaos.result import record_of
 from laboratory.plan import Plan
-from laboratory.record import Record
+from laboratory.record import RunRecord
 from laboratory.sim.run import record_plan
 
 DOCUMENT = Path(__file__).resolve().parent.parent / "docs" / "LABORATORY.md"
@@ -32,17 +31,14 @@ async def real_row() -> str:
     """The table's row for four validators in processes of their own."""
     async with fresh_network(validators=4) as bed:
         chaos = Chaos(*bed.own, Console(quiet=True))
-        return _row("4, real", [await _play(chaos, Plan(duration_s=20, delay_ms=ms)) for ms in DELAYS_MS])
+        return _row("4, real", [await _play(chaos, Plan(duration_s=20, delay_ms=ms, rate=1)) for ms in DELAYS_MS])
 
 
-async def _play(chaos: Chaos, plan: Plan) -> Record:
-    result = await chaos.run(
-        lambda injector, _: injector.play(plan), seed=0, duration_s=plan.duration_s, rate=1, clients=1, waits_s=(10,)
-    )
-    return record_of(result, chaos.network, plan)
+async def _play(chaos: Chaos, plan: Plan) -> RunRecord:
+    return await chaos.run(lambda injector, _: injector.play(plan), plan, clients=1, waits_s=(10,))
 
 
-def _row(name: str, records: list[Record]) -> str:
+def _row(name: str, records: list[RunRecord]) -> str:
     if violations := [one for record in records for one in record.violations]:
         raise SystemExit(f"{name}: {violations[0]}")
     reports = [report.make(record) for record in records]

@@ -9,7 +9,7 @@ from typing import Any
 from laboratory import page, report
 from laboratory.plan import Plan
 from laboratory.planfile import dump_plan
-from laboratory.record import Record
+from laboratory.record import RunRecord
 from serving.files import make_folder, write_atomically
 
 PLAN, SHRUNK, HISTORY, REPORT, PAGE = "plan.toml", "shrunk.toml", "history.jsonl", "report.json", "report.html"
@@ -29,7 +29,7 @@ def begin(folder: Path, plan: Plan, source: str | None = None) -> None:
         write_atomically(folder / PLAN, dump_plan(plan))
 
 
-def finish(folder: Path, record: Record) -> report.Report:
+def finish(folder: Path, record: RunRecord) -> report.ReportDocument:
     """Write the history and the report, and return the content of report.json. Raises OSError."""
     lines = sorted(_history(record), key=lambda line: line["at_s"])
     write_atomically(folder / HISTORY, "".join(json.dumps(_plain(line)) + "\n" for line in lines))
@@ -39,7 +39,7 @@ def finish(folder: Path, record: Record) -> report.Report:
     return document
 
 
-def _history(record: Record) -> Iterator[dict[str, Any]]:
+def _history(record: RunRecord) -> Iterator[dict[str, Any]]:
     for one in record.injected:
         for event, at_s in (("begin", one.began_s), ("end", one.ended_s), ("back", one.back_s)):
             if at_s is not None:

@@ -9,15 +9,15 @@ from chain.finality import quorum
 from laboratory import timeline
 from laboratory.plan import KINDS
 from laboratory.planfile import dump_plan
-from laboratory.record import Record
-from laboratory.report import OUTCOMES, SHOWN_MAX, Report, findings
+from laboratory.record import RunRecord
+from laboratory.report import OUTCOMES, SHOWN_MAX, ReportDocument, findings
 from light.following.traces import OWN_WORD, explain
 from portal import diagram
 
 _VERDICTS = {"kept": ("✓", "kept"), "broken": ("✗", "broken"), "open": ("–", "open")}
 
 
-def render(record: Record, report: Report) -> str:
+def render(record: RunRecord, report: ReportDocument) -> str:
     """The page for a record and its report. It has the style of the gateway's pages."""
     broken = list(report["promises"].values()).count("broken")
     title = ("Every promise was kept", "A promise was broken", f"{broken} promises were broken")[min(broken, 2)]
@@ -55,7 +55,7 @@ def _table(heads: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
     return f'<div class="wide" tabindex="0"><table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table></div>'
 
 
-def _promises(report: Report) -> Iterator[str]:
+def _promises(report: ReportDocument) -> Iterator[str]:
     yield '<ul class="promises" aria-label="Promises">'
     for promise, verdict in report["promises"].items():
         sign, word = _VERDICTS[verdict]
@@ -71,7 +71,7 @@ def _promises(report: Report) -> Iterator[str]:
     yield from (f'<p class="aside">{_words(note)}</p>' for note in report["notes"])
 
 
-def _course(record: Record) -> Iterator[str]:
+def _course(record: RunRecord) -> Iterator[str]:
     def second(at_s: float | None) -> str:
         return "" if at_s is None else f"{at_s:.2f}\u00a0s"
 
@@ -92,7 +92,7 @@ A chain that stands while it has no quorum breaks no promise.</p>"""
         yield table if len(rows) <= 6 else f"<details><summary>All {len(rows)} faults</summary>{table}</details>"
 
 
-def _attacks(report: Report) -> Iterator[str]:
+def _attacks(report: ReportDocument) -> Iterator[str]:
     def shown(value: float | None, unit: str) -> str:
         return "never" if value is None else f"{value:,} {unit}"
 
@@ -114,7 +114,7 @@ time before any attack. <code>together</code> is all at once: it has the same go
         yield _table(("attack", *heads, "verdict"), rows)
 
 
-def _heights(record: Record) -> Iterator[str]:
+def _heights(record: RunRecord) -> Iterator[str]:
     shown = record.traces.shown()
     yield f'<h2>Inside consensus</h2><p class="aside">{OWN_WORD if shown else "No validator gave a trace."}</p>'
     for why, trace in shown:
@@ -126,13 +126,13 @@ def _heights(record: Record) -> Iterator[str]:
         yield "</figcaption></figure>"
 
 
-def _counts(report: Report) -> Iterator[str]:
+def _counts(report: ReportDocument) -> Iterator[str]:
     yield f"<h2>In figures</h2><p>Requests that sent a ballot, or asked about one: {report['requests']:,}.</p>"
     rows = [(f"`{outcome}`", f"{count:,}", OUTCOMES[outcome]) for outcome, count in report["outcomes"].items()]
     yield _table(("answer", "requests", "which means"), rows)
     yield _table(("about", "measured"), findings(report))
 
 
-def _plan(record: Record) -> Iterator[str]:
+def _plan(record: RunRecord) -> Iterator[str]:
     yield f"<h2>The plan</h2><p>Edit it, and play it again: <code>psephos {record.runner} --plan plan.toml</code></p>"
     yield f'<pre tabindex="0">{escape(dump_plan(record.plan))}</pre>'

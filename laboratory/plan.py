@@ -3,17 +3,39 @@
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Annotated, Any, Literal
+
+from pydantic import Field
 
 from chain.finality import tolerance
+from serving.links import DELAY_MS_MAX
 
 Runner = Literal["sim", "chaos"]
 VALIDATORS_MAX = 31
 LIES = ("twin", "equivocate", "bad-justification", "replay", "foreign", "bad-blocks", "backdate")
+SECONDS_MAX = 30 * 86_400
+
+
+# What a plan file may hold in a field. `planfile.py` has pydantic check it, and quotes the description in a refusal.
+def _whole(low: int, high: int) -> Any:
+    return Field(strict=True, ge=low, le=high, description=f"a whole number from {low} to {high}")
+
+
+def _number(low: float, high: float) -> Any:
+    return Field(strict=True, ge=low, le=high, description=f"a number from {low} to {high}")
+
+
+Switch = Annotated[bool, Field(strict=True, description="true or false")]
+Share = Annotated[float, _number(0, 1)]
+Seconds = Annotated[float, _number(0, SECONDS_MAX)]
+Milliseconds = Annotated[int, _whole(0, DELAY_MS_MAX)]
+Microseconds = Annotated[int, _whole(0, 1_000_000)]
+NAMES_EXPECTED = 'a list of different names, like ["validator-1"]'
+Names = Annotated[tuple[str, ...], Field(min_length=1, description=NAMES_EXPECTED)]
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class FaultKind:
     """A kind of fault. It takes `fields` besides `kind` and `at_s`. If `only` is set, the other runner cannot play it.
 
     One that `stops` its processes is followed by the event `back`.
@@ -26,31 +48,35 @@ class Kind:
 
 
 _AMOUNT = ("nodes", "for_s", "amount")
-KINDS: Mapping[str, Kind] = {
-    "kill": Kind("the processes end at once, and start again afterwards", stops=True),
-    "pause": Kind("the processes freeze, and their connections stay open", stops=True),
-    "partition": Kind("these nodes hear only each other; the gateway still reaches all nodes"),
-    "delay": Kind("messages from and to these nodes take `ms` longer, each way", fields=("nodes", "for_s", "ms")),
-    "blackout": Kind("all validators end at once; in `sim` they lose what is not synced", None, ("for_s",), True),
-    "restart": Kind("the processes are asked to stop, and start again afterwards", "chaos", stops=True),
-    "power-loss": Kind("the nodes fall silent, and lose what is not synced", "sim", stops=True),
-    "crash-at-disk-operation": Kind("the nodes end after `amount` more disk operations, for `for_s`", "sim", _AMOUNT),
-    "restart-storm": Kind("the nodes are killed `amount` times", "sim", _AMOUNT),
-    "shatter": Kind("no node hears any other", "sim", ("for_s",)),
-    "one-way-cut": Kind("the second of two nodes does not hear the first", "sim"),
-    "lonely-proposers": Kind("only a round's proposer gets its PREPAREs, and COMMITs are lost", "sim", ("for_s",)),
-    "slow": Kind("the nodes compute and sync slowly", "sim"),
-    "clock-jump": Kind(
+KINDS: Mapping[str, FaultKind] = {
+    "kill": FaultKind("the processes end at once, and start again afterwards", stops=True),
+    "pause": FaultKind("the processes freeze, and their connections stay open", stops=True),
+    "partition": FaultKind("these nodes hear only each other; the gateway still reaches all nodes"),
+    "delay": FaultKind("messages from and to these nodes take `ms` longer, each way", fields=("nodes", "for_s", "ms")),
+    "blackout": FaultKind("all validators end at once; in `sim` they lose what is not synced", None, ("for_s",), True),
+    "restart": FaultKind("the processes are asked to stop, and start again afterwards", "chaos", stops=True),
+    "power-loss": FaultKind("the nodes fall silent, and lose what is not synced", "sim", stops=True),
+    "crash-at-disk-operation": FaultKind(
+        "the nodes end after `amount` more disk operations, for `for_s`", "sim", _AMOUNT
+    ),
+    "restart-storm": FaultKind("the nodes are killed `amount` times", "sim", _AMOUNT),
+    "shatter": FaultKind("no node hears any other", "sim", ("for_s",)),
+    "one-way-cut": FaultKind("the second of two nodes does not hear the first", "sim"),
+    "lonely-proposers": FaultKind("only a round's proposer gets its PREPAREs, and COMMITs are lost", "sim", ("for_s",)),
+    "slow": FaultKind("the nodes compute and sync slowly", "sim"),
+    "clock-jump": FaultKind(
         "wall clocks jump by `amount` seconds or ten times that, either way", "sim", ("nodes", "amount")
     ),
-    "disk-full": Kind("every write fails", "sim"),
-    "failing-sync": Kind("the next sync fails", "sim", ("nodes",)),
-    "wipe": Kind("the nodes are killed, and lose their chains", "sim", stops=True),
-    "lose-guard": Kind("the nodes are killed, and lose their sign guards", "sim", _AMOUNT),
-    "lose-several-guards": Kind("a blackout takes these nodes' guards, and an operator resumes them", "sim", _AMOUNT),
-    "stale-guard": Kind("the nodes are killed, and get old copies of their sign guards", "sim", _AMOUNT, True),
-    "set-change": Kind("the validators vote one in or out", "sim", ("amount",)),
-    "quorum-lost": Kind("too many validators go for ever, and an override names new ones", "sim", ("for_s",)),
+    "disk-full": FaultKind("every write fails", "sim"),
+    "failing-sync": FaultKind("the next sync fails", "sim", ("nodes",)),
+    "wipe": FaultKind("the nodes are killed, and lose their chains", "sim", stops=True),
+    "lose-guard": FaultKind("the nodes are killed, and lose their sign guards", "sim", _AMOUNT),
+    "lose-several-guards": FaultKind(
+        "a blackout takes these nodes' guards, and an operator resumes them", "sim", _AMOUNT
+    ),
+    "stale-guard": FaultKind("the nodes are killed, and get old copies of their sign guards", "sim", _AMOUNT, True),
+    "set-change": FaultKind("the validators vote one in or out", "sim", ("amount",)),
+    "quorum-lost": FaultKind("too many validators go for ever, and an override names new ones", "sim", ("for_s",)),
 }
 ANY_PROCESS = ("kill", "pause", "restart")  # all other kinds act only on validators and observers
 
@@ -60,11 +86,11 @@ class Fault:
     """A fault of the processes `nodes`. It begins at `at_s`, and ends `for_s` later, or with its plan."""
 
     kind: str
-    nodes: tuple[str, ...] = ()
-    at_s: float = 0
-    for_s: float = math.inf
-    ms: int = 0
-    amount: int = 1
+    nodes: Names = ()
+    at_s: Seconds = 0
+    for_s: Seconds = math.inf
+    ms: Milliseconds = 0
+    amount: Annotated[int, _whole(1, 1_000)] = 1
 
     @property
     def for_us(self) -> int:
@@ -82,13 +108,13 @@ class Fault:
 class LinkQuality:
     """The table `[links]`: how simulated links treat each message. Shares are from 0 to 1."""
 
-    loss: float = 0.0
-    duplication: float = 0.0
-    jitter_us: int = 300  # the mean of a random delay, which is added to 200 µs and to the plan's delays
-    spike: float = 0.0  # the share of messages with a hundredfold jitter
-    prepare_loss: float = 0.0  # extra loss of PREPAREs, so that some nodes prepare a block but none decides
-    commit_loss: float = 0.0
-    in_order: bool = True  # whether messages in one lane of a session stay in order
+    loss: Share = 0.0
+    duplication: Share = 0.0
+    jitter_us: Microseconds = 300  # the mean of a random delay, which is added to 200 µs and to the plan's delays
+    spike: Share = 0.0  # the share of messages with a hundredfold jitter
+    prepare_loss: Share = 0.0  # extra loss of PREPAREs, so that some nodes prepare a block but none decides
+    commit_loss: Share = 0.0
+    in_order: Switch = True  # whether messages in one lane of a session stay in order
 
     @property
     def keeps_order(self) -> bool:
@@ -100,29 +126,29 @@ class LinkQuality:
 class Hardware:
     """A table `[machines.NAME]`: the clocks and the disk of a simulated node."""
 
-    skew_s: float = 0.0  # how far the wall clock is ahead
-    clock_rate: float = 1.0  # the speed of the monotonic clock
-    sync_us: int = 1_000  # the mean duration of a sync
+    skew_s: Annotated[float, _number(-50, 50)] = 0.0  # how far the wall clock is ahead; less than the time to recover
+    clock_rate: Annotated[float, _number(0.5, 2)] = 1.0  # the speed of the monotonic clock
+    sync_us: Microseconds = 1_000  # the mean duration of a sync
 
 
 @dataclass(slots=True)
 class Plan:
     """A whole run. Times count from the start of the load. Only `sim` plays the fields after `faults`."""
 
-    validators: int = 4
-    seed: int = 0
-    duration_s: float = 30
-    delay_ms: int = 0  # one way, on every link between validators
-    rate: float = 0  # new records a second; 0 leaves it to the runner
+    validators: Annotated[int, _whole(1, VALIDATORS_MAX)] = 4
+    seed: Annotated[int, _whole(-(2**63), 2**63 - 1)] = 0
+    duration_s: Annotated[float, _number(1, SECONDS_MAX)] = 30
+    delay_ms: Milliseconds = 0  # one way, on every link between validators
+    rate: Annotated[float, _number(0.1, 100_000)] = 0  # new records a second; 0 leaves it to the runner
     faults: list[Fault] = field(default_factory=list)
     liars: dict[str, str] = field(default_factory=dict)  # a validator's name → one of LIES
     links: LinkQuality = field(default_factory=LinkQuality)
     machines: dict[str, Hardware] = field(default_factory=dict)
-    observers: int = 0  # nodes that may be voted in
-    empty_observers: bool = False  # they begin with an empty disk
+    observers: Annotated[int, _whole(0, 8)] = 0  # nodes that may be voted in
+    empty_observers: Switch = False  # they begin with an empty disk
     # Unless 0, the load of random runs replaces `rate`: two gateways cast so many ballots each, at any node and any
     # time, and somebody calls a contract. The plan's time then begins before the nodes have started.
-    erratic_ballots: int = 0
+    erratic_ballots: Annotated[int, _whole(0, 50)] = 0
 
     @property
     def nodes(self) -> list[str]:

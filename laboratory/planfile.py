@@ -5,32 +5,19 @@ import tomllib
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import fields
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar, get_args
+
+from pydantic import TypeAdapter, ValidationError
 
 from chain.errors import CommandError
-from laboratory.plan import ANY_PROCESS, KINDS, LIES, VALIDATORS_MAX, Fault, Hardware, LinkQuality, Plan, Runner
-from serving.links import DELAY_MS_MAX
+from laboratory.plan import ANY_PROCESS, KINDS, LIES, NAMES_EXPECTED, Fault, Hardware, LinkQuality, Plan, Runner
 
 SHIPPED = {path.stem: path for path in sorted(Path(__file__).with_name("plans").glob("*.toml"))}
-SECONDS_MAX = 30 * 86_400
 SIMULATED_RATE_MAX = 1_000
 _ALWAYS_WRITTEN = ("validators", "seed", "duration_s", "delay_ms", "at_s")
 _FOR_BOTH = ("validators", "seed", "duration_s", "delay_ms", "rate", "faults")
-_RANGES: Mapping[str, tuple[float, float]] = {
-    "validators": (1, VALIDATORS_MAX),
-    "seed": (-(2**63), 2**63 - 1),
-    "duration_s": (1, SECONDS_MAX),
-    "rate": (0.1, 100_000),
-    "observers": (0, 8),
-    "erratic_ballots": (0, 50),
-    "amount": (1, 1_000),
-    "skew_s": (-50, 50),  # after the faults, the chain has a minute to go on
-    "clock_rate": (0.5, 2),
-    **dict.fromkeys(("at_s", "for_s"), (0, SECONDS_MAX)),
-    **dict.fromkeys(("delay_ms", "ms"), (0, DELAY_MS_MAX)),
-    **dict.fromkeys(("jitter_us", "sync_us"), (0, 1_000_000)),
-    **dict.fromkeys(("loss", "duplication", "spike", "prepare_loss", "commit_loss"), (0, 1)),
-}
+_TABLES = ("faults", "liars", "links", "machines")  # each is read by itself, so that a refusal can say where
+Part = TypeVar("Part", Plan, Fault, LinkQuality, Hardware)
 
 
 class PlanError(CommandError):
@@ -57,10 +44,11 @@ def parse_plan(text: str, runner: Runner) -> Plan:
     except (ValueError, RecursionError) as error:
         raise PlanError(f"expected TOML: {error}") from None
     if runner == "chaos":
-        for name in (one.name for one in fields(Plan) if one.name in document and one.name not in _FOR_BOTH):
-            raise PlanError(f"only `psephos sim` plays `{name}`; expected one of {', '.join(_FOR_BOTH)}")
+        for one in fields(Plan):
+            if one.name in document and one.name not in _FOR_BOTH:
+                raise PlanError(f"only `psephos sim` plays `{one.name}`; expected one of {', '.join(_FOR_BOTH)}")
         document = {name: value for name, value in document.items() if name not in ("validators", "seed")}
-    plan = Plan(**_scalars(document, Plan, "", _FOR_BOTH if runner == "chaos" else ()))
+    plan = _validated(Plan, document, "", _FOR_BOTH if runner == "chaos" else ())
     if not isinstance(listed := document.get("faults", []), list):
         raise PlanError(f"faults is {listed!r:.80}; expected tables that each begin with [[faults]]")
     plan.faults = [_fault(table, f"fault {number}: ", plan, runner) for number, table in enumerate(listed, 1)]
@@ -85,10 +73,10 @@ def _read_simulated(document: Mapping[str, Any], plan: Plan) -> None:
         raise PlanError(f"rate is {plan.rate:g}; expected at most {SIMULATED_RATE_MAX} in `psephos sim`")
     if plan.rate and plan.erratic_ballots:
         raise PlanError("rate and erratic_ballots both set the load; expected only one of them")
-    plan.links = LinkQuality(**_scalars(document.get("links", {}), LinkQuality, "links: "))
+    plan.links = _validated(LinkQuality, document.get("links", {}), "links: ")
     for name, table in _table(document.get("machines", {}), "machines: ").items():
         _one_of(name, plan.nodes, "machines: unknown node")
-        plan.machines[name] = Hardware(**_scalars(table, Hardware, f"machines.{name}: "))
+        plan.machines[name] = _validated(Hardware, table, f"machines.{name}: ")
     for name, lie in _table(document.get("liars", {}), "liars: ").items():
         _one_of(name, plan.nodes[: plan.validators], "liars: unknown validator")
         plan.liars[name] = _one_of(lie, LIES, f"liars.{name}: unknown lie")
@@ -104,16 +92,15 @@ def _fault(value: object, where: str, plan: Plan, runner: Runner) -> Fault:
     known = KINDS.get(str(table["kind"]))
     kind = _one_of(table["kind"], playable, where + (f"only `psephos {known.only}` plays" if known else "unknown kind"))
     taken = ("kind", "at_s", *KINDS[kind].fields)
-    numbers, nodes = _scalars(table, Fault, where, taken), table.get("nodes", [])
+    fault = _validated(Fault, table, where, taken)
     for name in ("nodes", "ms"):
         if name in taken and name not in table:
             raise PlanError(f"{where}`{name}` is missing; {kind} takes {', '.join(taken)}")
-    are_names = isinstance(nodes, list) and all(isinstance(name, str) for name in nodes)
-    if "nodes" in taken and not (are_names and 0 < len(nodes) == len(set(nodes))):
-        raise PlanError(f'{where}nodes is {nodes!r:.80}; expected a list of different names, like ["validator-1"]')
-    if kind == "one-way-cut" and len(nodes) != 2:
-        raise PlanError(f"{where}nodes is {nodes!r:.80}; expected two: the sender, and the node that does not hear it")
-    fault = Fault(kind, tuple(nodes), **numbers)
+    found = f"{where}nodes is {list(fault.nodes)!r:.80}"
+    if len(set(fault.nodes)) < len(fault.nodes):
+        raise PlanError(f"{found}; expected {NAMES_EXPECTED}")
+    if kind == "one-way-cut" and len(fault.nodes) != 2:
+        raise PlanError(f"{found}; expected two: the sender, and the node that does not hear it")
     if fault.at_s > plan.duration_s:
         raise PlanError(f"{where}at_s is {fault.at_s:g}; expected at most duration_s, which is {plan.duration_s:g}")
     return fault
@@ -131,23 +118,17 @@ def _one_of(value: object, accepted: Collection[str], complaint: str) -> str:
     return value
 
 
-def _scalars(table: object, shape: type[Any], where: str, accepted: Sequence[str] = ()) -> dict[str, Any]:
-    """The checked numbers and truth values of a table, whose keys must be `accepted`, or else fields of `shape`."""
-    types, found = {one.name: one.type for one in fields(shape)}, {}
-    for name, value in _table(table, where).items():
-        wanted = types[_one_of(name, accepted or types, f"{where}unknown field")]
-        if wanted is bool:
-            is_right, expected = type(value) is bool, "true or false"
-        elif name in _RANGES:
-            low, high = _RANGES[name]
-            is_right = type(value) in (int, wanted) and low <= value <= high
-            expected = f"a {'whole ' * (wanted is int)}number from {low} to {high}"
-        else:
-            continue
-        if not is_right:
-            raise PlanError(f"{where}{name} is {value!r:.80}; expected {expected}")
-        found[name] = value
-    return found
+def _validated(shape: type[Part], value: object, where: str, accepted: Sequence[str] = ()) -> Part:
+    """A table as a `shape`, without the tables inside it. Its keys must be `accepted`, or else fields of `shape`."""
+    table = _table(value, where)
+    for name in table:
+        _one_of(name, accepted or [one.name for one in fields(shape)], f"{where}unknown field")
+    try:
+        return TypeAdapter(shape).validate_python({name: table[name] for name in table if name not in _TABLES})
+    except ValidationError as error:
+        name = str(error.errors()[0]["loc"][0])
+        _, rule = get_args(shape.__annotations__[name])
+        raise PlanError(f"{where}{name} is {table[name]!r:.80}; expected {rule.description}") from None
 
 
 def dump_plan(plan: Plan) -> str:
@@ -163,9 +144,11 @@ def dump_plan(plan: Plan) -> str:
 
 def _assignments(part: Plan | Fault | LinkQuality | Hardware) -> str:
     needed = (*_ALWAYS_WRITTEN, "ms") if isinstance(part, Fault) and part.kind == "delay" else _ALWAYS_WRITTEN
-    return "".join(
-        f"{one.name} = {json.dumps(value)}\n"
-        for one in fields(part)
-        if isinstance(value := getattr(part, one.name), (int, float, str, tuple))
-        and (value != one.default or one.name in needed)
-    )
+    lines = []
+    for one in fields(part):
+        value = getattr(part, one.name)
+        if isinstance(value, float) and value.is_integer():
+            value = int(value)
+        if one.name not in _TABLES and (value != one.default or one.name in needed):
+            lines.append(f"{one.name} = {json.dumps(value)}\n")
+    return "".join(lines)

@@ -47,7 +47,7 @@ class Accusation(NamedTuple):
 
 
 @dataclass(slots=True)
-class Record:
+class RunRecord:
     """All that a runner saw. `validators` are names; `counted` has (time, ballots in the tally)."""
 
     runner: Runner
@@ -64,4 +64,8 @@ class Record:
     notes: list[str] = field(default_factory=list)  # sentences on how far the run can be believed
     ended_s: float = 0.0
     settled_s: float | None = None  # how long the network took to recover after the faults; None if it did not
-    further: dict[str, Any] = field(default_factory=dict)  # this runner's own fields of report.json
+    attacks: list[dict[str, Any]] = field(default_factory=list)  # a row for each phase of `chaos --attack`
+
+    def own_figures(self) -> dict[str, Any]:
+        """The fields of report.json that only this runner has."""
+        return {}

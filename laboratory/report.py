@@ -10,9 +10,9 @@ from rich.console import Console
 
 from chain.finality import quorum, tolerance
 from laboratory.plan import KINDS
-from laboratory.record import Record
+from laboratory.record import RunRecord
 
-Report = dict[str, Any]
+ReportDocument = dict[str, Any]
 
 SHOWN_MAX = 20
 LISTED_MAX = 1_000
@@ -55,14 +55,14 @@ PROMISES: Mapping[str, tuple[str, ...]] = {
 }
 
 
-def make(record: Record) -> Report:
+def make(record: RunRecord) -> ReportDocument:
     """The content of report.json, which docs/LABORATORY.md describes."""
     plan, figures = record.plan, record.traces.figures()
     violations = [{"promise": _promise_of(one.rule), **one._asdict()} for one in record.violations]
     broken = {one["promise"] for one in violations}
     # The simulator stops at the first violation, so it cannot vouch for the other promises.
     others = "open" if broken and record.runner == "sim" else "kept"
-    promises = [*PROMISES, BEHAVES, *([WITHIN_LIMITS] if record.further.get("attacks") else [])]
+    promises = [*PROMISES, BEHAVES, *([WITHIN_LIMITS] if record.attacks else [])]
     confirmed = [one for one in record.requests if one.kind == "submit" and one.outcome == "ok"]
     # Heights that began after the plan's end had neither its faults nor its delays.
     last = 1 + max((one.height for one in record.heights if one.at_s <= plan.duration_s), default=0)
@@ -96,7 +96,7 @@ def make(record: Record) -> Report:
         "longest_wait_began_s": round(at_s, 2),
         "without_quorum_s": round(sum(end - begin for begin, end in without_quorum(record)), 2),
         "settled_s": None if record.settled_s is None else round(record.settled_s, 2),
-        **record.further,
+        **record.own_figures(),
     }
 
 
@@ -105,7 +105,7 @@ def _promise_of(rule: str) -> str:
     return next(listed, WITHIN_LIMITS if rule.startswith(BOUND) else BEHAVES)
 
 
-def _beyond_tolerance(record: Record) -> list[str]:
+def _beyond_tolerance(record: RunRecord) -> list[str]:
     count, liars = len(record.validators), len(record.plan.liars)
     note = (
         f"This plan is beyond what the network tolerates: of {count} validators, {tolerance(count) or 'none'} may lie, "
@@ -120,7 +120,7 @@ def _spread(values: Iterable[float]) -> dict[str, int | None]:
     return {name: round(ranked[place]) if ranked else None for name, place in places.items()}
 
 
-def _longest_wait(record: Record) -> tuple[float, float]:
+def _longest_wait(record: RunRecord) -> tuple[float, float]:
     """The longest period in which no validator reported a new height, as (duration, start)."""
     highest, since, longest = -1, 0.0, (0.0, 0.0)
     for sample in record.heights:
@@ -130,7 +130,7 @@ def _longest_wait(record: Record) -> tuple[float, float]:
     return max(longest, (record.ended_s - since, since))
 
 
-def without_quorum(record: Record) -> list[tuple[float, float]]:
+def without_quorum(record: RunRecord) -> list[tuple[float, float]]:
     """The periods in which stopped processes and cuts left no quorum together. Empty if the validators may change."""
     if record.plan.kinds & {"set-change", "quorum-lost"}:
         return []
@@ -151,7 +151,7 @@ def without_quorum(record: Record) -> list[tuple[float, float]]:
     return periods
 
 
-def findings(report: Report) -> list[tuple[str, str]]:
+def findings(report: ReportDocument) -> list[tuple[str, str]]:
     """The figures of a report in words, each with its subject."""
 
     def spread(name: str) -> str:
@@ -190,7 +190,7 @@ def findings(report: Report) -> list[tuple[str, str]]:
     return found
 
 
-def show(console: Console, report: Report, folder: Path) -> None:
+def show(console: Console, report: ReportDocument, folder: Path) -> None:
     """Print the figures and the verdict of a run."""
 
     def say(text: str = "", style: str | None = None) -> None:

@@ -6,7 +6,7 @@ from html import escape
 
 from laboratory.history import ACKNOWLEDGED
 from laboratory.plan import KINDS
-from laboratory.record import InjectedFault, Record
+from laboratory.record import InjectedFault, RunRecord
 from laboratory.report import OUTCOMES, without_quorum
 
 WIDTH, LEFT, RIGHT = 1_000, 92, 984
@@ -17,7 +17,7 @@ COLOURS = 7  # page.css has so many for nodes
 Points = Sequence[tuple[float, float]]
 
 
-def draw(record: Record) -> str:
+def draw(record: RunRecord) -> str:
     """The <svg> element. Its size does not grow with the number of requests: a pixel is drawn only once."""
     chart = _Chart(record)
     shapes = [*chart.faults(), *chart.heights(), *chart.ballots(), *chart.latencies()]
@@ -39,7 +39,7 @@ def _step(span: float, count: int) -> float:
 class _Chart:
     """Each part is drawn below `bottom`, and moves that down."""
 
-    def __init__(self, record: Record) -> None:
+    def __init__(self, record: RunRecord) -> None:
         self._record = record
         self._end_s = max(record.ended_s, 0.1)
         self._stalls = without_quorum(record)
@@ -84,7 +84,7 @@ class _Chart:
                     depth += 1
                 row.append(one)
         others = {name: [(0.0, record.plan.duration_s, f"lies: {lie}")] for name, lie in record.plan.liars.items()}
-        for attack in record.further.get("attacks", ())[1:]:
+        for attack in record.attacks[1:]:
             began_s = attack["began_s"]
             others.setdefault("attackers", []).append((began_s, began_s + attack["seconds"], attack["attack"]))
         if not (rows or others):

@@ -4,8 +4,8 @@ Clients send records and keep a history of what they were told, while faults are
 healed, and the history is compared with the chain.
 
 Begin with `chaos.py`, which conducts a run. `faults.py` draws random faults, and `injector.py` causes those of a plan.
-`load.py` holds the clients, `sampler.py` watches the nodes, and `disks.py` reads their databases. `result.py` hands all
-this to `laboratory`, which judges the history and writes the report.
+`load.py` holds the clients, `sampler.py` watches the nodes, and `disks.py` reads their databases. `record.py` holds all
+this for `laboratory`, which judges it and writes the report.
 
 `attacks/` holds what a hostile client can do, rather than a failing machine.
 """

@@ -16,13 +16,15 @@ from gateway.elections.nullifier import ElectionKey, election_key
 from laboratory.chaos.disks import read_disk
 from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import OPTIONS, WAITS_S, Load
-from laboratory.chaos.result import RunResult
+from laboratory.chaos.record import ChaosRecord
 from laboratory.chaos.sampler import NetworkSampler
 from laboratory.history import Violation, check
+from laboratory.plan import Plan
 from laboratory.report import RECOVERS
 from serving.keyfiles import read_secret
 from serving.settings import load_genesis
 
+RATE = 40.0  # records a second, unless the plan says otherwise
 SETTLE_S = 90.0
 WATCH_S = 0.5
 CREATE_TIMEOUT_S = 60.0
@@ -49,50 +51,61 @@ class Chaos:
     async def run(
         self,
         disturb: Disturbance,
+        plan: Plan,
         *,
-        seed: int,
-        duration_s: float,
-        rate: float,
         clients: int,
         waits_s: tuple[int, ...] = WAITS_S,
         revote: bool = False,
-    ) -> RunResult:
-        """Put the network under load for `duration_s` while `disturb` runs, then wait for the network to recover.
+    ) -> ChaosRecord:
+        """Put the network under the plan's load while `disturb` runs, then wait for the network to recover.
 
         With `revote`, voters vote again, and the gateways then replay old journals, which must change nothing.
         After that, kill all processes at once, read every disk, and start all processes again.
         """
         key = self._key(await self._create_election(revote))
         urls = tuple(gateway.url for gateway in self.network.of_kind("gateway"))
-        load = Load(urls, key, seed, rate, clients, waits_s, revote)
+        load = Load(urls, key, plan.seed, plan.rate or RATE, clients, waits_s, revote)
         injector = Injector(self.network, self.table, load.now_s, self.print_progress)
         sampler = NetworkSampler(self.network, self.table, load)
-        result = RunResult(
-            load, sampler.traces, injected=injector.injected, heights=sampler.heights, usages=sampler.usages
+        record = ChaosRecord(
+            "chaos",
+            plan,
+            [process.name for process in self.network.of_kind("validator")],
+            sampler.traces,
+            requests=load.requests,
+            injected=injector.injected,
+            heights=sampler.heights,
+            load=load,
+            usages=sampler.usages,
         )
         try:
             await sampler.await_validators()
             load.began = time.monotonic()
             async with asyncio.TaskGroup() as tasks:
                 watchers = [tasks.create_task(sampler.run()), tasks.create_task(injector.watch(WATCH_S))]
-                await self._disturb(disturb, load, injector, duration_s)
-                result.settled_s = await self._await_recovery("last", sampler, result)
-                if revote and result.settled_s is not None:
-                    result.replayed = await injector.replay_journals()
-                    await self._await_recovery("after the replay", sampler, result)
+                await self._disturb(disturb, load, injector, plan.duration_s)
+                record.settled_s = await self._await_recovery("last", sampler, record)
+                if revote and record.settled_s is not None:
+                    record.replayed = await injector.replay_journals()
+                    await self._await_recovery("after the replay", sampler, record)
                 for watcher in watchers:
                     watcher.cancel()
-            result.ended_s = load.now_s()
+            record.ended_s = load.now_s()
             await injector.power_off()
-            await self._read_disks(key.election, result)
+            await self._read_disks(key.election, record)
         finally:
             await injector.heal()
             injector.close()
             await sampler.close()
             await load.close()
-        result.violations += [Violation("no process ends by itself", death) for death in injector.deaths]
-        result.violations += check(load.requests, load.tallies, result.disks, load.anchors, revote=revote)
-        return result
+        record.violations += [Violation("no process ends by itself", death) for death in injector.deaths]
+        record.violations += check(load.requests, load.tallies, record.contents, load.anchors, revote=revote)
+        record.counted = sorted((tally.ended_s, sum(tally.counts)) for tally in load.tallies)
+        record.notes.append(
+            f"Each of {clients} clients waits for its answer, so fewer ballots are sent while the chain stands. "
+            "At the end all processes were killed at once, and every answer was compared with every validator's disk."
+        )
+        return record
 
     def print_progress(self, line: str) -> None:
         """Print a line about the progress of the run."""
@@ -133,13 +146,13 @@ class Chaos:
         finally:
             work.cancel()
 
-    async def _await_recovery(self, name: str, sampler: NetworkSampler, result: RunResult) -> float | None:
+    async def _await_recovery(self, name: str, sampler: NetworkSampler, record: ChaosRecord) -> float | None:
         """Wait for the network to recover, and return how many seconds that took. `name` names the test ballot.
 
         The network has recovered once a new ballot is final on every validator, and no gateway has pending records.
         If that takes longer than SETTLE_S, record a violation, and return None.
         """
-        load = result.load
+        load = record.load
         began_s, gateways = load.now_s(), range(len(load.gateway_urls))
         votes = [load.vote(f"{name} {gateway}", f"voter {name} {gateway}", 0) for gateway in gateways]
         validators = self.network.of_kind("validator")
@@ -162,12 +175,13 @@ class Chaos:
             lacking = f"test ballot confirmed: {confirmed}; pending records: {waiting}; "
             lacking += f"validators below height {needed}: {behind}"
             await asyncio.sleep(0.2)
-        result.violations.append(Violation(RECOVERS, f"after {SETTLE_S:.0f} s: {lacking}"))
+        record.violations.append(Violation(RECOVERS, f"after {SETTLE_S:.0f} s: {lacking}"))
         return None
 
-    async def _read_disks(self, election: int, result: RunResult) -> None:
+    async def _read_disks(self, election: int, record: ChaosRecord) -> None:
         for validator in self.network.of_kind("validator"):
             self.print_progress(f"reading the database of {validator.name} after killing it …")
             with self.table.copy(validator, "chain") as folder:
                 disk = await asyncio.to_thread(read_disk, validator.name, folder, self.genesis, election)
-            result.disks.append(disk)
+            record.contents.append(disk)
+            record.disks[disk.name] = len(disk.hashes) - 1, len(disk.ballots)

@@ -1,7 +1,11 @@
 """`psephos sim`: a whole network in one thread. The nodes run the real code on simulated clocks, links and disks.
 
-Begin with `world.py`, which conducts a run. `node.py` wires a node to `clock.py`, `network.py` and `disk.py`.
-`injector.py` causes the faults, `byzantine.py` plays the liars, and `client.py` stands in for the gateway.
-`referee.py` checks every step. `recorder.py` keeps what the report shows.
-`faults.py` draws random plans. `run.py` plays a plan, and shrinks one that fails.
+- A run: begin with `world.py`, which conducts it. `foundation.py` is the state in which it begins. `run.py` plays a
+  plan, and shrinks one that fails; `workers.py` does that on all cores.
+- A node: `node.py` wires it to `clock.py`, `network.py` and `disk.py`. `scheduler.py` is the time, and `tasks.py` runs
+  coroutines without an event loop.
+- Faults: `faults.py` draws random plans, and `injector.py` causes their faults, as far as `budget.py` allows.
+  `governor.py` changes the validators, `override.py` destroys their quorum, and `byzantine.py` plays the liars.
+- Users: `client.py` stands in for the gateway and its voters, and `researcher.py` calls a contract.
+- Watchers: `referee.py` checks every step against `model.py` and `forks.py`. `recorder.py` keeps what the report shows.
 """

@@ -1,18 +1,9 @@
 """Limits simultaneous faults: tracks the faulty nodes, and checks whether a validator set can tolerate them."""
 
 from collections.abc import Iterable
-from typing import Protocol
 
 from chain.finality import quorum, tolerance
-from laboratory.sim.node import Machine
-from laboratory.sim.referee import Referee
-
-
-class WorldView(Protocol):
-    """The part of the simulated world that this module uses."""
-
-    referee: Referee
-    machines: list[Machine]
+from laboratory.sim.node import Machine, Stage
 
 
 class FaultBudget:
@@ -21,7 +12,7 @@ class FaultBudget:
     Liars and machines with a stale sign guard may behave arbitrarily. They count as faulty for the whole run.
     """
 
-    def __init__(self, world: WorldView) -> None:
+    def __init__(self, world: Stage) -> None:
         self._world = world
         self.recovering: dict[int, int] = {}
         self.stale: set[int] = set()

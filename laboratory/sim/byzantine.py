@@ -6,19 +6,14 @@ another network. Twins (two honest nodes that share one key) need no code here.
 
 from collections.abc import Callable
 from dataclasses import replace
-from random import Random
-from typing import Protocol
 
 from chain.block import Block, pack_block
 from chain.domain import Domain
 from chain.finality import Certificate, Statement, pack_certificate, proposer
 from chain.finality import MessageKind as Step
 from chain.signing import SigningKey
-from laboratory.sim.foundation import Foundation
-from laboratory.sim.network import SimNetwork
-from laboratory.sim.node import Process
-from laboratory.sim.override import OLD_PREPARES_LIE, QuorumLoss
-from laboratory.sim.scheduler import Scheduler
+from laboratory.sim.node import SimProcess, Stage
+from laboratory.sim.override import OLD_PREPARES_LIE, Prepares
 from node import payloads
 from node.consensus.codec import decode_message, encode_message
 from node.consensus.messages import NOTHING_ATTACHED, Attachments, Message, SignedStatement, Unsigned
@@ -28,23 +23,11 @@ from node.ports import Peers
 REPLAY_US = 60_000
 
 
-class WorldView(Protocol):
-    """The parts of the simulated world that a liar knows."""
-
-    random: Random
-    scheduler: Scheduler
-    network: SimNetwork
-    foundation: Foundation
-    overheard: list[tuple[bytes, bytes]]
-    round_changes: dict[tuple[int, int], dict[bytes, SignedStatement]]
-    proposed: dict[bytes, Block]
-    quorum_loss: QuorumLoss
-
-
 class Liar:
     """Wraps the `Peers` of a Byzantine node, and alters or adds outgoing messages. `lie` names the kind of attack."""
 
-    def __init__(self, world: WorldView, process: Process, peers: Peers, lie: str) -> None:
+    def __init__(self, world: Stage, process: SimProcess, peers: Peers, lie: str, old_prepares: Prepares) -> None:
+        self._old_prepares = old_prepares
         self._world = world
         self._process = process
         self._peers = peers
@@ -173,7 +156,7 @@ class Liar:
         """
         if statement.kind is not Step.ROUND_CHANGE:
             return None
-        for block_hash, votes in self._world.quorum_loss.prepares.items():
+        for block_hash, votes in self._old_prepares.items():
             block = self._world.proposed.get(block_hash)
             prepared = min(vote.statement.round for vote in votes.values())
             if block is None or block.number != statement.height or prepared >= statement.round:

@@ -5,8 +5,6 @@ answer send their ballots again.
 """
 
 from dataclasses import dataclass
-from random import Random
-from typing import Protocol
 
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections.records import ballot_by_nullifier, pack_record
@@ -16,10 +14,7 @@ from chain.errors import InvalidTransaction
 from chain.transaction import Transaction, sign_transaction
 from laboratory.history import BallotRequest, Outcome, ReceiptPlace
 from laboratory.sim.foundation import CHAIN_ID, ELECTION, GATEWAY_KEYS, OPTIONS, QUESTIONS
-from laboratory.sim.node import Machine, Process
-from laboratory.sim.recorder import Recorder
-from laboratory.sim.referee import Referee
-from laboratory.sim.scheduler import Scheduler
+from laboratory.sim.node import SimProcess, Stage
 
 GAS = 400_000
 BALLOT_GAS = 20_000
@@ -28,21 +23,8 @@ POLL_US = 50_000
 RESEND_AFTER_US = 1_500_000
 
 
-class WorldView(Protocol):
-    """The part of the simulated world that this module uses."""
-
-    random: Random
-    scheduler: Scheduler
-    referee: Referee
-    recorder: Recorder
-    machines: list[Machine]
-    faults_ended: bool
-
-    def honest_processes(self) -> list[Process]: ...
-
-
 @dataclass
-class Ballot:
+class OwedBallot:
     """An unencrypted ballot that has yet to be cast. `content` has its marks."""
 
     nullifier: bytes
@@ -56,7 +38,7 @@ class InFlight:
     """A signed transaction that is not known to be final."""
 
     transaction: Transaction
-    ballots: list[Ballot]
+    ballots: list[OwedBallot]
     sent_us: int
 
 
@@ -65,9 +47,9 @@ class Client:
 
     batch_max = 4
 
-    def __init__(self, world: WorldView, number: int, *, ballots_max: int, interval_us: int) -> None:
+    def __init__(self, world: Stage, number: int, *, ballots_max: int, interval_us: int) -> None:
         self.key = GATEWAY_KEYS[number]
-        self.owed: list[Ballot] = []  # neither final nor in flight
+        self.owed: list[OwedBallot] = []  # neither final nor in flight
         self.in_flight: dict[int, InFlight] = {}  # by nonce
         self.is_dead = self.is_frozen = False
         self._world, self._number = world, number
@@ -95,8 +77,9 @@ class Client:
         for each in self.in_flight.values():
             self.owed.extend(each.ballots)
         self.in_flight.clear()
-        for ballot in () if self.is_dead else self.owed:
-            self._answer(ballot, "unknown")
+        if not self.is_dead:
+            for ballot in self.owed:
+                self._answer(ballot, "unknown")
         self.is_dead = True
 
     def revive(self) -> None:
@@ -130,19 +113,21 @@ class Client:
         if self.is_dead:
             self._answer(ballot, "unknown")
 
-    def _answer(self, ballot: Ballot, outcome: Outcome, place: ReceiptPlace | None = None) -> None:
+    def _answer(self, ballot: OwedBallot, outcome: Outcome, place: ReceiptPlace | None = None) -> None:
         sent = (ballot.record_id, ballot.nullifier, ballot.content, ballot.sent_s)
         request = BallotRequest("submit", *sent, self._now_s(), outcome, place, gateway=self._number)
         self._world.recorder.record.requests.append(request)
 
-    def _new_ballot(self) -> Ballot:
+    def _new_ballot(self) -> OwedBallot:
         random = self._random
         known = list(self._referee.election_model.ballots)
         votes_again = known and random.random() < 0.1
         voter = random.choice(known) if votes_again else random.randbytes(32)
-        return Ballot(voter, random.randbytes(32), marks_of(QUESTIONS, [[random.randrange(OPTIONS)]]), self._now_s())
+        return OwedBallot(
+            voter, random.randbytes(32), marks_of(QUESTIONS, [[random.randrange(OPTIONS)]]), self._now_s()
+        )
 
-    def _look(self, process: Process) -> None:
+    def _look(self, process: SimProcess) -> None:
         """Acknowledge final ballots. If another transaction took a batch's nonce, queue the batch again."""
         next_nonce = process.runtime.intake.state().nonce(self.key.address)
         for nonce, sent in list(self.in_flight.items()):
@@ -154,7 +139,7 @@ class Client:
             else:
                 self._acknowledge(process, sent)
 
-    def _acknowledge(self, process: Process, sent: InFlight) -> None:
+    def _acknowledge(self, process: SimProcess, sent: InFlight) -> None:
         """Acknowledge each ballot of a final transaction, unless another ballot with its nullifier came first."""
         state = process.ledger.state()
         election = require_election(state, ELECTION)
@@ -169,7 +154,7 @@ class Client:
                 cast = next(one for one in block.transactions if ballot.record_id in one.data)
                 self._answer(ballot, "ok", ReceiptPlace(cast.hash, block.number, block.hash, standing.at))
 
-    def _send_owed(self, process: Process) -> None:
+    def _send_owed(self, process: SimProcess) -> None:
         if not self.owed or len(self.in_flight) >= IN_FLIGHT_MAX:
             return
         nonce = process.runtime.intake.state().nonce(self.key.address)
@@ -186,7 +171,7 @@ class Client:
         self.in_flight[nonce] = InFlight(transaction, ballots, now_us)
         self._submit(process, self.in_flight[nonce])
 
-    def _send_again(self, processes: list[Process]) -> None:
+    def _send_again(self, processes: list[SimProcess]) -> None:
         """Resend each overdue transaction to all nodes. It is sent unchanged, so it can become final only once."""
         for sent in self.in_flight.values():
             if self._scheduler.now_us - sent.sent_us > RESEND_AFTER_US:
@@ -194,7 +179,7 @@ class Client:
                 for process in processes:
                     self._submit(process, sent)
 
-    def _submit(self, process: Process, sent: InFlight) -> None:
+    def _submit(self, process: SimProcess, sent: InFlight) -> None:
         process.submit([sent.transaction.raw], self._answered)
 
     def _answered(self, _outcomes: list[bytes | InvalidTransaction]) -> None:
@@ -206,7 +191,7 @@ class SteadyClient(Client):
 
     batch_max = 1_000
 
-    def __init__(self, world: WorldView, rate: float) -> None:
+    def __init__(self, world: Stage, rate: float) -> None:
         super().__init__(world, 0, ballots_max=0, interval_us=round(1e6 / rate))
 
     def start(self) -> None:
@@ -237,7 +222,7 @@ class SteadyClient(Client):
             self._send_owed(newest)
             self._send_again([newest])
 
-    def _submit(self, process: Process, sent: InFlight) -> None:
+    def _submit(self, process: SimProcess, sent: InFlight) -> None:
         for machine in self._world.machines:
             if machine.process is not None and not machine.process.is_paused:
                 super()._submit(machine.process, sent)

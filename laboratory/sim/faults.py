@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import replace
 from random import Random
-from typing import Any
+from typing import Any, Literal, NamedTuple
 
 from chain.finality import quorum, tolerance
 from laboratory.plan import KINDS, LIES, Fault, Hardware, LinkQuality, Plan
@@ -16,26 +16,35 @@ SEVERAL_GUARDS = "lose-several-guards"
 # Faults that destroy data. At most (n - quorum) nodes may be recovering from such faults at the same time.
 DATA_LOSS_FAULTS = ("wipe", "lose-guard", "stale-guard")
 
-Draw = tuple[str, int, int, str]  # the kind, its shortest and longest duration in ms, and whom it hits
-_DRAWS: tuple[Draw, ...] = (
-    ("blackout", 50, 3_000, "all"),
-    ("kill", 0, 0, "a gateway"),
-    ("clock-jump", 0, 0, "one"),
-    _CRASH := ("crash-at-disk-operation", 1, 2_000, "one"),
-    ("disk-full", 100, 4_000, "one"),
-    ("failing-sync", 0, 0, "one"),
-    _ISOLATE := ("partition", 3_000, 30_000, "one"),
-    _KILL := ("kill", 1, 3_000, "one"),
-    _LOSE_GUARD := ("lose-guard", 10, 1_000, "one"),
-    ("one-way-cut", 100, 8_000, "two"),
-    ("partition", 100, 12_000, "some"),
-    _PAUSE := ("pause", 50, 9_000, "one"),
-    ("power-loss", 50, 8_000, "one"),
-    ("restart-storm", 20, 500, "some"),  # so long for each restart
-    ("shatter", 100, 8_000, "all"),
-    _SLOW := ("slow", 200, 6_000, "one"),
-    ("stale-guard", 10, 1_000, "one"),
-    ("wipe", 10, 1_000, "one"),
+
+class SimDraw(NamedTuple):
+    """A fault that can be drawn: its kind, the bounds of its duration, and whom it hits."""
+
+    kind: str
+    shortest_ms: int
+    longest_ms: int
+    whom: Literal["one", "two", "some", "all", "a gateway"]
+
+
+_DRAWS = (
+    SimDraw("blackout", 50, 3_000, "all"),
+    SimDraw("kill", 0, 0, "a gateway"),
+    SimDraw("clock-jump", 0, 0, "one"),
+    _CRASH := SimDraw("crash-at-disk-operation", 1, 2_000, "one"),
+    SimDraw("disk-full", 100, 4_000, "one"),
+    SimDraw("failing-sync", 0, 0, "one"),
+    _ISOLATE := SimDraw("partition", 3_000, 30_000, "one"),
+    _KILL := SimDraw("kill", 1, 3_000, "one"),
+    _LOSE_GUARD := SimDraw("lose-guard", 10, 1_000, "one"),
+    SimDraw("one-way-cut", 100, 8_000, "two"),
+    SimDraw("partition", 100, 12_000, "some"),
+    _PAUSE := SimDraw("pause", 50, 9_000, "one"),
+    SimDraw("power-loss", 50, 8_000, "one"),
+    SimDraw("restart-storm", 20, 500, "some"),  # so long for each restart
+    SimDraw("shatter", 100, 8_000, "all"),
+    _SLOW := SimDraw("slow", 200, 6_000, "one"),
+    SimDraw("stale-guard", 10, 1_000, "one"),
+    SimDraw("wipe", 10, 1_000, "one"),
 )
 
 
@@ -61,7 +70,7 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
     draws = random.sample(_DRAWS, random.randint(1, len(_DRAWS)))  # each seed uses only some kinds
     for _ in range(random.choice((0, 2, 4, 8, 16))):
         draw = random.choice(draws)
-        if (count == quorum(count) and draw[0] in DATA_LOSS_FAULTS) or (count == 1 and draw[3] == "two"):
+        if (count == quorum(count) and draw.kind in DATA_LOSS_FAULTS) or (count == 1 and draw.whom == "two"):
             continue
         plan.faults.append(_draw_fault(random, draw, plan))
     if "stale-guard" in plan.kinds and seed % 4:
@@ -74,7 +83,9 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
         at_ms, for_ms = _moment(guards, plan), guards.randint(50, 6_000)
         plan.faults.append(_fault(SEVERAL_GUARDS, victims, at_ms, for_ms, guards.randint(1, 12)))
     if count >= 2 and (far := Random(f"delay {seed}")).random() < 0.1:
-        plan.faults.append(replace(_draw_fault(far, ("delay", 200, 8_000, "some"), plan), ms=far.randint(20, 800)))
+        plan.faults.append(
+            replace(_draw_fault(far, SimDraw("delay", 200, 8_000, "some"), plan), ms=far.randint(20, 800))
+        )
     plan.faults = [one for one in plan.faults if one.kind != "partition" or len(one.nodes) < len(plan.nodes)]
     plan.faults.sort(key=lambda fault: fault.at_s)
     return plan
@@ -119,7 +130,7 @@ def _moment(random: Random, plan: Plan, share: float = 1) -> int:
     return random.randint(0, int(1000 * plan.duration_s * share))
 
 
-def _draw_fault(random: Random, draw: Draw, plan: Plan) -> Fault:
+def _draw_fault(random: Random, draw: SimDraw, plan: Plan) -> Fault:
     at_ms = _moment(random, plan)
     kind, low_ms, high_ms, whom = draw
     for_ms = int(low_ms * (high_ms / low_ms) ** random.random()) if low_ms else 0

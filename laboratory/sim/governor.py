@@ -1,8 +1,6 @@
 """Changes the validator set by vote, one change at a time. The votes are resent until the change takes effect."""
 
 from dataclasses import dataclass
-from random import Random
-from typing import Protocol
 
 from chain.contracts.addresses import VALIDATORS
 from chain.contracts.proposals import NOBODY
@@ -10,28 +8,15 @@ from chain.contracts.validators import ABI
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from laboratory.sim.budget import FaultBudget
-from laboratory.sim.foundation import CHAIN_ID, Foundation
+from laboratory.sim.foundation import CHAIN_ID
 from laboratory.sim.model import ADD, REMOVE, REPLACE
-from laboratory.sim.node import Machine, Process
-from laboratory.sim.referee import Referee, Violation
-from laboratory.sim.scheduler import Scheduler
+from laboratory.sim.node import Stage
+from laboratory.sim.referee import BrokenInvariant
 
 GAS = 5_000_000
 WORK_US = 400_000
 STRANGERS = 0.4  # the share of changes on which a non-member votes, too
 Change = tuple[int, bytes, bytes]  # arguments of `propose`: kind, account, replacement
-
-
-class WorldView(Protocol):
-    """The part of the simulated world that this module uses."""
-
-    random: Random
-    scheduler: Scheduler
-    referee: Referee
-    foundation: Foundation
-    machines: list[Machine]
-
-    def honest_processes(self) -> list[Process]: ...
 
 
 @dataclass
@@ -45,7 +30,7 @@ class Campaign:
 class Governor:
     """Proposes changes that the network can tolerate, and submits enough validators' votes to pass them."""
 
-    def __init__(self, world: WorldView, budget: FaultBudget) -> None:
+    def __init__(self, world: Stage, budget: FaultBudget) -> None:
         self._world = world
         self._budget = budget
         self._campaign: Campaign | None = None
@@ -117,7 +102,9 @@ class Governor:
             self.changes_count += 1
             return
         if world.referee.are_final(campaign.votes):
-            raise Violation("set changes", "a majority voted for a change, but the validator set does not match it")
+            raise BrokenInvariant(
+                "set changes", "a majority voted for a change, but the validator set does not match it"
+            )
         self._submit_all(campaign)
 
     def _submit_all(self, campaign: Campaign) -> None:

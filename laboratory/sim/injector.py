@@ -5,25 +5,19 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from itertools import permutations
-from random import Random
-from typing import Protocol
 
 from chain.finality import MessageKind as Step
 from chain.finality import proposer
-from laboratory.plan import KINDS, Fault, Plan
+from laboratory.plan import KINDS, Fault
 from laboratory.record import InjectedFault
 from laboratory.sim.budget import FaultBudget
 from laboratory.sim.client import Client
 from laboratory.sim.disk import SimDatabase
 from laboratory.sim.faults import ISOLATED_PROPOSERS, SEVERAL_GUARDS
-from laboratory.sim.foundation import Foundation
 from laboratory.sim.governor import Governor
-from laboratory.sim.network import DEAD_PEER_US, Link, SimNetwork
-from laboratory.sim.node import Machine
+from laboratory.sim.network import DEAD_PEER_US, Link
+from laboratory.sim.node import Machine, Stage
 from laboratory.sim.override import QuorumLoss
-from laboratory.sim.recorder import Recorder
-from laboratory.sim.referee import Referee
-from laboratory.sim.scheduler import Scheduler
 from node.consensus.codec import decode_message
 from node.consensus.guard import create_records, replay
 
@@ -37,34 +31,19 @@ SLOW_CHANGE_S = 3
 BACK_POLL_US = 10_000
 
 
-class WorldView(Protocol):
-    """The part of the simulated world that this module uses."""
-
-    plan: Plan
-    random: Random
-    scheduler: Scheduler
-    network: SimNetwork
-    referee: Referee
-    recorder: Recorder
-    foundation: Foundation
-    machines: list[Machine]
-    clients: list[Client]
-    budget: FaultBudget
-    governor: Governor
-    quorum_loss: QuorumLoss
-
-
-class Injector:
+class SimInjector:
     """Injects the faults of one run. Skips DATA_LOSS_FAULTS while too many nodes are still recovering."""
 
-    def __init__(self, world: WorldView) -> None:
-        self._world = world
+    def __init__(
+        self, world: Stage, clients: list[Client], budget: FaultBudget, governor: Governor, quorum_loss: QuorumLoss
+    ) -> None:
+        self._world, self._budget, self._governor, self._quorum_loss = world, budget, governor, quorum_loss
         self._undo: list[Callable[[], None]] = []
         self._old_guards: dict[int, list[bytes]] = {}
         self._stopped = False
         self.resumed_count = 0  # the number of guards that the operator has resumed
         self._machines = {machine.name: machine for machine in world.machines}
-        self._clients = dict(zip(world.plan.gateways, world.clients, strict=True))
+        self._clients = dict(zip(world.plan.gateways, clients, strict=True))
         self._overlapping: dict[object, list[Callable[[], None]]] = {}
         self._skipped_count = 0
         self._for_each_node: dict[str, Callable[[Fault, Machine], None]] = {
@@ -105,7 +84,7 @@ class Injector:
     def stop(self) -> None:
         """Stop injecting faults, and end all active faults."""
         self._stopped = True
-        if (waiting := self._world.quorum_loss.awaited) is not None:
+        if (waiting := self._quorum_loss.awaited) is not None:
             self._skip(waiting, "all", "no healthy validators with all blocks could be left, or time ran out")
         for undo in list(self._undo):
             undo()
@@ -249,13 +228,13 @@ class Injector:
 
         Sometimes also slow one node down, so that messages from new validators reach it before it sees the change.
         """
-        if not self._world.governor.ask():
+        if not self._governor.ask():
             self._skip(fault, "all", "another change was under way, or the drawn one was not possible or not safe")
         if fault.amount % 3 == 0:
             self._slow(replace(fault, for_s=SLOW_CHANGE_S), self._world.random.choice(self._world.machines))
 
     def _lose_quorum(self, fault: Fault) -> None:
-        self._world.quorum_loss.await_moment(fault)
+        self._quorum_loss.await_moment(fault)
 
     # -- links ---------------------------------------------------------------------------------------------------
 
@@ -323,7 +302,7 @@ class Injector:
         machine.down_us = self._world.random.randint(50_000, 2_000_000)
 
     def _wipe(self, fault: Fault, machine: Machine) -> None:
-        if self._world.budget.allow_data_loss(machine):
+        if self._budget.allow_data_loss(machine):
             self._kill(fault, machine)
             machine.storage.database = SimDatabase()
         else:
@@ -346,7 +325,7 @@ class Injector:
                     self._storm_one(other.index)
 
     def _lose_guard_now(self, fault: Fault, machine: Machine) -> bool:
-        is_tolerated = self._world.budget.allow_data_loss(machine)
+        is_tolerated = self._budget.allow_data_loss(machine)
         if is_tolerated:
             self._world.referee.forgets(machine.key.address)
             self._kill(fault, machine)
@@ -373,14 +352,14 @@ class Injector:
     def _lose_several_guards_now(self, fault: Fault) -> None:
         """All victims but the one with the highest head may lose their chains, too. Later, an operator resumes them."""
         world = self._world
-        if self._stopped or world.budget.unhealthy() or world.budget.proposed_set or world.quorum_loss.happened:
+        if self._stopped or self._budget.unhealthy() or self._budget.proposed_set or self._quorum_loss.happened:
             self._skip(fault, "all", "the faults were over, a node was faulty, or the validators were changing")
             return
         self._all_lose_power(fault.for_us // 4)
         victims = [self._machines[name] for name in fault.nodes]
         newest = max(victims, key=lambda machine: machine.storage.database.head_height)
         for victim in victims:
-            world.budget.recovering[victim.index] = world.referee.height
+            self._budget.recovering[victim.index] = world.referee.height
             world.referee.forgets(victim.key.address)
             victim.storage.replace_guard(None)
             if fault.amount % 3 == 0 and victim is not newest and "set-change" not in world.plan.kinds:
@@ -407,8 +386,8 @@ class Injector:
         slowed down, so that it has time to sign before its peers show it the signatures that it has forgotten.
         """
         world, old = self._world, self._old_guards.get(machine.index)
-        if old and world.budget.allow_stale_guard(machine):
-            world.budget.stale.add(machine.index)
+        if old and self._budget.allow_stale_guard(machine):
+            self._budget.stale.add(machine.index)
             world.referee.faulty.add(machine.key.address)
             self._kill(fault, machine)
             machine.old_guard = world.random.choice(old)

@@ -20,7 +20,7 @@ HELD_MAX = 2_000
 Link = tuple[int, int]  # (index of the sending machine, index of the receiving machine)
 
 
-class Endpoint(Protocol):
+class SimEndpoint(Protocol):
     """The part of a process that the network uses."""
 
     machine_index: int
@@ -33,7 +33,7 @@ class Endpoint(Protocol):
 
 @dataclass(eq=False)
 class _Side:
-    process: Endpoint
+    process: SimEndpoint
     is_open: bool = False  # True from the `Connected` event until the `Disconnected` event
     # The arrival time of the last message to this side, for the urgent lane (True) and the other lane (False).
     last_us: dict[bool, int] = field(default_factory=dict)
@@ -41,17 +41,17 @@ class _Side:
     early: list[tuple[FrameKind, bytes]] = field(default_factory=list)  # messages that arrived before `Connected`
 
 
-class Session:
+class SimSession:
     """One connection between two processes. The two sides learn of its beginning and its end at different times."""
 
-    def __init__(self, first: Endpoint, second: Endpoint) -> None:
+    def __init__(self, first: SimEndpoint, second: SimEndpoint) -> None:
         self.sides = (_Side(first), _Side(second))
         self.is_over = False
 
-    def side_of(self, process: Endpoint) -> _Side:
+    def side_of(self, process: SimEndpoint) -> _Side:
         return self.sides[0] if self.sides[0].process is process else self.sides[1]
 
-    def other(self, process: Endpoint) -> _Side:
+    def other(self, process: SimEndpoint) -> _Side:
         return self.sides[1] if self.sides[0].process is process else self.sides[0]
 
 
@@ -62,8 +62,8 @@ class SimNetwork:
         self.link_quality = link_quality
         self._scheduler = scheduler
         self._random = random
-        self._processes: dict[Endpoint, list[Session]] = {}  # each running process, and its sessions
-        self._sessions: list[Session] = []
+        self._processes: dict[SimEndpoint, list[SimSession]] = {}  # each running process, and its sessions
+        self._sessions: list[SimSession] = []
         self._cuts: dict[Link, int] = {}  # link → the number of active faults on that link
         self.lags_us: dict[int, int] = {}  # machine → extra delay of all messages from and to it
         self.delays: list[tuple[set[int], int]] = []  # machines, and the µs added once to each link of any of them
@@ -72,20 +72,20 @@ class SimNetwork:
 
     # -- processes -----------------------------------------------------------------------------------------------
 
-    def join(self, process: Endpoint) -> None:
+    def join(self, process: SimEndpoint) -> None:
         """Add a process that has just started, and begin to connect it to all other processes."""
         self._processes[process] = []
         for other in self._processes:
             self._dial_later(process, other)
 
-    def leave(self, process: Endpoint, *, silently: bool) -> None:
+    def leave(self, process: SimEndpoint, *, silently: bool) -> None:
         """Remove a process that has ended. Its peers notice quickly, or only after a timeout if `silently` is set."""
         for session in self._processes.pop(process):
             session.side_of(process).is_open = False
             delay_us = DEAD_PEER_US if silently else self._random.randint(100, 50_000)
             self._end(session, delay_us)
 
-    def peers_of(self, process: Endpoint) -> list[bytes]:
+    def peers_of(self, process: SimEndpoint) -> list[bytes]:
         """The addresses of the peers that this process believes it is connected to."""
         return [
             session.other(process).process.address
@@ -93,12 +93,12 @@ class SimNetwork:
             if session.side_of(process).is_open
         ]
 
-    def paused(self, process: Endpoint) -> None:
+    def paused(self, process: SimEndpoint) -> None:
         """Record that a process is paused: its peers close their sessions after a timeout."""
         for session in self._sessions_of(process):
             self._scheduler.after(DEAD_PEER_US, lambda session=session: self._end_if_paused(session, process))  # type: ignore[misc]
 
-    def part(self, first: Endpoint, second: Endpoint) -> None:
+    def part(self, first: SimEndpoint, second: SimEndpoint) -> None:
         """End the session between two processes, if there is one."""
         for session in self._sessions_of(first):
             if session.other(first).process is second:
@@ -137,20 +137,20 @@ class SimNetwork:
         count = len(self._processes)
         return sum(len(self.peers_of(process)) for process in self._processes) == count * (count - 1)
 
-    def _is_cut(self, session: Session) -> bool:
+    def _is_cut(self, session: SimSession) -> bool:
         first, second = (side.process.machine_index for side in session.sides)
         return bool(self._cuts.get((first, second)) or self._cuts.get((second, first)))
 
     # -- sessions ------------------------------------------------------------------------------------------------
 
-    def _sessions_of(self, process: Endpoint) -> list[Session]:
+    def _sessions_of(self, process: SimEndpoint) -> list[SimSession]:
         return list(self._processes.get(process, ()))
 
-    def _dial_later(self, first: Endpoint, second: Endpoint) -> None:
+    def _dial_later(self, first: SimEndpoint, second: SimEndpoint) -> None:
         if first.address != second.address:
             self._scheduler.after(self._random.randint(*REDIAL_US), lambda: self._dial(first, second))
 
-    def _dial(self, first: Endpoint, second: Endpoint) -> None:
+    def _dial(self, first: SimEndpoint, second: SimEndpoint) -> None:
         if not (first.is_running and second.is_running):
             return
         if any(session.other(first).process is second and not session.is_over for session in self._sessions_of(first)):
@@ -163,22 +163,22 @@ class SimNetwork:
             return
         for process, peer in ((first, second), (second, first)):  # end each side's older session first
             self._forget_old(process, peer.address)
-        session = Session(first, second)
+        session = SimSession(first, second)
         self._sessions.append(session)
         for side in session.sides:
             self._processes[side.process].append(session)
             self._scheduler.after(self._random.randint(0, 5_000), lambda side=side: self._open(session, side))  # type: ignore[misc]
 
-    def _live_peers(self, process: Endpoint) -> list[bytes]:
+    def _live_peers(self, process: SimEndpoint) -> list[bytes]:
         sessions = [session for session in self._sessions_of(process) if not session.is_over]
         return [session.other(process).process.address for session in sessions]
 
-    def _forget_old(self, process: Endpoint, peer: bytes) -> None:
+    def _forget_old(self, process: SimEndpoint, peer: bytes) -> None:
         for session in self._sessions_of(process):
             if session.other(process).process.address == peer:
                 self._close(session, session.side_of(process), "replaced by another connection between these two nodes")
 
-    def _open(self, session: Session, side: _Side) -> None:
+    def _open(self, session: SimSession, side: _Side) -> None:
         if session.is_over or not side.process.is_running:
             return
         side.is_open = True
@@ -189,15 +189,15 @@ class SimNetwork:
         for kind, payload in early:
             self._deliver(session, side, kind, payload)
 
-    def _end_if_cut(self, session: Session) -> None:
+    def _end_if_cut(self, session: SimSession) -> None:
         if not session.is_over and self._is_cut(session):
             self._end(session, 0)
 
-    def _end_if_paused(self, session: Session, process: Endpoint) -> None:
+    def _end_if_paused(self, session: SimSession, process: SimEndpoint) -> None:
         if not session.is_over and process.is_paused:
             self._end(session, 0)
 
-    def _end(self, session: Session, delay_us: int) -> None:
+    def _end(self, session: SimSession, delay_us: int) -> None:
         """End a session. Each side that is still connected notices within about `delay_us`."""
         if session.is_over:
             return
@@ -209,14 +209,14 @@ class SimNetwork:
         self._forget_if_closed(session)
         self._dial_later(session.sides[0].process, session.sides[1].process)
 
-    def _close(self, session: Session, side: _Side, reason: str) -> None:
+    def _close(self, session: SimSession, side: _Side, reason: str) -> None:
         if side.is_open:
             side.is_open = False
             side.process.hear(Disconnected(session.other(side.process).process.address, reason))
         if session.is_over:
             self._forget_if_closed(session)
 
-    def _forget_if_closed(self, session: Session) -> None:
+    def _forget_if_closed(self, session: SimSession) -> None:
         if session in self._sessions and not any(side.is_open for side in session.sides):
             self._sessions.remove(session)
             for side in session.sides:
@@ -225,7 +225,7 @@ class SimNetwork:
 
     # -- messages ------------------------------------------------------------------------------------------------
 
-    def transmit(self, sender: Endpoint, to: bytes | None, kind: FrameKind, payload: bytes) -> bool:
+    def transmit(self, sender: SimEndpoint, to: bytes | None, kind: FrameKind, payload: bytes) -> bool:
         """Send a message to one peer, or to all if `to` is None. Returns False if there is no session."""
         found = False
         for session in self._sessions_of(sender):
@@ -238,7 +238,7 @@ class SimNetwork:
                     self._transmit(session, side, kind, payload)
         return found
 
-    def drop(self, process: Endpoint, peer: bytes) -> None:
+    def drop(self, process: SimEndpoint, peer: bytes) -> None:
         """End a process's session with a peer."""
         for session in self._sessions_of(process):
             if session.other(process).process.address == peer:
@@ -248,7 +248,7 @@ class SimNetwork:
         if len(side.held) < HELD_MAX:
             side.held.append((kind, payload))
 
-    def _transmit(self, session: Session, side: _Side, kind: FrameKind, payload: bytes) -> None:
+    def _transmit(self, session: SimSession, side: _Side, kind: FrameKind, payload: bytes) -> None:
         random, link_quality = self._random, self.link_quality
         loss = link_quality.loss
         if kind is FrameKind.CONSENSUS:  # the payload is msgpack [[step, …], …], so byte 2 is the step
@@ -273,7 +273,7 @@ class SimNetwork:
                 delay_us = arrival_us - self._scheduler.now_us
             self._scheduler.after(delay_us, lambda: self._deliver(session, side, kind, payload))
 
-    def _deliver(self, session: Session, side: _Side, kind: FrameKind, payload: bytes) -> None:
+    def _deliver(self, session: SimSession, side: _Side, kind: FrameKind, payload: bytes) -> None:
         sender = session.other(side.process).process
         if session.is_over or not side.process.is_running:
             return
@@ -292,7 +292,7 @@ class SimPeers:
     def __init__(
         self,
         network: SimNetwork,
-        process: Endpoint,
+        process: SimEndpoint,
         watch: Callable[[FrameKind, bytes], None],
         on_drop: Callable[[bytes, str], None],
     ) -> None:

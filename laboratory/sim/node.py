@@ -1,9 +1,14 @@
-"""A validator's machine and process. The process runs the real node, wired as in `node.service`, on simulated I/O."""
+"""A node's machine, its process, and the stage that all machines share.
 
+The process runs the real node, wired as in `node.service`, on simulated I/O.
+"""
+
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from random import Random
-from typing import Any, Protocol
+from typing import Any
 
+from chain.block import Block
 from chain.contracts.elections.proofs import SignedBallots, check_ballots
 from chain.contracts.members import is_gateway
 from chain.errors import InvalidSignature, InvalidTransaction, PeerError
@@ -13,12 +18,13 @@ from chain.outcome import Executed
 from chain.override import Override
 from chain.signing import SigningKey
 from chain.transaction import Transaction
+from laboratory.plan import Plan
 from laboratory.sim.clock import Clock
 from laboratory.sim.disk import DiskFailed, MachineStorage, SimDisk
 from laboratory.sim.foundation import RUN_KEYS, Foundation
 from laboratory.sim.network import SimNetwork, SimPeers
 from laboratory.sim.recorder import Recorder
-from laboratory.sim.referee import Referee, Violation
+from laboratory.sim.referee import BrokenInvariant, Referee
 from laboratory.sim.scheduler import Scheduler, Timer
 from laboratory.sim.tasks import Resume, Suspension, Task
 from node import payloads
@@ -26,7 +32,7 @@ from node.consensus import events as consensus
 from node.consensus.codec import decode_message
 from node.consensus.evidence import Evidence
 from node.consensus.guard import GuardCorrupt, GuardState, create_records, replay
-from node.consensus.messages import Message, authenticate
+from node.consensus.messages import Message, SignedStatement, authenticate
 from node.gossip import Gossip
 from node.inbox import WOKEN, Inbox, InboxFull
 from node.intake import GarbledTransaction
@@ -52,35 +58,59 @@ def read_height(payload: bytes) -> int:
     return first if first < 0x80 else int.from_bytes(payload[4 : 4 + 2 ** (first - 0xCC)], "big")
 
 
-class WorldView(Protocol):
-    """The parts of the simulated world that all machines share."""
+class Stage(ABC):
+    """What all actors of a simulated run share: time, chance, links, machines, and those who watch them.
 
-    scheduler: Scheduler
-    random: Random
-    network: SimNetwork
-    referee: Referee
-    recorder: Recorder
-    foundation: Foundation
-    senders: dict[bytes, bytes]
-    recover: Recover
-    faults_ended: bool
+    `World` is the stage on which a plan is played. It answers the three calls that need the actors themselves.
+    """
 
-    def honest_processes(self) -> "list[Process]": ...
+    def __init__(self, plan: Plan, foundation: Foundation, recover: Recover) -> None:
+        self.plan, self.foundation, self.recover = plan, foundation, recover
+        self.random = Random(f"world {plan.seed}")
+        self.scheduler = Scheduler()
+        self.network = SimNetwork(self.scheduler, self.random, plan.links)
+        self.referee = Referee(foundation.domain, foundation.genesis.validators, foundation.blocks, recover)
+        names = {key.address: name for key, name in zip(foundation.keys, plan.nodes, strict=True)}
+        self.recorder = Recorder(plan, self.scheduler, self.referee, names)
+        self.machines: list[Machine] = []
+        self.faults_ended = False
+        self.senders: dict[bytes, bytes] = {}  # a transaction's hash → its sender, recovered once for all nodes
+        self.lies = {plan.nodes.index(name): lie for name, lie in plan.liars.items()}  # by a machine's index
+        # What liars can reuse:
+        self.proposed: dict[bytes, Block] = {}  # by hash
+        self.overheard: list[tuple[bytes, bytes]] = []  # (signer, payload)
+        self.round_changes: dict[tuple[int, int], dict[bytes, SignedStatement]] = {}  # by (height, round), and signer
 
-    def wrap_peers(self, process: "Process", peers: Peers) -> Peers: ...
+    def honest_processes(self) -> "list[SimProcess]":
+        """The running processes of honest machines."""
+        return [machine.process for machine in self.machines if machine.honest and machine.process is not None]
 
-    def overhear(self, payload: bytes, signer: bytes, message: Message) -> None: ...
+    def died(self, machine: "Machine") -> None:
+        """Restart a process that has ended, as Compose and systemd do."""
+        self.scheduler.after(machine.down_us, lambda: self._start_again(machine))
 
-    def announce_block(self) -> None: ...
+    def _start_again(self, machine: "Machine") -> None:
+        if machine.honest or not self.faults_ended:
+            machine.start()
 
-    def died(self, machine: "Machine") -> None: ...
+    @abstractmethod
+    def wrap_peers(self, process: "SimProcess", peers: Peers) -> Peers:
+        """The `Peers` that a process sends its messages through. A liar gets a wrapper that alters them."""
+
+    @abstractmethod
+    def overhear(self, payload: bytes, signer: bytes, message: Message) -> None:
+        """Take note of a consensus message that some node sends."""
+
+    @abstractmethod
+    def announce_block(self) -> None:
+        """Tell the gateways that an honest node has a new block."""
 
 
 class Machine:
     """The parts of a node that outlive its processes: key, disk, clocks. Only `honest` machines are checked."""
 
     def __init__(
-        self, world: WorldView, index: int, name: str, key: SigningKey, storage: MachineStorage, clock: Clock
+        self, world: Stage, index: int, name: str, key: SigningKey, storage: MachineStorage, clock: Clock
     ) -> None:
         self.world = world
         self.index = index
@@ -97,13 +127,11 @@ class Machine:
         self.is_held = False  # a fault keeps the process from starting
         self.is_frozen = False  # a fault pauses the process, even one that starts meanwhile
         self.is_gone = False  # the machine is lost permanently, and never restarts
-        self.on_next_prepare_or_proposal: Callable[[], None] | None = (
-            None  # called when the node next proposes or prepares
-        )
+        self.on_next_prepare_or_proposal: Callable[[], None] | None = None
         self.old_guard: bytes | None = None  # a restored stale sign guard; cleared when the node next signs
         self.down_us = 500_000  # time until a process that has died is restarted
         self.crash_in = 0  # number of disk operations until the process crashes; 0 means never
-        self.process: Process | None = None
+        self.process: SimProcess | None = None
         self.starts = 0
 
     @property
@@ -115,7 +143,7 @@ class Machine:
         """Start a process with the disk's contents, unless one is running."""
         if self.process is None and not (self.is_gone or self.is_held):
             self.starts += 1
-            self.process = Process(self)
+            self.process = SimProcess(self)
             self.world.network.join(self.process)
             self.process.wake()
 
@@ -137,7 +165,7 @@ class Machine:
             self.storage.lose_power(self.world.random)
 
 
-class Process:
+class SimProcess:
     """One run of the node, from its start to its end."""
 
     def __init__(self, machine: Machine) -> None:
@@ -157,7 +185,7 @@ class Process:
         database, genesis = machine.storage.database, world.foundation.genesis
         self.ledger = Ledger(database, genesis, machine.overrides, run_keys=RUN_KEYS)
         self._filter_rebuild = self.ledger.rebuild_index_filters()
-        self._rebuild_every = (1, SLOW_WARM_EVENTS)[machine.starts % 2]  # events between rebuild steps
+        self._rebuild_every = SLOW_WARM_EVENTS if machine.starts % 2 else 1  # events between rebuild steps
         self._events_count = 0
         world.referee.forks.add(self.ledger.head)
         if machine.honest:
@@ -216,7 +244,7 @@ class Process:
         try:
             state, whole_bytes = replay(guard, domain, self.address)
         except GuardCorrupt as error:
-            raise Violation("the guard can be read", f"{self.machine.name}: {error}") from None
+            raise BrokenInvariant("the guard can be read", f"{self.machine.name}: {error}") from None
         storage.guard = guard[:whole_bytes]
         storage.sync()
         return state
@@ -331,11 +359,13 @@ class Process:
         for height in [height for height in self._early if height <= engine.height]:
             early = self._early.pop(height)
             validators = self.ledger.validators(height)
-            for sender, statement in early if height == engine.height and not self.machine.overrides else ():
+            if height < engine.height or self.machine.overrides:
+                continue
+            for sender, statement in early:
                 few = sum(each == sender for each, _ in early) <= EARLY_KEPT_MIN
                 counted = engine._agreement._pool.get(statement.kind, statement.round, sender)
                 if few and sender in validators and (counted is None or counted.statement != statement):
-                    raise Violation("what comes early is kept", f"{self.machine.name} has forgotten {statement}")
+                    raise BrokenInvariant("what comes early is kept", f"{self.machine.name} has forgotten {statement}")
 
     def _set_alarm(self, delay_us: int) -> None:
         if self._alarm is not None:
@@ -346,7 +376,7 @@ class Process:
         second = self._world.scheduler.now_us // 1_000_000
         self._spins = (second, self._spins[1] + 1 if self._spins[0] == second else 1)
         if self._spins[1] > SPINS_MAX:
-            raise Violation("a node sleeps", f"{self.machine.name} woke {SPINS_MAX} times in second {second}")
+            raise BrokenInvariant("a node sleeps", f"{self.machine.name} woke {SPINS_MAX} times in second {second}")
 
     def _spawn(self, coroutine: Any, answer: Callable[[Any], None]) -> Callable[[], None]:
         """Start a coroutine. Returns a function that cancels it."""
@@ -361,7 +391,9 @@ class Process:
             if isinstance(error, DiskFailed):
                 self._die()
             elif isinstance(error, GarbledTransaction):
-                raise Violation("honest peers are kept", f"{self.machine.name} got a garbled transaction: {error}")
+                raise BrokenInvariant(
+                    "honest peers are kept", f"{self.machine.name} got a garbled transaction: {error}"
+                )
             elif error is not None:
                 raise error
             else:
@@ -391,14 +423,14 @@ class Process:
         if kind is FrameKind.STATUS and self.machine.honest:
             height, *_ = payloads.unpack_status(payload)
             if height > database.head_height:
-                raise Violation("durable before shown", f"{self.machine.name} announces unsynced block {height}")
+                raise BrokenInvariant("durable before shown", f"{self.machine.name} announces unsynced block {height}")
         elif kind is FrameKind.CONSENSUS:
             self._watch_message(decode_message(payload), payload)
 
     def _on_drop(self, peer: bytes, reason: str) -> None:
         """Check that an honest node drops an honest peer only because the peer did not answer in time."""
         if self.machine.honest and peer not in self._world.referee.faulty and "did not answer" not in reason:
-            raise Violation("honest peers are kept", f"{self.machine.name} drops 0x{peer.hex()}: {reason}")
+            raise BrokenInvariant("honest peers are kept", f"{self.machine.name} drops 0x{peer.hex()}: {reason}")
 
     def _watch_message(self, message: Message, payload: bytes) -> None:
         referee, statement = self._world.referee, message.statement
@@ -438,7 +470,9 @@ class Process:
         enough = len(validators) - quorum(len(validators)) + 1 + liars_count
         is_safe = engine.guard is not None and all(each.height <= engine.guard.floor for each in unknown)
         if len(unknown) >= enough and not is_safe and world.network.link_quality.keeps_order:
-            raise Violation("an old guard is found out", f"{self.machine.name} signs {statement} after {unknown[0]}")
+            raise BrokenInvariant(
+                "an old guard is found out", f"{self.machine.name} signs {statement} after {unknown[0]}"
+            )
 
     def _noted_state(self) -> GuardState:
         """Return the sign guard's state as a restart would find it if the power failed now."""

@@ -1,19 +1,12 @@
 """Simulates the permanent loss of a quorum: the lost machines never return, and an override names new validators."""
 
-from random import Random
-from typing import Protocol
-
-from chain.block import Block
 from chain.finality import MessageKind, proposed_by_round, quorum, tolerance
 from chain.override import Override
 from laboratory.plan import Fault
 from laboratory.sim.budget import FaultBudget
-from laboratory.sim.foundation import RUN_KEYS, Foundation
+from laboratory.sim.foundation import RUN_KEYS
 from laboratory.sim.governor import Governor
-from laboratory.sim.network import SimNetwork
-from laboratory.sim.node import Machine
-from laboratory.sim.referee import Referee
-from laboratory.sim.scheduler import Scheduler
+from laboratory.sim.node import Machine, Stage
 from node.consensus.messages import SignedStatement
 from node.storage.ledger import Ledger
 
@@ -21,22 +14,7 @@ from node.storage.ledger import Ledger
 PATIENCE_US = 4_000_000
 DRAWS = 30  # number of random survivor sets to draw; the one most vulnerable to a liar is used
 OLD_PREPARES_LIE = "clings to what the lost prepared"
-
-
-class WorldView(Protocol):
-    """The part of the simulated world that this module uses."""
-
-    random: Random
-    scheduler: Scheduler
-    network: SimNetwork
-    referee: Referee
-    foundation: Foundation
-    machines: list[Machine]
-    budget: FaultBudget
-    governor: Governor
-    lies: dict[int, str]
-    proposed: dict[bytes, Block]
-    faults_ended: bool
+Prepares = dict[bytes, dict[bytes, SignedStatement]]  # by block hash, and then by signer
 
 
 class QuorumLoss:
@@ -45,11 +23,10 @@ class QuorumLoss:
     If at least four validators survive, one of them may become a liar. It claims that the block was already prepared.
     """
 
-    def __init__(self, world: WorldView) -> None:
-        self._world = world
+    def __init__(self, world: Stage, budget: FaultBudget, governor: Governor) -> None:
+        self._world, self._budget, self._governor = world, budget, governor
         self.awaited: Fault | None = None
-        # The PREPAREs for the next height, by block hash and then by signer.
-        self.prepares: dict[bytes, dict[bytes, SignedStatement]] = {}
+        self.prepares: Prepares = {}  # those for the next height
         self.happened = False
 
     def await_moment(self, fault: Fault) -> None:
@@ -81,7 +58,7 @@ class QuorumLoss:
         liar = None
         if tolerance(len(survivors)) > 0 and world.random.random() < 0.8:
             liar = world.random.choice(survivors)
-        world.governor.retire()
+        self._governor.retire()
         for machine in world.machines:
             machine.is_gone = not machine.honest or (machine in members and machine not in survivors)
             machine.down_us = world.random.randint(50_000, 50_000 + fault.for_us)
@@ -101,7 +78,7 @@ class QuorumLoss:
         The survivors must be too few for a quorum, and at least one of them must hold all final blocks.
         """
         world = self._world
-        unhealthy = world.budget.unhealthy()
+        unhealthy = self._budget.unhealthy()
         healthy = [machine for machine in members if machine.honest and machine.index not in unhealthy]
         most = min(len(healthy), quorum(len({each.key.address for each in members})) - 1)
         if most < 1:
@@ -132,7 +109,7 @@ class QuorumLoss:
         heads = {machine.index: self._look_at(machine) for machine in survivors}
         head = max(heads.values(), key=lambda ledger: ledger.head.number).head
         others = [machine for machine in world.machines if not machine.is_gone and machine not in survivors]
-        others = [machine for machine in others if machine.index not in world.budget.unhealthy()]
+        others = [machine for machine in others if machine.index not in self._budget.unhealthy()]
         if self._could_forge_quorum(survivors):
             others = []
         chosen = [*survivors, *others[: world.random.randint(0, len(others))]]

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from chain.contracts.elections.storage import read_log
 from laboratory.heights import TracedHeights
 from laboratory.plan import Plan
-from laboratory.record import Accusation, HeightSample, Record
+from laboratory.record import Accusation, HeightSample, RunRecord
 from laboratory.sim.clock import WALL_START_S
 from laboratory.sim.foundation import ELECTION
 from laboratory.sim.referee import Referee
@@ -31,7 +31,7 @@ class Recorder:
         self.is_tracing = False
         self.origin_us = 0 if plan.erratic_ballots else WARM_UP_US
         traces = TracedHeights(lambda height: {f"0x{one.hex()}": names[one] for one in referee.set_model.at(height)})
-        self.record = Record("sim", plan, plan.nodes[: plan.validators], traces, notes=[STAND_IN])
+        self.record = RunRecord("sim", plan, plan.nodes[: plan.validators], traces, notes=[STAND_IN])
 
     def now_s(self) -> float:
         """The plan's time."""
@@ -67,7 +67,7 @@ class Recorder:
             self._take_traces(name, range(height - LATE_HEIGHTS + 1, height + 2))
             del self._traces[name]
 
-    def finish(self) -> Record:
+    def finish(self) -> RunRecord:
         """The record, at the end of the run."""
         for name in list(self._traces):
             self.ended(name)

@@ -31,7 +31,7 @@ NODE_SPECIFIC = (keyspace.CERTIFICATE, keyspace.EVIDENCE)  # prefixes of entries
 NAMED_WITHIN_US = 2_000_000  # the time in which a node must name a fork, if its links are sound
 
 
-class Violation(AssertionError):
+class BrokenInvariant(AssertionError):
     """A broken invariant. `invariant` is its short name, and `height` the block at which it broke, if known."""
 
     def __init__(self, invariant: str, detail: str, height: int | None = None) -> None:
@@ -122,15 +122,15 @@ class Referee:
     ) -> None:
         """Check a block that an honest node reports as final."""
         if durable_height < block.number or ledger.head.hash != block.hash:
-            raise Violation("durable before shown", f"{name} shows {block.number}; on disk is {durable_height}")
+            raise BrokenInvariant("durable before shown", f"{name} shows {block.number}; on disk is {durable_height}")
         self._check_certificate(name, block, certificate)
         if block.number < len(self.blocks):
             if self.blocks[block.number].hash != block.hash:
                 ours, theirs = (f"0x{one.hash.hex()[:16]}…" for one in (block, self.blocks[block.number]))
                 detail = f"the chain forked at block {block.number}: {name} has {ours}, another honest node {theirs}"
-                raise Violation("agreement", detail, block.number)
+                raise BrokenInvariant("agreement", detail, block.number)
         elif block.number > len(self.blocks):
-            raise Violation("agreement", f"{name} has block {block.number}, but no node has its parent")
+            raise BrokenInvariant("agreement", f"{name} has block {block.number}, but no node has its parent")
         else:
             self._append_block(name, block, receipts)
         if block.number == self.height:
@@ -146,7 +146,9 @@ class Referee:
         if height == self.height + 1 and block is not None and receipts is not None and certificate is not None:
             self.final(name, ledger, durable_height, block, receipts, certificate)
         elif height > self.height or ledger.head.hash != self.blocks[height].hash:
-            raise Violation("agreement", f"{name} starts with a block {height} that differs from the other nodes'")
+            raise BrokenInvariant(
+                "agreement", f"{name} starts with a block {height} that differs from the other nodes'"
+            )
 
     def _check_certificate(self, name: str, block: Block, certificate: Certificate) -> None:
         numbers = (3, self.domain.chain_id, block.number, certificate.round)
@@ -156,30 +158,34 @@ class Referee:
         try:
             signers = {self._recover(digest, seal) for seal in certificate.seals}
         except InvalidSignature as error:
-            raise Violation("certificates", f"{name}, block {block.number}: {error}") from None
+            raise BrokenInvariant("certificates", f"{name}, block {block.number}: {error}") from None
         validators = self.set_model.at(block.number)
         if 3 * len(signers.intersection(validators)) < 2 * len(validators):
-            raise Violation("certificates", f"{name}: block {block.number} has seals of {len(signers)} validators")
+            raise BrokenInvariant(
+                "certificates", f"{name}: block {block.number} has seals of {len(signers)} validators"
+            )
         turn = validators.index(block.header.miner) if block.header.miner in validators else None
         if turn is None or (turn - block.number) % len(validators) > certificate.round:
-            raise Violation("proposers", f"{name}: the miner of block {block.number} was not its proposer")
+            raise BrokenInvariant("proposers", f"{name}: the miner of block {block.number} was not its proposer")
 
     def _append_block(self, name: str, block: Block, receipts: tuple[TransactionReceipt, ...]) -> None:
         if (
             block.header.parent_hash != self.blocks[-1].hash
             or block.header.timestamp < self.blocks[-1].header.timestamp
         ):
-            raise Violation("chain", f"{name}: block {block.number} does not follow its parent")
+            raise BrokenInvariant("chain", f"{name}: block {block.number} does not follow its parent")
         if block.number in self.set_model.overridden and block.transactions:
-            raise Violation("override", f"{name}: block {block.number} applies an override, but is not empty")
+            raise BrokenInvariant("override", f"{name}: block {block.number} applies an override, but is not empty")
         self.blocks.append(block)
         self._receipts.append(receipts)
         wrong = self.set_model.grow(block, receipts)
         if wrong or block.header.extra_data != self.set_model.committed(block.number + 1):
-            raise Violation("set changes", f"{name}, block {block.number}: {wrong or 'it names other validators'}")
+            raise BrokenInvariant(
+                "set changes", f"{name}, block {block.number}: {wrong or 'it names other validators'}"
+            )
         for transaction, receipt in zip(block.transactions, receipts, strict=True):
             if transaction.hash in self._transactions:
-                raise Violation("once", f"transaction 0x{transaction.hash.hex()} is on the chain twice")
+                raise BrokenInvariant("once", f"transaction 0x{transaction.hash.hex()} is on the chain twice")
             self._transactions.add(transaction.hash)
             if transaction.to == ELECTIONS and transaction.data.startswith(CAST_BATCH) and receipt.succeeded:
                 self.election_model.cast(transaction.data)
@@ -199,16 +205,20 @@ class Referee:
         state = State(ledger, ledger.head.state_root)  # read from the database, not from the ledger's cache
         counts = read_sums(state, require_election(state, ELECTION)).marks
         if counts != tuple(self.election_model.counts):
-            raise Violation("tally", f"{name} counts {counts}, a recount of the chain {self.election_model.counts}")
+            raise BrokenInvariant(
+                "tally", f"{name} counts {counts}, a recount of the chain {self.election_model.counts}"
+            )
 
     def _compare_sets(self, name: str, ledger: Ledger) -> None:
         height, state = ledger.head.number, State(ledger, ledger.head.state_root)
         here = (members.current_validators(state), members.next_validators(state), ledger.validators(height))
         named = self.set_model.at(height + 1) if height + 1 not in self.set_model.overridden else here[1]
         if here != (self.set_model.at(height), named, self.set_model.at(height)):
-            raise Violation("set changes", f"{name} has wrong validators for height {height} or {height + 1}")
+            raise BrokenInvariant("set changes", f"{name} has wrong validators for height {height} or {height + 1}")
         if ledger.validators(height + 1) not in (here[1], self.set_model.at(height + 1)):
-            raise Violation("set changes", f"{name} expects validators at height {height + 1} that were not elected")
+            raise BrokenInvariant(
+                "set changes", f"{name} expects validators at height {height + 1} that were not elected"
+            )
 
     # -- forks ---------------------------------------------------------------------------------------------------
 
@@ -231,12 +241,12 @@ class Referee:
         if fork is None or fork in self.forks.named[name]:
             return
         if now_us - self._shown_us.setdefault((name, fork), now_us) > NAMED_WITHIN_US:
-            raise Violation("a fork is named", f"{name} is silent about the {fork}", fork.height)
+            raise BrokenInvariant("a fork is named", f"{name} is silent about the {fork}", fork.height)
 
     def names(self, name: str, head: bytes, fork: Fork) -> None:
         """Check that a fork which a node names is where its chain parts from one that was final elsewhere."""
         if self.forks.between(head, fork.theirs) != fork:
-            raise Violation("no fork is named without cause", f"{name} tells of a {fork}", fork.height)
+            raise BrokenInvariant("no fork is named without cause", f"{name} tells of a {fork}", fork.height)
         self.forks.named[name].add(fork)
 
     # -- signatures ----------------------------------------------------------------------------------------------
@@ -255,12 +265,14 @@ class Referee:
         highest = max((claim.prepared_round or 0 for claim in claims), default=0)
         blocks = {claim.block_hash for claim in claims if claim.prepared_round == highest}
         if blocks and proposal.block_hash not in blocks:
-            raise Violation("highest prepared", f"{name} signs {proposal}, and round {highest} prepared another block")
+            raise BrokenInvariant(
+                "highest prepared", f"{name} signs {proposal}, and round {highest} prepared another block"
+            )
         header = self._headers.get(proposal.block_hash or b"")
         if header is not None and proposal.height in self.set_model.overridden:
             placed = (header.transactions_root, header.extra_data)
             if placed != (EMPTY_ROOT, self.set_model.committed(proposal.height)):
-                raise Violation("override", f"{name} must propose an empty block that applies the override")
+                raise BrokenInvariant("override", f"{name} must propose an empty block that applies the override")
 
     def _quorum_may_have_signed(
         self, kind: MessageKind, height: int, round_: int, block_hash: bytes | None = None
@@ -279,22 +291,26 @@ class Referee:
         height, round_, block_hash = prepare.height, prepare.round, prepare.block_hash
         proposer = self._proposer(prepare)
         if proposer not in self._said.get((MessageKind.PROPOSAL, height, round_, block_hash), set()):
-            raise Violation("proposers", f"{name} signs {prepare}, which the proposer did not propose")
+            raise BrokenInvariant("proposers", f"{name} signs {prepare}, which the proposer did not propose")
         if round_ == 0:
             return
         if not self._quorum_may_have_signed(MessageKind.ROUND_CHANGE, height, round_):
-            raise Violation("justified rounds", f"{name} signs {prepare}, and no quorum has changed to that round")
+            raise BrokenInvariant(
+                "justified rounds", f"{name} signs {prepare}, and no quorum has changed to that round"
+            )
         earlier = range(round_)
         header = self._headers.get(block_hash or b"")
         again = header is None or header.miner != proposer
         if again and not any(
             self._quorum_may_have_signed(MessageKind.PREPARE, height, each, block_hash) for each in earlier
         ):
-            raise Violation("justified blocks", f"{name} signs {prepare}, which no quorum has prepared before")
+            raise BrokenInvariant("justified blocks", f"{name} signs {prepare}, which no quorum has prepared before")
         for (kind, of_height, of_round, other), signers in self._said.items():
             is_rival = (kind, of_height) == (MessageKind.COMMIT, height) and of_round < round_ and other != block_hash
             if is_rival and 3 * len(signers - self.faulty) >= 2 * len(self.set_model.at(height)):
-                raise Violation("locked blocks", f"{name} signs {prepare}; another is final since round {of_round}")
+                raise BrokenInvariant(
+                    "locked blocks", f"{name} signs {prepare}; another is final since round {of_round}"
+                )
 
     def signed(self, name: str, signer: bytes, statement: Statement, durable_height: int, *, is_noted: bool) -> None:
         """Check a statement that an honest validator has signed.
@@ -302,11 +318,15 @@ class Referee:
         `is_noted` is True if the sign guard on the validator's disk contains the statement.
         """
         if not is_noted:
-            raise Violation("noted before signed", f"{name} signs {statement}, and its guard on disk does not know it")
+            raise BrokenInvariant(
+                "noted before signed", f"{name} signs {statement}, and its guard on disk does not know it"
+            )
         if durable_height < statement.height - 1:
-            raise Violation("durable before signed", f"{name} signs {statement}; its disk ends at {durable_height}")
+            raise BrokenInvariant(
+                "durable before signed", f"{name} signs {statement}; its disk ends at {durable_height}"
+            )
         if signer not in self.set_model.at(statement.height):
-            raise Violation("only validators sign", f"{name} signs {statement}, but is not a validator there")
+            raise BrokenInvariant("only validators sign", f"{name} signs {statement}, but is not a validator there")
         heights = self._promises.setdefault(signer, {})
         promise = heights.setdefault(statement.height, Promise())
         step = (statement.kind, statement.round)
@@ -315,15 +335,19 @@ class Referee:
             # A validator may repeat a statement even after losing its guard: a peer may have returned the statement.
             return
         if statement.height <= self._forgotten.get(signer, 0):
-            raise Violation("guard: nothing where promises are forgotten", f"{name}, its guard lost, signs {statement}")
+            raise BrokenInvariant(
+                "guard: nothing where promises are forgotten", f"{name}, its guard lost, signs {statement}"
+            )
         if first is not None:
-            raise Violation("guard: no two things at one step", f"{name} signs {statement} after {first}")
+            raise BrokenInvariant("guard: no two things at one step", f"{name} signs {statement} after {first}")
         promise.steps[step] = statement
         if statement.kind is MessageKind.ROUND_CHANGE:
             self._check_carries_lock(name, statement, promise)
             promise.round = max(promise.round, statement.round)
         elif statement.round < promise.round:
-            raise Violation("guard: nothing below a ROUND-CHANGE", f"{name} signs {statement} after {promise.round}")
+            raise BrokenInvariant(
+                "guard: nothing below a ROUND-CHANGE", f"{name} signs {statement} after {promise.round}"
+            )
         elif statement.kind is MessageKind.COMMIT:
             promise.committed = statement
         elif statement.kind is MessageKind.PREPARE and signer != self._proposer(statement):
@@ -336,19 +360,23 @@ class Referee:
             return
         carried = -1 if change.prepared_round is None else change.prepared_round
         if carried < locked.round or (carried == locked.round and change.block_hash != locked.block_hash):
-            raise Violation("guard: a ROUND-CHANGE carries what is prepared", f"{name} signs {change} after {locked}")
+            raise BrokenInvariant(
+                "guard: a ROUND-CHANGE carries what is prepared", f"{name} signs {change} after {locked}"
+            )
 
     def accused(self, name: str, validator: bytes) -> None:
         """Check that evidence held by an honest node accuses no honest validator."""
         if validator not in self.faulty:
-            raise Violation("evidence", f"{name} holds evidence against the honest 0x{validator.hex()}")
+            raise BrokenInvariant("evidence", f"{name} holds evidence against the honest 0x{validator.hex()}")
 
     # -- clients -------------------------------------------------------------------------------------------------
 
     def acknowledge(self, nullifier: bytes, content: bytes) -> None:
         """Check that a ballot is on the chain, after a client has been told that the ballot is final."""
         if self.election_model.ballots.get(nullifier, (b"", b""))[1] != content:
-            raise Violation("acknowledged is on the chain", f"ballot 0x{nullifier.hex()} is acknowledged and not there")
+            raise BrokenInvariant(
+                "acknowledged is on the chain", f"ballot 0x{nullifier.hex()} is acknowledged and not there"
+            )
         self.acknowledged[nullifier] = content
 
     # -- after the run -------------------------------------------------------------------------------------------
@@ -358,22 +386,22 @@ class Referee:
         for height, block in enumerate(self.blocks[: ledger.head.number + 1]):
             found = ledger.header(height)
             if found is None or found.hash != block.hash:
-                raise Violation("agreement", f"{name}'s database has another block {height}")
+                raise BrokenInvariant("agreement", f"{name}'s database has another block {height}")
         if ledger.head.number < self.height:
             return
         stored = {key: value for key, value in image.items() if key[:1] not in NODE_SPECIFIC}
         self._stored = self._stored or stored
         if stored != self._stored:
             key = min(key for key in stored | self._stored if stored.get(key) != self._stored.get(key))
-            raise Violation("one chain, one database", f"{name} differs from other nodes at key 0x{key.hex()}")
+            raise BrokenInvariant("one chain, one database", f"{name} differs from other nodes at key 0x{key.hex()}")
         self._compare_tally(name, ledger)
         self._compare_sets(name, ledger)
         state = State(ledger, ledger.head.state_root)
         election = require_election(state, ELECTION)
         root = state.storage(ELECTIONS, election.base + LOG_ROOT).to_bytes(32, "big")
         if root != log_root(map(leaf_hash, self.election_model.leaves)):
-            raise Violation("tally", f"{name}'s log root differs from the recount")
+            raise BrokenInvariant("tally", f"{name}'s log root differs from the recount")
         for nullifier, content in self.acknowledged.items():
             ballot = ballot_by_nullifier(state, election, nullifier)
             if ballot is None or ballot.content != content:
-                raise Violation("acknowledged is on the chain", f"{name} lacks ballot 0x{nullifier.hex()}")
+                raise BrokenInvariant("acknowledged is on the chain", f"{name} lacks ballot 0x{nullifier.hex()}")

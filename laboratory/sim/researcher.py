@@ -4,8 +4,8 @@ from chain.evm.calls import created_address
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
 from laboratory.sim.foundation import CHAIN_ID
-from laboratory.sim.node import Process
-from laboratory.sim.referee import Violation
+from laboratory.sim.node import SimProcess
+from laboratory.sim.referee import BrokenInvariant
 from merkle.keccak import keccak256
 
 KEY = SigningKey(keccak256(b"sim researcher"))
@@ -15,7 +15,7 @@ CREATION = bytes.fromhex("61000880600a5f395ff35f546001015f5500")
 GAS = 200_000
 
 
-def send_next(process: Process) -> None:
+def send_next(process: SimProcess) -> None:
     """Submit a transaction with the user's next nonce. Nonce 0 creates the contract; later transactions call it."""
     nonce = process.runtime.intake.state().nonce(KEY.address)
     to, data = (CONTRACT, b"") if nonce else (b"", CREATION)
@@ -23,10 +23,10 @@ def send_next(process: Process) -> None:
     process.submit([transaction.raw], lambda _: None)
 
 
-def check(process: Process) -> int:
-    """Check that the contract's counter equals the number of calls, and return the counter. Raises Violation."""
+def check(process: SimProcess) -> int:
+    """Check that the contract's counter equals the number of calls, and return the counter. Raises BrokenInvariant."""
     state = process.ledger.state()
     nonce, counted = state.nonce(KEY.address), state.storage(CONTRACT, 0)
     if counted != max(0, nonce - 1):
-        raise Violation("contracts", f"{nonce} transactions, and the counter is {counted}")
+        raise BrokenInvariant("contracts", f"{nonce} transactions, and the counter is {counted}")
     return counted

@@ -8,9 +8,9 @@ from dataclasses import dataclass, replace
 
 from laboratory import history
 from laboratory.plan import Fault, LinkQuality, Plan
-from laboratory.record import Record
+from laboratory.record import RunRecord
 from laboratory.sim.faults import draw_plan
-from laboratory.sim.referee import Violation
+from laboratory.sim.referee import BrokenInvariant
 from laboratory.sim.scheduler import Scheduler
 from laboratory.sim.world import Guest, World
 
@@ -20,7 +20,7 @@ PROGRESS_US = 250_000
 
 
 @dataclass(frozen=True)
-class Result:
+class SeedResult:
     """The result of one seed. `invariant` is the broken invariant, or empty; the other fields describe the run."""
 
     seed: int
@@ -32,12 +32,12 @@ class Result:
     acknowledged: int
 
 
-def run_plan(plan: Plan, guest: type[Guest] | None = None) -> Result:
+def run_plan(plan: Plan, guest: type[Guest] | None = None) -> SeedResult:
     """Run one plan for its verdict alone."""
     return _play(World(plan, guest))
 
 
-def record_plan(plan: Plan, on_progress: Callable[[float], None] = lambda _: None) -> tuple[Result, Record]:
+def record_plan(plan: Plan, on_progress: Callable[[float], None] = lambda _: None) -> tuple[SeedResult, RunRecord]:
     """Run one plan for its report. `on_progress` gets the plan's time in seconds, now and then."""
     world = World(plan)
     world.recorder.is_tracing = True
@@ -57,7 +57,7 @@ def record_plan(plan: Plan, on_progress: Callable[[float], None] = lambda _: Non
     return result, record
 
 
-def _play(world: World) -> Result:
+def _play(world: World) -> SeedResult:
     """An unexpected exception from the code under test is reported as a broken invariant."""
     invariant = detail = ""
     plan, referee, record = world.plan, world.referee, world.recorder.record
@@ -66,14 +66,16 @@ def _play(world: World) -> Result:
         with _step_limit(world.scheduler):
             world.run()
     except Exception as error:
-        broken = error if isinstance(error, Violation) else Violation(f"no {type(error).__name__}", repr(error))
+        broken = (
+            error if isinstance(error, BrokenInvariant) else BrokenInvariant(f"no {type(error).__name__}", repr(error))
+        )
         invariant, detail = broken.invariant, str(broken)
         record.violations.append(history.Violation(invariant, broken.detail))
         record.traces.marked[broken.height or referee.height + 1] = "where a promise broke"
     finally:
         logging.disable(logging.NOTSET)
     figures = referee.height, world.scheduler.now_us // 1000, len(referee.acknowledged)
-    return Result(plan.seed, plan.validators, invariant, detail, *figures)
+    return SeedResult(plan.seed, plan.validators, invariant, detail, *figures)
 
 
 @contextmanager
@@ -84,7 +86,7 @@ def _step_limit(scheduler: Scheduler) -> Iterator[None]:
     def interrupt(_number: int, _frame: object) -> None:
         nonlocal seen_us
         if scheduler.now_us == seen_us:
-            raise Violation("every step ends", f"one step has taken {STEP_S_MAX} s of processor time")
+            raise BrokenInvariant("every step ends", f"one step has taken {STEP_S_MAX} s of processor time")
         seen_us = scheduler.now_us
 
     before = signal.signal(signal.SIGVTALRM, interrupt)
@@ -96,12 +98,12 @@ def _step_limit(scheduler: Scheduler) -> Iterator[None]:
         signal.signal(signal.SIGVTALRM, before)
 
 
-def run_seed(seed: int, *, nodes: int | None = None, twins: bool = False) -> Result:
+def run_seed(seed: int, *, nodes: int | None = None, twins: bool = False) -> SeedResult:
     """Draw the seed's plan, and run it."""
     return run_plan(draw_plan(seed, nodes=nodes, twins=twins))
 
 
-def shrink(plan: Plan, runs_max: int = SHRINK_RUNS_MAX) -> tuple[Plan, Result]:
+def shrink(plan: Plan, runs_max: int = SHRINK_RUNS_MAX) -> tuple[Plan, SeedResult]:
     """The plan with the fewest faults that still break the same invariant, and its result."""
     failing, runs_left = run_plan(plan), runs_max
 

@@ -3,13 +3,11 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import lru_cache
-from random import Random
 from typing import Protocol
 from unittest.mock import patch
 
 from chain import signing
-from chain.block import Block
-from chain.finality import MessageKind, Recover, Statement, quorum
+from chain.finality import MessageKind, Statement, quorum
 from chain.genesis import Genesis
 from laboratory.plan import Hardware, LinkQuality, Plan
 from laboratory.sim import researcher
@@ -19,20 +17,17 @@ from laboratory.sim.client import Client, SteadyClient
 from laboratory.sim.clock import Clock
 from laboratory.sim.disk import MachineStorage, SimDatabase
 from laboratory.sim.faults import ISOLATED_PROPOSERS
-from laboratory.sim.foundation import Foundation, foundation
+from laboratory.sim.foundation import foundation
 from laboratory.sim.governor import Governor
-from laboratory.sim.injector import Injector
-from laboratory.sim.network import SimNetwork
-from laboratory.sim.node import Machine, Process
+from laboratory.sim.injector import SimInjector
+from laboratory.sim.node import Machine, SimProcess, Stage
 from laboratory.sim.override import QuorumLoss
-from laboratory.sim.recorder import Recorder
-from laboratory.sim.referee import Referee, Violation
-from laboratory.sim.scheduler import Scheduler
+from laboratory.sim.referee import BrokenInvariant
 from merkle import patricia, trienode
 from merkle.trienode import Node
 from node import signer_cache
 from node.consensus.guard import create_records
-from node.consensus.messages import Message, SignedStatement
+from node.consensus.messages import Message
 from node.ports import Peers
 
 RECOVERY_US = 60_000_000  # once the faults end, all heads must be equal and advancing within this time
@@ -92,41 +87,25 @@ class Guest(Protocol):
     def start(self) -> None:
         """Begin to use the network."""
 
-    def is_done(self, process: Process) -> bool:
-        """Whether this node's chain has all their work. Raises Violation if it is wrong."""
+    def is_done(self, process: SimProcess) -> bool:
+        """Whether this node's chain has all their work. Raises BrokenInvariant if it is wrong."""
 
 
-class World:
+class World(Stage):
     """A network in one process and one thread. All its random choices come from the plan's seed."""
 
     def __init__(self, plan: Plan, guest: type[Guest] | None = None) -> None:
-        self.plan = plan
-        self.random = Random(f"world {plan.seed}")
-        self.scheduler = Scheduler()
-        self.recover: Recover = recover
-        self.senders: dict[bytes, bytes] = {}
-        self.overheard: list[tuple[bytes, bytes]] = []  # (signer, payload), for liars that replay messages
-        # (height, round) → signer → its ROUND-CHANGE
-        self.round_changes: dict[tuple[int, int], dict[bytes, SignedStatement]] = {}
-        self.foundation: Foundation = foundation(plan.validators, plan.observers, guest.amend if guest else None)
-        self.proposed: dict[bytes, Block] = {}
+        super().__init__(plan, foundation(plan.validators, plan.observers, guest.amend if guest else None), recover)
         self._has_replayer = "replay" in plan.liars.values()
-        self.network = SimNetwork(self.scheduler, self.random, plan.links)
-        validators = self.foundation.genesis.validators
-        self.referee = Referee(self.foundation.domain, validators, self.foundation.blocks, recover)
-        names = {key.address: name for key, name in zip(self.foundation.keys, plan.nodes, strict=True)}
-        self.recorder = Recorder(plan, self.scheduler, self.referee, names)
-        self.lies = {plan.nodes.index(name): lie for name, lie in plan.liars.items()}
         self.machines = [self._machine(index, of=index) for index in range(len(plan.nodes))]
         for index, lie in sorted(self.lies.items()):
             self._make_liar(self.machines[index], lie)
         self.clients = [self._client(number) for number in range(len(plan.gateways))]
         self.budget = FaultBudget(self)
         self.governor = Governor(self, self.budget)
-        self.quorum_loss = QuorumLoss(self)
-        self.injector = Injector(self)
+        self.quorum_loss = QuorumLoss(self, self.budget, self.governor)
+        self.injector = SimInjector(self, self.clients, self.budget, self.governor, self.quorum_loss)
         self.contract_calls = 0
-        self.faults_ended = False
         self.guest = guest(self) if guest else None
         self.has_recovered = False
         # Set while every node holds an executable transaction: the time (µs) and the height at which that wait began.
@@ -171,14 +150,11 @@ class World:
 
     # -- calls from other modules --------------------------------------------------------------------------------
 
-    def honest_processes(self) -> list[Process]:
-        """The running processes of honest machines."""
-        return [machine.process for machine in self.machines if machine.honest and machine.process is not None]
-
-    def wrap_peers(self, process: Process, peers: Peers) -> Peers:
-        """Return the `Peers` object that a process sends messages through. A liar gets a wrapper that alters them."""
+    def wrap_peers(self, process: SimProcess, peers: Peers) -> Peers:
         lie = self.lies.get(process.machine.index)
-        return peers if lie is None or lie == "twin" else Liar(self, process, peers, lie)
+        if lie is None or lie == "twin":
+            return peers
+        return Liar(self, process, peers, lie, self.quorum_loss.prepares)
 
     def overhear(self, payload: bytes, signer: bytes, message: Message) -> None:
         """Save a consensus message for liars to reuse.
@@ -198,22 +174,13 @@ class World:
                 self.overheard.pop(self.random.randrange(len(self.overheard)))
 
     def announce_block(self) -> None:
-        """Tell the gateways that an honest node has a new block."""
         for client in self.clients:
             client.hear_of_block()
-
-    def died(self, machine: Machine) -> None:
-        """Restart a process that has ended, as Compose and systemd do."""
-        self.scheduler.after(machine.down_us, lambda: self._start_again(machine))
-
-    def _start_again(self, machine: Machine) -> None:
-        if machine.honest or not self.faults_ended:
-            machine.start()
 
     # -- the run -------------------------------------------------------------------------------------------------
 
     def run(self) -> None:
-        """Run the plan to its end. Raises Violation."""
+        """Run the plan to its end. Raises BrokenInvariant."""
         with _shared_caches():
             for machine in self.machines:
                 self.scheduler.after(self.random.randint(0, 300_000), machine.start)
@@ -223,7 +190,7 @@ class World:
                 if not self.scheduler.run_next() or self.has_recovered:
                     break
             else:
-                raise Violation("liveness", f"no end after {events_max} events, {self._describe()}")
+                raise BrokenInvariant("liveness", f"no end after {events_max} events, {self._describe()}")
         for process in self.honest_processes():
             self.contract_calls = researcher.check(process)
             self.referee.audit(process.machine.name, process.ledger, process.machine.storage.database.image())
@@ -272,7 +239,7 @@ class World:
         """Check periodically how the network recovers from the faults, and set `has_recovered` once it has."""
         now_us, height = self.scheduler.now_us, self.referee.height
         if now_us - self._faults_ended_us > RECOVERY_US:
-            raise Violation("liveness", f"not recovered after {RECOVERY_US // 1_000_000} s: {self._describe()}")
+            raise BrokenInvariant("liveness", f"not recovered after {RECOVERY_US // 1_000_000} s: {self._describe()}")
         processes = self.honest_processes()
         everyone = sum(machine.honest and not machine.is_gone for machine in self.machines)
         if self.next_block_us is None and height > self._faults_ended_height:
@@ -285,26 +252,28 @@ class World:
         if is_idle and not self.plan.erratic_ballots and not self._has_gone_on(processes):
             self.clients[0].cast_another()  # or the recovery would wait for empty blocks
         self._check_work(processes, now_us, height)
-        waited_us = (
-            0 if self.reconnected_us is None or height > self._reconnected_height else now_us - self.reconnected_us
-        )
+        waited_us = 0
+        if self.reconnected_us is not None and height <= self._reconnected_height:
+            waited_us = now_us - self.reconnected_us
         if waited_us > QUORUM_BACK_US and self._all_sign:
-            raise Violation(
+            raise BrokenInvariant(
                 "recovery", f"no block {QUORUM_BACK_US // 1_000_000} s after all reconnected: {self._describe()}"
             )
         if not self._is_recovered(processes, everyone):
             self.scheduler.after(CHECK_INTERVAL_US, self._check_recovery)
 
-    def _check_work(self, processes: list[Process], now_us: int, height: int) -> None:
+    def _check_work(self, processes: list[SimProcess], now_us: int, height: int) -> None:
         """After the recovery, a transaction that every node holds must not wait for the next empty block."""
         settled = self.reconnected_us is not None and self._all_sign and height > self._reconnected_height
         waits = settled and all(_has_executable(process) for process in processes)
         if self._waits is None or not waits or self._waits[1] != height:
             self._waits = (now_us, height) if waits else None
         elif now_us - self._waits[0] > WORK_WAITS_US:
-            raise Violation("work is done at once", f"no block for {WORK_WAITS_US // 1000} ms: {self._describe()}")
+            raise BrokenInvariant(
+                "work is done at once", f"no block for {WORK_WAITS_US // 1000} ms: {self._describe()}"
+            )
 
-    def _is_recovered(self, processes: list[Process], everyone: int) -> bool:
+    def _is_recovered(self, processes: list[SimProcess], everyone: int) -> bool:
         height = self.referee.height
         self.has_recovered = (
             self.reconnected_us is not None
@@ -317,10 +286,10 @@ class World:
         )
         return self.has_recovered
 
-    def _has_gone_on(self, processes: list[Process]) -> bool:
+    def _has_gone_on(self, processes: list[SimProcess]) -> bool:
         return self.referee.height > self._faults_ended_height + 1 and self._do_all_sign(processes)
 
-    def _do_all_sign(self, processes: list[Process]) -> bool:
+    def _do_all_sign(self, processes: list[SimProcess]) -> bool:
         members = [process for process in processes if process.address in self.referee.validators]
         return all(process.runtime.engine.status().signs for process in members)
 
@@ -333,6 +302,6 @@ class World:
         return "; ".join([*heads, *owed])
 
 
-def _has_executable(process: Process) -> bool:
+def _has_executable(process: SimProcess) -> bool:
     mempool, state = process.runtime.mempool, process.runtime.intake.state()
     return any(mempool.select(gas_max=10**9, bytes_max=10**6, next_nonce=state.nonce))

@@ -29,7 +29,7 @@ from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.faults import DRAWS, draw_faults, parse_kinds
 from laboratory.chaos.injector import LINK_KINDS, Injector
 from laboratory.chaos.load import Load
-from laboratory.chaos.result import RunResult, record_of
+from laboratory.chaos.record import ChaosRecord
 from laboratory.plan import Plan
 from laboratory.planfile import PlanError, check_names, read_plan
 from psephos.helpers.output import add_json
@@ -37,7 +37,7 @@ from psephos.helpers.target import add_target, open_target
 from serving.keyfiles import load_key
 
 DURATION_S, EVERY_S = 120.0, 4.0
-RATE, CLIENTS = 40.0, 8
+CLIENTS = 8
 ATTACKED_RATE, ATTACKED_CLIENTS = 50.0, 48  # more clients, because each one waits for finality
 ATTACKED_WAITS_S = (10,)  # clients wait for finality, so that every ballot's latency is measured
 FAULTS_SHARE = 0.85  # faults stop after this fraction of the run; the load continues to the end
@@ -108,7 +108,7 @@ def run(options: argparse.Namespace) -> int:
     seed = secrets.randbelow(1 << 32) if options.seed is None else options.seed
     names = parse_attacks(options.attack) if options.attack else ()
     plan = given or _draw(options, seed, network)
-    plan.rate = options.rate or plan.rate
+    plan.seed, plan.rate = seed, options.rate or plan.rate
     _check(plan, network)
     out = options.out or table.data_dir / "chaos"
     # Two runs at once would blame the network for each other's faults.
@@ -116,8 +116,8 @@ def run(options: argparse.Namespace) -> int:
         chaos = Chaos(network, table, console)
         plan.validators = len(network.of_kind("validator"))  # so that `sim` plays the written plan at this size
         folder.begin(out, plan, options.plan)
-        result = _run_attacks(chaos, options, plan, seed, names) if names else _run_faults(chaos, options, plan, seed)
-        document = folder.finish(out, record_of(result, network, plan))
+        record = _run_attacks(chaos, options, plan, names) if names else _run_faults(chaos, options, plan)
+        document = folder.finish(out, record)
     verdict.show(console, document["attacks"])
     report.show(console, document, out)
     if options.json:
@@ -147,21 +147,16 @@ def _check(plan: Plan, network: NetworkLayout) -> None:
         )
 
 
-def _run_faults(chaos: Chaos, options: argparse.Namespace, plan: Plan, seed: int) -> RunResult:
+def _run_faults(chaos: Chaos, options: argparse.Namespace, plan: Plan) -> ChaosRecord:
     """Cause the plan's faults under load."""
-    chaos.print_progress(f"chaos: seed {seed}, {plan.duration_s:g} s, {len(plan.faults)} faults")
+    chaos.print_progress(f"chaos: seed {plan.seed}, {plan.duration_s:g} s, {len(plan.faults)} faults")
     work = chaos.run(
-        lambda injector, _: injector.play(plan),
-        seed=seed,
-        duration_s=plan.duration_s,
-        rate=plan.rate or RATE,
-        clients=options.clients or CLIENTS,
-        revote=options.revote,
+        lambda injector, _: injector.play(plan), plan, clients=options.clients or CLIENTS, revote=options.revote
     )
     return uvloop.run(work)
 
 
-def _run_attacks(chaos: Chaos, options: argparse.Namespace, plan: Plan, seed: int, names: Sequence[str]) -> RunResult:
+def _run_attacks(chaos: Chaos, options: argparse.Namespace, plan: Plan, names: Sequence[str]) -> ChaosRecord:
     """Run attacks under load."""
     table = cast(ProcessTable, chaos.table)  # `run` has refused --compose
     key = SigningKey(secrets.token_bytes(32))
@@ -169,7 +164,7 @@ def _run_attacks(chaos: Chaos, options: argparse.Namespace, plan: Plan, seed: in
     if BALLOTS in names:
         home = table.folder(chaos.network.of_kind("validator")[0])
         target = replace(target, validator=load_key(home / KEY_FILES["validator"]).secret)
-    chaos.print_progress(f"chaos: seed {seed}, {plan.duration_s:g} s, attacks: {', '.join(names)}")
+    chaos.print_progress(f"chaos: seed {plan.seed}, {plan.duration_s:g} s, attacks: {', '.join(names)}")
     with contextlib.ExitStack() as stack:
         if OBSERVER in names:
             chaos.print_progress("the validators restart, one after the other, to admit the attacking observer …")
@@ -184,13 +179,11 @@ def _run_attacks(chaos: Chaos, options: argparse.Namespace, plan: Plan, seed: in
 
         work = chaos.run(
             disturb,
-            seed=seed,
-            duration_s=plan.duration_s,
-            rate=options.rate or ATTACKED_RATE,
+            replace(plan, rate=plan.rate or ATTACKED_RATE),
             clients=options.clients or ATTACKED_CLIENTS,
             waits_s=ATTACKED_WAITS_S,
             revote=options.revote,
         )
-        result = uvloop.run(work)
-    result.phases = runner.phases
-    return result
+        record = uvloop.run(work)
+    record.judge_attacks(runner.phases)
+    return record

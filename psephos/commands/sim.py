@@ -13,7 +13,7 @@ from laboratory import folder, report
 from laboratory.plan import VALIDATORS_MAX, Plan
 from laboratory.planfile import SHIPPED, PlanError, dump_plan, read_plan
 from laboratory.sim.faults import draw_plan
-from laboratory.sim.run import Result, record_plan, run_plan, shrink
+from laboratory.sim.run import SeedResult, record_plan, run_plan, shrink
 from laboratory.sim.workers import workers
 from psephos.helpers.output import add_json
 from psephos.helpers.progress import progress
@@ -73,7 +73,7 @@ def run(options: argparse.Namespace) -> int:
     return 1 if document["violations_count"] else 0
 
 
-def _play(plan: Plan, out: Path, console: Console, source: str | None = None) -> report.Report:
+def _play(plan: Plan, out: Path, console: Console, source: str | None = None) -> report.ReportDocument:
     folder.begin(out, plan, source)
     console.print(f"sim: {plan.validators} validators, seed {plan.seed}, {plan.duration_s:g} s")
     for fault in plan.faults:
@@ -90,7 +90,7 @@ def _play(plan: Plan, out: Path, console: Console, source: str | None = None) ->
     return document
 
 
-def _play_seed(out: Path | None, nodes: int | None, twins: bool, seed: int) -> Result:
+def _play_seed(out: Path | None, nodes: int | None, twins: bool, seed: int) -> SeedResult:
     plan, place = draw_plan(seed, nodes=nodes, twins=twins), (out or OUT) / f"seed-{seed}"
     folder.begin(place, plan)
     if out is None:
@@ -100,10 +100,10 @@ def _play_seed(out: Path | None, nodes: int | None, twins: bool, seed: int) -> R
     return result
 
 
-def _play_seeds(seeds: range, options: argparse.Namespace, console: Console) -> report.Report:
+def _play_seeds(seeds: range, options: argparse.Namespace, console: Console) -> report.ReportDocument:
     """Play a random plan for each seed, on every core. The first failures are then played again, and shrunk."""
     console.print(f"seeds {seeds[0]} to {seeds[-1]}; to repeat them: --from {seeds[0]} --seeds {len(seeds)}")
-    failed: list[Result] = []
+    failed: list[SeedResult] = []
     heights = acknowledged = simulated_ms = 0
     began, out = time.monotonic(), options.out or OUT
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1

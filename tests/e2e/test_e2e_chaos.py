@@ -15,10 +15,10 @@ from cluster.processes import ProcessTable, stop_all
 from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import Load
-from laboratory.chaos.result import RunResult
+from laboratory.chaos.record import ChaosRecord
 from laboratory.chaos.sampler import Usage
 from laboratory.history import ACKNOWLEDGED
-from laboratory.plan import Fault
+from laboratory.plan import Fault, Plan
 from laboratory.planfile import read_plan
 from tests.support.laboratory import check_split, commands
 from tests.support.processes import Cluster
@@ -80,7 +80,11 @@ def test_last_ballot_counts_with_two_gateways_outages_and_replayed_journals(clus
     ]
     chaos = Chaos(network, table, Console(quiet=True))
     work = chaos.run(
-        lambda injector, _: injector.run(plan), seed=1, duration_s=14, rate=30, clients=6, waits_s=(0,), revote=True
+        lambda injector, _: injector.run(plan),
+        Plan(seed=1, duration_s=14, rate=30),
+        clients=6,
+        waits_s=(0,),
+        revote=True,
     )
     try:
         result = asyncio.run(work)
@@ -89,7 +93,7 @@ def test_last_ballot_counts_with_two_gateways_outages_and_replayed_journals(clus
     assert not result.violations, "\n".join(map(str, result.violations))
     assert result.replayed > 0
     assert {request.gateway for request in result.load.requests if request.outcome in ACKNOWLEDGED} == {0, 1}
-    disk = result.disks[0]
+    disk = result.contents[0]
     assert len(disk.ballots) > sum(disk.counts) > 10, "many voters have voted, and some again"
 
 
@@ -134,7 +138,7 @@ async def test_two_hundred_kills_lose_nothing_and_leak_nothing(cluster: Cluster)
 
     try:
         chaos = Chaos(network, table, Console(quiet=True))
-        result = await chaos.run(disturb, seed=1, duration_s=3 + KILLS * EVERY_S, rate=15, clients=4)
+        result = await chaos.run(disturb, Plan(seed=1, duration_s=3 + KILLS * EVERY_S, rate=15), clients=4)
     finally:
         await asyncio.to_thread(stop_all, table, network)
     assert not result.violations, "\n".join(map(str, result.violations))
@@ -143,7 +147,7 @@ async def test_two_hundred_kills_lose_nothing_and_leak_nothing(cluster: Cluster)
     check_growth(result)
 
 
-def check_growth(result: RunResult) -> None:
+def check_growth(result: ChaosRecord) -> None:
     """Check for leaks: each process's memory and file descriptors may grow only slightly after the warm-up."""
     by_name: dict[str, list[Usage]] = defaultdict(list)
     for usage in result.usages:

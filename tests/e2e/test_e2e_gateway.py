@@ -18,7 +18,7 @@ from gateway.blockchain_client import BlockchainClient
 from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import Load
-from laboratory.plan import Fault
+from laboratory.plan import Fault, Plan
 from tests.support.processes import ROOT, Cluster, until
 
 pytestmark = pytest.mark.e2e
@@ -96,7 +96,7 @@ async def test_guarantees_hold_in_each_order_of_killing_gateway_and_validators(c
 
     try:
         chaos = Chaos(network, table, Console(quiet=True))
-        result = await chaos.run(disturb, seed=5, duration_s=1, rate=20, clients=4)
+        result = await chaos.run(disturb, Plan(seed=5, duration_s=1, rate=20), clients=4)
         folder = str(cluster.data_dir / "gateway")
         await asyncio.to_thread(until, lambda: level(cluster) == 1, 60, "all are back")
     finally:

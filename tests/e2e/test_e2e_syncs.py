@@ -15,6 +15,7 @@ from cluster.processes import ProcessTable, stop_all
 from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import Load
+from laboratory.plan import Plan
 from node.storage.leveldb import LevelDB
 from node.storage.store import Store
 from tests.support.processes import ENVIRONMENT, Cluster
@@ -92,7 +93,7 @@ def run(cluster: Cluster) -> Run:
         syncs = Syncs(cluster, table, deaths)
         try:
             chaos = Chaos(network, table, Console(quiet=True))
-            result = await chaos.run(syncs, seed=1, duration_s=0, rate=25, clients=4)
+            result = await chaos.run(syncs, Plan(seed=1, duration_s=0, rate=25), clients=4)
         finally:
             await asyncio.to_thread(stop_all, table, network)
         assert not result.violations, "\n".join(map(str, result.violations))

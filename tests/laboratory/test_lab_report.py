@@ -10,14 +10,14 @@ from laboratory import page, report
 from laboratory.heights import OPEN_MAX, TracedHeights
 from laboratory.history import Violation
 from laboratory.plan import Fault, Plan, Runner
-from laboratory.record import InjectedFault, Record
+from laboratory.record import InjectedFault, RunRecord
 from light.following.traces import Event, event_view
 
 ADDRESS = "0x" + "11" * 20
 
 
-def record_of(runner: Runner) -> Record:
-    return Record(runner, Plan(), Plan().nodes, TracedHeights(lambda _: {ADDRESS: "validator-1"}), ended_s=30)
+def record_of(runner: Runner) -> RunRecord:
+    return RunRecord(runner, Plan(), Plan().nodes, TracedHeights(lambda _: {ADDRESS: "validator-1"}), ended_s=30)
 
 
 @pytest.mark.parametrize(("runner", "others"), [("chaos", "kept"), ("sim", "open")])

@@ -18,7 +18,8 @@ from cluster.processes import ProcessTable
 from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import Load
-from laboratory.chaos.result import RunResult
+from laboratory.chaos.record import ChaosRecord
+from laboratory.plan import Plan
 from tests.support.namespaces import Namespaces
 
 pytestmark = [pytest.mark.e2e, pytest.mark.netns, pytest.mark.timeout(300)]
@@ -109,7 +110,7 @@ async def until(condition: Callable[[], Awaitable[bool]], within_s: float, what:
 Scenario = Callable[[NetworkClient], Awaitable[None]]
 
 
-async def play(table: ProcessTable, scenario: Scenario) -> RunResult:
+async def play(table: ProcessTable, scenario: Scenario) -> ChaosRecord:
     """Run a scenario under load; then check the history and every disk."""
     network = require(table.data_dir)
     wire = NetworkClient(network)
@@ -121,7 +122,7 @@ async def play(table: ProcessTable, scenario: Scenario) -> RunResult:
         await until(wire.ready, 60, "everybody has found everybody")
         await wire.create_election()
         chaos = Chaos(network, table, Console(quiet=True))
-        result = await chaos.run(disturb, seed=1, duration_s=0, rate=15, clients=4)
+        result = await chaos.run(disturb, Plan(seed=1, duration_s=0, rate=15), clients=4)
     finally:
         await wire.close()
     assert not result.violations, "\n".join(map(str, result.violations))

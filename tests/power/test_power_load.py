@@ -19,6 +19,7 @@ from cluster.processes import ProcessTable, stop_all
 from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import Load
+from laboratory.plan import Plan
 from node.storage.leveldb import LevelDB
 from node.storage.pruning import KEEP_MIN
 from node.storage.store import Store
@@ -56,7 +57,7 @@ class Site:
 
         chaos = Chaos(self._network, self._table, Console(quiet=True))
         try:
-            result = asyncio.run(chaos.run(disturb, seed=1, duration_s=0, rate=30, clients=6, waits_s=(0, 0, 1)))
+            result = asyncio.run(chaos.run(disturb, Plan(seed=1, duration_s=0, rate=30), clients=6, waits_s=(0, 0, 1)))
         finally:
             stop_all(self._table, self._network)
         return [*self._faults, *map(str, result.violations), *ALARM.findall(self.logs())]

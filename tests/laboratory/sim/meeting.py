@@ -25,8 +25,8 @@ from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from laboratory.sim.clock import WALL_START_S
 from laboratory.sim.foundation import CHAIN_ID
-from laboratory.sim.node import Process
-from laboratory.sim.referee import Violation
+from laboratory.sim.node import SimProcess
+from laboratory.sim.referee import BrokenInvariant
 from laboratory.sim.world import World
 from merkle.keccak import keccak256
 from tests.support.elections import document, question
@@ -76,8 +76,8 @@ class Meeting:
         """Start voting; this goes on until the end of the run."""
         self._world.scheduler.after(WORK_US, self._work)
 
-    def is_done(self, process: Process) -> bool:
-        """Whether every ballot is settled. Raises Violation unless the last ballot of each voter counts."""
+    def is_done(self, process: SimProcess) -> bool:
+        """Whether every ballot is settled. Raises BrokenInvariant unless the last ballot of each voter counts."""
         state = process.ledger.state()
         election = storage.read_election(state, ID)
         if election is None or self._is_voting or any(gateway.owed or gateway.sent for gateway in self._gateways):
@@ -87,17 +87,17 @@ class Meeting:
         for voter, ballot in last.items():
             found = ballot_by_nullifier(state, election, voter)
             if (found and found.record) != (ballot if weights[voter] else None):
-                raise Violation("the last ballot counts", f"{found} counts, and the last is {ballot}")
+                raise BrokenInvariant("the last ballot counts", f"{found} counts, and the last is {ballot}")
         counted = [(weights[voter], ballot.content) for voter, ballot in last.items() if weights[voter]]
         marks = tuple(sum(weight * marks[at] for weight, marks in counted) for at in range(election.marks_count))
         expected = Sums(marks, len(counted), sum(weight for weight, _ in counted))
         if (sums := storage.read_sums(state, election)) != expected:
-            raise Violation("weighted tally", f"the chain has {sums}, and a recount {expected}")
+            raise BrokenInvariant("weighted tally", f"the chain has {sums}, and a recount {expected}")
         for index in range(storage.read_log(state, ID)[0]):
             logged = ballot_at(state, election, index)
             header = process.ledger.header(logged.block_number)
             if header is None or logged.cast_at > 1000 * header.timestamp + 15_000:
-                raise Violation("no ballot from the future", f"{logged} is over 15 s ahead of its block")
+                raise BrokenInvariant("no ballot from the future", f"{logged} is over 15 s ahead of its block")
         return True
 
     def _work(self) -> None:
@@ -115,13 +115,13 @@ class Meeting:
             if world.faults_ended or world.scheduler.now_us >= gateway.down_until_us:
                 self._deliver(gateway, process)
 
-    def _roll(self, process: Process) -> dict[bytes, int]:
+    def _roll(self, process: SimProcess) -> dict[bytes, int]:
         """The weight of everybody who was ever listed; 0 for the revoked."""
         state = process.ledger.state()
         election = storage.read_election(state, ID)
         return {} if election is None else dict(roll.unpack_entries(roll.entries_from(state, election, 0, 1_000)))
 
-    def _organise(self, process: Process) -> None:
+    def _organise(self, process: SimProcess) -> None:
         """Create the election, then add and revoke voters, even those whose ballot is on its way or has arrived."""
         random, weights = self._random, self._roll(process)
         if storage.read_election(process.ledger.state(), ID) is None:
@@ -136,7 +136,7 @@ class Meeting:
             data = ABI.encode_call("changeRoll", ID, False, roll.pack_entries(entries))
         process.submit([self._sign(process, self._organiser, data).raw], lambda _outcomes: None)
 
-    def _accept(self, gateway: SimGateway, process: Process) -> None:
+    def _accept(self, gateway: SimGateway, process: SimProcess) -> None:
         """Journal a voter's ballot, or the late retry of one that the chain has seen. A retry gets a new time."""
         random, voters = self._random, list(self._roll(process))  # it may not know of a revocation yet
         slowest_s = min(machine.skew_s for machine in self._world.plan.machines.values())
@@ -162,7 +162,7 @@ class Meeting:
         elif chance < 0.08:  # it starts from a back-up that marks nothing as settled
             gateway.owed, gateway.sent = list(gateway.journal), None
 
-    def _deliver(self, gateway: SimGateway, process: Process) -> None:
+    def _deliver(self, gateway: SimGateway, process: SimProcess) -> None:
         """Read the outcomes of the last transaction once its nonce is used, and send what is still owed."""
         ledger = process.ledger
         if gateway.sent is not None and ledger.state().nonce(gateway.key.address) > gateway.sent[0].nonce:
@@ -181,6 +181,6 @@ class Meeting:
             process.submit([gateway.sent[0].raw], lambda _outcomes: None)
 
     @staticmethod
-    def _sign(process: Process, key: SigningKey, data: bytes) -> Transaction:
+    def _sign(process: SimProcess, key: SigningKey, data: bytes) -> Transaction:
         nonce = process.ledger.state().nonce(key.address)
         return sign_transaction(key, chain_id=CHAIN_ID, nonce=nonce, to=ELECTIONS, gas_limit=GAS, data=data)

@@ -10,7 +10,7 @@ from rich.console import Console
 
 from laboratory.plan import Plan
 from laboratory.sim.faults import ISOLATED_PROPOSERS, draw_plan
-from laboratory.sim.run import Result, run_plan
+from laboratory.sim.run import SeedResult, run_plan
 from laboratory.sim.workers import workers
 from tests.laboratory.sim.meeting import Meeting
 from tests.laboratory.sim.mutation import Change
@@ -203,7 +203,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         Change(f"{ENGINE}._begin_override", "if guard is not None and override is not None:", "if False:"),
     ),
     "the guard is not synced when it is opened": (
-        Change("laboratory.sim.node:Process._open_guard", "    storage.sync()\n", ""),
+        Change("laboratory.sim.node:SimProcess._open_guard", "    storage.sync()\n", ""),
     ),
     "acknowledged at the mempool": (
         Change(
@@ -304,7 +304,7 @@ class Verdict:
     """The outcome for one mutant. `caught` is the result of the first run that failed, or None if all runs passed."""
 
     mutant: str
-    caught: Result | None
+    caught: SeedResult | None
     seeds: int
 
 

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 
 from chain.genesis import Genesis
 from laboratory.plan import Plan
-from laboratory.sim.client import Ballot
+from laboratory.sim.client import OwedBallot
 from laboratory.sim.disk import SimDatabase
 from laboratory.sim.faults import draw_plan
-from laboratory.sim.node import Machine, Process
+from laboratory.sim.node import Machine, SimProcess
 from laboratory.sim.world import World
 
 POLL_US = 20_000
@@ -40,7 +40,7 @@ class Rollback:
         if (pause_us := next(self._script, None)) is not None:
             self._world.scheduler.after(pause_us, self.start)
 
-    def is_done(self, _process: Process) -> bool:
+    def is_done(self, _process: SimProcess) -> bool:
         return self._is_done
 
     def _play(self) -> Iterator[int]:
@@ -95,7 +95,7 @@ class Rollback:
         referee.roll_back(height)
         client.kill()
         lost = [each for each in ballots if each not in referee.election_model.ballots]
-        client.owed[:0] = [Ballot(nullifier, *ballots[nullifier], sent_s=0) for nullifier in lost]
+        client.owed[:0] = [OwedBallot(nullifier, *ballots[nullifier], sent_s=0) for nullifier in lost]
         client.revive()
 
 

@@ -25,8 +25,8 @@ from chain.state import State
 from chain.transaction import sign_transaction
 from laboratory.sim.clock import WALL_START_S
 from laboratory.sim.foundation import CHAIN_ID
-from laboratory.sim.node import Machine, Process
-from laboratory.sim.referee import Violation
+from laboratory.sim.node import Machine, SimProcess
+from laboratory.sim.referee import BrokenInvariant
 from laboratory.sim.world import World
 from merkle.keccak import keccak256
 from node.trustee.duties import TrusteeSecrets
@@ -60,7 +60,7 @@ class SimTrustee:
     clock_rate: int
     losses_left: int = 0
     # What dies with the process: the planner, and the last block that it knows.
-    process: Process | None = None
+    process: SimProcess | None = None
     planner: Planner | None = None
     height: int = 0
 
@@ -96,8 +96,8 @@ class SecretElection:
         """Start voting and counting; this goes on until the end of the run."""
         self._world.scheduler.after(WORK_US, self._work)
 
-    def is_done(self, process: Process) -> bool:
-        """Whether the counts are on the chain. Raises Violation if they differ from the votes."""
+    def is_done(self, process: SimProcess) -> bool:
+        """Whether the counts are on the chain. Raises BrokenInvariant if they differ from the votes."""
         state = process.ledger.state()
         secret = storage.read_election(state, ID)
         if secret is None or Flag.COUNTED not in secret.flags:
@@ -107,21 +107,21 @@ class SecretElection:
         else:
             counts, opened = storage.read_sums(state, secret).marks, _digest(state, secret)
         if (counts or ())[:2] != tuple(self._choices.count(option) for option in range(len(OPTIONS))):
-            raise Violation("secret count", f"{counts} are counted, and {self._choices} were cast")
+            raise BrokenInvariant("secret count", f"{counts} are counted, and {self._choices} were cast")
         if self._opened - {opened}:
-            raise Violation("one sum", "a trustee decrypted something other than the one tally of all ballots")
+            raise BrokenInvariant("one sum", "a trustee decrypted something other than the one tally of all ballots")
         return True
 
     def _check_board(self, state: State, secret: Election) -> tuple[tuple[int, ...] | None, bytes]:
         """Verify the count on the board. Returns the marks' counts, and the hash of the list that was decrypted."""
         count = read_count(state, ID)
         if not count.is_complete or count.attested_hash() != board.read_board(state, secret).attested:
-            raise Violation("attested count", "the attested hash is not that of the uploads that count")
+            raise BrokenInvariant("attested count", "the attested hash is not that of the uploads that count")
         if len({upload.trustee for upload in count.accepted if upload.step <= 2}) < 2:
-            raise Violation("two shuffles", "one trustee knows who cast which ranking")
+            raise BrokenInvariant("two shuffles", "one trustee knows who cast which ranking")
         sums = count.sums()
         if sums.rows[0] != (Counter(one_of(choice, 2) for choice in self._choices), 0):
-            raise Violation("secret count", f"{sums.rows} are counted, and {self._choices} were cast")
+            raise BrokenInvariant("secret count", f"{sums.rows} are counted, and {self._choices} were cast")
         return sums.marks, count.list_hash()
 
     def _encrypt(self, form: BallotForm, credential: int, choice: int) -> bytes:
@@ -137,7 +137,7 @@ class SecretElection:
 
     # -- voters --------------------------------------------------------------------------------------------------
 
-    def _organise(self, process: Process) -> None:
+    def _organise(self, process: SimProcess) -> None:
         """Create the election, cast all ballots, and close the election when the faults are over."""
         state = process.ledger.state()
         election = storage.read_election(state, ID)
@@ -160,7 +160,7 @@ class SecretElection:
             return self._send(process, ORGANISER_KEY, ELECTIONS, ABI.encode_call("close", ID))
         return None
 
-    def _cheat(self, process: Process, found: BallotForm) -> None:
+    def _cheat(self, process: SimProcess, found: BallotForm) -> None:
         """Cast a forged ballot: its ciphertext gives the first option one more vote than its proofs allow."""
         ballot = bytearray(self._encrypt(found, 77, 0))
         ballot[64:96] = group.add(bytes(ballot[64:96]), group.GENERATOR)
@@ -231,7 +231,7 @@ class SecretElection:
             trustee.kept = TrusteeSecrets()
         return self._random.random() < 0.3
 
-    def _send(self, process: Process, key: SigningKey, to: bytes, data: bytes, ahead: int = 0) -> None:
+    def _send(self, process: SimProcess, key: SigningKey, to: bytes, data: bytes, ahead: int = 0) -> None:
         nonce = process.ledger.state().nonce(key.address) + ahead
         transaction = sign_transaction(key, chain_id=CHAIN_ID, nonce=nonce, to=to, gas_limit=GAS, data=data)
         process.submit([transaction.raw], lambda _outcomes: None)

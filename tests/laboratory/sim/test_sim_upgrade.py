@@ -11,7 +11,7 @@ from chain.transaction import sign_transaction
 from laboratory.sim.faults import draw_plan
 from laboratory.sim.foundation import CHAIN_ID
 from laboratory.sim.governor import GAS, WORK_US
-from laboratory.sim.node import Process
+from laboratory.sim.node import SimProcess
 from laboratory.sim.world import World
 
 
@@ -28,7 +28,7 @@ class FirstRules:
     def start(self) -> None:
         assert self._world.foundation.genesis.rules == 1
 
-    def is_done(self, process: Process) -> bool:
+    def is_done(self, process: SimProcess) -> bool:
         return process.ledger.rules.version == 2
 
 
@@ -52,7 +52,7 @@ class UpgradingWorld(World):
         send_votes()
         super().run()
 
-    def _is_recovered(self, processes: list[Process], everyone: int) -> bool:
+    def _is_recovered(self, processes: list[SimProcess], everyone: int) -> bool:
         if all(process.ledger.rules.version == 2 for process in processes):
             return super()._is_recovered(processes, everyone)
         if self.clients[0].is_done:  # without work, the blocks of the notice period would take minutes
