@@ -26,7 +26,7 @@ from serving.files import write_atomically
 from serving.http_server import HttpServer
 from serving.logs import Format, configure
 from serving.metrics import COMMON, DISK_FREE, INFO, Metric, MetricsServer, Page, disk_free_bytes
-from serving.settings import ConfigError, load_genesis, make_folders
+from serving.settings import ConfigError, load_genesis, make_folders, with_sources
 from serving.stopping import StopSignal
 from serving.tasks import in_thread, supervise, wait_at_most
 from serving.version import VERSION
@@ -207,12 +207,13 @@ def run(config_path: Path, log_format: Format | None = None) -> int:
         config = load_config(config_path)
         make_folders(config)
     except ConfigError as error:
-        print(error, file=sys.stderr)  # noqa: T201 -- logging is not set up yet
+        print(with_sources(BootnodeConfig, error), file=sys.stderr)  # noqa: T201 -- logging is not set up yet
         return 1
     configure(config.name, config.log.level, log_format or config.log.format)
     try:
         asyncio.run(supervise(_serve_until_signal(Bootnode(config))))
     except (OperatorError, OSError, ValueError) as error:  # an invalid genesis, a port in use, or a failed task
-        print(f"bootnode: {config_path}: {error}", file=sys.stderr)  # noqa: T201 -- the operator must see the reason
+        reason = with_sources(BootnodeConfig, error)
+        print(f"bootnode: {config_path}: {reason}", file=sys.stderr)  # noqa: T201 -- the operator must see the reason
         return 1
     return 0

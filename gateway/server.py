@@ -55,7 +55,7 @@ from serving.interpreter import collect_garbage_on_growth, tune_interpreter
 from serving.keyfiles import load_key, read_master_secret
 from serving.logs import Format, configure
 from serving.metrics import MetricsServer
-from serving.settings import ConfigError, load_genesis, make_folders
+from serving.settings import ConfigError, load_genesis, make_folders, with_sources
 from serving.stopping import StopSignal
 from serving.tasks import cancel_and_wait, spawn, supervise
 
@@ -183,7 +183,7 @@ def run(config_path: Path, log_format: Format | None, load_pages: Callable[[], M
         config = load_config(config_path)
         make_folders(config)
     except ConfigError as error:
-        print(error, file=sys.stderr)  # noqa: T201
+        print(with_sources(GatewayConfig, error), file=sys.stderr)  # noqa: T201
         return 1
     configure(config.name, config.log.level, log_format or config.log.format)
     check_libraries()
@@ -192,9 +192,9 @@ def run(config_path: Path, log_format: Format | None, load_pages: Callable[[], M
     try:
         uvloop.run(supervise(serve(config, load_pages() if config.pages.enabled else NO_MOUNT)))
     except (OperatorError, InUse, JournalCorrupt) as error:
-        log.error("%s", error)
+        log.error("%s", with_sources(GatewayConfig, error))
         return 1
     except OSError as error:
-        log.error("the gateway cannot start on %s: %s", config.bind, error)
+        log.error("%s", with_sources(GatewayConfig, f"the gateway cannot start on {config.bind}: {error}"))
         return 1
     return 0

@@ -57,7 +57,7 @@ from serving.interpreter import collect_garbage_on_growth, tune_interpreter
 from serving.keyfiles import load_key, read_or_make_secret
 from serving.logs import Format, configure, fields
 from serving.metrics import FORK_DETECTED, MetricsServer, Page
-from serving.settings import load_genesis, make_folders
+from serving.settings import load_genesis, make_folders, with_sources
 from serving.stopping import StopSignal
 from serving.tasks import BackgroundTasks, call_later, supervise
 from serving.version import VERSION
@@ -83,7 +83,7 @@ def run(config_path: Path, log_format: Format | None = None) -> int:
         memory.tune_malloc()
         uvloop.run(supervise(service.run()))
     except (OperatorError, OSError) as error:
-        print(f"psephos node: {error}", file=sys.stderr)  # noqa: T201 - logging may not be set up yet
+        print(f"psephos node: {with_sources(NodeConfig, error)}", file=sys.stderr)  # noqa: T201 - perhaps no log yet
         return 1
     return 0
 

@@ -12,13 +12,15 @@ import shutil
 import signal
 import sys
 import textwrap
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from importlib import import_module
 
 from chain.errors import CommandError, OperatorError, describe
+from psephos.helpers.variables import warnings_about
 from psephos.parser import Parser
 from serving.interrupts import run_interruptibly
+from serving.logs import EARLY_WARNINGS
 from serving.outputs import outlive_outputs
 from serving.version import VERSION
 
@@ -130,7 +132,16 @@ def _loading() -> Iterator[None]:
         gc.enable()
 
 
+def _warn(warnings: Iterable[str]) -> None:
+    for warning in warnings:
+        print(f"psephos: {warning}", file=sys.stderr)
+
+
 def _run(options: argparse.Namespace) -> int:
+    if options.command in SERVERS:
+        EARLY_WARNINGS.extend(warnings_about(os.environ, server=options.command))
+    else:
+        _warn(warnings_about(os.environ))
     try:
         return int(options.run(options))
     except CommandError as error:
@@ -141,6 +152,9 @@ def _run(options: argparse.Namespace) -> int:
         from psephos.helpers.elsewhere import advice_without_network
 
         raise CommandError(advice_without_network(options)) from None
+    finally:
+        _warn(EARLY_WARNINGS)  # the server has ended before it had a log, perhaps for this very reason
+        EARLY_WARNINGS.clear()
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -16,6 +16,9 @@ Level = Literal["DEBUG", "INFO", "WARNING", "ERROR"]
 REQUEST_ID: ContextVar[str] = ContextVar("request_id", default="")
 """The id of the current request, supplied by the caller or generated here. It is empty outside of requests."""
 
+EARLY_WARNINGS: list[str] = []
+"""Warnings from before a server knows the format of its log. `configure` logs them, and empties this list."""
+
 REQUEST_ID_HEADER = "X-Request-Id"
 REQUEST_IDS_AT_ONCE = 256
 _REQUEST_ID_FORM = re.compile(r"[A-Za-z0-9._-]{1,64}", re.ASCII)
@@ -100,6 +103,15 @@ def configure(name: str, level: str, format_: Format) -> None:
     logging.getLogger("aiohttp.server").addFilter(_is_a_failure)
     for library in ("httpx", "httpcore"):  # below WARNING, they log each request
         logging.getLogger(library).setLevel(logging.WARNING)
+    while EARLY_WARNINGS:
+        logging.getLogger(__name__).warning("%s", EARLY_WARNINGS.pop(0))
+
+
+def format_warning(message: str) -> str:
+    """A warning as a line of this process's log, without a line break; the bare message if there is no log."""
+    record = logging.LogRecord(__name__, logging.WARNING, __file__, 0, message, None, None)
+    handlers = logging.getLogger().handlers
+    return handlers[0].format(record) if handlers else message
 
 
 def _is_a_failure(record: logging.LogRecord) -> bool:

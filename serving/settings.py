@@ -3,11 +3,14 @@
 An environment variable can override any key. For example, `PSEPHOS_NODE_RPC__BIND` sets `bind` in the table `[rpc]`.
 """
 
+import dataclasses
 import json
+import os
+import re
 import tomllib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any, TypeVar, get_origin
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError
 from pydantic_settings import BaseSettings, PydanticBaseSettingsSource, SettingsConfigDict, SettingsError
@@ -97,6 +100,31 @@ class Settings(BaseSettings):
         """Give environment variables priority over the file's values, which arrive as `init_settings`."""
         return env_settings, init_settings
 
+    @classmethod
+    def variables(cls) -> dict[str, Any]:
+        """The environment variables that override this class's settings and tables, each with the type of its value."""
+        return dict(_variables_of(cls, cls.model_config["env_prefix"]))
+
+    @classmethod
+    def reads(cls, variable: str) -> bool:
+        """Whether an environment variable, in any case, overrides a setting, or an entry of a table with free keys."""
+        name = variable.upper()
+        return any(
+            name == known or (name.startswith(f"{known}__") and get_origin(kind) in (dict, Mapping))
+            for known, kind in cls.variables().items()
+        )
+
+
+def _variables_of(table: Any, prefix: str) -> Iterator[tuple[str, Any]]:
+    kinds: dict[str, Any] = {}
+    if hasattr(table, "model_fields"):
+        kinds = {name: field.annotation for name, field in table.model_fields.items()}
+    elif dataclasses.is_dataclass(table):
+        kinds = {field.name: field.type for field in dataclasses.fields(table)}
+    for name, kind in kinds.items():
+        yield prefix + name.upper(), kind
+        yield from _variables_of(kind, f"{prefix}{name.upper()}__")
+
 
 Model = TypeVar("Model", bound=Settings)
 Part = TypeVar("Part", bound=BaseModel)
@@ -117,10 +145,10 @@ def load_settings(model: type[Model], path: Path) -> Model:
     try:
         settings = model(**document)
     except SettingsError as error:
-        variable = f"{model.model_config.get('env_prefix', '')}…"
-        raise ConfigError(f"environment variable {variable}: {error}; lists and tables must be JSON") from None
+        variables = " or ".join(_unreadable_variables(model, error))
+        raise ConfigError(f"environment variable {variables}: {error}; lists and tables must be JSON") from None
     except ValidationError as error:
-        raise ConfigError(f"{path}: {'; '.join(_describe_errors(error))}") from None
+        raise ConfigError("; ".join(_describe_errors(model, path, error))) from None
     return _resolve_paths(settings, path.resolve().parent)
 
 
@@ -168,10 +196,68 @@ def make_folders(part: BaseModel) -> None:
                 raise ConfigError(f"{name}: cannot create the folder {value.parent}: {error.strerror}") from None
 
 
-def _describe_errors(error: ValidationError) -> Iterator[str]:
+def with_sources(model: type[Settings], error: object) -> str:
+    """The message of an error at a server's start. If it shows a variable's path or address, it names that variable."""
+    message = str(error)
+    text = re.sub(r"\('([^']+)', (\d+)\)", r"\1:\2", message)  # asyncio shows an address as a tuple
+    for name, value in _given_variables(model).items():
+        # A bare word is a value only at the end of a path: elsewhere, it may be a word of the message.
+        before = r"(?<![\w.-])" if re.search("[./:]", value) else "/"
+        if value and name not in message and re.search(rf"{before}{re.escape(value)}(?![\w-]|[./]\w)", text):
+            message += f" ({value} comes from the environment variable {name})"
+    return message
+
+
+def _given_variables(model: type[Settings]) -> dict[str, str]:
+    prefix = model.model_config["env_prefix"]
+    return {name: value for name, value in sorted(os.environ.items()) if name.upper().startswith(prefix)}
+
+
+def _keys_of(model: type[Settings], variable: str) -> list[str]:
+    """The keys that lead to a variable's setting, such as ["rpc", "bind"]."""
+    return variable[len(model.model_config["env_prefix"]) :].lower().split("__")
+
+
+def _unreadable_variables(model: type[Settings], error: SettingsError) -> list[str]:
+    """The variables that may have caused `error`, which names only their first key."""
+    suspects = []
+    for name, value in _given_variables(model).items():
+        kind = model.variables().get(name.upper())
+        is_plain = kind in (str, int, float, bool, Path)
+        if f'"{_keys_of(model, name)[0]}"' in str(error) and not is_plain and not _is_json(value):
+            suspects.append(name)
+    return suspects
+
+
+def _is_json(text: str) -> bool:
+    try:
+        json.loads(text)
+    except ValueError:
+        return False
+    return True
+
+
+def _sources_of(model: type[Settings], place: Sequence[str | int]) -> list[str]:
+    """The variables that have set the value at this place, or a part of it."""
+    keys, sources = [str(key).lower() for key in place], []
+    for name, value in _given_variables(model).items():
+        its_keys = _keys_of(model, name)
+        if not keys or any(key != its_key for key, its_key in zip(keys, its_keys, strict=False)):
+            continue
+        # A table from a variable is merged with the file's, so the faulty key may be the file's.
+        is_around = len(its_keys) < len(keys) and value.lstrip().startswith("{")
+        if not is_around or f'"{keys[len(its_keys)]}"' in value.lower():
+            sources.append(name)
+    return sources
+
+
+def _describe_errors(model: type[Settings], path: Path, error: ValidationError) -> Iterator[str]:
     for fault in error.errors(include_url=False):
         where = ".".join(map(str, fault["loc"])) or "file"
-        yield f"{where}{_format_value(fault)}: {fault['msg']}"
+        variables = _sources_of(model, fault["loc"])
+        source = f"environment variable {' or '.join(variables)}" if variables else path
+        value = _format_value(fault) if all(map(model.reads, variables)) else ""  # a misspelt name may hide a secret
+        yield f"{source}: {where}{value}: {fault['msg']}"
 
 
 def _format_value(fault: Mapping[str, Any]) -> str:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import uvloop
 
-from chain.errors import CommandError
+from chain.errors import CommandError, OperatorError
 from chain.signing import SigningKey
 from connectors.publish.config import PublishConfig
 from connectors.publish.preflight import check_endpoints
@@ -16,7 +16,7 @@ from psephos.helpers.follow import add_source_options, open_source, source_words
 from psephos.helpers.output import Document, add_json, result
 from serving.keyfiles import create_key, load_key, read_password, read_private
 from serving.logs import configure
-from serving.settings import load_settings, make_folders
+from serving.settings import load_settings, make_folders, with_sources
 from serving.stopping import run_until_stopped
 
 EXAMPLES = ("psephos publish --config publish.toml --check",)
@@ -59,6 +59,9 @@ def run(options: argparse.Namespace) -> int:
         raise CommandError(f"another process uses the key {config.key}: each publisher needs its own key") from None
     except OSError as error:
         raise CommandError(f"signed transactions cannot be saved, so no more are sent: {error}") from None
+    except OperatorError as error:
+        error.args = (with_sources(PublishConfig, error),)  # its class may have an exit code of its own
+        raise
     return 0
 
 

@@ -11,7 +11,7 @@ from cluster.network import Ports, local_network
 
 PROGRAM = """
 import atexit, runpy, sys
-atexit.register(lambda: print(*sys.modules))
+atexit.register(lambda: print(*sys.modules, file=sys.__stdout__))
 runpy.run_module("psephos")
 """
 SERVERS = "node gateway portal light bootnode connectors chain.contracts chain.secret aiohttp pydantic eth_abi"

@@ -134,3 +134,29 @@ def test_bind_and_dial_endpoints_are_parsed() -> None:
     assert parse_endpoint("a_b.c:1") == ("a_b.c", 1)
     with pytest.raises(ValueError, match="from 1 to 65535"):
         parse_endpoint("[::]:0")
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "expected"),
+    [
+        ("INNER__COUNT", "x", "^environment variable PSEPHOS_EXAMPLE_INNER__COUNT: inner.count = 'x': "),
+        ("INNER", '{"count": "x"}', "^environment variable PSEPHOS_EXAMPLE_INNER: inner.count = 'x': "),
+        ("INNER__CUONT", "s3cret", "^environment variable PSEPHOS_EXAMPLE_INNER__CUONT: inner.cuont: Extra"),
+        ("INNER__DISK__MORE", "s3cret", "^environment variable PSEPHOS_EXAMPLE_INNER__DISK__MORE: .* must be JSON"),
+        ("API_KEYS", '[{"sha256": "s3cret"}]', "^environment variable PSEPHOS_EXAMPLE_API_KEYS: api_keys.0.sha256: "),
+    ],
+)
+def test_an_error_names_the_variable_that_is_its_source(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, value: str, expected: str
+) -> None:
+    monkeypatch.setenv("PSEPHOS_EXAMPLE_INNER__DISK__FOLDER", "innocent")
+    monkeypatch.setenv(f"PSEPHOS_EXAMPLE_{variable}", value)
+    with pytest.raises(ConfigError, match=expected) as refusal:
+        load(tmp_path, 'name = "a"\n')
+    assert "s3cret" not in str(refusal.value)
+
+
+def test_a_fault_of_the_file_is_not_blamed_on_a_variable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PSEPHOS_EXAMPLE_INNER", '{"disk": {}}')
+    with pytest.raises(ConfigError, match=r"example\.toml: inner\.count = 'x'"):
+        load(tmp_path, 'name = "a"\n[inner]\ncount = "x"\n')
