@@ -220,10 +220,8 @@ class Mempool:
         cost = cost_max(transaction)
         queued = sender.cost - (old.cost if old else 0)
         if cost and cost + queued > (balance := state.balance(address)):
-            raise InvalidTransaction(
-                "insufficient funds for gas * price + value",
-                f"balance {balance}, queued cost {queued}, tx cost {cost}",
-            )
+            amounts = f"balance {balance}, queued cost {queued}, tx cost {cost}"
+            raise insufficient_funds(amounts, transaction.max_fee_per_gas)
         self._check_capacity(transaction, sender, old)
         return sender, _Entry(transaction, tip, cost, replaced)
 
@@ -492,6 +490,12 @@ def _take_turns(
             return
         waiting = later
         offset += 1
+
+
+def insufficient_funds(amounts: str, gas_price: int) -> InvalidTransaction:
+    """geth's error for a sender who cannot pay. If it has offered a `gas_price` (wei), it learns that it need not."""
+    advice = ". Gas is free here: offer the gas price 0" if gas_price else ""
+    return InvalidTransaction("insufficient funds for gas * price + value", amounts + advice)
 
 
 def _check_replacement(old: _Entry, transaction: Transaction, tip: int, balance: int) -> tuple[bytes, ...]:

@@ -14,7 +14,6 @@ from chain.calls import AccountOverride, CallMessage, CallRefused, call, estimat
 from chain.contracts.contract import Abi
 from chain.contracts.registry import contracts_of
 from chain.domain import Domain
-from chain.errors import InvalidTransaction
 from chain.evm.budget import runs_evm_code
 from chain.evm.frame import OUT_OF_GAS
 from chain.evm.reasons import solidity_reason
@@ -22,7 +21,8 @@ from chain.evm.transaction import GAS_LIMIT_MAX
 from chain.hexes import data, quantity
 from chain.rules import NEWEST
 from chain.state import State, prove_account
-from chain.transaction import usable_gas
+from chain.transaction import TRANSACTION_GAS, usable_gas
+from node.mempool import insufficient_funds
 from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import REVERTED, SERVER_ERROR, RpcError, invalid_params, setting
 from node.rpc.methods import JsonType, Param, optional, rpc
@@ -31,6 +31,7 @@ from node.rpc.params import (
     ADDRESS,
     BLOCK,
     BLOCK_NUMBER,
+    BLOCK_OVERRIDES,
     CALL,
     COUNT,
     DATA,
@@ -62,6 +63,7 @@ _ADDRESS = Param("address", ADDRESS, "The account.")
 _BLOCK = optional("block", BLOCK, "The block whose resulting state is read; the head if left out.", LATEST)
 _CALL = Param("transaction", CALL, "The call or transaction to simulate.")
 _OVERRIDES = optional("stateOverride", OVERRIDES, "Balances, nonces, code and storage to assume for some accounts.", {})
+_BLOCK_OVERRIDES = optional("blockOverrides", BLOCK_OVERRIDES, "Must be null or empty, which geth's clients may send.")
 
 _SLOT_PROOF = record("storage proof", key=SLOT, value=QUANTITY, proof=list_of(DATA))
 _PROOF = record(
@@ -109,11 +111,11 @@ class StateMethods(MethodGroup):
     @rpc(
         "eth_getProof",
         _ADDRESS,
-        Param("slots", array_of(SLOT, PROOF_SLOTS_MAX), "The storage slots to prove."),
+        optional("slots", array_of(SLOT, PROOF_SLOTS_MAX), "The storage slots to prove.", ()),
         _BLOCK,
         result=_PROOF,
     )
-    async def proof(self, address: bytes, slots: list[Slot], ref: BlockRef) -> Fragment:
+    async def proof(self, address: bytes, slots: Sequence[Slot], ref: BlockRef) -> Fragment:
         """An account and the requested storage slots, with Merkle proofs of their values or absence (EIP-1186)."""
         prove = partial(self._prove, self._blocks.state_header(ref), address, slots)
         return prove() if len(slots) <= INLINE_PROOF_SLOTS_MAX else await self._blocks.read_in_thread(prove)
@@ -135,8 +137,8 @@ class StateMethods(MethodGroup):
             }
         )
 
-    @rpc("eth_call", _CALL, _BLOCK, _OVERRIDES, result=DATA)
-    async def call(self, request: CallRequest, ref: BlockRef, overrides: Overrides) -> str:
+    @rpc("eth_call", _CALL, _BLOCK, _OVERRIDES, _BLOCK_OVERRIDES, result=DATA)
+    async def call(self, request: CallRequest, ref: BlockRef, overrides: Overrides, _block: None = None) -> str:
         """Call a contract without changing state. A revert returns error 3, with the ABI-encoded reason in `data`."""
         header = self._blocks.state_header(ref)
         gas = header.gas_limit if request.gas is None else min(request.gas, header.gas_limit)
@@ -151,15 +153,17 @@ class StateMethods(MethodGroup):
         message = message_of(request, gas, overrides, self._chain.domain, self._limits.code_gas_max)
         return data(await self._simulate(simulate, header, message, is_estimate=False))
 
-    @rpc("eth_estimateGas", _CALL, _BLOCK, _OVERRIDES, result=QUANTITY)
-    async def estimate_gas(self, request: CallRequest, ref: BlockRef, overrides: Overrides) -> str:
+    @rpc("eth_estimateGas", _CALL, _BLOCK, _OVERRIDES, _BLOCK_OVERRIDES, result=QUANTITY)
+    async def estimate_gas(self, request: CallRequest, ref: BlockRef, overrides: Overrides, _block: None = None) -> str:
         """The lowest gas limit at which a transaction succeeds. For EVM code, the estimate is up to 2 % too high."""
         header = self._blocks.state_header(ref)
 
         def simulate(message: CallMessage, on_tick: OnTick) -> int:
             return estimate_gas(self._chain, header, message, self._chain.domain, on_tick)
 
-        message = message_of(request, request.gas or header.gas_limit, overrides, self._chain.domain, GAS_LIMIT_MAX)
+        # As in geth, a limit below the gas of a plain transfer stands for none.
+        gas_max = request.gas if request.gas is not None and request.gas >= TRANSACTION_GAS else header.gas_limit
+        message = message_of(request, gas_max, overrides, self._chain.domain, GAS_LIMIT_MAX)
         gas = await self._simulate(simulate, header, message, is_estimate=True)
         self._check_funds(header, request, gas, overrides)
         return quantity(gas)
@@ -215,7 +219,7 @@ class StateMethods(MethodGroup):
             balance = State(self._chain, header.state_root).balance(request.sender)
         cost = gas * request.gas_price + request.value
         if cost > balance:
-            raise InvalidTransaction("insufficient funds for gas * price + value", f"balance {balance}, tx cost {cost}")
+            raise insufficient_funds(f"balance {balance}, tx cost {cost}", request.gas_price)
 
     @rpc("eth_gasPrice", result=QUANTITY)
     def gas_price(self) -> str:

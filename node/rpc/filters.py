@@ -20,15 +20,19 @@ from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError, invalid_params, setting
 from node.rpc.limits import Limits
 from node.rpc.logs import LogMatcher, LogSearch
-from node.rpc.methods import JsonType, Param, rpc
+from node.rpc.methods import JsonType, Param, optional, rpc
+from node.rpc.pacing import Pace, encoded
 from node.rpc.params import BOOLEAN, LOG_FILTER, QUANTITY, BlockRef, LogQuery
 from node.rpc.ports import NodePort
-from node.rpc.results import EVENT_LOG, HASHES, list_of
+from node.rpc.results import EVENT_LOG, HASHES, TRANSACTION, list_of
+from node.rpc.views import transaction_view
 from serving.fairness import CLIENT, FairSlots
 
 _ID = Param("filterId", QUANTITY, "The filter's id, as returned when the filter was made.")
 _QUERY = Param("filter", LOG_FILTER, "The blocks, addresses and topics that event logs must match.")
-_CHANGES = JsonType({"anyOf": [HASHES.schema, list_of(EVENT_LOG).schema]})
+_FULL = optional("full", BOOLEAN, "Whether to report whole transactions, not only hashes.", False)
+_CHANGES = JsonType({"anyOf": [HASHES.schema, list_of(EVENT_LOG).schema, list_of(TRANSACTION).schema]})
+_VIEW_BYTES = 1_000  # a transaction's JSON has less than this, plus three times its signed bytes
 
 
 @dataclass(slots=True)
@@ -36,12 +40,14 @@ class Filter:
     """An installed filter. With a `query`, it reports event logs. Without one, it reports block or transaction hashes.
 
     `next_height` is the next block to report. `next_arrival` is the sequence number of the next mempool transaction to
-    report (see `Arrivals.count`), or -1 if this is not a transaction filter.
+    report (see `Arrivals.count`), or -1 if this is not a transaction filter. If `is_whole`, it reports whole
+    transactions instead of their hashes.
     """
 
     query: LogQuery | None
     next_height: int
     next_arrival: int = -1
+    is_whole: bool = False
     client: str = field(default_factory=CLIENT.get)
     used_s: float = field(default_factory=time.monotonic)
     is_busy: bool = False
@@ -101,10 +107,13 @@ class LogMethods(MethodGroup):
         """Make a filter that reports the hash of each new block."""
         return self._add(Filter(None, self._chain.head.number + 1))
 
-    @rpc("eth_newPendingTransactionFilter", result=QUANTITY)
-    def new_transaction_filter(self) -> str:
-        """Make a filter that reports the hash of each transaction entering this node's mempool."""
-        filter_id = self._add(Filter(None, 0, self._arrivals.count))
+    @rpc("eth_newPendingTransactionFilter", _FULL, result=QUANTITY)
+    def new_transaction_filter(self, is_whole: bool) -> str:
+        """Make a filter that reports each transaction entering this node's mempool.
+
+        With `full`, a transaction that has been replaced or dropped by the time of the poll is left out.
+        """
+        filter_id = self._add(Filter(None, 0, self._arrivals.count, is_whole))
         self._node.watchers.add(self._arrivals)
         return filter_id
 
@@ -123,6 +132,8 @@ class LogMethods(MethodGroup):
         try:
             if filter_.query is not None:
                 return await self._log_changes(filter_, filter_.query)
+            if filter_.is_whole:
+                return await self._transaction_changes(filter_)
             if filter_.next_arrival >= 0:
                 fresh = self._arrivals.since(filter_.next_arrival)
                 filter_.next_arrival = self._arrivals.count
@@ -147,6 +158,30 @@ class LogMethods(MethodGroup):
             return []
         found, filter_.next_height = await self._search.page(LogMatcher(query), filter_.next_height, last)
         return found
+
+    async def _transaction_changes(self, filter_: Filter) -> list[Fragment]:
+        """Whole transactions are looked up at each poll. To keep them for idle filters could take gigabytes."""
+        fresh = self._arrivals.since(filter_.next_arrival)
+        next_arrival = self._arrivals.count - len(fresh)
+        found: list[Transaction] = []
+        bytes_left, pace = self._limits.response_bytes_max, Pace()
+        for transaction_hash in fresh:
+            if (transaction := await self._find_transaction(transaction_hash)) is not None:
+                bytes_left -= _VIEW_BYTES + 3 * len(transaction.raw)
+                if found and bytes_left < 0:
+                    break
+                found.append(transaction)
+            next_arrival += 1
+            await pace.yield_to_loop()
+        views = await self._blocks.turns.map(lambda transaction: encoded(transaction_view(transaction)), found)
+        filter_.next_arrival = next_arrival
+        return views
+
+    async def _find_transaction(self, transaction_hash: bytes) -> Transaction | None:
+        if (place := self._blocks.locate(transaction_hash)) is None:
+            return self._node.mempool.get(transaction_hash)
+        height, index = place
+        return (await self._blocks.load(height)).block.transactions[index]
 
     async def _block_changes(self, filter_: Filter) -> list[str]:
         first = filter_.next_height

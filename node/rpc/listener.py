@@ -35,6 +35,7 @@ from serving.stopping import StopSignal
 SHUTDOWN_S = 0.5
 BACKLOG = 1_024
 JSON = "application/json"
+JSON_TYPES = (JSON, "application/json-rpc", "application/jsonrequest")  # those that geth takes
 
 _BODY_SETTINGS = {408: "sender_timeout_s", 429: "requests_bytes_max"}
 _STATUS = (  # the calls whose results the status page shows
@@ -99,7 +100,7 @@ class RpcListener:
             stop=stop,
         )
         self.app = web.Application(client_max_size=limits.body_bytes_max, middlewares=[self._admit])
-        self.app.add_routes([web.post("/", self._post), web.get("/", self._websocket)])
+        self.app.add_routes([web.post("/", self._post), web.get("/", self._get)])
         self._cors.install(self.app)
         self.app.on_shutdown.append(self._end_connections)
         lane = None
@@ -135,7 +136,7 @@ class RpcListener:
         # The JSON content type is required in order to prevent cross-site request forgery (CSRF). A browser sends this
         # content type to another site only if CORS permits it.
         # The first comparison is a fast path that avoids parsing the header.
-        if request.headers.get(hdrs.CONTENT_TYPE) != JSON and request.content_type != JSON:
+        if request.headers.get(hdrs.CONTENT_TYPE) != JSON and request.content_type not in JSON_TYPES:
             return refusal(415, f"invalid content type {request.content_type}: only {JSON} is supported")
         try:
             body = await read_body(request, self._guard.body_timeout_s(request), guard=self._guard)
@@ -149,12 +150,20 @@ class RpcListener:
             return web.Response(status=204)
         return web.Response(body=answer, content_type=JSON)
 
+    async def _get(self, request: web.Request) -> web.StreamResponse:
+        """As in geth, a GET with a body is a call, and an empty one is a load balancer's health check."""
+        if web.WebSocketResponse().can_prepare(request):
+            return await self._websocket(request)
+        if request.body_exists:
+            return await self._post(request)
+        if "text/html" in request.headers.get(hdrs.ACCEPT, ""):
+            return await self._page()
+        if request.query_string or request.headers.get(hdrs.UPGRADE, "").lower() == "websocket":
+            return refusal(405, "POST JSON-RPC to this address, or connect to it by WebSocket")
+        return web.Response()
+
     async def _websocket(self, request: web.Request) -> web.StreamResponse:
         """Upgrade to a WebSocket. A web page may connect only if its origin is listed."""
-        if not web.WebSocketResponse().can_prepare(request):
-            if "text/html" in request.headers.get(hdrs.ACCEPT, ""):
-                return await self._page()
-            return refusal(405, "POST JSON-RPC to this address, or connect to it by WebSocket")
         origin = request.headers.get("Origin")
         if origin is not None and not self._cors.allows(origin):
             return refusal(403, f"the origin {origin[:200]} may not connect: it is not in the setting 'cors_origins'")

@@ -1,6 +1,6 @@
 """The types of parameters that Ethereum's methods take, each with its parser and the matching JSON schema."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
@@ -15,8 +15,10 @@ ALTERNATIVES_MAX: Final = 1_000  # a filter may list this many addresses, and th
 PERCENTILES_MAX: Final = 100
 OVERRIDES_MAX: Final = 1_000  # maximum accounts in a state override, and maximum slots per account
 _OVERRIDE_FIELDS: Final = ("balance", "nonce", "code", "state", "stateDiff")
+_BLOCK_FIELDS: Final = ("blockNumber", "blockHash", "requireCanonical")
 # The fields of a transaction object that only the unsupported types of transactions have, and those types.
 _UNSUPPORTED_FIELDS: Final = {"blobVersionedHashes": 3, "blobs": 3, "maxFeePerBlobGas": 3, "authorizationList": 4}
+_MAY_BE_EMPTY: Final = ("data", "input", "value", "gasPrice", "maxFeePerGas", "maxPriorityFeePerGas")
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +112,8 @@ def _block(value: object) -> BlockRef:
 
 def _block_object(value: dict[str, Any]) -> BlockRef:
     """EIP-1898: a block by number or by hash. Every block here is canonical, so `requireCanonical` changes nothing."""
-    unknown = value.keys() - {"blockNumber", "blockHash", "requireCanonical"}
+    value = read_object(value, _BLOCK_FIELDS, "a block object")
+    unknown = value.keys() - _BLOCK_FIELDS
     if unknown or len(value.keys() & {"blockNumber", "blockHash"}) != 1:
         raise BadValue("expected a block object with exactly one of 'blockNumber' and 'blockHash' (EIP-1898)")
     if "requireCanonical" in value:
@@ -121,12 +124,12 @@ def _block_object(value: dict[str, Any]) -> BlockRef:
 
 
 def _slot(value: object) -> Slot:
-    """Parse a storage slot: a hex number of up to 32 bytes. As in geth, leading zeros are optional."""
-    if isinstance(value, str) and value.startswith("0x") and 2 < len(value) <= 66:
-        word = hexes.parse_data("0x" + value[2:].zfill(64), length=32)
+    """Parse a storage slot: a hex number of up to 32 bytes. As in geth, 0x and leading zeros are optional."""
+    if isinstance(value, str) and len(digits := value.removeprefix("0x")) <= 64:
+        word = hexes.parse_data("0x" + digits.zfill(64), length=32)
         number = int.from_bytes(word, "big")
-        return Slot(number, hexes.data(word) if len(value) == 66 else hexes.quantity(number))
-    raise BadValue(f"expected a storage slot of 1 to 32 bytes in hex, not {short_repr(value)}")
+        return Slot(number, hexes.data(word) if len(digits) == 64 else hexes.quantity(number))
+    raise BadValue(f"expected a storage slot of up to 32 bytes in hex, not {short_repr(value)}")
 
 
 def _list(parse: Callable[[object], Any], items_max: int) -> Callable[[object], list[Any]]:
@@ -141,7 +144,9 @@ def _list(parse: Callable[[object], Any], items_max: int) -> Callable[[object], 
 
 
 def _count(value: object) -> int:
-    """Parse a count, given as a hex quantity or, as geth also allows, as a plain JSON number."""
+    """Parse a count, given as a hex quantity or, as geth also allows, in decimal: as a JSON number or a string."""
+    if isinstance(value, str) and value.isascii() and value.isdecimal() and len(value) <= 19:
+        return int(value)
     if isinstance(value, int) and not isinstance(value, bool) and 0 <= value < 1 << 64:
         return value
     return hexes.parse_quantity(value, bits_max=64)
@@ -157,6 +162,18 @@ def _percentiles(value: object) -> list[float]:
             raise BadValue(f"invalid reward percentile: {item} follows {previous}; expected ascending order")
         previous = float(item)
     return [float(item) for item in values]
+
+
+def read_object(value: object, names: Iterable[str], what: str) -> dict[str, Any]:
+    """The fields of an object, as geth reads them: null is absent, and the case of a name does not matter.
+
+    Go's clients rely on both, since they send structs as they are. `names` has our spelling of each known field.
+    Raises BadValue, which says that `what` was expected, if `value` is no object.
+    """
+    if not isinstance(value, dict):
+        raise BadValue(f"expected {what}, not {short_repr(value)}")
+    spellings = {name.lower(): name for name in names}
+    return {spellings.get(name.lower(), name): field for name, field in value.items() if field is not None}
 
 
 def read_field(value: dict[str, Any], name: str, parse: Callable[[object], Any], default: Any) -> Any:
@@ -178,9 +195,15 @@ def _loose_number(value: object) -> int:
     return _slot(value).number if isinstance(value, str) and value.startswith("0x0") else _count(value)
 
 
+def transaction_fields(value: object) -> dict[str, Any]:
+    """The fields of a transaction object. As in geth, an empty string is no data and no amount. Raises BadValue."""
+    names = (*CALL.schema["properties"], *_UNSUPPORTED_FIELDS, "nonce", "type")
+    fields = read_object(value, names, "a transaction object")
+    return {name: field for name, field in fields.items() if field != "" or name not in _MAY_BE_EMPTY}
+
+
 def _call(value: object) -> CallRequest:
-    if not isinstance(value, dict):
-        raise BadValue(f"expected a transaction object, not {short_repr(value)}")
+    value = transaction_fields(value)
     for name, type_ in _UNSUPPORTED_FIELDS.items():
         if value.get(name):
             raise BadValue(f"field '{name}': transaction type {type_} is not supported; expected type 0, 1 or 2")
@@ -220,7 +243,8 @@ def _overrides(value: object) -> dict[bytes, AccountOverride]:
 
 
 def _override(value: object) -> AccountOverride:
-    if not isinstance(value, dict) or not value.keys() <= set(_OVERRIDE_FIELDS):
+    value = read_object(value, _OVERRIDE_FIELDS, "an account's override")
+    if not value.keys() <= set(_OVERRIDE_FIELDS):
         raise BadValue(f"expected an object with keys among {', '.join(_OVERRIDE_FIELDS)}, not {short_repr(value)}")
     storage = read_field(value, "state", _slots, None)
     if storage is not None and "stateDiff" in value:
@@ -234,6 +258,11 @@ def _override(value: object) -> AccountOverride:
     )
 
 
+def _no_block_overrides(value: object) -> None:
+    if fields := read_object(value, (), "an object"):
+        raise BadValue(f"block overrides are not supported; expected null or {{}}, not {short_repr(fields)}")
+
+
 def _slots(value: object) -> dict[int, int]:
     if not isinstance(value, dict) or len(value) > OVERRIDES_MAX:
         raise BadValue(f"expected an object of up to {OVERRIDES_MAX} slots, not {short_repr(value)}")
@@ -241,8 +270,7 @@ def _slots(value: object) -> dict[int, int]:
 
 
 def _access(value: object) -> tuple[bytes, tuple[bytes, ...]]:
-    if not isinstance(value, dict):
-        raise BadValue(f"expected an access list entry, not {short_repr(value)}")
+    value = read_object(value, _ACCESS_ENTRY["properties"], "an access list entry")
     address = read_field(value, "address", _data(20), None)
     if address is None:
         raise BadValue("an access list entry needs field 'address'")
@@ -250,8 +278,7 @@ def _access(value: object) -> tuple[bytes, tuple[bytes, ...]]:
 
 
 def _log_query(value: object) -> LogQuery:
-    if not isinstance(value, dict):
-        raise BadValue(f"expected a filter object, not {short_repr(value)}")
+    value = read_object(value, LOG_FILTER.schema["properties"], "a filter object")
     block_hash = read_field(value, "blockHash", _data(32), None)
     first = read_field(value, "fromBlock", _block_number, None)
     last = read_field(value, "toBlock", _block_number, None)
@@ -259,9 +286,16 @@ def _log_query(value: object) -> LogQuery:
         if first is not None or last is not None:
             raise BadValue("cannot specify both BlockHash and FromBlock/ToBlock, choose one or the other")
         first = last = BlockRef(hash=block_hash)
-    topics = read_field(value, "topics", _list(_one_or_more(_data(32)), TOPICS_MAX), [])
+    topics = read_field(value, "topics", _list(_topic, TOPICS_MAX), [])
     addresses = read_field(value, "address", _one_or_more(_data(20)), frozenset())
     return LogQuery(first or LATEST, last or LATEST, addresses, tuple(topics))
+
+
+def _topic(value: object) -> frozenset[bytes]:
+    """The alternatives for one topic; empty for any. As in geth, a null among them matches any topic, too."""
+    if isinstance(value, list) and None in value:
+        return frozenset()
+    return _one_or_more(_data(32))(value)
 
 
 def _one_or_more(parse: Callable[[object], bytes]) -> Callable[[object], frozenset[bytes]]:
@@ -357,6 +391,7 @@ _OVERRIDE: Final[JsonSchema] = {
 OVERRIDES: Final = JsonType(
     {"type": "object", "additionalProperties": _OVERRIDE, "maxProperties": OVERRIDES_MAX}, _overrides
 )
+BLOCK_OVERRIDES: Final = JsonType({"type": "object", "maxProperties": 0}, _no_block_overrides)
 
 
 def _one_or_more_schema(kind: JsonType) -> JsonSchema:

@@ -15,10 +15,10 @@ from node.rpc.dev_accounts import DevAccounts
 from node.rpc.eth_state import StateMethods, check_chain_id
 from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
-from node.rpc.methods import JsonType, Param, rpc
-from node.rpc.params import ADDRESS, CALL, DATA, HASH, LATEST, QUANTITY, CallRequest, read_field
+from node.rpc.methods import JsonType, Param, optional, rpc
+from node.rpc.params import ADDRESS, CALL, DATA, HASH, LATEST, QUANTITY, CallRequest, read_field, transaction_fields
 from node.rpc.ports import NodePort
-from node.rpc.results import TRANSACTION, list_of, record
+from node.rpc.results import STRING, TRANSACTION, list_of, record
 from node.rpc.typed_data import TYPED_DATA
 from node.rpc.views import View, transaction_view
 
@@ -36,10 +36,10 @@ class TransactionRequest:
 
 def _parse(value: object) -> TransactionRequest:
     call: CallRequest = CALL.parse(value)
-    assert isinstance(value, dict)  # otherwise, `parse` has raised an error
+    fields = transaction_fields(value)
 
     def quantity(name: str) -> int | None:
-        number: int | None = read_field(value, name, QUANTITY.parse, None)
+        number: int | None = read_field(fields, name, QUANTITY.parse, None)
         return number
 
     return TransactionRequest(
@@ -62,6 +62,7 @@ _REQUEST = Param(
     "The transaction to sign. The node fills in fields that are left out.",
 )
 _ADDRESS = Param("address", ADDRESS, "An account that eth_accounts lists.")
+_PASSWORD = optional("password", STRING, "Has no effect: these accounts are never locked.")
 _SIGNED = record("signed transaction", raw=DATA, tx=TRANSACTION)
 
 
@@ -101,8 +102,8 @@ class SigningMethods:
         text = b"\x19Ethereum Signed Message:\n" + str(len(message)).encode() + message
         return self._signature(address, keccak256(text))
 
-    @rpc("personal_sign", Param("message", DATA, "The message."), _ADDRESS, result=DATA)
-    def personal_sign(self, message: bytes, address: bytes) -> str:
+    @rpc("personal_sign", Param("message", DATA, "The message."), _ADDRESS, _PASSWORD, result=DATA)
+    def personal_sign(self, message: bytes, address: bytes, _password: object) -> str:
         """Sign a message with one of the node's accounts. Like eth_sign, but the account is the second parameter."""
         return self.sign_message(address, message)
 

@@ -10,6 +10,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 
+from chain.finality import HEIGHT_MAX
 from chain.hexes import data, quantity
 from chain.transaction import Transaction
 from node.rpc.blocks import Blocks
@@ -87,9 +88,13 @@ class NewLogs(NewHeads):
         super().__init__(blocks, limits, next_height)
         self._search = LogSearch(blocks, limits)
         self._matcher = LogMatcher(query)
+        self._last = query.last.height if query.last.height >= 0 else HEIGHT_MAX
 
     async def _send_from(self, height: int, send: SendResult) -> int:
-        found, next_height = await self._search.page(self._matcher, height, self._blocks.head_height)
+        head = self._blocks.head_height
+        if height > self._last:
+            return head + 1
+        found, next_height = await self._search.page(self._matcher, height, min(head, self._last))
         for log in found:
             await send(log)
         return next_height
@@ -200,7 +205,8 @@ class Subscriptions(MethodGroup):
     def subscribe(self, kind: str, option: LogQuery | bool | None) -> str:
         """Subscribe over WebSocket to heads, event logs, waiting transactions, sync status or consensus. Returns an id.
 
-        If the filter of `logs` has a `fromBlock`, the event logs since that block are sent first.
+        If the filter of `logs` has a `fromBlock`, the event logs since that block are sent first. The exception is
+        `"0x0"`, which Go's client sends for "none": it means new event logs only. To get all, send `"earliest"`.
         `consensus` sends the events of `poa_getTrace` as they happen, each with its `height`.
         """
         if len(self._running) + len(self._unstarted) >= self._limits.subscriptions_max:
@@ -230,9 +236,11 @@ class Subscriptions(MethodGroup):
             if isinstance(option, bool):
                 raise invalid_params("invalid argument 1 (option): expected a filter object for logs")
             query = option or EVERY_LOG
-            if query.first.hash or query.last.height >= 0:
-                raise invalid_params("invalid argument 1 (option): a subscription takes neither toBlock nor blockHash")
-            if query.first.height >= 0 or query.first.tag == "earliest":
+            if query.first.hash:
+                raise invalid_params("invalid argument 1 (option): a subscription takes no blockHash")
+            if query.first.height > query.last.height >= 0:
+                raise invalid_params(f"invalid block range params: from {query.first} to {query.last}")
+            if query.first.height > 0 or query.first.tag == "earliest":
                 next_height = max(query.first.height, 0)
             return NewLogs(self._blocks, self._limits, next_height, query)
         if kind == "newPendingTransactions":

@@ -33,6 +33,7 @@ from node.rpc.pacing import OnTick
 from node.rpc.params import (
     BLOCK,
     BLOCK_NUMBER,
+    BLOCK_OVERRIDES,
     BOOLEAN,
     CALL,
     COUNT,
@@ -42,6 +43,7 @@ from node.rpc.params import (
     BlockRef,
     CallRequest,
     read_field,
+    read_object,
 )
 from node.rpc.results import list_of, record
 from node.rpc.views import View
@@ -64,12 +66,11 @@ class TraceConfig(NamedTuple):
 
 
 def _object(value: object, names: Collection[str]) -> dict[str, Any]:
-    if not isinstance(value, dict):
-        raise BadValue(f"expected an object, not {short_repr(value)}")
-    for name, field in value.items():
-        if name not in names and field is not None:
+    options = read_object(value, names, "an object")
+    for name in options:
+        if name not in names:
             raise BadValue(f"option {short_repr(name)} is not supported; expected some of {', '.join(names)}")
-    return value
+    return options
 
 
 def _duration_s(value: object) -> float:
@@ -99,6 +100,7 @@ def _config(value: object, names: Collection[str]) -> TraceConfig:
         return_data=flags["enableReturnData"] and not flags["disableReturnData"],
         steps_max=limit // _STEP_BYTES_MIN + 1 if limit else ITEMS_MAX,
     )
+    read_field(options, "blockOverrides", BLOCK_OVERRIDES.parse, None)
     timeout_s = read_field(options, "timeout", _duration_s, math.inf)
     return TraceConfig(choice, limit or math.inf, timeout_s, read_field(options, "stateOverrides", OVERRIDES.parse, {}))
 
@@ -150,7 +152,7 @@ class TraceMethods(MethodGroup):
         "debug_traceCall",
         Param("transaction", CALL, "The call to trace."),
         optional("block", BLOCK, "The call runs on the state after this block.", LATEST),
-        _config_param(stateOverrides=OVERRIDES.schema),
+        _config_param(stateOverrides=OVERRIDES.schema, blockOverrides=BLOCK_OVERRIDES.schema),
         result=_TRACE,
     )
     async def call(self, request: CallRequest, ref: BlockRef, config: TraceConfig) -> orjson.Fragment:

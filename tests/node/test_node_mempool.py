@@ -54,6 +54,7 @@ def test_refusals_are_worded_as_geth_does() -> None:
     assert refusal(mempool, make(nonce=5, tip=0), accounts).startswith(underpriced)
     assert refusal(mempool, make(nonce=6, tip=4), accounts) == (
         "insufficient funds for gas * price + value: balance 100000, queued cost 21000, tx cost 84000"
+        ". Gas is free here: offer the gas price 0"
     )
     assert refusal(mempool, make(POOR, gas_limit=20_999), accounts) == (
         "intrinsic gas too low: gas 20999, minimum needed 21000"

@@ -93,6 +93,8 @@ Both listeners are protected against:
 
 - Quantities are hex without leading zeros. Byte strings have two hex digits per byte. Both begin with `0x`. Parameters
   may be given by position or by name; optional ones may be left out or null.
+- As in geth, a field of an object may be null, and its name may have any case. A storage slot needs no `0x`, and a null
+  among a topic's alternatives matches any topic. An empty `GET /` gets an empty 200 as long as the node runs.
 - Every block is final, so `latest`, `safe` and `finalized` are the same block. `pending` means the head's state, with
   three exceptions: `eth_getTransactionCount` includes transactions in the mempool, `eth_getBlockByNumber` returns the
   empty block that this node would build now, and `poa_getTrace` shows the height in progress.

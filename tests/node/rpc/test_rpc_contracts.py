@@ -237,9 +237,9 @@ async def test_parameters_that_cannot_be_honoured_are_refused(rpc: Caller) -> No
     assert await rpc("eth_call", request | {"type": "0x02", "authorizationList": [], "blobs": None}) == "0x"
     for built_in in (address_of(1), "0x" + ANCHORS.hex()):
         assert built_in in (await failure(rpc, "eth_call", request, "latest", {built_in: {"code": "0x00"}})).message
-    assert "too many arguments" in (await failure(rpc, "eth_call", request, "latest", {}, {"time": "0x1"})).message
+    assert "block overrides" in (await failure(rpc, "eth_call", request, "latest", {}, {"time": "0x1"})).message
     for config, words in (
-        ({"blockOverrides": {}}, "'blockOverrides' is not supported"),
+        ({"txIndex": "0x0"}, "'txIndex' is not supported"),
         (calls(diffMode=True), "'diffMode' is not supported"),
         ({"disableStack": "false"}, "field 'disableStack'"),
         (calls("soon"), "field 'timeout'"),

@@ -16,7 +16,7 @@ async def test_status_page_is_served_only_to_browsers(server: RpcServer, server_
         assert answer.headers["content-type"].startswith("text/html")
         assert "script" not in answer.headers["content-security-policy"]
         assert "0x" + node.chain.domain.genesis_hash.hex() in answer.text
-        assert (await client.get(server_url)).status_code == 405  # only browsers get the page
+        assert (await client.get(server_url)).content == b""  # only browsers get the page
 
 
 async def test_status_page_escapes_node_and_peer_names(rpc: Caller) -> None:

@@ -93,10 +93,33 @@ async def test_heads_come_once_and_in_order(node: LoneNode, client: Client) -> N
     assert client._notifications == []
 
 
-async def test_log_subscription_starts_now_or_at_a_past_block(node: LoneNode, client: Client) -> None:
+async def test_gos_empty_query_subscribes_to_new_event_logs_only(node: LoneNode, client: Client) -> None:
+    node.include(node.create_election(5))
+    query = {"address": None, "fromBlock": "0x0", "toBlock": "latest", "topics": None}
+    subscription = await client.subscribe("logs", query)
+    node.include(node.create_election(6))
+    assert (await client.told(subscription))["blockNumber"] == "0x2"
+    assert (await client.call("eth_getLogs", query))["result"][0]["blockNumber"] == "0x1"
+
+
+async def test_log_subscription_sends_nothing_after_its_last_block(node: LoneNode, client: Client) -> None:
+    for id_ in (5, 6):
+        node.include(node.create_election(id_))
+    subscription = await client.subscribe("logs", {"fromBlock": "0x1", "toBlock": "0x1"})
+    assert (await client.told(subscription))["blockNumber"] == "0x1"
+    heads = await client.subscribe("newHeads")
+    for id_ in (7, 8):
+        node.include(node.create_election(id_))
+        await client.told(heads)  # fails on a notification of the other subscription
+    reversed_ = await client.call("eth_subscribe", "logs", {"fromBlock": "0x2", "toBlock": "0x1"})
+    assert "invalid block range" in reversed_["error"]["message"]
+
+
+@pytest.mark.parametrize("first", ["earliest", "0x1"])
+async def test_log_subscription_starts_now_or_at_a_past_block(node: LoneNode, client: Client, first: str) -> None:
     node.include(node.create_election(5))
     address = "0x" + ADDRESSES["Elections"].hex()
-    past = await client.subscribe("logs", {"fromBlock": "0x0", "address": address})
+    past = await client.subscribe("logs", {"fromBlock": first, "address": address})
     created = await client.told(past)
     assert created["blockNumber"] == "0x1"
     await client.call("eth_unsubscribe", past)
@@ -155,14 +178,10 @@ async def test_limits_on_connections_and_subscriptions(
     assert refusal.value.status == 503
 
 
-async def test_unlisted_origin_gets_403_and_plain_get_gets_405(
-    node: LoneNode, session: aiohttp.ClientSession, server_url: str
-) -> None:
+async def test_unlisted_origin_gets_403(node: LoneNode, session: aiohttp.ClientSession, server_url: str) -> None:
     with pytest.raises(aiohttp.WSServerHandshakeError) as refusal:
         await session.ws_connect(server_url, origin="https://elsewhere.example")
     assert refusal.value.status == 403
-    async with session.get(server_url) as answer:
-        assert answer.status == 405
     server = RpcServer(node, ("127.0.0.1", 0), cors_origins=["https://explorer.example"])
     host, port = await server.start()
     async with session.ws_connect(f"http://{host}:{port}", origin="https://explorer.example") as socket_:
