@@ -64,7 +64,7 @@ test-all: environment-dev
 
 test-clients: environment-dev
 	.venv/bin/python -m tests.clients.run
-	.venv/bin/pytest tests/connectors/test_connectors_anvil.py
+	.venv/bin/pytest tests/clients/test_clients_guide.py tests/connectors/test_connectors_anvil.py
 
 test-pages: environment-dev
 	.venv/bin/pytest -m pages tests/pages $(TESTS)
