@@ -271,6 +271,21 @@ def test_names_of_test_files_are_unique() -> None:
     assert not list((ROOT / "tests").rglob("__init__.py"))
 
 
+def test_every_http_client_trusts_the_same_authorities() -> None:
+    """They are `serving.authorities.HTTPS`. Chaos is left out: it calls only the plain HTTP of its own network."""
+    wanted = {f"httpx.{name}": "verify=HTTPS" for name in ("Client", "AsyncClient", "get", "post", "stream", "request")}
+    wanted |= {"aiohttp.ClientSession": "connector=", "aiohttp.TCPConnector": "ssl=HTTPS"}
+    clients = [
+        (f"{shown(path)}:{node.lineno}", wanted[name] in ast.unparse(node))
+        for path in MODULES
+        if "chaos" not in path.parts
+        for node in ast.walk(parsed(path))
+        if isinstance(node, ast.Call) and (name := ast.unparse(node.func)) in wanted
+    ]
+    assert len(clients) > 10
+    assert [place for place, is_given in clients if not is_given] == []
+
+
 def test_no_test_imports_a_test() -> None:
     """Shared code is in `tests/support`, so that each test can be read, moved or deleted alone."""
     for path in (ROOT / "tests").rglob("*.py"):

@@ -173,7 +173,8 @@ def read_object(value: object, names: Iterable[str], what: str) -> dict[str, Any
     if not isinstance(value, dict):
         raise BadValue(f"expected {what}, not {short_repr(value)}")
     spellings = {name.lower(): name for name in names}
-    return {spellings.get(name.lower(), name): field for name, field in value.items() if field is not None}
+    fields: dict[str, Any] = value
+    return {spellings.get(name.lower(), name): field for name, field in fields.items() if field is not None}
 
 
 def read_field(value: dict[str, Any], name: str, parse: Callable[[object], Any], default: Any) -> Any:

@@ -164,8 +164,10 @@ async def test_the_guides_programs_work_and_end_on_errors(
     key, entry = key_for(*scopes)
     receiver = f"127.0.0.1:{network.proxies[0].port}"  # answers 404 to callbacks
     callbacks = {"hosts": [receiver], "secret": network.folder / "secret", "folder": network.folder / "callbacks"}
-    settings = {"api_keys": [entry], "callbacks": callbacks, "pages": {"public": []}, "limits": {"wait_s": 0}}
-    async with network.gateway(**settings) as (_, api):
+    async with network.gateway(api_keys=[entry], callbacks=callbacks, pages={"public": []}, limits={"wait_s": 0}) as (
+        _,
+        api,
+    ):
         if printed is None:
             with pytest.raises(httpx.HTTPStatusError, match="403") as refusal:
                 await run_example(title, api.url, key, receiver)

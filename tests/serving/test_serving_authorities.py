@@ -1,6 +1,5 @@
 """Whom our HTTPS clients trust, against a real TLS server with a certificate of its own."""
 
-import ast
 import asyncio
 import shutil
 import ssl
@@ -18,7 +17,6 @@ from gateway.config import CallbacksConfig
 from light.following.rpc_client import RpcClient, RpcFailure
 from serving import authorities
 from serving.authorities import HTTPS
-from tests.test_architecture import MODULES, parsed, shown
 
 pytestmark = pytest.mark.skipif(shutil.which("openssl") is None, reason="NOT RUN: openssl is not installed")
 
@@ -129,19 +127,3 @@ def test_a_missing_file_is_named_and_certifi_stays(
     assert authorities._load().get_ca_certs() == ssl.create_default_context(cafile=certifi.where()).get_ca_certs()
     (warning,) = caplog.messages
     assert "mistyped.pem (SSL_CERT_FILE" in warning
-
-
-@pytest.mark.slow
-def test_every_client_of_ours_is_given_these_authorities() -> None:
-    """Chaos is left out, since it calls only the plain HTTP of its own network."""
-    wanted = {f"httpx.{name}": "verify=HTTPS" for name in ("Client", "AsyncClient", "get", "post", "stream", "request")}
-    wanted |= {"aiohttp.ClientSession": "connector=", "aiohttp.TCPConnector": "ssl=HTTPS"}
-    clients = [
-        (f"{shown(path)}:{node.lineno}", wanted[name] in ast.unparse(node))
-        for path in MODULES
-        if "chaos" not in path.parts
-        for node in ast.walk(parsed(path))
-        if isinstance(node, ast.Call) and (name := ast.unparse(node.func)) in wanted
-    ]
-    assert len(clients) > 10
-    assert [place for place, is_given in clients if not is_given] == []

@@ -12,7 +12,7 @@ from tests.support.lone_node import ADDRESSES, ALICE, BOB, DEV_KEYS, Caller, Lon
 ELECTIONS, SIGNER = data(ADDRESSES["Elections"]), data(DEV_KEYS[0].address)
 TRANSFER = {"from": data(ALICE.address), "to": data(BOB.address)}
 CHAIN_ID = b'{"jsonrpc":"2.0","id":1,"method":"eth_chainId"}'
-GO_TRACE_CONFIG = {"Tracer": "callTracer", "Timeout": None, "TracerConfig": None, "BlockOverrides": {}}
+GO_TRACE_CONFIG: dict[str, Any] = {"Tracer": "callTracer", "Timeout": None, "TracerConfig": None, "BlockOverrides": {}}
 SIGNED = {"from": SIGNER, "to": SIGNER}
 
 HABITS: list[tuple[str, list[Any], list[Any]]] = [  # the method, the habit, and the plain form
