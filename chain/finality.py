@@ -103,6 +103,10 @@ class InvalidCertificate(PeerError):
     """Malformed bytes, or a certificate that does not prove that its block is final."""
 
 
+class LostBlock(InvalidCertificate):
+    """A recovery point rules the block out. Its seals may be valid, but it is not final, and it proves no fork."""
+
+
 @dataclass(frozen=True, slots=True)
 class Certificate:
     """The proof that a block is final: the COMMIT signatures (65 bytes each) of a quorum of validators in one round.
@@ -139,8 +143,14 @@ def verify_certificate(
 
     `validators` is the validator set at the header's height. The certificate must match the header's height and hash.
     Each seal must come from a different validator, and the seals must form a quorum. The header's miner must have been
-    the proposer in the certificate's round or in an earlier round.
+    the proposer in the certificate's round or in an earlier round. If a recovery point of `domain` rules the header
+    out, the error is a LostBlock, whatever the certificate.
     """
+    if point := domain.lost_by(header.number, header.timestamp):
+        raise LostBlock(
+            f"block {header.number} was lost in a recovery: its timestamp is {header.timestamp}, "
+            f"and blocks above height {point.height} are final only from timestamp {point.timestamp} on"
+        )
     if (certificate.height, certificate.block_hash) != (header.number, header.hash):
         raise InvalidCertificate(
             f"the certificate is for height {certificate.height} and block 0x{certificate.block_hash.hex()}, "

@@ -21,12 +21,13 @@ from chain.contracts.elections import lifecycle
 from chain.contracts.elections.lifecycle import BALLOTS_MIN
 from chain.contracts.members import GATEWAYS_MAX
 from chain.contracts.members import VALIDATORS_MAX as VALIDATORS_MAX
-from chain.domain import Domain
+from chain.domain import Domain, RecoveryPoint
 from chain.evm import settings
 from chain.evm.calls import CODE_BYTES_MAX
 from chain.evm.machine import keep_destinations
 from chain.evm.precompiles import PRECOMPILES
 from chain.evm.settings import EvmSettings
+from chain.finality import HEIGHT_MAX
 from chain.formats import FORMAT
 from chain.outcome import Executed
 from chain.receipt import EMPTY_BLOOM
@@ -45,6 +46,8 @@ CHAIN_ID_MAX = (1 << 53) - 1  # the largest safe integer in JavaScript
 ALLOC_MAX = 100_000
 ACCOUNTS_MAX = 10_000
 NAME_CHARS_MAX = 64
+RECOVERIES_MAX = 64
+RECOVERY_TIMESTAMP_MAX = 10**11  # the year 5138; a time in milliseconds is greater
 _UINT64_MAX = (1 << 64) - 1
 _WEI_MAX = (1 << 256) - 1
 _WORD = re.compile("(0x)?[0-9a-fA-F]{1,64}")
@@ -65,6 +68,7 @@ _FIELDS = (
     "trustees",
     "ballotsMin",
     "evm",
+    "recoveries",
 )
 
 
@@ -101,6 +105,7 @@ class Genesis:
     `trustees_threshold` is the number of trustees needed to decrypt.
     Secret elections with fewer than `ballots_min` voters are never decrypted.
     `evm` holds the EVM settings. None disables the EVM.
+    `recoveries` rule out the blocks that were lost in recoveries. They are sorted, and are not part of block 0.
     """
 
     chain_id: int
@@ -120,6 +125,7 @@ class Genesis:
     trustees_threshold: int = 0
     ballots_min: int = BALLOTS_MIN
     evm: EvmSettings | None = None
+    recoveries: tuple[RecoveryPoint, ...] = ()
 
 
 def parse_genesis(document: Mapping[str, object]) -> Genesis:
@@ -154,6 +160,7 @@ def parse_genesis(document: Mapping[str, object]) -> Genesis:
         names=_names(document.get("names", {})),
         rules=_rules(document.get("rules", 1)),
         evm=_evm(document["evm"]) if "evm" in document else None,
+        recoveries=parse_recoveries(document.get("recoveries", [])),
         **_parse_secrecy(document),
     )
 
@@ -190,6 +197,8 @@ def genesis_document(genesis: Genesis) -> dict[str, object]:
         )
     if genesis.names:
         document["names"] = {hexes.data(address): name for address, name in sorted(genesis.names.items())}
+    if genesis.recoveries:
+        document["recoveries"] = [point._asdict() for point in genesis.recoveries]
     return document
 
 
@@ -248,8 +257,8 @@ def build_genesis(genesis: Genesis) -> Executed:
 
 
 def domain_of(genesis: Genesis) -> Domain:
-    """Return the network's chain id and genesis hash. Keep the result, because every call builds block 0 again."""
-    return Domain(genesis.chain_id, build_genesis(genesis).block.hash)
+    """The network's chain id, genesis hash and recovery points. Keep it, because every call builds block 0 again."""
+    return Domain(genesis.chain_id, build_genesis(genesis).block.hash, genesis.recoveries)
 
 
 @lru_cache(maxsize=8)  # cached, since each step of consensus needs it
@@ -283,6 +292,23 @@ def _rules(value: object) -> int:
     raise GenesisError(
         f"genesis field 'rules' is {value!r}; expected a version from 1 to {NEWEST} (later ones need a newer psephos)"
     )
+
+
+def parse_recoveries(value: object) -> tuple[RecoveryPoint, ...]:
+    """Parse the field `recoveries` of a genesis document or of `poa_status`, and sort it. Raises GenesisError."""
+    if not isinstance(value, list) or len(value) > RECOVERIES_MAX:
+        raise GenesisError(
+            f"genesis field 'recoveries' is {value!r:.100}; expected a list of at most {RECOVERIES_MAX} recovery points"
+        )
+    points = set()
+    for index, entry in enumerate(value):
+        name = f"recoveries.{index}"
+        if not isinstance(entry, dict) or set(entry) != {"height", "timestamp"}:
+            raise GenesisError(f"genesis field '{name}' is {entry!r:.100}; expected 'height' and 'timestamp'")
+        height = _number(entry["height"], f"{name}.height", 0, HEIGHT_MAX)
+        timestamp = _number(entry["timestamp"], f"{name}.timestamp", 1, RECOVERY_TIMESTAMP_MAX)
+        points.add(RecoveryPoint(height, timestamp))
+    return tuple(sorted(points))
 
 
 def _parse_secrecy(document: Mapping[str, object]) -> dict[str, Any]:

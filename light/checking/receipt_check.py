@@ -16,7 +16,7 @@ from chain.contracts.elections.storage import log_slots, paper_slots
 from chain.domain import Domain
 from chain.election.content import KIND_SECRET, KIND_SIGNED
 from chain.election.definition import Definition
-from chain.finality import Certificate, quorum, verify_certificate
+from chain.finality import Certificate, LostBlock, quorum, verify_certificate
 from chain.hexes import data
 from chain.override import Override
 from light.checking.identifiers import batch_text
@@ -211,7 +211,12 @@ def _check_seals(
             (("override", data(override.digest)), *_numbered("validator", validators)),
         )
     with checking(f"the seals of {name}"):
-        verify_certificate(certificate, header, validators, trusted)
+        try:
+            verify_certificate(certificate, header, validators, trusted)
+        except LostBlock:
+            raise InvalidReceipt(
+                name, f"block {header.number} was lost in a recovery; fetch the receipt again"
+            ) from None
     count = len(validators)
     yield Step(
         f"Block {header.number} is final: {len(certificate.seals)} of its {_count(validators)} sealed it, "

@@ -6,6 +6,7 @@ word: every ballot is checked and counted again, and so is the decryption.
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from hashlib import sha256
 from itertools import zip_longest
 from typing import NamedTuple
@@ -127,7 +128,7 @@ def _check(entries: _Entries, trusted: Domain | None, overrides: Sequence[Overri
     if not isinstance(head, LogHead) or head.election is None:
         raise InvalidArchive(f"{record_format.HEAD} is not the head of an election's log")
     named = Domain(head.chain_id, head.genesis_hash)
-    domain = named if trusted is None else Domain(trusted.chain_id or head.chain_id, trusted.genesis_hash)
+    domain = named if trusted is None else replace(trusted, chain_id=trusted.chain_id or head.chain_id)
     verify_head(head, domain, overrides=overrides)
     facts = _read_facts(entries.whole(record_format.STORAGE, DOCUMENT_BYTES_MAX), head, head.election)
     paper = _read_paper(entries.whole(record_format.DEFINITION, DEFINITION_BYTES_MAX), facts, domain)

@@ -43,6 +43,7 @@ _STATUS = record(
     clientVersion=STRING,
     chainId=QUANTITY,
     genesisHash=HASH,
+    recoveries=list_of(record("recovery point", height=QUANTITY, timestamp=QUANTITY)),
     height=QUANTITY,
     blockHash=HASH,
     round=QUANTITY,
@@ -129,7 +130,10 @@ class PoaMethods(MethodGroup):
 
     @rpc("poa_status", result=_STATUS)
     def status(self) -> View:
-        """A summary of this node's state. `blockTimeMs` is the fixed time between blocks, or 0 if there is none."""
+        """A summary of this node's state. `blockTimeMs` is the fixed time between blocks, or 0 if there is none.
+
+        `recoveries` are the recovery points in this node's genesis file. Their timestamps are in seconds.
+        """
         chain, head = self._chain, self._chain.head
         peers, consensus = self._node.peers(), self._node.consensus()
         return {
@@ -138,6 +142,10 @@ class PoaMethods(MethodGroup):
             "clientVersion": self._node.client_version,
             "chainId": quantity(chain.domain.chain_id),
             "genesisHash": data(chain.domain.genesis_hash),
+            "recoveries": [
+                {"height": quantity(point.height), "timestamp": quantity(point.timestamp)}
+                for point in chain.domain.recoveries
+            ],
             "height": quantity(head.number),
             "blockHash": data(head.hash),
             "round": quantity(consensus.round),

@@ -67,7 +67,7 @@ class Ledger(Store):
             {}, {}
         )  # cached values of the state after the head; a new object for each state
         first = build_genesis(genesis)
-        self.domain = Domain(genesis.chain_id, first.block.hash)
+        self.domain = Domain(genesis.chain_id, first.block.hash, genesis.recoveries)
         found = self.genesis_hash()
         self._index = RecordIndex(database, run_keys=run_keys)
         self.get = self._index.get

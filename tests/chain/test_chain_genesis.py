@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from chain.domain import RecoveryPoint
 from chain.genesis import Genesis, GenesisError, build_genesis, domain_of, genesis_document, parse_genesis
 from chain.state import State
 from merkle.keccak import keccak256
@@ -112,12 +113,25 @@ def test_genesis_accepts_numbers_in_geth_format() -> None:
         ({"anyoneCreatesElections": 1}, "'anyoneCreatesElections' is 1"),
         ({"names": {"0x" + POOR.address.hex(): ""}}, "'names.0x"),
         ({"names": 7}, "'names' is 7"),
+        ({"recoveries": {"height": 1}}, "'recoveries' is {"),
+        ({"recoveries": [{"height": 1}]}, "expected 'height' and 'timestamp'"),
+        ({"recoveries": [{"height": -1, "timestamp": 5}]}, "'recoveries.0.height' is -1"),
+        ({"recoveries": [{"height": 1, "timestamp": 1_700_000_000_000}]}, "'recoveries.0.timestamp' is 17"),
     ],
 )  # fmt: skip
 def test_genesis_errors_name_the_field_the_value_and_what_was_expected(change: dict[str, object], text: str) -> None:
     with pytest.raises(GenesisError, match="genesis field ") as error:
         parse_genesis(genesis_document(GENESIS) | change)
     assert text in str(error.value)
+
+
+def test_recovery_points_reach_the_domain_but_do_not_change_the_network() -> None:
+    later, earlier = {"height": 3, "timestamp": 90}, {"height": 7, "timestamp": 50}
+    recovered = parse_genesis(genesis_document(GENESIS) | {"recoveries": [earlier, later, earlier]})
+    assert parse_genesis(genesis_document(recovered)) == recovered
+    assert domain_of(recovered).recoveries == (RecoveryPoint(3, 90), RecoveryPoint(7, 50))
+    assert domain_of(recovered) == domain_of(GENESIS)
+    assert "recoveries" not in genesis_document(GENESIS), "older programs refuse the field"
 
 
 def test_trustees_and_ballots_min_change_the_genesis_hash() -> None:

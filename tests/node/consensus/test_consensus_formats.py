@@ -11,11 +11,12 @@ from eth_utils.crypto import keccak
 from hypothesis import given
 from hypothesis import strategies as st
 
-from chain.domain import Domain
+from chain.domain import Domain, RecoveryPoint
 from chain.errors import InvalidSignature, PeerError
 from chain.finality import (
     Certificate,
     InvalidCertificate,
+    LostBlock,
     MessageKind,
     Statement,
     crash_tolerance,
@@ -189,6 +190,18 @@ def test_valid_certificate_round_trips_and_invalid_ones_are_refused(signers: Sig
     seals = tuple(signers.say(i, MessageKind.COMMIT, 0, late.hash).signed.signature for i in range(3))
     with pytest.raises(InvalidCertificate, match="not a proposer"):
         verify_certificate(Certificate(1, 0, late.hash, seals), late, signers.validators, signers.domain, RECOVER)
+
+
+def test_a_recovery_point_rules_out_only_earlier_blocks_above_its_height(signers: Signers) -> None:
+    header, certificate = signers.block(0).header, certify(signers, 0, [0, 1, 2])
+
+    def verify(*points: RecoveryPoint) -> None:
+        verify_certificate(certificate, header, signers.validators, replace(signers.domain, recoveries=points), RECOVER)
+
+    harmless = RecoveryPoint(0, header.timestamp), RecoveryPoint(1, header.timestamp + 1)
+    verify(*harmless)
+    with pytest.raises(LostBlock, match="block 1 was lost in a recovery"):
+        verify(*harmless, RecoveryPoint(0, header.timestamp + 1))
 
 
 @pytest.mark.parametrize(

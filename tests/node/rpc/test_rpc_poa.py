@@ -86,6 +86,7 @@ async def test_status_counts_final_ballots_and_anchors(rpc: Caller, node: LoneNo
         "blockHash": "0x" + node.chain.head.hash.hex(),
         "round": "0x3",
         "blockTimeMs": "0x0",
+        "recoveries": [],
         "peers": [
             {
                 "address": VALIDATORS[n],
