@@ -271,11 +271,16 @@ class ElectionPage(Answer):
     next_cursor: Annotated[str | None, Field(examples=[None])]
 
 
-class BallotPlace(BlockPlace):
-    """The location of a ballot on the chain."""
+class LogPlace(BlockPlace):
+    """The location of a ballot in its election's log."""
 
-    record_id: NotRequired[OptionalHash]
     ballot_index: NotRequired[Index]
+
+
+class BallotPlace(LogPlace):
+    """A ballot's id, and its location on the chain."""
+
+    record_id: Hash
 
 
 class StandingBallot(BallotPlace):
@@ -350,7 +355,7 @@ class FieldError(Answer):
     given: NotRequired[str]
 
 
-class VoteOutcome(BallotPlace, Repetition):
+class VoteOutcome(LogPlace, Repetition):
     """The outcome of one vote of a batch.
 
     The status `repeated` means that the vote is a retry of an earlier vote in the batch. The earlier vote stands, and
@@ -363,6 +368,7 @@ class VoteOutcome(BallotPlace, Repetition):
     ]
     transaction_id: NotRequired[Annotated[str | None, Field(examples=["7d0c4b1e-6d0f-4a36-9a53-0b6f9b1f2f11"])]]
     election_id: Annotated[ElectionIdOut | None, Field(description="null if the vote cannot be read", examples=[1])]
+    record_id: NotRequired[Hash]
     validator: NotRequired[Annotated[str | None, Field(examples=["validator-1"])]]
     code: NotRequired[Annotated[str, Field(description="why the vote does not count: a code for programs")]]
     reason: NotRequired[Annotated[str, Field(description="why the vote does not count, in words")]]
@@ -390,11 +396,19 @@ class VoteBatch(Degradation):
     summary: VoteSummary
 
 
-class VoteStatus(VoteName, BallotPlace):
+class RefusedBallot(Answer):
+    """Another ballot that this gateway has accepted under the same id, and that does not count."""
+
+    reason: Annotated[str, Field(examples=["NULLIFIER_USED: the voter has cast another ballot in this election"])]
+
+
+class VoteStatus(VoteName, LogPlace):
     """The status of a ballot, or of a chain transaction if the request names its hash."""
 
     status: Annotated[Literal["confirmed", "pending", "rejected", "unknown"], Field(examples=["confirmed"])]
+    record_id: NotRequired[Annotated[Hash, Field(description="missing if the id is unknown, or names a transaction")]]
     reason: NotRequired[str]
+    refused: NotRequired[RefusedBallot]
     tracker: NotRequired[Tracker]
     superseded: NotRequired[Superseded]
     level: NotRequired[Annotated[int, Field(description="degradation level (only while the ballot is pending)")]]
@@ -521,6 +535,14 @@ class Results(Answer):
     waiting_for: Annotated[
         list[str], Field(description="the addresses of the trustees whose part has been due for 30 s", examples=[[]])
     ]
+    waiting_for_gateways: Annotated[
+        list[str] | None,
+        Field(
+            description="while the election is `delivering`: the accounts of the gateways that may still hold ballots; "
+            "null if no validator can tell",
+            examples=[[]],
+        ),
+    ]
     counted: NotRequired[
         Annotated[bool | None, Field(description="whether a secret election's result is decrypted", examples=[True])]
     ]
@@ -635,8 +657,20 @@ class CallbackAnswer(Answer):
     attempts: Annotated[int, Field(description="all attempts for this anchor so far", examples=[1])]
 
 
+class RefusedAnchor(Answer):
+    """Another anchor that this gateway has accepted for the batch, and that the chain does not take."""
+
+    merkle_root: MerkleRoot
+    reason: Annotated[
+        str, Field(examples=["AnchorExists: the batch is anchored with another product_count (20, not 3)"])
+    ]
+
+
 class AnchorAnswer(Answer):
-    """An anchor's details. If it is no longer in this gateway's memory, all timestamps are those of its block."""
+    """A batch's anchor: the one on the chain, whichever gateway has sent it, or else the one that waits here.
+
+    If it is not in this gateway's memory, all timestamps are those of its block.
+    """
 
     anchor_id: Uuid
     id: Uuid
@@ -663,6 +697,7 @@ class AnchorAnswer(Answer):
     job_id: Uuid
     algorithm: Annotated[str, Field(examples=["sha256-sorted-pairs"])]
     callback: Annotated[CallbackAnswer | None, Field(description="null if this gateway knows of none")]
+    refused: Annotated[RefusedAnchor | None, Field(description="null if this gateway knows of none", examples=[None])]
 
 
 class AnchorRetried(Answer):
@@ -762,6 +797,9 @@ class TransactionVerification(Answer):
     timestamp: OptionalTime
     confirmations: Annotated[int, Field(examples=[3])]
     certificate: Seals | None
+    network: NotRequired[
+        Annotated[str, Field(description="only for a publication: the public chain of this transaction and block")]
+    ]
 
 
 class RecordPending(Answer):
@@ -891,10 +929,11 @@ class ReadyAnswer(Answer):
 
 
 @with_config(extra="allow")
-class Standing(BallotPlace, total=False):
+class Standing(LogPlace, total=False):
     """The earlier record that a request conflicts with: a ballot's place, an anchor, or a whole election."""
 
     status: Literal["confirmed", "completed", "pending"]
+    record_id: Hash
     merkle_root: MerkleRoot
     product_count: int
     algorithm: str

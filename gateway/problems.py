@@ -166,7 +166,11 @@ def anchor_exists(existing: Record, anchor: Anchor, location: Location | None) -
         shown |= anchor_fields(existing)
     if location is not None:
         shown |= {"transaction_id": "0x" + location.transaction_hash.hex(), "block_number": location.block_number}
-    detail = f"This batch is anchored with {anchor_difference(existing, anchor)}."
+    difference = anchor_difference(existing, anchor)
+    if location is None:
+        detail = f"This gateway holds an anchor of this batch with {difference}. It is not final yet."
+    else:
+        detail = f"This batch is anchored with {difference}."
     return Conflict("anchor-exists", detail, standing=shown)
 
 

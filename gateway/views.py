@@ -33,10 +33,11 @@ from light.reading.reads import ChainRecord
 from light.reading.recount import Audit, WholeChain
 
 UNKNOWN = (
-    "No ballot of this election has this id. If the voter sent the same ballot earlier under another id, only the "
-    "earlier id was recorded. To get the recorded ballot's status, send the ballot again."
+    "Neither the chain nor this gateway has a ballot with this id. Another gateway may still hold it. If the voter "
+    "sent the same ballot earlier under another id, only the earlier id was recorded. To get the recorded ballot's "
+    "status, send the ballot again."
 )
-_NO_LOCATION: answers.BallotPlace = {
+_NO_LOCATION: answers.LogPlace = {
     "transaction_hash": None,
     "block_number": None,
     "block_hash": None,
@@ -57,7 +58,8 @@ def location_view(location: Location) -> answers.BlockPlace:
 def _record_view(known: Entry[Ballot] | ChainRecord) -> answers.BallotPlace:
     """Format a ballot's record id and its location on the chain. The ballot's content is left out."""
     record, location = known.record, known.proven if isinstance(known, Entry) else known.location
-    record_id = "0x" + record.record_id.hex() if isinstance(record, Ballot) else None
+    assert isinstance(record, Ballot)
+    record_id = "0x" + record.record_id.hex()
     if location is None:
         return {"record_id": record_id, **_NO_LOCATION}
     is_logged = not isinstance(known, Entry) or known.outcome not in UNLOGGED
@@ -136,9 +138,7 @@ async def vote_status(gateway: Gateway, election: int, transaction_id: str) -> a
     return found or await chain_status(gateway, election, transaction_id, named)
 
 
-def _confirmed(
-    gateway: Gateway, named: answers.VoteName, place: answers.BallotPlace, height: int
-) -> answers.VoteStatus:
+def _confirmed(gateway: Gateway, named: answers.VoteName, place: answers.LogPlace, height: int) -> answers.VoteStatus:
     return {"status": "confirmed", **named, **place, "source": "poa", "confirmations": confirmations(gateway, height)}
 
 
@@ -202,13 +202,25 @@ def record_ids_of(gateway: Gateway, election: int, transaction_id: str) -> list[
 async def local_status(
     gateway: Gateway, election: int, transaction_id: str, named: answers.VoteName
 ) -> answers.VoteStatus | None:
-    """Look up a ballot's status in this gateway's memory. Returns None if it is not there. Raises InvalidId."""
+    """Look up a ballot's status in this gateway's memory. Returns None if it is not there.
+
+    Raises InvalidId; and NoValidator for a refused ballot, since another gateway may have cast one with its id.
+    """
     for record_id in record_ids_of(gateway, election, transaction_id):
         entry = gateway.ballots.by_alias(record_id)
         if entry is not None and entry.is_durable and entry.record.election == election:
-            shown = _entry_status(gateway, entry, named)
-            return shown if entry.refusal is not None else await _with_standing(gateway, entry, shown)
+            if entry.refusal is None:
+                return await _with_standing(gateway, entry, _entry_status(gateway, entry, named))
+            on_chain = await gateway.chain.ballot(election, record_id=record_id)
+            if on_chain is None:
+                return _entry_status(gateway, entry, named)
+            return {**await _recorded_status(gateway, on_chain, named), "refused": {"reason": str(entry.refusal)}}
     return None
+
+
+async def _recorded_status(gateway: Gateway, on_chain: ChainRecord, named: answers.VoteName) -> answers.VoteStatus:
+    shown = _confirmed(gateway, named, _record_view(on_chain), on_chain.location.block_number)
+    return await _with_standing(gateway, on_chain, shown)
 
 
 async def chain_status(
@@ -225,8 +237,7 @@ async def chain_status(
     for record_id in record_ids if fits else record_ids[1:]:
         on_chain = await gateway.chain.ballot(election, record_id=record_id, by_quorum=True)
         if on_chain is not None:
-            shown = _confirmed(gateway, named, _record_view(on_chain), on_chain.location.block_number)
-            return await _with_standing(gateway, on_chain, shown)
+            return await _recorded_status(gateway, on_chain, named)
     if not fits:
         raise key_mismatch()
     return {"status": "unknown", **named, "reason": UNKNOWN, "source": "poa", "confirmations": 0}
@@ -305,8 +316,12 @@ def _secret_view(election: ProvenElection) -> answers.SecretFields:
     }
 
 
-def results_view(counted: CountedTally, waiting: int, now_s: float) -> answers.Results:
-    """Format a tally for callers. `waiting` is the number of pending ballots, which is shown apart from the tally."""
+def results_view(counted: CountedTally, waiting: int, awaited: Sequence[bytes] | None, now_s: float) -> answers.Results:
+    """Format a tally for callers.
+
+    `waiting` is the number of pending ballots, which is shown apart from the tally. `awaited` are the addresses of the
+    gateways that may still deliver ballots; None if that is not known.
+    """
     found, result = counted
     election, tally, definition, sums = found.election, found.tally, found.election.definition, found.tally.sums
     first, unsealed = result.questions[0], sums.weight - sums.sealed_weight
@@ -339,6 +354,7 @@ def results_view(counted: CountedTally, waiting: int, now_s: float) -> answers.R
         "stale": not found.fresh,
         "verified": found.verified,
         "waiting_for": ["0x" + address.hex() for address in found.waiting_for],
+        "waiting_for_gateways": None if awaited is None else ["0x" + address.hex() for address in awaited],
     }
     has_blank = definition.questions[0].blank or not definition.questions[0].is_summed
     if definition.is_secret or has_blank:

@@ -15,7 +15,7 @@ from gateway.outbox.kind import ENTRY_BYTES, Kind
 from gateway.outbox.sender import Included, PendingTransaction
 from gateway.outbox.steps import Enqueue, FindRefusal, Reject, Settle, Step
 from light.checking.records import Anchor, Refusal, anchor_call, anchor_difference, anchored_index, call_gas
-from light.reading.reads import ChainReader
+from light.reading.reads import ChainReader, ChainRecord
 
 log = logging.getLogger(__name__)
 
@@ -34,8 +34,8 @@ class AnchorKind(Kind[Anchor]):
         self._off_chain: dict[bytes, Entry[Anchor]] = {}  # by batch id
 
     def off_chain(self) -> list[Entry[Anchor]]:
-        """The anchors that are not on the chain, oldest first."""
-        return sorted(self._off_chain.values(), key=anchor_order)
+        """The anchors of the batches that have none on the chain, as far as this gateway has heard; oldest first."""
+        return sorted((entry for entry in self._off_chain.values() if not has_lost(entry)), key=anchor_order)
 
     def failed(self) -> list[Entry[Anchor]]:
         """The anchors that were refused too often."""
@@ -85,8 +85,8 @@ class AnchorKind(Kind[Anchor]):
         if on_chain is None:
             claim = "one validator says that the batch is anchored, but a quorum says that it is not"
             return self._back_off(entry, claim)
-        if (difference := anchor_difference(on_chain.record, entry.record)) is not None:
-            return [Reject([entry], Refusal("AnchorExists", f"the batch is anchored with {difference}"))]
+        if (conflict := conflict_of(entry.record, on_chain)) is not None:
+            return [Reject([entry], conflict)]
         return [Settle([entry], on_chain.location, "repeated", on_chain.index)]
 
     def on_refused(self, entry: Entry[Anchor], refusal: Refusal) -> list[Step]:
@@ -106,6 +106,17 @@ class AnchorKind(Kind[Anchor]):
         entry.wake()
         self._on_outcome(entry)
         return []
+
+
+def conflict_of(anchor: Anchor, on_chain: ChainRecord) -> Refusal | None:
+    """Why the chain cannot take an anchor, given the one that it has for this batch; None if they are the same."""
+    difference = anchor_difference(on_chain.record, anchor)
+    return None if difference is None else Refusal("AnchorExists", f"the batch is anchored with {difference}")
+
+
+def has_lost(entry: Entry[Anchor]) -> bool:
+    """Whether an anchor was refused because the chain was proven to have another for its batch."""
+    return entry.refusal is not None and entry.refusal.name == "AnchorExists"
 
 
 def anchor_order(entry: Entry[Anchor]) -> tuple[int, bytes]:

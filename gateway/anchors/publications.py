@@ -1,5 +1,6 @@
 """Stores the gateway's publications. A publication proves that a public chain holds one of our block hashes."""
 
+import asyncio
 import heapq
 import json
 import logging
@@ -39,6 +40,7 @@ class Publications:
         self._folder, self._domain = folder, domain
         self._heights: dict[int, list[int]] = {}  # of the published blocks, in order, by public chain
         self._checked: dict[tuple[int, int], Published | None] = {}  # by public chain and height; None if invalid
+        self._by_transaction: dict[bytes, Published] = {}  # the valid ones among these
 
     def load(self) -> None:
         """List the stored publications."""
@@ -49,6 +51,22 @@ class Publications:
     def covering(self, height: int) -> Published | None:
         """Return the publication of the lowest published block at or above `height`, or None."""
         return next(self._from(None, height), None)
+
+    async def by_transaction(self, transaction_hash: bytes, chain: ChainReader) -> Published | None:
+        """The publication by this transaction of a public chain, if it names a block of ours. Raises NoValidator.
+
+        After a start, this checks the files that were not used yet, the newest first, until it has found the hash.
+        """
+        if len(self._checked) < sum(map(len, self._heights.values())):
+            for network, heights in list(self._heights.items()):
+                for _ in self._valid(network, heights[::-1]):
+                    if transaction_hash in self._by_transaction:
+                        break
+                    await asyncio.sleep(0)  # let other requests run
+        found = self._by_transaction.get(transaction_hash)
+        if found is None or (await chain.block(found.named.height)).header.hash != found.named.block_hash:
+            return None
+        return found
 
     def trails(self) -> list[Trail]:
         """The newest published block of each public chain."""
@@ -89,7 +107,7 @@ class Publications:
         write_atomically(self._path(found.network, height), json.dumps(publication_document(publication)))
         if (found.network, height) not in self._checked:  # else it replaces a file that was invalid
             insort(self._heights.setdefault(found.network, []), height)
-        self._checked[found.network, height] = found
+        self._checked[found.network, height] = self._by_transaction[found.transaction_hash] = found
         log.info("our block %d is published in block %d of public chain %d", height, found.block_number, found.network)
         return True
 
@@ -127,6 +145,7 @@ class Publications:
         except (OSError, InvalidReceipt) as error:
             log.warning("publication file %s is ignored: %s", path, error)
             return None
+        self._by_transaction[found.transaction_hash] = found
         return found
 
 

@@ -1,23 +1,25 @@
 """Tracks anchors for the clients that submit them: ids, status, listings, statistics, retries and callbacks."""
 
 import asyncio
+import contextlib
 import logging
 import re
 import statistics
 import time
 from collections import OrderedDict, deque
+from collections.abc import Sequence
 from typing import TypedDict, get_args
 
 from chain.domain import Domain
 from gateway.anchors.callbacks import Callbacks
-from gateway.anchors.kind import AnchorKind, anchor_order
-from gateway.anchors.lookups import AnchorLookups
+from gateway.anchors.kind import AnchorKind, anchor_order, conflict_of, has_lost
+from gateway.anchors.lookups import LOOKUPS_MAX, AnchorLookups
 from gateway.anchors.publications import Publications
-from gateway.answers import AnchorAnswer, AnchorStats, AnchorStatus, CallbackAnswer
+from gateway.answers import AnchorAnswer, AnchorStats, AnchorStatus, CallbackAnswer, RefusedAnchor
 from gateway.config import AnchorsConfig
 from gateway.outbox.entry import Entry
 from gateway.outbox.outbox import Outbox
-from gateway.problems import Invalid, anchor_exists
+from gateway.problems import Invalid, anchor_exists, refused
 from gateway.requests import show_batch_id
 from gateway.timestamps import format_time
 from light.checking.identifiers import anchor_id, job_id
@@ -33,6 +35,7 @@ IDS_KEPT = 100_000
 TIMES_KEPT = 1_000
 WINDOW_S = 600.0  # throughput is measured over the last ten minutes
 ASK_AGAIN_S = 5.0
+OVERTAKEN_S = 1.0  # how long a reader waits to hear whether the chain has the batches of waiting anchors
 # Drop an anchor's callback after this many lookups in which a quorum of validators did not know the anchor.
 DENIALS_MAX = 60
 CURSOR_PATTERN = r"^(c\.[0-9]{1,15}|w\.[0-9]{1,15}\.[0-9a-f]{64})$"
@@ -70,6 +73,12 @@ def status_of(entry: Entry[Anchor]) -> AnchorStatus:
     if entry.refusal is not None or entry.failed is not None:
         return "failed"
     return "processing" if entry.queued or entry.attempts else "pending"
+
+
+def anchor_in(known: Entry[Anchor] | ChainRecord) -> Anchor:
+    """The anchor of an entry, or of a record of the anchors' log."""
+    assert isinstance(known.record, Anchor)
+    return known.record
 
 
 def _error_of(entry: Entry[Anchor]) -> str | None:
@@ -121,6 +130,34 @@ class AnchorService:
         """The batch's entry in the outbox, if it is pending or recent."""
         return self.kind.entries.get(batch_id)
 
+    async def find(self, batch_id: bytes) -> Entry[Anchor] | ChainRecord | None:
+        """A batch's anchor for readers: the chain's, or else the one that waits or has failed here.
+
+        Returns None if a quorum of validators denies it, too. Raises NoValidator, but not for an anchor that waits.
+        """
+        entry = self.entry(batch_id)
+        if entry is None or not entry.is_durable or entry.proven is not None:
+            return await self._chain.anchor(batch_id, by_quorum=True)
+        if has_lost(entry):
+            return await self._chain.anchor(batch_id, by_quorum=True) or entry  # that block may be lost
+        return (await self._overtaken([entry])).get(batch_id, entry)
+
+    async def _overtaken(self, entries: Sequence[Entry[Anchor]]) -> dict[bytes, ChainRecord]:
+        """The chain's anchors of these batches, by batch id: another gateway may have sent them.
+
+        This has those that are proven within OVERTAKEN_S, of the first LOOKUPS_MAX.
+        """
+        found: dict[bytes, ChainRecord] = {}
+        if not entries:
+            return found
+        with contextlib.suppress(NoValidator, TimeoutError):
+            async with asyncio.timeout(OVERTAKEN_S):
+                batch_ids = [entry.key for entry in entries[:LOOKUPS_MAX]]
+                for batch_id in await self.lookups.find_anchored(batch_ids, OVERTAKEN_S):
+                    if (on_chain := await self._chain.anchor(batch_id)) is not None:
+                        found[batch_id] = on_chain
+        return found
+
     def add(self, anchor: Anchor) -> tuple[Entry[Anchor], bool]:
         """Add an anchor to the outbox, for `submit` and for the fast lane. Returns (entry, whether it is new).
 
@@ -139,8 +176,11 @@ class AnchorService:
 
         Set `is_reported` if `lookups` has found this batch on the chain.
         """
-        known: Entry[Anchor] | ChainRecord | None = await self._read_from_chain(anchor) if is_reported else None
-        is_new = False
+        known: Entry[Anchor] | ChainRecord | None = None
+        earlier, is_new = self.entry(anchor.batch_id), False
+        lost = earlier if earlier is not None and has_lost(earlier) else None
+        if is_reported or lost is not None:
+            known = await self._read_from_chain(anchor, lost)
         if known is None:
             known, is_new = await self._store(anchor)
         if callback_url is not None:  # only now, so that a refused request cannot touch the batch's callback
@@ -162,15 +202,20 @@ class AnchorService:
         self._callbacks.hold(anchor.batch_id)
         return url is not None
 
-    async def _read_from_chain(self, anchor: Anchor) -> ChainRecord | None:
+    async def _read_from_chain(self, anchor: Anchor, lost: Entry[Anchor] | None) -> ChainRecord | None:
         """Fetch and verify the batch's anchor. Returns None if the chain has none, or if no validator answers.
 
-        Raises Conflict if the chain has a different anchor for the batch.
+        Raises Conflict if the chain has a different anchor for the batch. If no validator answers, that is known only
+        for a repeat of the anchor that has `lost` against it.
         """
         try:
             existing = await self._chain.anchor(anchor.batch_id)
         except NoValidator:
-            return None
+            if lost is None or lost.refusal is None or not self._pool.verdict.may_confirm():
+                return None
+            if anchor_difference(lost.record, anchor) is not None:
+                return None
+            raise refused(lost.refusal) from None
         if existing is not None and anchor_difference(existing.record, anchor) is not None:
             raise anchor_exists(existing.record, anchor, existing.location)
         return existing
@@ -203,10 +248,19 @@ class AnchorService:
         status: AnchorStatus = "completed" if isinstance(known, ChainRecord) else status_of(known)
         return "processing" if status == "completed" and self._public_fields(known.location) == _UNPUBLISHED else status
 
-    def view(self, anchor: Anchor, entry: Entry[Anchor] | None, on_chain: ChainRecord | None) -> AnchorAnswer:
+    def view(self, known: Entry[Anchor] | ChainRecord) -> AnchorAnswer:
         """Format an anchor for the API, and add the fields from `_public_fields` if the anchor is final."""
-        shown = format_anchor(self._chain_id, anchor, entry, on_chain, self._callbacks.view(anchor.batch_id))
-        return shown if on_chain is None else {**shown, **self._public_fields(on_chain.location)}
+        anchor = anchor_in(known)
+        callback = self._callbacks.view(anchor.batch_id)
+        if isinstance(known, Entry):
+            return format_anchor(self._chain_id, anchor, known, None, callback)
+        entry = self.entry(anchor.batch_id)
+        attempt: RefusedAnchor | None = None
+        if entry is not None and (conflict := conflict_of(entry.record, known)) is not None:
+            attempt = {"merkle_root": entry.record.merkle_root.hex(), "reason": str(conflict)}
+            entry = None  # its times and its attempts are not those of this anchor
+        shown = format_anchor(self._chain_id, anchor, entry, known, callback)
+        return {**shown, **self._public_fields(known.location), "refused": attempt}
 
     def _public_fields(self, location: Location | None) -> _PublicFields:
         """Return the API fields that describe an anchor's publication on a public chain.
@@ -315,7 +369,9 @@ class AnchorService:
             waiting = [entry for entry in reversed(self.kind.off_chain()) if status in (None, status_of(entry))]
             if waiting_below is not None:
                 waiting = [entry for entry in waiting if anchor_order(entry) < waiting_below]
-            shown = [self.view(one.record, one, None) for one in waiting[:limit]]
+            overtaken = await self._overtaken(waiting)  # these are listed among the final ones
+            waiting = [entry for entry in waiting if entry.key not in overtaken]
+            shown = [self.view(one) for one in waiting[:limit]]
             if len(waiting) > limit:
                 received_ms, batch_id = anchor_order(waiting[limit - 1])
                 return shown, f"w.{received_ms}.{batch_id.hex()}"
@@ -326,17 +382,20 @@ class AnchorService:
         top = top if index_below is None else min(index_below, top)
         first = max(top - room, 0)
         found = await self._chain.anchors(first, top - first) if top > first else []
-        for on_chain in reversed(found):
-            if isinstance(on_chain.record, Anchor):
-                entry = self.entry(on_chain.record.batch_id)
-                shown.append(self.view(on_chain.record, entry, on_chain))
+        # An anchor that has become final during this call is shown as such, and only once.
+        final_ids = {show_batch_id(anchor_in(on_chain).batch_id) for on_chain in found}
+        shown = [one for one in shown if one["batch_id"] not in final_ids]
+        shown += [self.view(on_chain) for on_chain in reversed(found)]
         return shown, f"c.{first}" if first > 0 else None
 
     async def stats(self) -> AnchorStats:
         """The number of anchors in each status, and how long this gateway's recent anchors took to become final."""
         counts = dict.fromkeys(STATUSES, 0)
-        for entry in self.kind.off_chain():
-            counts[status_of(entry)] += 1
+        off_chain = self.kind.off_chain()
+        overtaken = await self._overtaken(off_chain)
+        for entry in off_chain:
+            if entry.key not in overtaken:
+                counts[status_of(entry)] += 1
         waiting = counts["pending"] + counts["processing"] + counts["failed"]
         stale = False
         try:
@@ -413,4 +472,5 @@ def format_anchor(
         "job_id": job_id(batch_id),
         "algorithm": anchor.algorithm or UNSPECIFIED,
         "callback": callback,
+        "refused": None,
     }

@@ -5,17 +5,26 @@ from collections.abc import Sequence
 from aiohttp import web
 
 from gateway import answers
-from gateway.anchors.service import CURSOR_PATTERN, STATUSES, status_of
+from gateway.anchors.kind import has_lost
+from gateway.anchors.service import CURSOR_PATTERN, STATUSES, anchor_in, status_of
 from gateway.api.common import GATEWAY, Json, answer, number_of, read_body
 from gateway.api.operations import Parameter, Reply, in_path, in_query, number, operation
+from gateway.outbox.entry import Entry
 from gateway.problems import Problem, not_valid
 from gateway.requests import AnchorBody, parse_batch_id, show_batch_id
 from gateway.service import Gateway
 from light.checking.identifiers import UUID_PATTERN, anchor_id, job_id, parse_hash
 from light.checking.records import Anchor
+from light.reading.reads import ChainRecord
 
 LOOK_UP_S = 0.03  # timeout of the chain lookup: a new anchor must be acknowledged within 60 ms
-MESSAGE = "Anchor request received. Processing in background."
+_ON_ITS_WAY = "Anchor request received. Processing in background."
+_MESSAGES: dict[answers.AnchorStatus, str] = {
+    "pending": _ON_ITS_WAY,
+    "processing": _ON_ITS_WAY,
+    "completed": "This anchor is completed already. Nothing has changed.",
+    "failed": "This anchor has failed. It is tried again later, or at once by its `retry`.",
+}
 
 BATCH_PATH = in_path("batch_id", UUID_PATTERN, answers.BATCH, "the batch")
 _ANCHOR_PATH = in_path("anchor_id", UUID_PATTERN, answers.BATCH, "the anchor id or the batch id")
@@ -23,7 +32,11 @@ _STATUS = Parameter("status", {"type": "string", "enum": list(STATUSES)}, "compl
 _LIMIT = number("limit", (1, 100), 20, "maximum number of anchors to return")
 _CURSOR = in_query("cursor", CURSOR_PATTERN, "c.42", "`next_cursor` of the previous page")
 _RECEIVED = {
-    200: Reply(answers.AnchorReceived, "The same anchor is already known.", {"status": "completed"}),
+    200: Reply(
+        answers.AnchorReceived,
+        "The same anchor is already known.",
+        {"status": "completed", "message": _MESSAGES["completed"]},
+    ),
     202: Reply(answers.AnchorReceived, "The anchor is durable, and on its way to the chain."),
 }
 _EXAMPLE = {"batch_id": answers.BATCH, "merkle_root": answers.ROOT, "product_count": 250, "algorithm": "rfc6962-sha256"}
@@ -42,9 +55,8 @@ async def submit(request: web.Request) -> Json[answers.AnchorReceived]:
     if body.callback_url is not None:
         gateway.callbacks.check(body.callback_url)
     known = gateway.anchors.entry(anchor.batch_id)
-    # If this gateway does not know the batch, or the batch's last anchor was rejected, look the batch up on the chain.
-    # In both cases, the chain may already have a different anchor for this batch.
-    is_reported = (known is None or known.refusal is not None) and bool(await look_up(gateway, [anchor.batch_id]))
+    # Unless this gateway has seen its own anchor become final, another gateway may have anchored the batch.
+    is_reported = (known is None or known.location is None) and bool(await look_up(gateway, [anchor.batch_id]))
     return answer(*await store(gateway, anchor, is_reported, body.callback_url))
 
 
@@ -82,7 +94,7 @@ def acknowledgement(anchor: Anchor, status: answers.AnchorStatus) -> answers.Anc
         "merkle_root": anchor.merkle_root.hex(),
         "status": status,
         "job_id": job_id(batch_id),
-        "message": MESSAGE,
+        "message": _MESSAGES[status],
     }
 
 
@@ -105,13 +117,10 @@ async def show(request: web.Request) -> Json[answers.AnchorAnswer]:
     """Show an anchor by its batch id. The anchor id also works if this gateway has seen the anchor recently."""
     gateway = request.app[GATEWAY]
     batch_id = batch_in(request, "batch_id")
-    entry = gateway.anchors.entry(batch_id)
-    if entry is not None and entry.is_durable and entry.proven is None:
-        return answer(gateway.anchors.view(entry.record, entry, None))
-    on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
-    if on_chain is None or not isinstance(on_chain.record, Anchor):
+    known = await gateway.anchors.find(batch_id)
+    if known is None:
         raise unknown_anchor(batch_id)
-    return answer(gateway.anchors.view(on_chain.record, entry, on_chain))
+    return answer(gateway.anchors.view(known))
 
 
 @operation(
@@ -121,22 +130,22 @@ async def retry(request: web.Request) -> Json[answers.AnchorRetried]:
     """Retry a failed anchor, or its failed callback, now. The status is 400 if neither has failed."""
     gateway = request.app[GATEWAY]
     batch_id = batch_in(request, "anchor_id")
-    entry = gateway.anchors.entry(batch_id)
-    if entry is None or not entry.is_durable:
-        on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
-        if on_chain is None or not isinstance(on_chain.record, Anchor):
-            raise Problem(404, "unknown-anchor", f"There is no anchor with the id {request.match_info['anchor_id']}.")
-        if not await gateway.anchors.retry_callback(on_chain.record, on_chain):
-            raise Problem(400, "not-failed", "This anchor is completed.")
-    else:
-        status = status_of(entry)
-        if entry.failed is not None:
-            gateway.anchors.retry(entry)
-        elif entry.refusal is not None:
-            entry = gateway.outbox.add(entry.record)  # needs a new entry: the old one is marked as rejected
-            await entry.durable()
-        if not await gateway.anchors.retry_callback(entry.record, entry) and status != "failed":
-            raise Problem(400, "not-failed", f"This anchor is {status}.")
+    known: Entry[Anchor] | ChainRecord | None = gateway.anchors.entry(batch_id)
+    if not isinstance(known, Entry) or not known.is_durable:
+        known = await gateway.chain.anchor(batch_id, by_quorum=True)
+    if known is None:
+        raise Problem(404, "unknown-anchor", f"There is no anchor with the id {request.match_info['anchor_id']}.")
+    status = status_of(known) if isinstance(known, Entry) else "completed"
+    if isinstance(known, Entry):
+        if known.failed is not None:
+            gateway.anchors.retry(known)
+        elif has_lost(known) and isinstance(await gateway.anchors.find(batch_id), ChainRecord):
+            status = "completed"  # by another anchor. Only the callback, which says `failed`, can be tried again
+        elif known.refusal is not None:
+            known = gateway.outbox.add(known.record)  # needs a new entry: the old one is marked as rejected
+            await known.durable()
+    if not await gateway.anchors.retry_callback(anchor_in(known), known) and status != "failed":
+        raise Problem(400, "not-failed", f"This anchor is {status}.")
     message = "Retry started. Processing in background."
     return answer({"message": message, "anchor_id": anchor_id(batch_id), "job_id": job_id(batch_id)})
 

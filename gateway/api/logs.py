@@ -16,6 +16,7 @@ from gateway.api.operations import Handler, Parameter, Reply, in_query, number, 
 from gateway.api.votes import ELECTION_QUERY, RECORD_QUERY
 from gateway.elections.ballots import UNLOGGED
 from gateway.elections.contents import chosen_marks
+from gateway.outbox.entry import Entry
 from gateway.problems import Invalid, Problem, key_mismatch
 from gateway.requests import VoteBody, VoteRequest, read_vote, show_batch_id
 from gateway.service import Gateway
@@ -226,11 +227,10 @@ async def anchor_receipt(request: web.Request) -> Json[_Document | answers.Recor
     gateway = request.app[GATEWAY]
     batch_id = batch_in(request, "batch_id")
     checkpoint = _checkpoint(request)
-    entry = gateway.anchors.entry(batch_id)
-    if entry is not None and entry.is_durable and entry.waits:
+    on_chain = await gateway.anchors.find(batch_id)
+    if isinstance(on_chain, Entry) and on_chain.refusal is None:
         return _pending({"status": "pending", "batch_id": show_batch_id(batch_id)})
-    on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
-    if on_chain is None:
+    if not isinstance(on_chain, ChainRecord):
         raise unknown_anchor(batch_id)
     return answer(receipt_document(await _receipt(request, on_chain, checkpoint)))
 

@@ -6,6 +6,7 @@ from aiohttp import web
 
 from chain.finality import quorum, sealers
 from gateway import answers
+from gateway.anchors.service import anchor_in
 from gateway.api.anchors import BATCH_PATH, batch_in
 from gateway.api.common import (
     GATEWAY,
@@ -19,13 +20,15 @@ from gateway.api.common import (
     wait_s,
 )
 from gateway.api.operations import Parameter, Reply, election_in, in_path, in_query, operation
+from gateway.outbox.entry import Entry
 from gateway.problems import Problem
 from gateway.requests import VerifyChainBody, show_batch_id
+from gateway.service import Gateway
 from gateway.timestamps import format_time
 from gateway.views import audit_view, confirmations
 from light.checking.identifiers import HASH_PATTERN, show_election_id
 from light.checking.proofs import receipt_at
-from light.checking.records import Anchor, anchor_difference
+from light.checking.publication import Published, network_name
 from light.reading.recount import Audit, Busy
 from serving.tasks import wait_at_most
 
@@ -128,38 +131,23 @@ async def verify_anchor(request: web.Request) -> Json[answers.BatchVerification]
     """
     gateway = request.app[GATEWAY]
     batch_id = batch_in(request, "batch_id")
-    entry = gateway.anchors.entry(batch_id)
-    recorded = None if entry is None else entry.record
     wanted = hash_in(request, "merkle_root")
-    waits = entry is not None and entry.is_durable and entry.waits
-    # Ask the chain even if the anchor was refused. In that case, the chain may have a different anchor for the batch,
-    # and the two roots can be compared.
-    on_chain = None if waits else await gateway.chain.anchor(batch_id, by_quorum=True)
-    if on_chain is None or not isinstance(on_chain.record, Anchor):
-        if entry is not None and entry.is_durable and recorded is not None:
-            shown = gateway.anchors.view(recorded, entry, None)
-            verdict: answers.AnchorVerification = {
-                **shown,
-                "valid": False,
-                "reason": f"The anchor is {shown['status']}: it is not in a final block.",
-                "checks": {"merkle_root": None, "certificate": False, "proof": False},
-                "block_hash": None,
-                "log_index": None,
-                "log_size": None,
-            }
-            return answer(verdict)
+    on_chain = await gateway.anchors.find(batch_id)
+    if on_chain is None:
         why = "According to a quorum of validators, this batch has no anchor."
         return answer({"batch_id": show_batch_id(batch_id), "status": "unknown", "valid": False, "reason": why})
+    if isinstance(on_chain, Entry):
+        return answer(_not_in_a_block(gateway.anchors.view(on_chain)))
     receipt = await request.app[LOGS].receipt(on_chain)  # raises if any part of the receipt is invalid
-    root = on_chain.record.merkle_root
-    compared = [other for other in (None if recorded is None else recorded.merkle_root, wanted) if other is not None]
-    fits = all(other == root for other in compared) if compared else None
+    shown = gateway.anchors.view(on_chain)
+    fits = None
+    if wanted is not None:
+        fits = wanted == anchor_in(on_chain).merkle_root
+    elif gateway.anchors.entry(batch_id) is not None and shown["refused"] is None:
+        fits = True  # it is the root that this gateway was given
     reason = "The chain has a different Merkle root." if fits is False else None
-    if fits is not False and recorded is not None:
-        difference = anchor_difference(on_chain.record, recorded)
-        reason = None if difference is None else f"The anchor on the chain has {difference}."
-    verdict = {
-        **gateway.anchors.view(on_chain.record, entry, on_chain),
+    verdict: answers.AnchorVerification = {
+        **shown,
         "valid": reason is None,
         "reason": reason,
         "checks": {"merkle_root": fits, "certificate": True, "proof": True},
@@ -168,6 +156,18 @@ async def verify_anchor(request: web.Request) -> Json[answers.BatchVerification]
         "log_size": receipt.head.size,
     }
     return answer(verdict)
+
+
+def _not_in_a_block(shown: answers.AnchorAnswer) -> answers.AnchorVerification:
+    return {
+        **shown,
+        "valid": False,
+        "reason": f"The anchor is {shown['status']}: it is not in a final block.",
+        "checks": {"merkle_root": None, "certificate": False, "proof": False},
+        "block_hash": None,
+        "log_index": None,
+        "log_size": None,
+    }
 
 
 @operation(
@@ -181,13 +181,15 @@ async def verify_anchor(request: web.Request) -> Json[answers.BatchVerification]
 async def verify_transaction(request: web.Request) -> Json[answers.TransactionVerification]:
     """Check whether a transaction is final, and report its block and the validators that sealed that block.
 
-    If the transaction is unknown, `valid` is false.
+    The transaction of a publication that this gateway has is valid, too. The answer then names the public chain in
+    `network`, and shows the public block. If the transaction is unknown, `valid` is false.
     """
     gateway = request.app[GATEWAY]
     transaction_hash = hash_of(request.match_info["tx_id"], "tx_id")
     located = await gateway.chain.find_transaction(transaction_hash)
     if located is None:
-        return answer(_not_final(transaction_hash))
+        published = await gateway.publications.by_transaction(transaction_hash, gateway.chain)
+        return answer(_not_final(transaction_hash) if published is None else _published(gateway, published))
     block, position = located
     receipt, gas_used = receipt_at(block, position)
     validators = gateway.follower.validators_at(block.header.number)
@@ -213,6 +215,29 @@ async def verify_transaction(request: web.Request) -> Json[answers.TransactionVe
             },
         }
     )
+
+
+def _published(gateway: Gateway, published: Published) -> answers.TransactionVerification:
+    """A publication proves that its transaction is in the public block, but not its receipt.
+
+    `confirmations` are those of our block that it names.
+    """
+    return {
+        "valid": True,
+        "final": True,
+        "status": "confirmed",
+        "reason": None,
+        "network": network_name(published.network),
+        "transaction_id": "0x" + published.transaction_hash.hex(),
+        "confirmations": confirmations(gateway, published.named.height),
+        "succeeded": None,
+        "gas_used": published.gas_used,
+        "block_number": published.block_number,
+        "block_hash": "0x" + published.block_hash.hex(),
+        "transaction_index": None,
+        "timestamp": format_time(published.timestamp),
+        "certificate": None,
+    }
 
 
 def _not_final(transaction_hash: bytes) -> answers.TransactionVerification:

@@ -51,6 +51,9 @@ UNLOGGED = ("superseded", "replayed")
 # Refusals that concern the whole election or this account, not one ballot in the batch.
 _BATCHWIDE = ("NotRegistrar", "NotGateway")
 _ACCEPTED = int(Outcome.ACCEPTED)
+_SECRET_STANDS = Refusal(
+    Outcome.NULLIFIER_USED.name, "a ballot of this voter stands under another transaction_id, and may have this choice"
+)
 
 _Voter = tuple[int, bytes]  # an election and a nullifier
 
@@ -369,6 +372,8 @@ class BallotKind(Kind[Ballot]):
             return self._settle_as_repeated(entry, on_chain)
         if on_chain is None or revote:
             return [Reject([entry], refusal)]
+        if ballot.kind == KIND_SECRET:
+            return [Reject([entry], _SECRET_STANDS, "nullifier_used")]
         return [_reject(entry, Outcome.NULLIFIER_USED)]
 
     def _settle_as_repeated(self, entry: Entry[Ballot], on_chain: ChainRecord) -> list[Step]:

@@ -33,6 +33,16 @@ T = TypeVar("T")
 CREATE_S = 1.0
 ROLL_S = 5.0  # a vote waits at most this long for the roll. After that, only the chain checks a `voter_id`
 ALREADY_CAST = "This voter has already cast a different ballot in this election; only the first counts."
+MAY_BE_THIS = (
+    "A ballot of this voter stands in this election, and only that counts. It is encrypted: without a transaction_id "
+    "that matches, the gateway cannot tell whether this is it."
+)
+NOT_FINAL = " That ballot is not final yet, and one at another gateway may still overtake it."
+MAY_REVOTE = " The election cannot be read now: if it lets voters vote again, send this vote again later."
+MAY_BE_HELD = (
+    " If this vote was sent to another gateway before the end, that gateway may hold it, and it may still count: send "
+    "it again once the election's state is `closed`."
+)
 
 
 class Cast(NamedTuple):
@@ -223,15 +233,15 @@ def _earlier_attempt(gateway: Gateway, ballot: Ballot, revote: bool) -> Entry[Ba
     if (first.kind, second.kind) == (KIND_OPEN, KIND_CHOICE) and gateway.elections.known(ballot.election) is None:
         if first.record_id != second.record_id:
             return None  # they cannot be compared, so the chain decides
-        if first.content.rstrip(b"\0") != bytes(second.content[0]) + b"\1":  # its marks, unless `blank` shifts them
-            raise Unavailable("no-validator", "No validator can provide the election now: try again.")
-        return last
+        # Which choice the first one's marks stand for depends on `blank`, so even a true retry cannot be recognised.
+        raise Unavailable("no-validator", "No validator can provide the election now: try again.")
     if same_ballot(first, second, revote=revote):
         ballots.alias(ballot.record_id, last)
         return last
     if revote:
         return None
-    raise EarlierBallot(last, "already-cast", ALREADY_CAST)
+    is_unread = gateway.elections.known(ballot.election) is None
+    raise EarlierBallot(last, "already-cast", MAY_REVOTE if is_unread else "")
 
 
 class NotListed(Invalid):
@@ -250,7 +260,8 @@ class NotListed(Invalid):
 class EarlierBallot(Conflict):
     """A ballot conflicts with an earlier one, which may not be durable yet.
 
-    Do not report this error directly. Report the Problem that `confirm` returns.
+    Do not report this error directly. Report the Problem that `confirm` returns. For the code `already-cast`, that
+    finds its own words, and `detail` only has advice to append.
     """
 
     def __init__(self, earlier: Entry[Ballot], code: str, detail: str) -> None:
@@ -265,17 +276,30 @@ class EarlierBallot(Conflict):
         """
         await self._earlier.durable()
         # Build the error only now, since the earlier ballot may have become final during the wait.
-        return _already_cast(self._earlier) if self.code == "already-cast" else self
+        if self.code == "already-cast":
+            return _already_cast(self._earlier, self.detail)
+        return Conflict(self.code, self.detail + NOT_FINAL) if self._earlier.waits else self
 
 
-def _already_cast(first: Entry[Ballot] | ChainRecord) -> Problem:
-    """Build the error for a voter's second, different ballot. It shows where the first one is, but not its choice."""
+def _already_cast(first: Entry[Ballot] | ChainRecord, advice: str = "") -> Problem:
+    """Build the error for a voter's second ballot. It shows where the first one is, but not its choice."""
+    assert isinstance(first.record, Ballot)
     standing = {name: value for name, value in standing_view(first).items() if value is not None}
-    return Conflict("already-cast", ALREADY_CAST, standing=standing)
+    detail = _why_second(first.record)
+    if standing["status"] == "pending":
+        detail += NOT_FINAL
+    return Conflict("already-cast", detail + advice, standing=standing)
+
+
+def _why_second(ballot: Ballot) -> str:
+    """The words for a second ballot of this kind. Encrypting the same choice again gives other bytes."""
+    return MAY_BE_THIS if ballot.kind == KIND_SECRET else ALREADY_CAST
 
 
 def _why_over(state: str) -> str:
-    return "The election was cancelled." if state == "cancelled" else "The election has closed."
+    if state == "cancelled":
+        return "The election was cancelled."
+    return "The election has closed." + (MAY_BE_HELD if state == "delivering" else "")
 
 
 class ElectionOver(Conflict):
@@ -430,4 +454,4 @@ async def rejection(gateway: Gateway, entry: Entry[Ballot], shown: dict[str, Any
             shown["standing"] = standing_view(on_chain)
     except NoValidator as error:
         shown["warning"] = f"The voter's earlier ballot counts, but cannot be shown now: {error}."
-    return Conflict("already-cast", ALREADY_CAST, **shown)
+    return Conflict("already-cast", _why_second(entry.record), **shown)

@@ -8,6 +8,7 @@ from collections import OrderedDict
 from functools import partial
 from itertools import islice
 
+from chain.contracts import layout, members
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections import storage
 from chain.election.state import ElectionState
@@ -45,6 +46,16 @@ async def mark_account(
                 await outbox.add(election_call("markClient", is_client)).durable()
             return
         await asyncio.sleep(ASK_AGAIN_S)
+
+
+def read_awaited(slots: ProvenSlots, election: storage.Election) -> list[bytes]:
+    """The addresses of the registrars that have a journal, and have not said `delivered` for this election."""
+    registrars = layout.read_addresses(slots, ELECTIONS, election.base + storage.REGISTRARS) or members.gateways(slots)
+    return [
+        account
+        for account in registrars
+        if not storage.has_delivered(slots, election, account) and not storage.is_client(slots, account)
+    ]
 
 
 class Endings:

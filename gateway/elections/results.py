@@ -7,9 +7,12 @@ state until voting has ended. All these tasks together look at a fixed rate at m
 import asyncio
 import contextlib
 from collections import Counter
+from functools import partial
 
 from chain.election.state import ElectionState
 from gateway import answers
+from gateway.elections.endings import read_awaited
+from gateway.elections.registry import TallyResult, state_now
 from gateway.problems import Unavailable, unknown_election
 from gateway.service import Gateway
 from gateway.views import results_view
@@ -29,7 +32,24 @@ async def read_results(gateway: Gateway, id_: int) -> answers.Results:
     if result is None:
         raise unknown_election(id_)
     counted = await gateway.counts.result(result)
-    return results_view(counted, gateway.elections.pending_ballots(id_), gateway.follower.now_s())
+    now_s = gateway.follower.now_s()
+    awaited = await _awaited_gateways(gateway, counted.found, now_s)
+    return results_view(counted, gateway.elections.pending_ballots(id_), awaited, now_s)
+
+
+async def _awaited_gateways(gateway: Gateway, found: TallyResult, now_s: float) -> list[bytes] | None:
+    """The gateways for whose ballots a `delivering` election waits at its tally's block; None if unknown."""
+    if max(state_now(found.election, now_s), found.tally.state) is not ElectionState.DELIVERING:
+        return []
+    if not found.fresh:
+        return None
+    header = gateway.follower.head.header
+    try:
+        if header.hash != found.tally.block_hash:
+            header = (await gateway.chain.block(found.tally.block_number)).header
+        return await gateway.chain.read_storage(partial(read_awaited, election=found.election.stored), header)
+    except NoValidator:
+        return None
 
 
 def is_settled(results: answers.Results) -> bool:

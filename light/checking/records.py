@@ -242,7 +242,10 @@ _OUTCOME_WORDS = {
     Outcome.NOT_ON_ROLL: "the voter is not on the election's roll, or was revoked",
     Outcome.SUPERSEDED: "a later ballot of this voter counts",
     Outcome.DEFERRED: "the ballot's time is ahead of the validators' clocks, so it must be sent again later",
-    Outcome.TOO_LATE: "the ballot was accepted after the election's end",
+    Outcome.TOO_LATE: (
+        "the ballot was accepted after the election's end; if another gateway accepted this vote before the end, that "
+        "copy may still count"
+    ),
     Outcome.FULL: (
         f"the election has as many voters as its trustees can shuffle: {storage.SHUFFLED_ANSWERS_MAX:,} divided by "
         "the number of its questions that rank or score"

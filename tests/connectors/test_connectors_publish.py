@@ -185,6 +185,16 @@ async def test_an_anchor_is_completed_once_it_is_published(
         assert (shown["status"], shown["network"]) == ("completed", "polygon")
         assert shown["transaction_id"] == "0x" + published.transaction_hash.hex()
         assert shown["block_number"] == published.block_number == public[0].chain.head.number
+        verify = f"/v1/verify/transaction/{shown['transaction_id']}"
+        verdict = (await call.get(verify)).json()
+        assert (verdict["valid"], verdict["network"], verdict["block_number"]) == (
+            True,
+            "polygon",
+            published.block_number,
+        )
+    async with network.gateway() as (_, call):  # it has read none of its publications yet
+        assert (await call.get(verify)).json() | {"confirmations": 0} == verdict | {"confirmations": 0}
+        assert not (await call.get(f"/v1/verify/transaction/0x{'00' * 32}")).json()["valid"]
 
 
 @pytest.mark.slow

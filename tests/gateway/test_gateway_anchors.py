@@ -51,28 +51,6 @@ def test_invalid_batch_id_is_refused(text: str) -> None:
         parse_batch_id(text)
 
 
-async def test_root_that_loses_a_race_fails_and_remains_a_conflict(network: Network) -> None:
-    """Another gateway anchored the batch while this one was cut off. A batch keeps its first root for ever."""
-    async with network.gateway() as (gateway, api):
-        network.kill_all()
-        await until(lambda: gateway.level() == 3, "level 3")
-        assert (await api.post("/v1/anchor", body("cd" * 32))).status_code == 202
-        other = anchor_call(Anchor(BATCH.bytes + bytes(16), bytes.fromhex("ab" * 32), 3, ""))
-        nonce = network.node.chain.state().nonce(GATEWAY_KEY.address)
-        network.node.include(network.node.sign(GATEWAY_KEY, ADDRESSES["Anchors"], other, nonce=nonce))
-        network.revive_all()
-        await until(lambda: gateway.outbox.pending_count == 0, "its end is known", 20)
-        shown = (await api.get(f"/v1/anchor/{BATCH}")).json()
-        assert (shown["status"], "another root" in shown["error"]) == ("failed", True), shown
-        checked = (await api.get(f"/v1/verify/{BATCH}")).json()
-        assert (checked["valid"], checked["checks"]["merkle_root"]) == (False, False), "compared with the one that won"
-        assert checked["merkle_root"] == "ab" * 32
-        again = await api.post("/v1/anchor", body("cd" * 32))
-        assert (again.status_code, again.json()["code"]) == (409, "anchor-exists")
-        first = await api.post("/v1/anchor", body("ab" * 32))
-        assert (first.status_code, first.json()["status"]) == (200, "completed")
-
-
 @pytest.mark.parametrize("final", [True, False])
 async def test_repeated_anchor_conflicts_unless_all_fields_match(network: Network, final: bool) -> None:
     first = {"batch_id": str(BATCH), "merkle_root": "ab" * 32, "product_count": 20, "algorithm": "rfc6962-sha256"}
@@ -95,7 +73,7 @@ async def test_repeated_anchor_conflicts_unless_all_fields_match(network: Networ
             assert str(stands[field]) in refused.json()["detail"]
 
 
-async def test_anchor_fails_if_another_product_count_was_anchored_first(network: Network) -> None:
+async def test_anchor_is_refused_if_another_product_count_was_anchored_first(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         network.kill_all()
         await until(lambda: gateway.level() == 3, "level 3")
@@ -106,10 +84,10 @@ async def test_anchor_fails_if_another_product_count_was_anchored_first(network:
         network.revive_all()
         await until(lambda: gateway.outbox.pending_count == 0, "its end is known", 20)
         shown = (await api.get(f"/v1/anchor/{BATCH}")).json()
-        assert (shown["status"], "another product_count (20, not 3)" in shown["error"]) == ("failed", True), shown
+        assert (shown["status"], shown["product_count"]) == ("completed", 20)
+        assert "another product_count (20, not 3)" in shown["refused"]["reason"]
         checked = (await api.get(f"/v1/verify/{BATCH}")).json()
-        assert (checked["valid"], checked["product_count"]) == (False, 20)
-        assert "another product_count" in checked["reason"]
+        assert (checked["valid"], checked["product_count"], checked["refused"]) == (True, 20, shown["refused"])
 
 
 async def test_unknown_algorithm_is_refused_with_a_list_of_known_ones(network: Network) -> None:

@@ -6,6 +6,7 @@ import json
 import time
 import uuid
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,6 +17,7 @@ from gateway.config import CallbacksConfig
 from gateway.rewind import rewind_gateway
 from serving.keyfiles import SecretError, read_secret
 from tests.support.gateway_network import Network, client_settings, until
+from tests.support.two_gateways import two_sites
 
 KEY = bytes([3] * 32)
 
@@ -280,3 +282,26 @@ async def test_no_callback_and_no_awaited_result_rests_on_a_lost_block(network: 
     async with network.gateway(callbacks=config) as (_, api):
         await until(lambda: backend.told, "it is told of the new block", 60)
         assert backend.told[0]["block_number"] == (await api.get(f"/v1/anchor/{batch}")).json()["block_number"]
+
+
+@pytest.mark.slow
+async def test_callback_of_a_root_that_lost_says_failed_also_when_it_is_retried(
+    tmp_path: Path, backend: Backend
+) -> None:
+    anchor = {"batch_id": str(uuid.UUID(int=7)), "merkle_root": "aa" * 32, "product_count": 3}
+    async with two_sites(tmp_path) as (network, first, second):
+        await first.start()
+        await first.api.post("/v1/anchor", anchor)
+        await first.catch_up()
+        second.reach(0)
+        await second.start(
+            callbacks=settings(network, f"127.0.0.1:{backend.port}").model_copy(update={"attempts_max": 1})
+        )
+        backend.refuse = 1
+        other = anchor | {"merkle_root": "bb" * 32, "callback_url": backend.url}
+        assert (await second.api.post("/v1/anchor", other)).status_code == 202
+        await second.catch_up()
+        await until(second.gateway.callbacks.failed_count, "the callback is given up", 60)
+        assert (await second.api.post(f"/v1/anchor/{anchor['batch_id']}/retry")).status_code == 200
+        await until(lambda: backend.told, "it is told", 60)
+        assert [(one["status"], one["merkle_root"]) for one in backend.told] == [("failed", "bb" * 32)]

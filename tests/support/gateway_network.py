@@ -9,7 +9,7 @@ import contextlib
 import json
 import re
 import time
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -104,6 +104,14 @@ class ValidatorProxy:
         return web.json_response(answers if isinstance(document, list) else answers[0])
 
 
+def validators_at(proxies: Iterable[ValidatorProxy]) -> tuple[ValidatorConfig, ...]:
+    """The setting `validators` of a gateway that calls these proxies."""
+    return tuple(
+        ValidatorConfig(name=f"validator-{n}", rpc_url=f"http://127.0.0.1:{proxy.port}")
+        for n, proxy in enumerate(proxies, 1)
+    )
+
+
 class OpenApiChecker:
     """Checks each answer against the OpenAPI document."""
 
@@ -177,9 +185,14 @@ class Network:
     """The node, its three proxies, and any number of gateways."""
 
     def __init__(
-        self, folder: Path, client: httpx.AsyncClient, evm: EvmSettings | None = None, rules: int = NEWEST
+        self,
+        folder: Path,
+        client: httpx.AsyncClient,
+        evm: EvmSettings | None = None,
+        rules: int = NEWEST,
+        gateways: Sequence[SigningKey] = (GATEWAY_KEY,),
     ) -> None:
-        self.node = LoneNode(evm=evm, rules=rules)
+        self.node = LoneNode(evm=evm, rules=rules, gateways=gateways)
         self.client = client
         self.folder = folder
         self.proxies: list[ValidatorProxy] = []
@@ -230,6 +243,11 @@ class Network:
 
     def config(self, name: str, **settings: Any) -> GatewayConfig:
         folder = self.folder / name
+        defaults: dict[str, Any] = {
+            "validators": validators_at(self.proxies),
+            "elections": ElectionsConfig(auto_create=True),
+            "rpc": ValidatorCallsConfig(probe_interval_ms=50, poll_ms=300, resend_ms=150, timeout_ms=5000),
+        }
         return GatewayConfig(
             name=name,
             election_keys=folder / "election-keys",
@@ -237,15 +255,7 @@ class Network:
             spool=folder / "spool",
             state=folder / "verified.json",
             publications=folder / "publications",
-            validators=tuple(
-                ValidatorConfig(name=f"validator-{n}", rpc_url=f"http://127.0.0.1:{proxy.port}")
-                for n, proxy in enumerate(self.proxies, 1)
-            ),
-            **{
-                "elections": ElectionsConfig(auto_create=True),
-                "rpc": ValidatorCallsConfig(probe_interval_ms=50, poll_ms=300, resend_ms=150, timeout_ms=5000),
-            }
-            | settings,
+            **defaults | settings,
         )
 
     @contextlib.asynccontextmanager

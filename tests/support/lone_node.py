@@ -78,7 +78,13 @@ class LoneNode:
     name = "validator-1"
     client_version = "psephos/test"
 
-    def __init__(self, chain_id: int = CHAIN_ID, evm: EvmSettings | None = None, rules: int = NEWEST) -> None:
+    def __init__(
+        self,
+        chain_id: int = CHAIN_ID,
+        evm: EvmSettings | None = None,
+        rules: int = NEWEST,
+        gateways: Sequence[SigningKey] = (GATEWAY_KEY,),
+    ) -> None:
         self.address = VALIDATOR_KEYS[0].address
         self.database = MemoryDatabase()
         genesis = Genesis(
@@ -86,7 +92,7 @@ class LoneNode:
             chain_id=chain_id,
             timestamp=1_700_000_000,
             validators=tuple(key.address for key in VALIDATOR_KEYS),
-            gateways=(GATEWAY_KEY.address,),
+            gateways=tuple(sorted(key.address for key in gateways)),
             alloc={key.address: 1_000 * ETHER for key in (ALICE, BOB, GATEWAY_KEY, *DEV_KEYS)},
             evm=evm,
         )

@@ -19,9 +19,10 @@ const { election_id } = election.data;
 
 const body = { election_id, voter_id: "ann", choice: "Ada" };
 const vote = await client.POST("/api/votes/submit", { params: { header }, body });
-check(vote.data?.record_id, vote);
+check(vote.data, vote);
+const recordId: string = vote.data.record_id; // it can be passed on without a check
 const second = await client.POST("/api/votes/submit", { body: { ...body, choice: 1 } });
-check(second.error?.status === 409 && second.error.standing?.record_id === vote.data.record_id, second);
+check(second.error?.status === 409 && second.error.standing?.record_id === recordId, second);
 
 await client.POST("/api/elections/{election_id}/close", { params: { path: { election_id } } });
 const results = await client.GET("/api/votes/results", { params: { header, query: { election_id, final: true } } });

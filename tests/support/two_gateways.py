@@ -1,0 +1,91 @@
+"""Two gateways of one network, each with its own account, folder, and links to the validators."""
+
+import contextlib
+import shutil
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import httpx
+
+from chain.signing import SigningKey
+from gateway.config import ElectionsConfig
+from tests.support.gateway_network import Network, ValidatorProxy, until, validators_at
+from tests.support.lone_node import GATEWAY_KEY
+
+KEYS = (GATEWAY_KEY, SigningKey(bytes([21] * 32)))
+WITHIN_S = 60
+
+
+class Site:
+    """A gateway that can be cut off, stopped and killed. `gateway` and `api` are those of its last start."""
+
+    def __init__(self, network: Network, name: str, key: SigningKey) -> None:
+        self._network, self._key = network, key
+        self._running = contextlib.AsyncExitStack()
+        self.name, self.address = name, "0x" + key.address.hex()
+        self.proxies = [ValidatorProxy(number, network.rpc_url) for number in range(3)]
+        self.is_up = False
+
+    async def start(self, **settings: Any) -> None:
+        running = self._network.gateway(
+            self.name, key=self._key, validators=validators_at(self.proxies), elections=ElectionsConfig(), **settings
+        )
+        self.gateway, self.api = await self._running.enter_async_context(running)
+        self.is_up = True
+
+    async def stop(self) -> None:
+        self.is_up = False
+        await self._running.aclose()
+
+    async def kill(self) -> None:
+        """Stop, and lose what was verified since the last save: a gateway that is killed does not save it."""
+        state = self._network.config(self.name).state
+        reachable = sum(proxy.alive for proxy in self.proxies)
+        self.reach(0)  # so that it tells the chain nothing which the saved state does not know
+        saved = state.with_suffix(".before")
+        saved.unlink(missing_ok=True)
+        if state.exists():
+            shutil.copy(state, saved)
+        await self.stop()
+        state.unlink(missing_ok=True)
+        if saved.exists():
+            saved.rename(state)
+        self.reach(reachable)
+
+    def reach(self, count: int) -> None:
+        """Let this many of the three validators answer this gateway."""
+        for number, proxy in enumerate(self.proxies):
+            proxy.alive = number < count
+
+    async def cut_off(self) -> None:
+        self.reach(0)
+        await until(lambda: not any(one.reachable for one in self.gateway.pool.validators), "the outage", WITHIN_S)
+
+    async def catch_up(self) -> None:
+        """Reach all validators, deliver all records, and verify the newest block."""
+        self.reach(3)
+        gateway, chain = self.gateway, self._network.node.chain
+
+        def is_done() -> bool:
+            is_idle = gateway.level() == 1 and gateway.outbox.pending_count == 0
+            return is_idle and gateway.follower.head.header.number == chain.head.number
+
+        await until(is_done, f"{self.name} has caught up", WITHIN_S)
+
+
+@contextlib.asynccontextmanager
+async def two_sites(folder: Path) -> AsyncIterator[tuple[Network, Site, Site]]:
+    """A network, and its two gateways, which are not started yet."""
+    async with contextlib.AsyncExitStack() as stack:
+        client = await stack.enter_async_context(httpx.AsyncClient(trust_env=False, timeout=WITHIN_S, verify=False))
+        network = Network(folder, client, gateways=KEYS)
+        await network.start()
+        stack.push_async_callback(network.stop)
+        first, second = (Site(network, f"gateway-{number}", key) for number, key in enumerate(KEYS, 1))
+        for site in (first, second):
+            for proxy in site.proxies:
+                await proxy.start()
+                stack.push_async_callback(proxy.stop)
+            stack.push_async_callback(site.stop)
+        yield network, first, second
