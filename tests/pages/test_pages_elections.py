@@ -251,6 +251,24 @@ def test_voting_page_follows_the_opening_and_closing_of_the_election(network: Cl
     expect(voter.get_by_text("Voting is over")).to_be_visible()
 
 
+def test_voting_page_waits_for_a_ballot_that_another_gateway_may_hold(network: Cluster, open_page: OpenPage) -> None:
+    create_by_http(network, 9_055, title="Tea?", options=["yes", "no"])
+    voter = open_page(f"{network.gateway_url}/v/9055#{CODE}", viewport=PHONE)
+    late = {"code": "election-not-open", "state": "delivering", "detail": "The election has closed."}
+    first_answers = [(202, {"status": "pending"}), (409, late)]
+
+    def balance(route: Route) -> None:
+        if not first_answers:
+            route.continue_()
+            return
+        status, body = first_answers.pop(0)
+        route.fulfill(status=status, json=body)
+
+    voter.route("**/ballot", balance)
+    vote(voter, "yes")
+    expect(voter.get_by_text(COUNTED)).to_be_visible()
+
+
 def test_organiser_sees_a_strange_voter_and_can_extend_and_cancel(network: Cluster, open_page: OpenPage) -> None:
     organiser = open_page(f"{network.gateway_url}/elections/new")
     links = create(organiser, "Cake?", ["yes", "no"], 2, secret=False)

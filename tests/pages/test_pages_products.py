@@ -113,3 +113,24 @@ def test_a_factory_registers_products_and_a_customer_checks_one(
     phone.route("**/receipt", forge)  # a gateway's fault is not the product's
     phone.goto(link)
     expect(phone.get_by_role("heading", name="Cannot be checked now")).to_be_visible()
+
+
+def test_page_of_a_batch_shows_the_chains_anchor_in_place_of_one_that_waited(
+    network: Cluster, open_page: OpenPage
+) -> None:
+    batch = "55555555-0b7f-4b0a-9d0c-6c2f5f5d9a11"
+    anchor = {"batch_id": batch, "merkle_root": "aa" * 32, "product_count": 3}
+    network.http.post(f"{network.gateway_url}/v1/anchor", json=anchor).raise_for_status()
+    page = open_page(f"{network.gateway_url}/anchors/{batch}")
+    expect(page.get_by_text("Final.", exact=True)).to_be_visible()
+    final = network.http.get(f"{network.gateway_url}/v1/anchor/{batch}").json()
+    refused = {"merkle_root": "bb" * 32, "reason": "AnchorExists"}
+    answers = [
+        final | {"status": "processing", "merkle_root": "bb" * 32, "anchored_at": None},
+        final | {"refused": refused, "network": "polygon", "block_number": 77},
+    ]
+    page.route(f"**/v1/anchor/{batch}", lambda route: route.fulfill(json=answers.pop(0)))
+    page.reload()
+    expect(page.get_by_text("was sent here and refused")).to_contain_text("bbbb")
+    expect(page.locator("#facts")).to_contain_text("aaaa")
+    expect(page.get_by_text("77 of polygon")).to_be_visible()

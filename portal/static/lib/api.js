@@ -85,14 +85,17 @@ export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms))
  * @returns {Promise<any>}
  */
 export async function settle(path, body, waits) {
-  for (;;) {
+  for (let isRepeat = false; ; isRepeat = true) {
     try {
       const answer = await ask(path, { body, wait: WAIT_S })
       if (answer.status !== 'pending') return answer
       waits(null)
     } catch (error) {
-      if (!(error instanceof Refusal) || !error.isPassing) throw error
-      waits(error)
+      if (!(error instanceof Refusal)) throw error
+      // Behind a load balancer, another gateway may hold the first copy of a ballot until the election is closed.
+      const mayBeHeld = isRepeat && path.endsWith('/ballot') && error.problem?.state === 'delivering'
+      if (error.isPassing) waits(error)
+      else if (!mayBeHeld) throw error
     }
     await pause(AGAIN_MS)
   }

@@ -60,14 +60,21 @@ function again() {
   return [form, said]
 }
 
+/** The chain's anchor may take the place of one that waited here. @param {import('../lib/api.js').Anchor} shown */
+const stateOf = (shown) => `${shown.status} ${shown.merkle_root} ${shown.product_count}`
+
 async function load() {
-  const known = anchor?.status
+  const known = anchor && stateOf(anchor)
   anchor = await ask(`/v1/anchor/${batch}`)
-  if (anchor.status === known) return
+  if (stateOf(anchor) === known) return
   say('title', `Batch of ${counted(anchor.product_count, 'product')}`)
   const [tone, title, text] = WORDS[anchor.status]
   tell(tone, title, text)
   if (anchor.error) byId('notice').append(h('p', {}, anchor.error))
+  if (anchor.refused) {
+    const other = short(anchor.refused.merkle_root, 16)
+    byId('notice').append(h('p', {}, 'Another anchor of this batch was sent here and refused. Its root: ', other))
+  }
   if (anchor.status === 'failed') byId('notice').append(...again())
   /** @type {[string, any][]} */
   const facts = [
@@ -78,7 +85,12 @@ async function load() {
   if (anchor.anchored_at) {
     facts.push(
       ['Recorded', moment(Date.parse(anchor.anchored_at) / 1000)],
-      ['Block', link(`/blocks/${anchor.block_number}`, anchor.block_number)],
+      [
+        'Block',
+        anchor.network.startsWith('psephos-')
+          ? link(`/blocks/${anchor.block_number}`, anchor.block_number)
+          : `${anchor.block_number} of ${anchor.network}`,
+      ],
       [
         'Receipt',
         h(
