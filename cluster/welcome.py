@@ -77,11 +77,13 @@ def show_lan(console: Console, gateway: Process, key: str) -> None:
 
 
 def vote_line(gateway: Process, election_id: int) -> str:
-    """A shell command that casts an open ballot, with a new voter id each time it runs."""
+    """A shell command that casts an open ballot, with new ids each time it runs."""
     # macOS's `date` may lack %N, and Debian's `sh` lacks $RANDOM.
+    fresh = "'$(date +%s%N)$RANDOM'"
     return (
         f"curl -s {gateway.url}/api/votes/submit -H 'content-type: application/json' "
-        f"""-d '{{"voter_id": "voter-'$(date +%s%N)$RANDOM'", "election_id": {election_id}, "choice": 0}}'"""
+        f"""-d '{{"voter_id": "voter-{fresh}", "transaction_id": "vote-{fresh}", """
+        f""""election_id": {election_id}, "choice": 0}}'"""
     )
 
 

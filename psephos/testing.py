@@ -33,12 +33,12 @@ def command(*arguments: str) -> list[str]:
 class Network:
     """A network on free ports, which runs during a `with` block. Methods block, and may raise NetworkError.
 
-    Its processes are called `validator-1`, `validator-2` …, `gateway` and `bootnode`.
+    Its processes are called `validator-1`, `validator-2` …, `gateway`, `gateway-2` … and `bootnode`.
 
     Args:
         data_dir: the network's folder, which is kept. By default, a temporary one.
         validators: from 1 to 7. Three go on without one of them.
-        options: more options of `psephos up`, such as `["--evm"]`.
+        options: more options of `psephos up`, such as `["--evm"]` or `["--gateways", "2"]`.
         environment: more variables for all processes, such as `{"PSEPHOS_GATEWAY_LIMITS__WAIT_S": "5"}`.
     """
 
@@ -79,8 +79,13 @@ class Network:
 
     @property
     def gateway_url(self) -> str:
-        """The gateway's URL, like `http://127.0.0.1:12340`. A restart does not change it."""
-        return self._urls("gateway")[0]
+        """The first gateway's URL, like `http://127.0.0.1:12340`. A restart does not change it."""
+        return self.gateway_urls[0]
+
+    @property
+    def gateway_urls(self) -> list[str]:
+        """The URLs of `gateway`, `gateway-2` …. There is one, unless `options` has `--gateways`."""
+        return self._urls("gateway")
 
     @property
     def rpc_urls(self) -> list[str]:

@@ -54,6 +54,7 @@ def main(url: str, election: int, ballots: int) -> int:
         while (found := client.get(f"/v1/anchor/{anchor['batch_id']}").json())["status"] != "completed":
             assert time.monotonic() < deadline, found
             time.sleep(0.1)
+        assert found["merkle_root"] == anchor["merkle_root"], found
     print(f"{url}: {ballots} ballots and an anchor confirmed, a second vote refused")  # noqa: T201
     return 0
 

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import tomllib
 from pathlib import Path
+from typing import Any
 
 import psutil
 import pytest
@@ -60,6 +61,13 @@ def test_documented_test_runs_in_a_project_with_its_own_gateway_and_a_failure_sh
     assert " 1 failed in " in done.stdout
     assert "validator-3.log" in done.stdout.partition("logs of psephos_network")[2]
     assert processes_in(tmp_path) == []
+
+
+def test_documented_test_of_two_gateways_passes() -> None:
+    section = (ROOT / "docs/TESTING.md").read_text().partition("\n## Two gateways\n")[2]
+    program: dict[str, Any] = {}
+    exec(re.findall(r"```python\n(.*?)```", section, re.DOTALL)[0], program)
+    program["test_two_gateways"]()
 
 
 def test_network_stops_even_if_its_test_is_killed(tmp_path: Path) -> None:
