@@ -28,6 +28,7 @@ from node.consensus.evidence import Evidence
 from node.gossip import Gossip
 from node.inbox import GossipInbox, Inbox, InboxFull
 from node.intake import Recovery
+from node.lognames import NameAccounts
 from node.membership import AdmittedPeers
 from node.metrics import METRICS, SHARE_MISSING, NodeMetrics
 from node.p2p.connection import monotonic_ms
@@ -78,6 +79,8 @@ def run(config_path: Path, log_format: Format | None = None) -> int:
         make_folders(config)
         configure(config.name, config.log.level, log_format or config.log.format)
         service = Service(config)
+        for handler in logging.getLogger().handlers:
+            handler.addFilter(NameAccounts(service.chain.genesis.names))
         check_libraries()
         tune_interpreter(gc_threshold=50_000)
         memory.tune_malloc()
@@ -336,12 +339,15 @@ class Service:
         if not log.isEnabledFor(level):
             return
         final_s = self._metrics.since_proposed_s(block.number)
+        # A block is final with the first quorum of seals. So a missing seal is news only if its validator is away.
+        within_reach = {self.address, *(peer.address for peer in self.peers())}
+        away = [validator for validator in missing if validator not in within_reach]
         log.log(
             level,
-            "block %d 0x%s… round %d: %d transactions, %d ballots, %d anchors; %s; %d of %d seals%s",
+            "block %d 0x%s… round %d: %d transactions, %d ballots, %d anchors; %s%s",
             block.number, block.hash.hex()[:12], certificate.round, len(block.transactions), ballots, anchors,
-            "fetched" if final_s is None else f"final in {final_s * 1000:.0f} ms", len(sealers), len(validators),
-            "".join(f", without 0x{validator.hex()[:8]}…" for validator in missing),
+            "fetched" if final_s is None else f"final in {final_s * 1000:.0f} ms",
+            "".join(f"; 0x{validator.hex()} is not connected" for validator in away),
             extra=fields(
                 event="block", height=block.number, hash="0x" + block.hash.hex(), round=certificate.round,
                 transactions=len(block.transactions), ballots=ballots, anchors=anchors,

@@ -89,7 +89,7 @@ def describe_side(apart_count: int, count: int) -> str:
 
 def describe_failed_round(step: str, round_: int, proposer: bytes) -> str:
     """Explain why round `round_` produced no block. `step` is the last step that the round reached."""
-    who = f"0x{proposer.hex()[:8]}…"
+    who = f"0x{proposer.hex()}"
     if step == "waiting":
         return f"{who} proposed no block in round {round_}"
     if step == "proposed":

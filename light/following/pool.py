@@ -388,6 +388,8 @@ class Pool:
         validator.latency_ms = took_s * 1000
         if not validator.reachable or validator.clock_offset_s is None:
             await self._read_clock(validator)
+        if validator.last_seen_at is None:
+            validator.recent.clear()  # it has only started later than this process
         validator.last_seen_at = time.time()
         validator.recent.append(True)
         validator.reachable = True

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import re
 import secrets
 import uuid
 from collections.abc import Iterator
@@ -154,6 +155,8 @@ def test_killed_validator_shows_in_metrics_and_logs(observed: ObservedCluster) -
     blocks = [entry for entry in observed.log("validator-1") if entry.get("event") == "block" and entry["ballots"]]
     assert blocks
     assert all(set(entry) >= {"height", "round", "transactions", "final_ms", "missing_seals"} for entry in blocks)
+    assert re.search(r"; validator-3 0x[0-9a-f]{40} is not connected$", str(blocks[-1]["message"]))
+    assert not any("seals" in str(entry["message"]) or "validator-2" in str(entry["message"]) for entry in blocks)
     observed.cluster.verb("start", "validator-3")
 
 

@@ -30,5 +30,5 @@ def test_a_warning_is_logged_when_it_begins_and_when_it_is_over(caplog: pytest.L
 @pytest.mark.parametrize("step", ["waiting", "proposed", "prepared"])
 def test_failed_round_description_names_the_round_and_its_proposer(step: str) -> None:
     sentence = describe_failed_round(step, 3, OTHER)
-    assert "0x22222222…" in sentence
+    assert f"0x{OTHER.hex()}" in sentence
     assert "round 3" in sentence
