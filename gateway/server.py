@@ -49,7 +49,7 @@ from serving.cors import Cors
 from serving.endpoint import parse_bind
 from serving.fallbacks import check_libraries
 from serving.histogram import Calls
-from serving.hosts import Hosts
+from serving.hosts import DOCKER_HOST, Hosts
 from serving.http_server import HttpServer
 from serving.interpreter import collect_garbage_on_growth, tune_interpreter
 from serving.keyfiles import load_key, read_master_secret
@@ -100,7 +100,8 @@ def make_app(gateway: Gateway, mount: Mount = NO_MOUNT) -> web.Application:
         stop=gateway.stop_signal,
     )
     app[CALLS] = Calls()
-    app[HOSTS] = Hosts(gateway.config.hosts, plain=True)
+    hosts = gateway.config.hosts
+    app[HOSTS] = Hosts((*hosts, DOCKER_HOST) if gateway.config.elections.auto_create else hosts, plain=True)
     app[CORS] = Cors(gateway.config.cors_origins)
     app[CORS].install(app)
     app[DOCUMENTATION] = Documentation(partial(documentation.openapi, operations, body_bytes_max=limits.body_bytes_max))

@@ -9,6 +9,8 @@ from collections.abc import Iterable
 
 ANY = "*"
 LOCAL = "localhost"
+# How containers call their host. Development networks accept it: nobody can register a name under `.internal`.
+DOCKER_HOST = "host.docker.internal"
 KNOWN_MAX = 64  # size limit of the cache of accepted Host headers; clients keep sending the same header
 
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,253}", re.ASCII)

@@ -17,7 +17,7 @@ from node.rpc.ports import NodePort
 from node.rpc.snapshot import send_snapshot
 from node.rpc.strangers import Strangers
 from serving.histogram import Calls
-from serving.hosts import is_loopback
+from serving.hosts import DOCKER_HOST, is_loopback
 from serving.stopping import StopSignal
 
 logger = logging.getLogger(__name__)
@@ -67,7 +67,8 @@ class RpcServer:
         limits = limits or Limits()
         accounts = _accounts(node, bind, operators, dev_accounts_anywhere) if dev_accounts else {}
         self._api = api = Api(node, limits, accounts, public_traces=dev_accounts)
-        listener = partial(RpcListener, node, api, limits, hosts=hosts, calls=calls or Calls())
+        names = (*hosts, DOCKER_HOST) if dev_accounts else hosts
+        listener = partial(RpcListener, node, api, limits, hosts=names, calls=calls or Calls())
         strangers = Strangers(node.mempool, limits.strangers_share)
         self._public = listener(cors_origins=cors_origins, strangers=strangers, stop=stop)
         self._public.app.add_routes([web.get("/health", self._health), web.get("/ready", self._ready)])

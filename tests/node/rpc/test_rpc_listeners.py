@@ -191,6 +191,8 @@ async def test_dns_rebinding_is_refused_by_the_host_check(server_url: str, opera
         socket_ = {**strange, **upgrade, "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ=="}
         assert (await client.get(server_url, headers=socket_)).status_code == 403
         assert (await client.get(server_url + "/health", headers=strange)).status_code == 403
+        # This node has development accounts.
+        assert (await client.post(server_url, json=body, headers={"Host": "host.docker.internal:8001"})).is_success
 
 
 async def test_cross_origin_requests_get_no_cors_headers(server_url: str) -> None:
