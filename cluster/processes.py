@@ -174,6 +174,13 @@ class ProcessTable(Control):
         is_default = self.data_dir == Path("data").resolve()
         return f"`psephos {words}{'' if is_default else ' --data-dir ' + shlex.quote(str(self.data_dir))}`"
 
+    def _kill_command(self) -> str:
+        """A line that kills a validator from any folder: if possible not the first, whose JSON-RPC people use."""
+        installed = Path(sys.executable).with_name("psephos")
+        name = "validator-2" if (self.data_dir / "validator-2").is_dir() else "validator-1"
+        program = str(installed) if installed.exists() else "psephos"
+        return shlex.join([program, "kill", name, "--data-dir", str(self.data_dir)])
+
     def advice(self, network: NetworkLayout, processes: Iterable[Process] | None = None) -> list[str]:
         if not any(self.alive(process.name) for process in network):
             if hosts := dict.fromkeys(one.host for one in processes or network if one.host != one.bind):
@@ -227,6 +234,7 @@ class ProcessTable(Control):
             log.replace(log.with_suffix(".log.1"))
         path = os.pathsep.join(filter(None, (str(ROOT), os.environ.get("PYTHONPATH"))))
         ours = {"PYTHONPATH": path, "PSEPHOS_GATEWAY_STARTED_BY": "up"}
+        ours["PSEPHOS_GATEWAY_PAGES__KILL_COMMAND"] = self._kill_command()
         with log.open("ab") as output:
             output.write(f"--- psephos starts {process.name} at {time.strftime('%Y-%m-%dT%H:%M:%S%z')}\n".encode())
             output.flush()

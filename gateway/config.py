@@ -251,6 +251,16 @@ class PagesConfig(Table):
         default="",
         description="public address of the pages, for printed links; by default the address that the caller used",
     )
+    rpc_url: str = Field(
+        default="",
+        description="for a development network's front page: where developers reach JSON-RPC; by default the first "
+        "validator's `rpc_url`",
+    )
+    kill_command: str = Field(
+        default="",
+        description="for a development network's front page: a command that kills a validator. `psephos up` and "
+        "compose set it",
+    )
 
 
 class GatewayConfig(Settings):

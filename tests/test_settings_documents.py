@@ -42,7 +42,9 @@ def variables(model: type[BaseModel], prefix: str) -> Iterator[str]:
 )
 def test_the_example_lists_every_variable_and_no_other(model: type[BaseModel], prefix: str) -> None:
     listed = re.findall(rf"^#({prefix}\w+)=", (ROOT / ".env.example").read_text(), re.MULTILINE)
-    listed = [name for name in listed if not re.fullmatch(r"PSEPHOS_(GATEWAY|BOOTNODE)_PORT", name)]  # Compose only
+    listed = [
+        name for name in listed if not re.fullmatch(r"PSEPHOS_(GATEWAY|BOOTNODE)_PORT(_2)?", name)
+    ]  # Compose only
     assert sorted(listed) == sorted(variables(model, prefix))
 
 

@@ -33,6 +33,15 @@ class NetworkValidator(Answer):
     ]
 
 
+class ForDevelopers(Answer):
+    """The texts that the front page of a development network offers to copy."""
+
+    rpc_url: Annotated[str, Field(description="a validator's JSON-RPC", examples=["http://127.0.0.1:8001"])]
+    kill_command: Annotated[
+        str | None, Field(description="null if the gateway knows none", examples=["psephos kill validator-2"])
+    ]
+
+
 class NetworkAnswer(Answer):
     """The state of the network."""
 
@@ -67,6 +76,7 @@ class NetworkAnswer(Answer):
             ),
         ]
     ]
+    developers: NotRequired[Annotated[ForDevelopers, Field(description="only if `demo` is true")]]
     validators: list[NetworkValidator]
 
 
@@ -91,6 +101,10 @@ class BlockLine(BlockSeals):
 
     transactions: Annotated[int, Field(examples=[1])]
     says: Annotated[list[str], Field(description="summary of the contents", examples=[["12 ballots in “Board 2027”"]])]
+    only_ceremony: Annotated[
+        bool,
+        Field(description="whether it holds steps of the trustees' key ceremony, and nothing else", examples=[False]),
+    ]
 
 
 class BlockPage(Answer):

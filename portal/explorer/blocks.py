@@ -82,24 +82,38 @@ class Titles:
 
 
 async def summarise_block(gateway: Gateway, block: FinalBlock) -> answers.BlockLine:
-    """Summarise a block for the block list. Identical descriptions are listed once, with their count."""
+    """Summarise a block for the block list. Identical descriptions are listed once, with their count.
+
+    Ballots come first, and steps of the trustees' key ceremony last.
+    """
     titles = Titles(gateway)
     ballots: Counter[int] = Counter()
     others: Counter[str] = Counter()
+    ceremony: Counter[str] = Counter()
     for index, raw in enumerate(block.transactions):
         receipt, _ = receipt_at(block, index)
         cast = read_cast_event(receipt)
         if cast is None:
-            others[await _describe(decode_transaction(raw), receipt, titles)] += 1
+            transaction = decode_transaction(raw)
+            kind = ceremony if _is_ceremony_step(transaction) else others
+            kind[await _describe(transaction, receipt, titles)] += 1
         else:
             ballots[cast.election] += cast.count
     says = [f"{_counted(count, 'ballot')} in {await titles.of(election)}" for election, count in ballots.items()]
-    says += [text if count == 1 else f"{text} ({count} times)" for text, count in others.items()]
+    says += [text if count == 1 else f"{text} ({count} times)" for text, count in (others + ceremony).items()]
     return {
         **seals_view(gateway, block.header, block.certificate),
         "transactions": len(block.transactions),
         "says": says[:TITLES_MAX] + [f"and {len(says) - TITLES_MAX} more"] * (len(says) > TITLES_MAX),
+        "only_ceremony": bool(ceremony) and not (ballots or others),
     }
+
+
+def _is_ceremony_step(transaction: Transaction) -> bool:
+    contract = CONTRACTS.get(transaction.to)
+    if contract is None or contract.name != "Trustees":
+        return False
+    return function_called(contract.abi, transaction.data) in ("commit", "deal", "confirm", "complain")
 
 
 async def block_view(gateway: Gateway, block: FinalBlock, first: int) -> answers.ShownBlock:

@@ -29,7 +29,12 @@ async def network(request: web.Request) -> Json[answers.NetworkAnswer]:
     """The state of the network: its chain, its last final block, and each validator."""
     gateway = request.app[GATEWAY]
     demo = gateway.config.elections.auto_create and has_scope(request, "admin")
-    return answer({**network_view(gateway), "pages_url": gateway.config.pages.url or None, "demo": demo})
+    pages = gateway.config.pages
+    shown: answers.NetworkAnswer = {**network_view(gateway), "pages_url": pages.url or None, "demo": demo}
+    if demo:
+        rpc_url = pages.rpc_url or gateway.config.validators[0].rpc_url
+        shown["developers"] = {"rpc_url": rpc_url, "kill_command": pages.kill_command or None}
+    return answer(shown)
 
 
 @operation("GET /api/live", "read", "network", {101: _UPGRADED}, problems=(426, 503))

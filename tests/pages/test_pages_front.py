@@ -1,5 +1,8 @@
 """Tests the front page, which opens at the address printed by `psephos up`."""
 
+import json
+import shlex
+import subprocess
 from contextlib import suppress
 
 import pytest
@@ -19,6 +22,19 @@ def test_front_page_shows_network_status_and_new_records(network: Cluster, open_
         f"{network.gateway_url}/api/votes/submit", json={"voter_id": "ann", "election_id": 1, "choice": 0}
     ).raise_for_status()
     expect(page.get_by_role("link", name="1 ballot in “Demo”").first).to_be_visible()
+
+
+def test_developers_get_commands_that_work_and_no_ceremony(network: Cluster, open_page: OpenPage) -> None:
+    page = open_page(network.gateway_url)
+    commands = page.locator("#commands code")
+    expect(commands).to_have_count(3)
+    rpc_url, vote, kill = commands.all_inner_texts()
+    assert network.http.post(rpc_url, json={"jsonrpc": "2.0", "id": 1, "method": "eth_chainId"}).json()["result"]
+    cast = subprocess.run(["sh", "-c", vote + " -H 'prefer: wait=30'"], capture_output=True, check=True)
+    assert json.loads(cast.stdout)["status"] == "confirmed"
+    assert shlex.split(kill)[1:] == ["kill", "validator-2", "--data-dir", str(network.data_dir)]
+    expect(page.locator("#latest")).to_contain_text("1 ballot in “Demo”")
+    expect(page.locator("#latest")).not_to_contain_text("trustee")
 
 
 @pytest.mark.parametrize(

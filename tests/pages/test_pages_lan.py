@@ -162,6 +162,7 @@ def test_a_stranger_gets_no_demonstration_and_a_factory_needs_its_key(
     page = open_page(site, viewport=PHONE, color_scheme="dark", bypass_csp=True)
     expect(page.locator("#latest").get_by_role("link").first).to_be_visible()
     expect(page.get_by_role("button", name="demonstration")).to_be_hidden()
+    expect(page.locator("#developers")).to_be_hidden()
     page.get_by_role("link", name="Register products").click()
     page.get_by_label("List of products").set_input_files({"name": "a.txt", "mimeType": "text/plain", "buffer": b"L-1"})
     expect(page.get_by_text("1 product", exact=True)).to_be_visible()

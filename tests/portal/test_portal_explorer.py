@@ -198,4 +198,12 @@ async def test_a_demonstration_is_offered_only_in_development_to_who_may_write_a
         assert (await api.get("/api/network")).json()["demo"] is False
     async with network.gateway(api_keys=(ApiKeyConfig(**entry), ApiKeyConfig(**other))) as (_, api):
         for headers, is_offered in (({}, False), ({"X-API-Key": reader}, False), ({"X-API-Key": admin}, True)):
-            assert (await api.get("/api/network", headers=headers)).json()["demo"] is is_offered
+            shown = (await api.get("/api/network", headers=headers)).json()
+            assert shown["demo"] is is_offered
+            assert ("developers" in shown) is is_offered
+
+
+async def test_only_a_development_gateway_answers_as_the_host_of_containers(network: Network) -> None:
+    for elections, status in ((ElectionsConfig(auto_create=True), 200), (ElectionsConfig(), 403)):
+        async with network.gateway(elections=elections) as (_, api):
+            assert (await api.get("/health", headers={"Host": "host.docker.internal:8000"})).status_code == status

@@ -1,13 +1,14 @@
 // The front page: what to do first, a search, the network's state, the elections, and the latest records.
 
-import { ask } from '../lib/api.js'
-import { byId, h, link, moment, onPress, say, show } from '../lib/dom.js'
+import { apiKey, ask } from '../lib/api.js'
+import { byId, copyable, h, link, moment, onPress, say, show } from '../lib/dom.js'
 import { follow, throttle } from '../lib/live.js'
 import { startSearch } from '../lib/search.js'
 import { showUnreachable, showState } from '../lib/state.js'
 
 const ELECTIONS_SHOWN = 6
 const LINES_SHOWN = 6
+const PAGES_MAX = 8 // more blocks than a ceremony of seven trustees can fill
 
 async function elections() {
   const { total } = await ask('/api/elections?limit=1')
@@ -25,9 +26,21 @@ async function elections() {
   show('elections', rows.length ? rows : h('li', { class: 'soft' }, 'There is none yet.'))
 }
 
+/** The newest blocks that hold more than steps of the trustees' key ceremony. */
+async function blocksWithRecords() {
+  const found = []
+  let before = ''
+  for (let pages = 0; pages < PAGES_MAX && found.length < LINES_SHOWN; pages++) {
+    const page = await ask(`/api/blocks?empty=skip&limit=${LINES_SHOWN}${before}`)
+    found.push(...page.blocks.filter((one) => !one.only_ceremony))
+    if (page.next_before === null) break
+    before = `&before=${page.next_before}`
+  }
+  return found.slice(0, LINES_SHOWN)
+}
+
 async function latest() {
-  const page = await ask(`/api/blocks?empty=skip&limit=${LINES_SHOWN}`)
-  const rows = page.blocks.map((one) =>
+  const rows = (await blocksWithRecords()).map((one) =>
     h(
       'li',
       {},
@@ -36,6 +49,23 @@ async function latest() {
     ),
   )
   show('latest', rows.length ? rows : h('li', { class: 'soft' }, 'There is none yet.'))
+}
+
+/** A shell command that casts a ballot in the demonstration election, as a new voter each time. */
+function voteCommand() {
+  const key = apiKey() ? ' -H "authorization: Bearer $API_KEY"' : ''
+  const ballot = `'{"voter_id": "voter-'$(date +%s%N)$RANDOM'", "election_id": 1, "choice": 0}'`
+  return `curl -s ${location.origin}/api/votes/submit${key} -H 'content-type: application/json' -d ${ballot}`
+}
+
+/** @param {NonNullable<import('../lib/api.js').Network['developers']>} developers */
+function showCommands({ rpc_url: rpcUrl, kill_command: kill }) {
+  const pair = (/** @type {string} */ label, /** @type {string} */ text) => [
+    h('dt', {}, label),
+    h('dd', {}, copyable(text)),
+  ]
+  show('commands', pair('JSON-RPC', rpcUrl), pair('Cast a vote', voteCommand()), kill && pair('Kill a validator', kill))
+  byId('developers').hidden = false
 }
 
 async function tryVoting() {
@@ -63,8 +93,9 @@ const newRecords = throttle(() => fill('latest', latest))
 startSearch()
 onPress('try', tryVoting)
 ask('/api/network').then(
-  ({ demo }) => {
+  ({ demo, developers }) => {
     byId('demo').hidden = !demo
+    if (developers) showCommands(developers)
   },
   () => {},
 ) // #state says if the gateway is away
