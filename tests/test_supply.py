@@ -69,10 +69,10 @@ def test_unreviewed_licence_is_refused(
 
 
 def test_every_locked_package_is_pinned_by_hash() -> None:
-    for name in ("requirements.lock", "requirements-dev.lock"):
+    for name, least in (("requirements.lock", 30), ("requirements-dev.lock", 30), ("requirements-installer.lock", 1)):
         blocks = re.split(r"\n(?=[A-Za-z0-9])", (ROOT / name).read_text())
         packages = [block for block in blocks if re.match(r"[A-Za-z0-9._-]+==", block)]
-        assert len(packages) > 30
+        assert len(packages) >= least
         assert not [block.split("\n")[0] for block in packages if "--hash=sha256:" not in block]
 
 
