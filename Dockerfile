@@ -5,9 +5,11 @@ ARG BASE_IMAGE=python:3.11-slim
 
 FROM ${BASE_IMAGE} AS build
 # Install the packages before copying the code, so that Docker reuses this layer until the lock file changes.
-COPY requirements.lock /tmp/
-RUN pip install --no-cache-dir --disable-pip-version-check --root-user-action=ignore \
-        --require-hashes --only-binary=:all: --prefix=/packages -r /tmp/requirements.lock
+COPY requirements.lock requirements-installer.lock scripts/install_lock.py /tmp/
+# Compile all code now, since a container cannot write to its root file system.
+RUN PIP_NO_CACHE_DIR=1 PIP_ROOT_USER_ACTION=ignore UV_NO_CACHE=1 \
+        python /tmp/install_lock.py /tmp/requirements.lock --only-binary=:all: --prefix=/packages \
+    && python -m compileall -q -j 0 /packages
 COPY merkle /app/merkle
 COPY chain /app/chain
 COPY serving /app/serving
@@ -20,9 +22,8 @@ COPY connectors /app/connectors
 COPY cluster /app/cluster
 COPY laboratory /app/laboratory
 COPY psephos /app/psephos
-COPY LICENSE pyproject.toml /app/
-# Compile the code now, since a container cannot write to its root file system.
-RUN python -m compileall -q /packages /app \
+COPY LICENSE pyproject.toml deploy/compose/healthcheck.sh /app/
+RUN python -m compileall -q /app \
     && printf '#!/bin/sh\nexec python -P -m psephos "$@"\n' > /packages/bin/psephos \
     && chmod 755 /packages/bin/psephos
 
@@ -36,17 +37,19 @@ LABEL org.opencontainers.image.title="psephos" \
 RUN python -m pip uninstall --yes --quiet --root-user-action=ignore pip setuptools wheel \
     && groupadd --system --gid 10001 psephos \
     && useradd --system --uid 10001 --gid psephos --home-dir /network --no-create-home --shell /usr/sbin/nologin psephos \
-    && for name in bootnode validator-1 validator-2 validator-3 observer gateway gateway-secrets mirror publisher run; do \
+    && for name in bootnode validator-1 validator-2 validator-3 validator-4 observer \
+           gateway gateway-secrets gateway-2 gateway-2-secrets mirror publisher run; do \
            install -d -m 700 -o psephos -g psephos "/network/$name"; \
        done \
-    && chown psephos:psephos /network
+    && chown psephos:psephos /network \
+    && mkdir /tools && ln -s /network /tools/data
 COPY --from=build /packages /usr/local
 COPY --from=build /app /app
 
 ENV PYTHONPATH=/app PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1
 USER 10001:10001
 WORKDIR /network
-# The health check reads the service's address from the only configuration file under /network.
+# The health check reads the service's address from the only configuration file under /network. Compose has a cheaper one.
 HEALTHCHECK --interval=5s --timeout=15s --start-period=60s --retries=6 CMD ["python", "-P", "-m", "psephos.healthcheck"]
 ENTRYPOINT ["psephos"]
 CMD ["--help"]

@@ -1,17 +1,17 @@
-# A network of three validators, with one container for each process. The service `init` prints the URLs.
+# A network of three validators, with one container for each process. docs/COMPOSE.md is its guide.
 #
-#   docker compose up --wait                          starts the network; returns once every service is healthy
+#   docker compose up --wait                          starts the network; returns once it confirms votes
 #   docker compose --profile observer up              also runs a node that follows the chain and signs nothing
 #   docker compose --profile mirror up                also copies the chain into SQL tables: docs/SQL.md
 #   docker compose --profile publish up               also writes blocks' hashes into a public chain: docs/PUBLISH.md
 #   docker compose --profile observability up         also runs Prometheus (port 9090) and Grafana (port 3000)
 #   PSEPHOS_EVM=1 docker compose up                   a new network also runs Solidity contracts: docs/CONTRACTS.md
-#   psephos status --compose                          also `chaos`, `trace`, `partition` and `heal`
+#   docker compose run --rm tools status              also `trace`, `partition`, `heal` and `sim`
 #   docker compose down                               stops all services and keeps the chain; `down -v` deletes it
 #
 # Each process's folder is a separate volume, so that each container sees only its own key. Ports are published on this
 # machine only. This is a development network (funded accounts, elections created on demand). docs/OPERATIONS.md
-# describes how to create a production network.
+# describes how to create a production network. This file needs Compose 2.24.4 or later.
 
 x-hardened: &hardened
   read_only: true
@@ -30,6 +30,17 @@ x-service: &service
   # Each process waits for the others by itself. So starting one service revives none that you have killed.
   depends_on:
     init: {condition: service_completed_successfully}
+  # `environment` wins over this file. So each value there is a default of the form ${NAME:-value}.
+  env_file: [{path: "${PSEPHOS_ENV_FILE:-.env}", required: false}]
+  environment: &not-the-mirror  # these two may hold the password of the mirror's database
+    PSEPHOS_MIRROR_URL: ""
+    PGPASSWORD: ""
+  # After each start, which empties /tmp, a service must get ready for votes. From then on, it need only answer.
+  # Before Docker 25, the first check comes after a whole interval: a longer one would delay `up --wait`.
+  healthcheck:
+    test: [CMD, bash, /app/healthcheck.sh, /tmp/ready]
+    interval: 9s
+    timeout: 30s
   # A process exits when its disk fails. A restart is safe, because the process rereads and syncs its data at startup.
   restart: unless-stopped
   stop_grace_period: 30s
@@ -40,14 +51,16 @@ x-validator: &validator
   pids_limit: 128
   # Sign for the funded accounts, as on loopback: Docker publishes the port only on the host's 127.0.0.1.
   environment:
-    PSEPHOS_NODE_RPC__DEV_ACCOUNTS_ANYWHERE: "true"
+    <<: *not-the-mirror
+    PSEPHOS_NODE_RPC__DEV_ACCOUNTS_ANYWHERE: "${PSEPHOS_NODE_RPC__DEV_ACCOUNTS_ANYWHERE:-true}"
 
 # Healthy means that the process runs. The alerts PsephosMirrorBehind and PsephosPublicationOld say if it falls behind.
 x-connector: &connector
   <<: *service
   pids_limit: 64
   healthcheck:
-    test: [CMD, python, -P, -m, psephos.healthcheck, "9700"]
+    test: [CMD, bash, /app/healthcheck.sh, "9700"]
+    interval: 9s
 
 services:
   init:
@@ -60,7 +73,7 @@ services:
     pids_limit: 32
     network_mode: none
     healthcheck: {disable: true}
-    command: [init, --validators, "3", --data-dir, /network, --dev, --containers, --observer, --gateway-port, "8003", --if-missing]
+    command: [init, --validators, "3", --gateways, "1", --data-dir, /network, --dev, --containers, --observer, --gateway-port, "8003", --if-missing]
     environment:
       PSEPHOS_EVM: "${PSEPHOS_EVM:-0}"
       PSEPHOS_PUBLISHED_GATEWAY: "${PSEPHOS_GATEWAY_PORT:-8000}"
@@ -76,6 +89,48 @@ services:
       - gateway-secrets:/network/gateway-secrets
       - mirror:/network/mirror
       - publisher:/network/publisher
+      - run:/network/run  # makes this mount point in a volume of release 1.0.0; `tools` could not
+
+  # Runs one command, for hosts without Python. It sees the network's public files and its cuts, but no key.
+  tools:
+    <<: *hardened
+    image: psephos
+    build: .  # only if there is no image yet
+    pull_policy: never
+    profiles: [tools]
+    restart: "no"
+    mem_limit: 2g
+    pids_limit: 256
+    healthcheck: {disable: true}
+    working_dir: /tools  # where `data` is a link to /network
+    # Docker makes a missing ./reports as root. So this starts as root, gives that folder to the owner of the checkout,
+    # and runs `sim` as that user, and the other commands as the image's. Neither keeps a capability.
+    user: "0:0"
+    cap_add: [CHOWN, SETUID, SETGID]
+    init: false  # as root without CAP_KILL, it could not pass Ctrl-C on
+    entrypoint:
+      - sh
+      - -ec
+      - |
+        user=10001:10001 owner=$$(stat -c %u:%g /checkout)
+        chown "$$owner" /reports 2> /dev/null || true  # some shared file systems have no owners
+        case $${1:-} in
+            sim)
+                user=$$owner
+                cd /reports
+                echo "Paths are relative to the folder reports/, beside docker-compose.yml." >&2 ;;
+            up | down | start | kill | pause | resume | logs | chaos)
+                echo "psephos: the service 'tools' cannot act on containers: see docs/COMPOSE.md, Breaking it" >&2
+                exit 1 ;;
+        esac
+        exec setpriv --reuid "$${user%:*}" --regid "$${user#*:}" --clear-groups psephos "$$@"
+      - tools
+    command: [--help]
+    volumes:
+      - network:/network:ro
+      - run:/network/run
+      - ./reports:/reports
+      - ./deploy/compose:/checkout:ro  # only to learn its owner
 
   bootnode:
     <<: *service
@@ -116,7 +171,8 @@ services:
     command: [publish, --config, /network/publisher/publish.toml, --data-dir, /network]
     mem_limit: 256m
     environment:
-      PSEPHOS_PUBLISH_METRICS: "0.0.0.0:9700"
+      <<: *not-the-mirror
+      PSEPHOS_PUBLISH_METRICS: "${PSEPHOS_PUBLISH_METRICS:-0.0.0.0:9700}"
     volumes:
       - network:/network:ro
       - publisher:/network/publisher
@@ -128,6 +184,7 @@ services:
     profiles: [mirror]
     command: [mirror, "${PSEPHOS_MIRROR_URL:-sqlite:////network/mirror/votes.db}", --data-dir, /network, --metrics, "0.0.0.0:9700"]
     mem_limit: 1g
+    environment: {}
     volumes: ["network:/network:ro", "mirror:/network/mirror"]
 
   gateway:
@@ -137,12 +194,15 @@ services:
     pids_limit: 128
     # The journal's volume is writable. The key and the master secret are in a separate, read-only volume.
     volumes: ["gateway:/network/gateway", "gateway-secrets:/network/gateway-secrets:ro"]
-    # Let the gateway listen on all of the container's interfaces without API keys. Docker publishes the gateway's port
-    # only on the host's 127.0.0.1.
     environment:
-      PSEPHOS_GATEWAY_ALLOW_ANONYMOUS: "true"
-      PSEPHOS_GATEWAY_ELECTIONS__DEMOS: "true"
-      PSEPHOS_GATEWAY_STARTED_BY: compose
+      <<: *not-the-mirror
+      PSEPHOS_GATEWAY_API_KEYS:  # also from the shell, as a CI job's secret
+      # Listen on all of the container's interfaces without API keys. Docker publishes the port only on 127.0.0.1.
+      PSEPHOS_GATEWAY_ALLOW_ANONYMOUS: "${PSEPHOS_GATEWAY_ALLOW_ANONYMOUS:-true}"
+      PSEPHOS_GATEWAY_ELECTIONS__DEMOS: "${PSEPHOS_GATEWAY_ELECTIONS__DEMOS:-true}"
+      PSEPHOS_GATEWAY_STARTED_BY: "${PSEPHOS_GATEWAY_STARTED_BY:-compose}"
+      PSEPHOS_GATEWAY_PAGES__RPC_URL: "${PSEPHOS_GATEWAY_PAGES__RPC_URL:-http://127.0.0.1:${PSEPHOS_RPC_PORT_1:-8001}}"
+      PSEPHOS_GATEWAY_PAGES__KILL_COMMAND: "${PSEPHOS_GATEWAY_PAGES__KILL_COMMAND:-COMPOSE_PROJECT_NAME=${COMPOSE_PROJECT_NAME} docker compose kill validator-2}"
     # Other containers reach the gateway at http://blockchain-service:8003. From the host, use port 8000.
     ports: ["127.0.0.1:${PSEPHOS_GATEWAY_PORT:-8000}:8003"]
     networks:

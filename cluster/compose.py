@@ -237,12 +237,12 @@ class ComposeProject(Control):
         docker("cp", "-", f"{self._container(process.name)}:{_inside(process, path)}", given=packed.getvalue())
 
     def places(self, process: Process) -> dict[str, str | None]:
-        return {
-            "data_dir": _inside(process, ""),
-            "config": _inside(process, CONFIG_FILES[process.kind]),
-            "log": f"docker compose logs {process.name}",
-            "metrics": None,
-        }
+        return places_in_container(process)
+
+    def advice_for(self, name: str) -> str:
+        if self.inspect(name).get("State", {}).get("Status") == "restarting":
+            return f"{name} ends whenever Docker starts it: {self.command_line(f'logs {name}')} shows why"
+        return super().advice_for(name)
 
     def command_line(self, words: str) -> str:
         verb, _, rest = words.partition(" ")
@@ -251,6 +251,16 @@ class ComposeProject(Control):
         return (
             f"`docker compose {VERBS[verb]} {rest}".rstrip() + "`" if verb in VERBS else f"`psephos {words} --compose`"
         )
+
+
+def places_in_container(process: Process) -> dict[str, str | None]:
+    """The result of `Control.places` for a process under compose."""
+    return {
+        "data_dir": _inside(process, ""),
+        "config": _inside(process, CONFIG_FILES[process.kind]),
+        "log": f"docker compose logs {process.name}",
+        "metrics": None,
+    }
 
 
 def _inside(process: Process, path: str) -> str:

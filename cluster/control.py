@@ -1,6 +1,7 @@
 """How commands act on the processes of a running network, whoever started them.
 
-`processes.py` does it for `psephos up`, and `compose.py` for Docker Compose. Every call blocks.
+`processes.py` does it for `psephos up`, `compose.py` for Docker Compose, and `neighbours.py` inside one of its
+containers. Every call blocks.
 """
 
 import contextlib
@@ -20,7 +21,7 @@ from serving.links import READ_EVERY_MS
 
 STOP_GRACE_S = 10.0
 
-State = Literal["running", "paused", "stopped"]
+State = Literal["running", "paused", "stopped", "not answering"]  # the last: either of the two before, or cut off
 
 
 def read_if_any(file: Path) -> bytes | None:
@@ -98,9 +99,13 @@ class Control(ABC):
         self._write_links(dump_faults(network, faults).encode() if faults else b"")
         time.sleep(READ_EVERY_MS / 1000)
 
+    def is_down(self, network: NetworkLayout) -> bool:
+        """Whether no process is known to run, or to be paused."""
+        return not any(self.state(process.name) in ("running", "paused") for process in network)
+
     def advice(self, network: NetworkLayout, processes: Iterable[Process] | None = None) -> list[str]:
         """A sentence for each of `processes` (default: all) that does not run, with the command that helps."""
-        if all(self.state(process.name) == "stopped" for process in network):
+        if self.is_down(network):
             return [f"the network is not running: {self.command_line('up')} starts it"]
         return [told for process in processes or network if (told := self.advice_for(process.name))]
 

@@ -23,7 +23,7 @@ from node import config as node_config
 from node.rpc.dev_accounts import COUNT, MNEMONIC, derive
 from node.storage.guardfile import create as create_guard
 from node.storage.leveldb import DatabaseError
-from serving.files import SHARED, make_folder, rename, write_atomically
+from serving.files import SHARED, delete, make_folder, rename, write_atomically
 from serving.keyfiles import create_key
 from serving.settings import ConfigError, load_genesis
 
@@ -88,6 +88,23 @@ def _client_key(data_dir: Path, network: NetworkLayout) -> str:
         return ""
     (data_dir / CLIENT_KEY_FILE).unlink(missing_ok=True)
     return "0x" + create_key(data_dir / CLIENT_KEY_FILE).address.hex()
+
+
+def hide_client_key(data_dir: Path, network: NetworkLayout) -> None:
+    """Move the client's key among the first gateway's secrets, since containers without keys mount `data_dir`.
+
+    It may be interrupted and repeated. Raises OSError.
+    """
+    key, settings = data_dir / CLIENT_KEY_FILE, data_dir / "client.toml"
+    if not network.containers or network.gateway is None or not key.exists():
+        return
+    place = os.path.normpath(f"{network.gateway.name}/{secrets_folder(network, network.gateway)}{CLIENT_KEY_FILE}")
+    if not (data_dir / place).with_name(KEY_FILES["gateway"]).exists():
+        return  # that folder is elsewhere, or lost
+    write_atomically(data_dir / place, key.read_bytes(), mode=0o600)
+    if settings.exists():
+        write_atomically(settings, settings.read_text().replace(f'"{CLIENT_KEY_FILE}"', f'"{place}"'))
+    delete(key)
 
 
 def _genesis(

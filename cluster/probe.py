@@ -32,6 +32,7 @@ class Health:
     ballots: int | None = None
     anchors: int | None = None
     level: int | None = None
+    concerns: tuple[str, ...] = ()  # `detail` includes them
 
 
 def _number(value: object) -> int | None:
@@ -71,6 +72,13 @@ class Prober:
             return set(self._call(self._clients[node.name], node, "poa_getValidators", 10 * TIMEOUT_S).get("next", ()))
         return set()
 
+    def validators_lost_by(self, gateway: Process) -> list[str]:
+        """The names of the validators that a gateway does not reach; empty if it does not say so in public."""
+        with suppress(httpx.HTTPError, KeyError, TypeError):
+            listed = _object(self._clients[gateway.name].get(f"{gateway.url}/api/network"))["validators"]
+            return [str(one["name"]) for one in listed if one["status"] == "unreachable"]
+        return []
+
     def _ask(self, client: httpx.Client, process: Process) -> Health:
         try:
             healthy = client.get(f"{process.url}/health")
@@ -82,8 +90,8 @@ class Prober:
             return Health(detail="no connection")
         told = _object(ready)
         detail = "" if ready.is_success else str(told.get("detail") or told.get("reason") or "not ready")
-        if isinstance(concerns := told.get("concerns"), list):
-            detail = "; ".join(dict.fromkeys(str(each) for each in (detail, *concerns) if each))
+        concerns = tuple(map(str, told["concerns"])) if isinstance(told.get("concerns"), list) else ()
+        detail = "; ".join(dict.fromkeys(each for each in (detail, *concerns) if each))
         return Health(
             healthy=healthy.is_success,
             ready=ready.is_success,
@@ -95,6 +103,7 @@ class Prober:
             ballots=_number(status.get("ballots")),
             anchors=_number(status.get("anchors")),
             level=_number(told.get("level")),
+            concerns=concerns,
         )
 
     def _call(

@@ -52,7 +52,7 @@ def status_line(network: NetworkLayout, health: Mapping[str, Health], states: Ma
     for process in network:
         state = states.get(process.name, "stopped")
         if state != "running":
-            line.append(f" · {process.name} {state}", style="red" if state == "stopped" else "yellow")
+            line.append(f" · {process.name} {state}", style="yellow" if state == "paused" else "red")
     return line
 
 

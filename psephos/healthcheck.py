@@ -3,6 +3,8 @@
 CONFIG is that process's configuration file; the default is the one in the current folder. The mirror and the publisher
 serve only metrics: for them, give that port instead. This module imports only the standard library,
 because it runs every few seconds beside each process.
+
+With `--when-ready`, it waits until the process of the current folder is ready for votes, and prints its host and port.
 """
 
 import contextlib
@@ -10,11 +12,15 @@ import http.client
 import ipaddress
 import os
 import sys
+import time
 import tomllib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 TIMEOUT_S = 3.0
+READY_WITHIN_S = 20.0
+ASK_EVERY_S = 0.2
+READY = "/ready?max_level=2"  # a gateway needs a quorum for this level; other processes ignore the parameter
 # For each configuration file: the setting for the listening address, the environment variable that overrides it, and
 # the default address.
 BINDS = {
@@ -78,10 +84,25 @@ def check(host: str, port: int, path: str = "/health") -> None:
         raise Unhealthy(f"{host}:{port} answers {path} with {status}")
 
 
+def wait_until_ready(host: str, port: int) -> None:
+    """Ask again and again, since Docker's next check would come only after a whole interval. Raises Unhealthy."""
+    deadline = time.monotonic() + READY_WITHIN_S
+    while time.monotonic() < deadline:
+        with contextlib.suppress(Unhealthy):
+            check(host, port, READY)
+            return
+        time.sleep(ASK_EVERY_S)
+    check(host, port, READY)
+
+
 def main(arguments: Sequence[str]) -> int:
     """Return 0 if the process is healthy; else print the reason and return 1."""
     try:
-        if arguments and arguments[0].isdecimal():
+        if "--when-ready" in arguments:
+            host, port = endpoint(find_config(Path.cwd()), os.environ)
+            wait_until_ready(host, port)
+            print(host, port)
+        elif arguments and arguments[0].isdecimal():
             check("127.0.0.1", int(arguments[0]), "/metrics")
         else:
             check(*endpoint(Path(arguments[0]) if arguments else find_config(Path.cwd()), os.environ))

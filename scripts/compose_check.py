@@ -5,6 +5,7 @@ All requests use the published ports, as a backend on the host would. tests/test
 
 import json
 import os
+import shutil
 import subprocess  # nosec B404 # it runs psephos
 import tempfile
 import time
@@ -16,15 +17,21 @@ from typing import Any
 
 import httpx
 
+from chain.errors import CommandError
 from cluster.compose import ComposeProject, docker
 from cluster.ports import free_ports
 from psephos.testing import command
+from scripts import compose_guide
 
 ROOT = Path(__file__).resolve().parent.parent
 VALIDATORS = ("validator-1", "validator-2", "validator-3")
 SERVICES = ("bootnode", *VALIDATORS, "gateway")
 EXTRAS = ("observer", "mirror", "publisher")
-PORTS = ("GATEWAY_PORT", "RPC_PORT_1", "RPC_PORT_2", "RPC_PORT_3", "OBSERVER_PORT", "BOOTNODE_PORT")
+# In the order of the guide's ports, from 8000 on.
+PORTS = ("GATEWAY_PORT", *(f"RPC_PORT_{n}" for n in (1, 2, 3, 4)), "OBSERVER_PORT", "GATEWAY_PORT_2", "BOOTNODE_PORT")
+FOUR = ("-f", "docker-compose.yml", "-f", "deploy/compose/four.yml")
+MIRROR_MARK = "only-for-the-mirror"  # stands for a password in the database's URL
+PROFILES = ("--profile", "observer", "--profile", "mirror", "--profile", "publish")
 UP = ("up", "--wait", "--no-build")
 WITHIN_S = 90.0
 ELECTION = 1  # the demonstration
@@ -57,6 +64,15 @@ def until(condition: Callable[[], bool], what: str) -> None:
 def compose(*words: str, given: bytes = b"") -> str:
     """Run `docker compose`, and return its standard output."""
     return docker("compose", *words, given=given).decode().strip()
+
+
+def compose_fails(*words: str) -> str:
+    """Run `docker compose`, which must fail, and return the beginning of its errors."""
+    try:
+        compose("--progress", "quiet", *words)
+    except CommandError as error:
+        return str(error)
+    raise AssertionError(f"docker compose {' '.join(words)} did not fail")
 
 
 def psephos(*words: str, code: int = 0) -> str:
@@ -109,6 +125,12 @@ def check_like_make_up(project: Project) -> None:
     until(lambda: bool(project.call("validator-2", "eth_getTransactionReceipt", sent)["contractAddress"]), "a contract")
     assert project.get("/api/trustees")["on_this_computer"]
     assert project.get("/api/network")["started_by"] == "compose"
+    for url in (project.urls["gateway"], project.urls["validator-1"]):
+        HTTP.get(f"{url}/ready", headers={"host": "host.docker.internal"}).raise_for_status()
+    assert project.get("/api/network")["developers"] == {
+        "rpc_url": project.urls["validator-1"],
+        "kill_command": f"COMPOSE_PROJECT_NAME={compose_guide.PROJECT} docker compose kill validator-2",
+    }
     client = (ROOT / "scripts/compose_client.py").read_bytes()
     compose("exec", "-T", "bootnode", "python", "-", "http://blockchain-service:8003", "4242", "3", given=client)
 
@@ -128,7 +150,9 @@ def check_hardening(project: Project) -> None:
 
 
 def check_secrets(project: Project) -> None:
-    """The gateway's key and secret are on a separate volume, and no log shows a secret."""
+    """The gateway's key and secret are on a separate volume, no log shows a secret, and the mirror keeps its URL."""
+    knowing = [name for name in ("init", *SERVICES, *EXTRAS) if MIRROR_MARK in json.dumps(project.inspect(name))]
+    assert knowing == ["mirror"], knowing
     listing = project.shell("gateway", "find /network -name '*.key' -o -name '*.secret'").split()
     assert {Path(path).parent.name for path in listing} == {"gateway-secrets"}, listing
     logs = compose("logs", "--no-color")
@@ -200,6 +224,7 @@ def check_down_and_up(project: Project) -> None:
     """The chain survives `docker compose down`, and a cut does not."""
     compose("down")
     compose(*UP)
+    assert project.get("/ready?max_level=2")["ready"], "`up --wait` has ended too early"
     project.vote()
 
 
@@ -254,39 +279,87 @@ def check_large_record(project: Project) -> None:
     assert after == before, f"restarts: {before} before, {after} now"
 
 
+def follow_guide(title: str, folder: Path = Path()) -> None:
+    """Run a section of docs/COMPOSE.md."""
+    compose_guide.run_section(title, folder, int(os.environ["PSEPHOS_GATEWAY_PORT"]))
+
+
+def check_tools(project: Project) -> None:
+    """The guide's start and faults work without Python; `tools` finds no key, and its report is the user's."""
+    follow_guide("Start")
+    project.votes += 1
+    follow_guide("Breaking it")
+    assert Path("reports/dead-proposer/report.html").stat().st_uid == os.getuid()
+    as_its_user = "run", "--rm", "-T", "--user", "10001", "--entrypoint", "find", "tools"
+    assert not compose(*as_its_user, "/network", "-name", "*.key", "-o", "-name", "*.secret", "-o", "-type", "s")
+
+
+def check_lost_volume(project: Project) -> None:
+    """The guide restores a validator; four.yml is refused on the volumes of three."""
+    follow_guide("A lost volume")
+    project.vote()
+    assert "but 4 validators and 2 gateways were asked for" in compose_fails(*FOUR, "run", "--rm", "init")
+
+
+def check_other_projects(_: Project) -> None:
+    """The guide's API key, second cluster, four validators and CI job work."""
+    follow_guide("Settings")
+    Path(".env").unlink()
+    follow_guide("A second cluster")
+    compose("down", "--volumes", "--timeout", "0")
+    follow_guide("Four validators")
+    (backend := Path("../backend")).mkdir()
+    (backend / "compose.yaml").write_text(compose_guide.blocks("yaml")["A backend's own compose file"])
+    follow_guide("A CI job", backend)
+
+
 def prepare(folder: Path) -> None:
-    """Give the project a name, ports, a working directory and a publish.toml that disturb nothing of the user's."""
+    """Work in a copy of the checkout, with a name, ports and settings that disturb nothing of the user's."""
+    in_image = [line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")]
+    for name in (*in_image, ".dockerignore", "Dockerfile", "docker-compose.yml", "deploy/compose/four.yml"):
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        if (ROOT / name).is_dir():
+            shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__"))
+        else:
+            shutil.copy(ROOT / name, folder / name)
     os.chdir(folder)
-    settings = folder / "publish.toml"
-    settings.write_text('endpoints = ["http://validator-1:8001"]\nchain_id = 7770\n')
-    settings.chmod(0o644)
-    mounted = {"services": {"publisher": {"volumes": [f"{settings}:/network/publisher/publish.toml:ro"]}}}
-    (folder / "more.yml").write_text(json.dumps(mounted))
-    files = f"{ROOT / 'docker-compose.yml'}:{folder / 'more.yml'}"
-    os.environ.update(COMPOSE_PROJECT_NAME="psephos-check", COMPOSE_FILE=files, PSEPHOS_EVM="1", PSEPHOS_MIRROR_URL="")
-    os.environ.update({f"PSEPHOS_{name}": str(port) for port, name in enumerate(PORTS, free_ports())})
+    Path("publish.toml").write_text('endpoints = ["http://validator-1:8001"]\nchain_id = 7770\n')
+    Path("publish.toml").chmod(0o644)
+    Path(".env").write_text(f"PSEPHOS_EVM=1\nPSEPHOS_MIRROR_URL=sqlite:////network/mirror/{MIRROR_MARK}.db\n")
+    for name in [name for name in os.environ if name.startswith(("PSEPHOS_", "COMPOSE_"))]:
+        del os.environ[name]
+    os.environ["COMPOSE_PROJECT_NAME"] = compose_guide.PROJECT
+    first_port = free_ports(compose_guide.SECOND_PORTS + len(PORTS))
+    os.environ.update({f"PSEPHOS_{name}": str(port) for port, name in enumerate(PORTS, first_port)})
+
+
+def remove_projects() -> None:
+    """Remove the containers and volumes of the check's project, and of those that the guide starts."""
+    for suffix in ("", "-second", "-four"):
+        name = compose_guide.PROJECT + suffix
+        compose(*FOUR, "--project-name", name, *PROFILES, "down", "--volumes", "--remove-orphans", "--timeout", "0")
 
 
 def main() -> None:
-    """Run all checks, and remove the project. A failed check raises."""
+    """Run all checks, and remove the projects. A failed check raises."""
     checks: list[Callable[[Project], None]] = [check_like_make_up, check_hardening, check_secrets, check_profiles]
-    checks += [check_crash, check_by_hand, check_down_and_up, check_plan, check_large_record]
-    profiles = "--profile", "observer", "--profile", "mirror", "--profile", "publish"
-    remove, began_s = (*profiles, "down", "--volumes", "--timeout", "0"), time.monotonic()
+    checks += [check_crash, check_by_hand, check_down_and_up, check_tools, check_lost_volume, check_plan]
+    checks += [check_large_record, check_other_projects]
+    began_s = time.monotonic()
     with tempfile.TemporaryDirectory() as folder:
-        prepare(Path(folder))
-        compose(*remove)  # what a killed run has left
+        prepare(Path(folder, "psephos"))
+        remove_projects()  # what a killed run has left
         try:
-            compose(*profiles, *UP)
+            compose(*PROFILES, *UP)
             project = Project()
             for check in checks:
                 check(project)
                 say(f"{time.monotonic() - began_s:4.0f} s ✓ {check.__doc__}")
         except Exception:
-            say(compose(*profiles, "logs", "--no-color", "--tail", "30"))
+            say(compose(*PROFILES, "logs", "--no-color", "--tail", "30"))
             raise
         finally:
-            compose(*remove)
+            remove_projects()
     say("passed")
 
 

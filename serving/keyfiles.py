@@ -57,6 +57,8 @@ def read_private(path: Path, what: str, hint: str = "", *, whole: bool = False) 
                 )
             return file.read(-1 if whole else KEYSTORE_BYTES_MAX + 1)
     except FileNotFoundError:
+        if not hint and os.path.ismount(path.parent):
+            hint = ": if its volume was lost, restore it from a backup (docs/COMPOSE.md, A lost volume)"
         raise SecretError(f"{what} {path} does not exist{hint}") from None
     except OSError as error:
         raise SecretError(f"{what} {path} cannot be read: {error.strerror}") from None

@@ -27,6 +27,10 @@ from serving.logs import Format, Level
 
 NAME_CHARACTERS_MAX = 64
 _SECRET_TABLES = frozenset(("api_keys", "headers"))  # error messages never show values from these tables
+LOST_VOLUME = (
+    "If the volume was lost, restore it from a backup (docs/COMPOSE.md, A lost volume). Under compose, "
+    "`docker compose down -v` deletes the rest of the network with all its records, and the next `up` makes a new one"
+)
 
 BLOCK_TIME_S_MAX = 3_600  # the longest fixed time between blocks that a validator may be set to
 
@@ -135,7 +139,11 @@ def load_settings(model: type[Model], path: Path) -> Model:
     try:
         document: dict[str, Any] = tomllib.loads(path.read_text(encoding="utf-8"))
     except FileNotFoundError:
-        raise ConfigError(f"there is no configuration file {path}; 'psephos init' writes one") from None
+        if os.path.ismount(path.parent):
+            raise ConfigError(f"there is no configuration file {path}. {LOST_VOLUME}") from None
+        raise ConfigError(
+            f"there is no configuration file {path}. If it was lost, restore it; 'psephos init' makes a new network"
+        ) from None
     except OSError as error:
         raise ConfigError(f"cannot read the configuration file {path}: {error.strerror}") from None
     except ValueError as error:

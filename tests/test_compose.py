@@ -1,44 +1,116 @@
 """Checks docker-compose.yml and the Dockerfile without running them; scripts/compose-check.sh runs them."""
 
+import os
 import re
+import tomllib
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml  # type: ignore[import-untyped]
 
-from cluster.network import COMMANDS, CONFIG_FILES, load
+from cluster.network import COMMANDS, CONFIG_FILES, FILE, load
 from psephos.cli import main
+from scripts import compose_guide
 from serving.settings import load_genesis
 from serving.version import VERSION
 
 ROOT = Path(__file__).resolve().parents[1]
 COMPOSE = yaml.safe_load((ROOT / "docker-compose.yml").read_text())
-SERVICES: dict[str, dict[str, Any]] = COMPOSE["services"]
+FOUR = yaml.safe_load((ROOT / "deploy/compose/four.yml").read_text().replace("!override", ""))
+THREE: dict[str, dict[str, Any]] = COMPOSE["services"]
+# With four.yml. Compose joins lists of volumes, and replaces the other values that this file has.
+SERVICES = {name: THREE.get(name, {}) | FOUR["services"].get(name, {}) for name in THREE | FOUR["services"]}
+SERVICES["init"]["volumes"] = THREE["init"]["volumes"] + FOUR["services"]["init"]["volumes"]
 OURS = {name: service for name, service in SERVICES.items() if service["image"] == "psephos"}
+ONE_OFF = {"init", "tools"}
 DOCKERFILE = (ROOT / "Dockerfile").read_text()
 
 
+def init(services: dict[str, dict[str, Any]], folder: Path) -> int:
+    """Run the command of the service `init`, and return its exit code."""
+    return main([*services["init"]["command"], "--data-dir", str(folder)])
+
+
+@pytest.mark.parametrize("services", [THREE, SERVICES], ids=["three", "four"])
 def test_init_service_creates_the_network_that_compose_expects(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    services: dict[str, dict[str, Any]],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     monkeypatch.setenv("PSEPHOS_PUBLISHED_GATEWAY", "8000")
     monkeypatch.setenv("PSEPHOS_PUBLISHED_RPC", "8001 8002")
-    arguments = list(SERVICES["init"]["command"])
-    arguments[arguments.index("/network")] = str(tmp_path)
     for _ in range(2):  # Compose runs this command at every `up`
-        assert main(arguments) == 0
+        assert init(services, tmp_path) == 0
         assert "http://127.0.0.1:8000  (page: /docs)" in capsys.readouterr().out
     network = load(tmp_path)
     assert network is not None
-    # cluster.json does not list these three services.
-    assert {process.name for process in network} == set(OURS) - {"init", "mirror", "publisher"}
+    assert {process.name for process in network} == (OURS.keys() & services.keys()) - ONE_OFF - {"mirror", "publisher"}
+    mounted = {volume.split(":")[1] for volume in services["init"]["volumes"]}
+    assert {f"/network/{path.name}" for path in tmp_path.iterdir() if path.is_dir()} <= mounted
     for process in network:
-        service = SERVICES[process.name]
+        service = services[process.name]
         config = f"/network/{process.name}/{CONFIG_FILES[process.kind]}"
         assert service["command"] == [COMMANDS[process.kind], "--config", config]
         assert [text.rsplit(":", 1)[1] for text in service["ports"]] == [str(process.port)]
     assert network.named("gateway").port == 8003
+    assert init(SERVICES if services is THREE else THREE, tmp_path) == 1
+    assert re.search(r"has \d validators and \d gateways?, but \d validators", capsys.readouterr().err)
+
+
+def test_the_shared_volume_keeps_no_secret_not_even_one_of_an_earlier_release(tmp_path: Path) -> None:
+    assert init(THREE, tmp_path) == 0
+    hidden, settings = tmp_path / "gateway-secrets/client.key", tmp_path / "client.toml"
+    key, text = hidden.read_bytes(), settings.read_text()
+    assert tomllib.loads(text)["key"] == "gateway-secrets/client.key"
+    hidden.rename(tmp_path / "client.key")  # as 1.1.0 left it
+    settings.write_text(text.replace("gateway-secrets/client.key", "client.key"))
+    assert init(THREE, tmp_path) == 0
+    assert (hidden.read_bytes(), settings.read_text()) == (key, text)
+    assert {path.name for path in tmp_path.iterdir() if path.is_file()} == {FILE, "genesis.json", "client.toml"}
+
+
+@pytest.mark.parametrize("volume", [".", "bootnode", "validator-2", "gateway", "gateway-secrets"])
+def test_a_lost_volume_gets_advice_that_fits(
+    volume: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert init(THREE, tmp_path) == 0
+    for path in filter(Path.is_file, (tmp_path / volume).iterdir()):
+        path.unlink()
+    assert init(THREE, tmp_path) == (1 if volume == "." else 0), "the other processes may go on"
+    assert "A lost volume" in "".join(capsys.readouterr())
+    if volume in THREE:
+        monkeypatch.setattr(os.path, "ismount", lambda path: path == tmp_path / volume)
+        assert main([word.replace("/network", str(tmp_path)) for word in THREE[volume]["command"]]) == 1
+        advice = capsys.readouterr().err
+        assert "A lost volume" in advice
+        assert "psephos init" not in advice
+
+
+@pytest.mark.parametrize(("added", "sibling"), [("validator-4", "validator-3"), ("gateway-2", "gateway")])
+def test_the_services_of_four_are_like_their_siblings(added: str, sibling: str) -> None:
+    for key in {*SERVICES[added], *SERVICES[sibling]} - {"command", "volumes", "ports", "networks"}:
+        assert SERVICES[added][key] == SERVICES[sibling][key], key
+
+
+@pytest.mark.parametrize("name", sorted(OURS.keys() - ONE_OFF))
+def test_settings_in_dot_env_win_but_only_the_mirror_gets_its_password(name: str) -> None:
+    service = SERVICES[name]
+    assert service["env_file"] == [{"path": "${PSEPHOS_ENV_FILE:-.env}", "required": False}]
+    withheld = set()
+    for variable, value in service["environment"].items():
+        if value == "":
+            withheld.add(variable)
+        else:
+            assert value is None or value.startswith(f"${{{variable}:-"), f"{variable} would hide the user's value"
+    assert withheld == (set() if name == "mirror" else {"PSEPHOS_MIRROR_URL", "PGPASSWORD"})
+
+
+def test_the_check_knows_every_section_of_the_guide_that_has_commands() -> None:
+    assert compose_guide.blocks("sh").keys() == compose_guide.EXPECTED.keys()
+    check = (ROOT / "scripts/compose_check.py").read_text()
+    assert set(re.findall(r'follow_guide\("(.*?)"', check)) == compose_guide.EXPECTED.keys()
 
 
 @pytest.mark.parametrize("name", sorted(SERVICES))
@@ -50,8 +122,9 @@ def test_every_service_is_locked_down(name: str) -> None:
     assert service["mem_limit"]
     assert 0 < service["pids_limit"] <= 256
     assert service["logging"]["options"]["max-size"]
-    assert service["restart"] == ("no" if name == "init" else "unless-stopped")
-    assert not {"privileged", "cap_add"} & service.keys()
+    assert service["restart"] == ("no" if name in ONE_OFF else "unless-stopped")
+    assert "privileged" not in service
+    assert service.get("cap_add") == (["CHOWN", "SETUID", "SETGID"] if name == "tools" else None)
     for port in service.get("ports", ()):
         assert port.startswith("127.0.0.1:"), f"{port} is open to other machines"
 
@@ -59,8 +132,8 @@ def test_every_service_is_locked_down(name: str) -> None:
 @pytest.mark.parametrize("name", sorted(SERVICES))
 def test_service_starts_only_what_it_needs_can_be_waited_for_and_pulls_no_psephos(name: str) -> None:
     service = SERVICES[name]
-    assert set(service.get("depends_on", ())) == ({"init"} - {name} if name in OURS else set())
-    assert service.get("healthcheck", {}).get("disable", False) == (name == "init")
+    assert set(service.get("depends_on", ())) == ({"init"} if name in OURS.keys() - ONE_OFF else set())
+    assert service.get("healthcheck", {}).get("disable", False) == (name in ONE_OFF)
     assert name not in OURS or service["pull_policy"] == ("build" if name == "init" else "never")
 
 
@@ -70,7 +143,7 @@ def test_variable_turns_on_contracts_only_for_a_new_network(
 ) -> None:
     for given, code in (("maybe", 1), (value, 0), ("1", 0)):
         monkeypatch.setenv("PSEPHOS_EVM", given)
-        assert main([*SERVICES["init"]["command"], "--data-dir", str(tmp_path)]) == code
+        assert init(THREE, tmp_path) == code
     assert (load_genesis(tmp_path / "genesis.json").evm is not None) == has_evm
     assert ("without the EVM" in capsys.readouterr().out) != has_evm
 
@@ -83,7 +156,9 @@ def test_each_volume_belongs_to_one_service() -> None:
             if isinstance(volume, str) and volume not in ("network:/network:ro", "run:/network/run"):
                 used.setdefault(volume.split(":")[0], []).append(name)
     named = {volume: names for volume, names in used.items() if not volume.startswith(".")}
-    assert set(named) == set(COMPOSE["volumes"]) - {"run"}
+    assert set(named) == {*COMPOSE["volumes"], *FOUR["volumes"]} - {"run"}
+    assert used.pop("./reports") == used.pop("./deploy/compose") == ["tools"]
+    assert not any("tools" in names for names in named.values())
     for path in used.keys() - named.keys():
         assert (ROOT / path).exists()
         assert OURS.keys().isdisjoint(used[path])
@@ -95,7 +170,7 @@ def test_each_volume_belongs_to_one_service() -> None:
 def test_image_has_this_version_and_runs_as_non_root() -> None:
     assert f'org.opencontainers.image.version="{VERSION}"' in DOCKERFILE
     assert "USER 10001:10001" in DOCKERFILE
-    assert "--require-hashes" in DOCKERFILE
+    assert "install_lock.py /tmp/requirements.lock" in DOCKERFILE
     assert "HEALTHCHECK" in DOCKERFILE
     assert DOCKERFILE.index("\nARG BASE_IMAGE=python:3.11-slim\n") < DOCKERFILE.index("\nFROM ")
     assert re.findall(r"^FROM (\S+)", DOCKERFILE, re.MULTILINE) == ["${BASE_IMAGE}"] * 2
@@ -105,6 +180,7 @@ def test_image_contains_every_package_and_nothing_else() -> None:
     rooms = {path.parent.name for path in ROOT.glob("*/__init__.py")} - {"tests", "bench"}
     assert set(re.findall(r"^COPY (\w+) /app/", DOCKERFILE, re.MULTILINE)) == rooms
     allowed = {line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")}
-    assert allowed == rooms | {"LICENSE", "pyproject.toml", "requirements.lock"}
-    for name in {process for process in OURS if process != "init"} | {"gateway-secrets"}:
+    helpers = {"requirements-installer.lock", "scripts/install_lock.py", "deploy/compose/healthcheck.sh"}
+    assert allowed == rooms | {"LICENSE", "pyproject.toml", "requirements.lock"} | helpers
+    for name in OURS.keys() - ONE_OFF | {"gateway-secrets", "gateway-2-secrets"}:
         assert re.search(rf"\b{name}\b", DOCKERFILE), f"/network/{name} is not made, so its volume would be root's"

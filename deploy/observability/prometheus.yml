@@ -10,12 +10,14 @@ scrape_configs:
   - job_name: psephos-node
     static_configs:
       - targets: ["validator-1:9700", "validator-2:9700", "validator-3:9700"]
-    # The observer is optional. With DNS discovery, an absent observer does not count as down.
+    # These are optional. With DNS discovery, an absent one does not count as down.
     dns_sd_configs:
-      - {names: [observer], type: A, port: 9700}
+      - {names: [observer, validator-4], type: A, port: 9700}
   - job_name: psephos-gateway
     static_configs:
       - targets: ["gateway:9700"]
+    dns_sd_configs:
+      - {names: [gateway-2], type: A, port: 9700}
   - job_name: psephos-beside
     dns_sd_configs:
       - {names: [publisher, mirror], type: A, port: 9700}

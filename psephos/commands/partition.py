@@ -24,7 +24,7 @@ def run(options: argparse.Namespace) -> int:
     network, table = open_target(options)
     cut = LinkFault("partition", tuple(sorted(set(options.names))))
     check_faults(network, [cut])
-    if all(table.state(process.name) == "stopped" for process in network):
+    if table.is_down(network):
         raise CommandError("; ".join(table.advice(network)))
     faults = list(dict.fromkeys([*table.link_faults(), cut]))
     table.set_link_faults(network, faults)

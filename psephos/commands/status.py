@@ -5,7 +5,7 @@ import json
 import time
 from collections.abc import Mapping
 from contextlib import closing
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
 from rich.console import Console, Group
 from rich.live import Live
@@ -86,7 +86,16 @@ def _has_quorum(network: NetworkLayout, health: Mapping[str, Health], faults: li
 
 
 def _ask(network: NetworkLayout, table: Control, prober: Prober) -> Mapping[str, Health]:
-    return prober.ask(process for process in network if table.state(process.name) != "stopped")
+    """The health of the processes that may answer. A gateway's concerns include the validators that it has lost."""
+    health = prober.ask(process for process in network if table.state(process.name) in ("running", "paused"))
+    for gateway in network.of_kind("gateway"):
+        found = health.get(gateway.name, Health())
+        if found.level in (None, 1):
+            continue
+        lost = tuple(f"it does not reach {name}" for name in prober.validators_lost_by(gateway))
+        detail = "; ".join(filter(None, (found.detail, *lost)))
+        health[gateway.name] = replace(found, detail=detail, concerns=found.concerns + lost)
+    return health
 
 
 def _watch(network: NetworkLayout, table: Control, prober: Prober, console: Console, interval_s: float) -> int:
@@ -151,12 +160,12 @@ def live_table(rows: list[Row], pace: GrowthRate) -> Table:
     best = max((height for row in rows if isinstance(height := row["height"], int)), default=0)
     for row in rows:
         name, height = str(row["name"]), row["height"]
-        style = {"running": "green" if row["ready"] else "yellow", "paused": "yellow"}.get(str(row["state"]), "red")
-        health = str(row["health"]) if row["level"] in (None, 1) else f"{row['health']}, level {row['level']}"
+        is_well = row["ready"] and row["level"] in (None, 1)
+        style = {"running": "green" if is_well else "yellow", "paused": "yellow"}.get(str(row["state"]), "red")
         behind = best - height if isinstance(height, int) else None
         numbers = [height, behind, pace.per_s(name, "height"), row["round"], row["peers"], row["mempool"]]
         numbers += [row["ballots"], pace.per_s(name, "ballots"), row["anchors"], row["pid"]]
-        table.add_row(name, Text(health, style=style), *map(_cell, numbers))
+        table.add_row(name, Text(str(row["health"]), style=style), *map(_cell, numbers))
     return table
 
 
@@ -192,6 +201,7 @@ def _row(process: Process, table: Control, health: Health) -> Row:
         told = f"unhealthy: {health.detail or 'GET /health failed'}"
     else:
         told = "ready" if health.ready else "not ready"
+        told += "" if health.level is None else f", level {health.level}"
         told += f": {health.detail}" if health.detail else ""
     return {
         "name": process.name,
@@ -209,6 +219,7 @@ def _row(process: Process, table: Control, health: Health) -> Row:
         "ballots": health.ballots,
         "anchors": health.anchors,
         "level": health.level,
+        "concerns": list(health.concerns),
         "healthy": health.healthy,
         "ready": health.ready,
         "health": told,

@@ -3,7 +3,9 @@
 import argparse
 from pathlib import Path
 
+from cluster.compose import ComposeProject
 from cluster.control import Control
+from cluster.neighbours import Neighbours, is_compose_volume
 from cluster.network import NetworkLayout, require
 from cluster.processes import ProcessTable
 
@@ -19,9 +21,11 @@ def add_target(parser: argparse.ArgumentParser) -> None:
 
 def open_target(options: argparse.Namespace) -> tuple[NetworkLayout, Control]:
     """The network, with URLs that this machine reaches, and its processes. Raises CommandError if there is none."""
-    if not options.compose:
-        return require(options.data_dir), ProcessTable(options.data_dir)
-    from cluster.compose import ComposeProject
-
-    project = ComposeProject()
-    return project.network(), project
+    if options.compose:
+        project = ComposeProject()
+        return project.network(), project
+    network = require(options.data_dir)
+    if is_compose_volume(options.data_dir):
+        neighbours = Neighbours(network)
+        return neighbours.network(), neighbours
+    return network, ProcessTable(options.data_dir)

@@ -1,5 +1,9 @@
 """The health check finds a process by its data folder, and succeeds only if that process is alive."""
 
+import itertools
+import os
+import subprocess
+import sys
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -7,14 +11,20 @@ from pathlib import Path
 
 import pytest
 
+from psephos import healthcheck
 from psephos.healthcheck import BINDS, Unhealthy, endpoint, find_config, main
+
+SCRIPT = Path(__file__).resolve().parents[2] / "deploy/compose/healthcheck.sh"
 
 
 class Answers(BaseHTTPRequestHandler):
-    """Answers /health with the server's `status` (200 by default), and any other path with 404."""
+    """Answers /health with the server's `status` (200 by default), and /ready with the next of its `readiness`."""
 
     def do_GET(self) -> None:
-        self.send_response(getattr(self.server, "status", 200) if self.path == "/health" else 404)
+        if self.path == "/ready?max_level=2":
+            self.send_response(next(self.server.readiness))  # type: ignore[attr-defined]
+        else:
+            self.send_response(getattr(self.server, "status", 200) if self.path == "/health" else 404)
         self.end_headers()
 
     def log_message(self, *_: object) -> None:
@@ -53,6 +63,30 @@ def test_healthcheck_finds_the_config_and_queries_its_process(
     monkeypatch.setenv(BINDS[name][1], "127.0.0.1:9")
     assert main([str(folder / name)]) == 1
     assert "127.0.0.1:9 does not answer" in capsys.readouterr().err
+
+
+def test_under_compose_a_process_must_get_ready_once_and_then_only_live(
+    tmp_path: Path, server: HTTPServer, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def is_healthy(argument: str = "note") -> bool:
+        return subprocess.run(["bash", SCRIPT, argument], capture_output=True, check=False).returncode == 0
+
+    (tmp_path / "gateway.toml").write_text(bind_of("gateway.toml", server.server_port))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    monkeypatch.setattr(healthcheck, "READY_WITHIN_S", 0)
+    server.readiness = itertools.repeat(503)  # type: ignore[attr-defined]
+    assert (main(["--when-ready"]), capsys.readouterr().out) == (1, "")
+
+    (tmp_path / "note").touch()  # as such a failure leaves it
+    answers = iter([503, 200])
+    server.readiness = itertools.chain(answers, itertools.repeat(503))  # type: ignore[attr-defined]
+    assert is_healthy()
+    assert list(answers) == []
+    assert is_healthy(), "a quorum that is lost later does not count"
+    assert not is_healthy(str(server.server_port)), "it has no /metrics"
+    server.status = 503  # type: ignore[attr-defined]
+    assert not is_healthy()
 
 
 def test_endpoint_is_derived_from_the_bind_address(tmp_path: Path) -> None:

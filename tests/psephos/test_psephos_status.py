@@ -52,7 +52,7 @@ def test_live_table_shows_lagging_and_stopped_processes() -> None:
             row("validator-1", height=30, round=0, peers=2, mempool=4, ballots=7, anchors=1, pid=11),
             row("validator-2", height=21, pid=12),
             row("validator-3", state="stopped", health="stopped", ready=False),
-            row("gateway", level=3, pid=13),
+            row("gateway", level=3, health="ready, level 3", pid=13),
         ],
         pace,
     )

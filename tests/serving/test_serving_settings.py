@@ -120,7 +120,7 @@ def test_configuration_errors_never_quote_api_keys(tmp_path: Path) -> None:
 
 
 def test_unreadable_configuration_file_is_reported(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match=r"no configuration file .*none\.toml; 'psephos init' writes one"):
+    with pytest.raises(ConfigError, match=r"no configuration file .*none\.toml\. If it was lost, restore it"):
         load_settings(Example, tmp_path / "none.toml")
     with pytest.raises(ConfigError, match=r"cannot read .*: Is a directory"):
         load_settings(Example, tmp_path)

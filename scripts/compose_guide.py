@@ -1,0 +1,54 @@
+"""Runs the commands of docs/COMPOSE.md as they are written, but with other ports and names of projects."""
+
+import re
+import subprocess  # nosec B404 # it runs the guide's commands
+from pathlib import Path
+
+GUIDE = Path(__file__).resolve().parent.parent / "docs/COMPOSE.md"
+PROJECT = "psephos-check"
+SECOND_PORTS = 10  # the guide's ports from 9000 on become those that begin this far above the first
+CONFIRMED = '"status":"confirmed"'
+# For each section with commands: regular expressions that their output must match.
+EXPECTED = {
+    "Start": (CONFIRMED, r"validator-3 .* ready", r"gateway .* ready, level [12]"),
+    "Settings": ('"status":401', CONFIRMED),
+    "A CI job": (r"127\.0\.0\.1:[1-9]", CONFIRMED),
+    "A second cluster": ('"ready":true',),
+    "Four validators": (CONFIRMED,),
+    "Breaking it": (
+        r"validator-2 .* not answering",
+        "it does not reach validator-2",
+        "a partition cuts validator-3 off",
+        "sends COMMIT",
+        "no link is cut",
+        "reports/dead-proposer/report.html",
+    ),
+    "A lost volume": (f"{PROJECT}_validator-2",),
+}
+
+
+def blocks(language: str) -> dict[str, str]:
+    """The guide's code in this language, by the title of its section."""
+    found = {}
+    for section in GUIDE.read_text().split("\n## "):
+        if code := re.findall(rf"^```{language}\n(.*?)^```$", section, re.MULTILINE | re.DOTALL):
+            found[section.partition("\n")[0]] = "".join(code)
+    return found
+
+
+def run_section(title: str, folder: Path, first_port: int) -> None:
+    """Run a section's commands in one shell, in `folder`. Raises AssertionError on a failure, or on wrong output.
+
+    The host's port 8000 becomes `first_port`, and so on.
+    """
+    script = blocks("sh")[title]
+    script = re.sub(r"(?<=127\.0\.0\.1:)800(\d)\b", lambda port: str(first_port + int(port[1])), script)
+    script = re.sub(r"\b900(\d)\b", lambda port: str(first_port + SECOND_PORTS + int(port[1])), script)
+    script = script.replace("COMPOSE_PROJECT_NAME=", f"COMPOSE_PROJECT_NAME={PROJECT}-")
+    script = script.replace(" psephos_", f" {PROJECT}_")
+    done = subprocess.run(  # nosec B603, B607 # the commands of our own document
+        ["bash", "-ec", script], cwd=folder, input="", capture_output=True, text=True, timeout=900, check=False
+    )
+    assert done.returncode == 0, f"{title}: {done.stdout}{done.stderr}"
+    for pattern in EXPECTED[title]:
+        assert re.search(pattern, done.stdout), f"{title} does not print {pattern}: {done.stdout}"
