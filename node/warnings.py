@@ -9,6 +9,7 @@ from pathlib import Path
 
 from chain.finality import quorum
 from node.consensus.events import EngineStatus
+from serving.shell import shell_word
 
 log = logging.getLogger(__name__)
 
@@ -61,13 +62,14 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
     elif status.is_resuming and absent:
         advice = (
             f"This validator was resumed, and waits for {absent}, which may have newer blocks. If that is gone for "
-            f"good, stop this validator, and run `psephos guard resume {folder} --above {status.height - 1} --yes`"
+            f"good, stop this validator, and run `psephos guard resume {shell_word(folder)} "
+            f"--above {status.height - 1} --yes`"
         )
     else:
         advice = (
             f"{f'Start {absent}. If that does not help, stop' if absent else 'Stop'} all validators, run "
-            f"`psephos guard resume {folder if own in status.blocking else 'FOLDER'} --yes` on each one that lost its "
-            "guard, and start them all again"
+            f"`psephos guard resume {shell_word(folder if own in status.blocking else 'FOLDER')} --yes` on each one "
+            "that lost its guard, and start them all again"
         )
     return f"{problem}. {advice} (docs/OPERATIONS.md, Restoring a whole network)"
 
@@ -75,9 +77,9 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
 def fork_advice(folder: Path) -> str:
     """Say what to do about a fork that the node in `folder` has seen."""
     return (
-        f"This node keeps its chain. Stop it, and acknowledge the fork with `psephos rewind {folder} --yes`. If a "
-        f"quorum has the other block, first save this chain with `psephos export --data-dir {folder} --out "
-        "lost.jsonl`, and then move chain/ and the guard away"
+        f"This node keeps its chain. Stop it, and acknowledge the fork with "
+        f"`psephos rewind {shell_word(folder)} --yes`. If a quorum has the other block, first save this chain with "
+        f"`psephos export --data-dir {shell_word(folder)} --out lost.jsonl`, and then move chain/ and the guard away"
     )
 
 

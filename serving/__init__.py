@@ -9,7 +9,7 @@ A process uses it in this order:
   `fairness` keeps one caller from taking everything.
 - **Working.** `tasks` and `workers` run things in the background, and `files` and `frames` write durably.
   `histogram` and `metrics` measure. `forks` names and remembers forks. `links` describes cuts for experiments.
-  `cells` keeps formulas out of CSV files.
+  `cells` keeps formulas out of CSV files, and `shell` quotes values in suggested commands.
 - **Asking others.** `fetching` bounds the size of another server's answer, and `documents` the work of parsing JSON.
   `authorities` says whose certificates HTTPS clients trust.
 - **Stopping.** `stopping` turns a signal into a server's orderly end, and `interrupts` into a command's. `outputs`

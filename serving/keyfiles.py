@@ -25,6 +25,7 @@ from serving.keystore import (
     parse_keystore,
     parse_password,
 )
+from serving.shell import shell_word
 
 log = logging.getLogger(__name__)
 
@@ -50,7 +51,9 @@ def read_private(path: Path, what: str, hint: str = "", *, whole: bool = False) 
             status = os.fstat(descriptor)
             mode = stat.S_IMODE(status.st_mode)
             if mode & 0o007 or (mode & 0o070 and not _is_own_group(status.st_gid)):
-                raise SecretError(f"{what} {path} is open to others: mode {mode:04o}, not 0600; run: chmod 600 {path}")
+                raise SecretError(
+                    f"{what} {path} is open to others: mode {mode:04o}, not 0600; run: chmod 600 {shell_word(path)}"
+                )
             if mode & 0o070:
                 log.warning(
                     "%s %s has mode %04o, not 0600; accepted, since no other user is in its group", what, path, mode

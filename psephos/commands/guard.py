@@ -15,6 +15,7 @@ from psephos.helpers.options import add_stopped_node, config_file
 from psephos.helpers.output import Document, add_json, result
 from serving.keyfiles import load_key
 from serving.settings import load_genesis
+from serving.shell import shell_word
 
 _RISK = """\
 If the guard is lost, there is no record of what this validator has signed. So it could sign two different messages for
@@ -76,12 +77,14 @@ def _show_guard(path: Path, domain: Domain, address: bytes, folder: Path) -> Doc
     if state.lost:
         print(
             f"  LOST: signs nothing until other validators report a safe height. "
-            f"If they cannot, see `psephos guard resume {folder}`"
+            f"If they cannot, see `psephos guard resume {shell_word(folder)}`"
         )
     elif state.resumption is not None:
         print("  resumed: signs once it has heard from the other validators, and has caught up with them")
     elif not state.has_recovered:
-        print(f"  has not signed since it was lost. If the chain stands, see `psephos guard resume {folder}`")
+        print(
+            f"  has not signed since it was lost. If the chain stands, see `psephos guard resume {shell_word(folder)}`"
+        )
     if state.floor:
         print(f"  signs nothing at or below height {state.floor}")
     if state.overridden is not None:

@@ -17,6 +17,7 @@ from psephos.helpers.options import add_stopped_node, config_file
 from psephos.helpers.output import Document, add_json, result
 from serving.files import write_atomically
 from serving.settings import load_genesis
+from serving.shell import shell_word
 
 _FORK = """\
 Use an override only if the quorum is PERMANENTLY lost. If the replaced validators are merely offline, they may finalise
@@ -83,7 +84,10 @@ def _make_override(options: argparse.Namespace) -> Override:
     made = Override(ledger.domain, ledger.head.number, ledger.head.hash, validators)
     print(_FORK)
     write_atomically(options.out, override_text(made))
-    print(f"each validator named in {options.out} must now run: psephos override sign {options.out} --key node.key")
+    print(
+        f"each validator named in {options.out} must now run: "
+        f"psephos override sign {shell_word(options.out)} --key node.key"
+    )
     return made
 
 

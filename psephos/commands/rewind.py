@@ -25,6 +25,7 @@ from psephos.helpers.output import add_json, result
 from serving.forks import Forks
 from serving.keyfiles import load_key
 from serving.settings import load_settings
+from serving.shell import shell_word
 
 EXAMPLES = ("psephos rewind data/gateway", "psephos rewind data/gateway --yes")
 WARNING = (
@@ -75,7 +76,7 @@ def run(options: argparse.Namespace) -> int:
         elif options.yes:
             print(f"✓ {'rewound' if loss.blocks else 'the fork is acknowledged'}: start the process again")
         else:
-            print(f"Nothing was changed. To accept this, run: psephos rewind {options.folder} --yes")
+            print(f"Nothing was changed. To accept this, run: psephos rewind {shell_word(options.folder)} --yes")
     return 0
 
 
@@ -144,7 +145,8 @@ def _node(path: Path, options: argparse.Namespace) -> RewindResult:
     if loss.forks:
         print(
             "This command never changes a node's chain. If the node is on the losing side, export its chain with "
-            f"`psephos export --data-dir {path.parent} --out FILE`, and only then move chain/ and the guard away."
+            f"`psephos export --data-dir {shell_word(path.parent)} --out FILE`, "
+            "and only then move chain/ and the guard away."
         )
     return RewindResult(loss)
 

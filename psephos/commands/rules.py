@@ -11,7 +11,7 @@ from chain.finality import quorum
 from chain.rules import NEWEST
 from psephos.helpers.governance import describe_upgrade, read_proposals, show_proposal, vote, voting_keys
 from psephos.helpers.nodeclient import NodeClient, find_node
-from psephos.helpers.options import add_key_options, add_node_options
+from psephos.helpers.options import add_key_options, add_node_options, same_network
 from psephos.helpers.output import Document, add_json, result
 
 # By default, new rules take effect this many blocks after the proposal. That delay is a matter of seconds under load,
@@ -46,7 +46,7 @@ def run(options: argparse.Namespace) -> int:
     with closing(find_node(options.data_dir, options.rpc)) as node, result(options) as document:
         network = _Network(node)
         if options.action == "show":
-            document |= _show(node, network)
+            document |= _show(options, node, network)
         else:
             change = _propose(options, node, network) if options.action == "propose" else _withdraw(network)
             vote(node, voting_keys(options, network.validators), change)
@@ -82,14 +82,14 @@ class _Network:
         return f"{name}  ready"
 
 
-def _show(node: NodeClient, network: _Network) -> Document:
+def _show(options: argparse.Namespace, node: NodeClient, network: _Network) -> Document:
     wanted = network.decided.version if network.decided else max(NEWEST, network.version)
     print(f"version {network.version} of the rules is in force")
     if network.decided:
         left = max(network.decided.height - network.height, 0)
         print(f"version {wanted} is decided, and takes effect at height {network.decided.height} (in {left} blocks)")
     elif wanted > network.version:
-        print(f"version {wanted} can be proposed: psephos rules propose")
+        print(f"version {wanted} can be proposed: psephos rules propose{same_network(options)}")
     for address in network.validators:
         print(f"  {network.describe(address, wanted)}")
     return {

@@ -22,6 +22,7 @@ from psephos.helpers.nodeclient import NodeClient
 from psephos.helpers.output import Document, add_json, result
 from serving.files import make_folder, write_atomically
 from serving.keyfiles import describe_key
+from serving.shell import shell_word
 
 FOLDER = Path("trustee")
 COPIED = ("genesis.json", CONFIG_FILES["observer"], KEY_FILES["observer"])
@@ -74,8 +75,11 @@ def _init(options: argparse.Namespace) -> int:
     write_atomically(folder / CONFIG_FILES["observer"], render(network, me, is_trustee=True))
     print(f"{folder} is ready. Give the validators' operators this address, over a channel that you trust:")
     print(f"\n  {address}\n")
-    print(f"Then start the node, and leave it running: psephos node --config {folder / CONFIG_FILES['observer']}")
-    print(f"To see its state: psephos trustee status --folder {folder}")
+    print(
+        "Then start the node, and leave it running: "
+        f"psephos node --config {shell_word(folder / CONFIG_FILES['observer'])}"
+    )
+    print(f"To see its state: psephos trustee status --folder {shell_word(folder)}")
     return 0
 
 
@@ -99,7 +103,7 @@ def _status(options: argparse.Namespace, document: Document) -> int:
             height = int(node.ask("eth_blockNumber"), 16)
         except CommandError:
             print("✗ The trustee's node does not answer. If it was just started, wait a moment; otherwise start it:")
-            print(f"  psephos node --config {options.folder / CONFIG_FILES['observer']}")
+            print(f"  psephos node --config {shell_word(options.folder / CONFIG_FILES['observer'])}")
             return 1
         if behind := node.ask("eth_syncing"):
             print(f"  The node is catching up: {height} of {int(behind['highestBlock'], 16)} blocks.")
@@ -133,7 +137,10 @@ def _print_shares(keys: list[int], in_force: CeremonyStatus | None, folder: Path
         use = "new elections" if in_force is not None and number == in_force.number else "elections not yet counted"
         print(f"✓ This trustee has its share of key {number}, for {use}.")
     if keys:
-        print(f"  Back up after each new key: psephos trustee backup --folder {folder} --out /media/stick/trustee")
+        print(
+            "  Back up after each new key: "
+            f"psephos trustee backup --folder {shell_word(folder)} --out /media/stick/trustee"
+        )
         print("  Destroy backups that hold only shares of older keys.")
         print("  A thief who collects enough of those shares can decrypt the ballots of past elections.")
 
@@ -160,7 +167,7 @@ def _backup(options: argparse.Namespace) -> int:
     except OSError as error:
         raise CommandError(f"{out} cannot be written: {error.strerror}") from None
     print(f"✓ {out} holds this trustee's share of key {', '.join(map(str, kept.shares))}. Keep the backup locked away")
-    print(f"  Test the backup: psephos trustee rehearse --folder {out} --rpc http://…")
+    print(f"  Test the backup: psephos trustee rehearse --folder {shell_word(out)} --rpc http://…")
     print("  If this computer is lost, copy the backup to a new computer and start the node there.")
     print("  Never run the old node and the new node at the same time.")
     return 0

@@ -7,6 +7,7 @@ from pathlib import Path
 from chain.errors import CommandError
 from cluster.compose import ROOT, VERBS, ComposeProject
 from cluster.network import NetworkLayout
+from serving.shell import shell_word
 
 
 def advice_without_network(options: argparse.Namespace) -> str:
@@ -27,7 +28,7 @@ def advice_without_network(options: argparse.Namespace) -> str:
         except CommandError:
             pass  # no Docker, or no project
     remote = f". For a network that runs elsewhere, give {ways}" if ways else ""
-    return f"{missing} yet: `psephos up --data-dir {options.data_dir}` makes one{remote}"
+    return f"{missing} yet: `psephos up --data-dir {shell_word(options.data_dir)}` makes one{remote}"
 
 
 def _under_compose(options: argparse.Namespace, project: ComposeProject, network: NetworkLayout) -> str:

@@ -3,12 +3,23 @@
 import argparse
 from pathlib import Path
 
+from serving.shell import shell_word
+
 
 def add_data_dir(parser: argparse.ArgumentParser) -> None:
     """Add --data-dir."""
     parser.add_argument(
         "--data-dir", type=Path, default=Path("data"), metavar="D", help="the network's folder (default: ./data)"
     )
+
+
+def same_network(options: argparse.Namespace) -> str:
+    """The given options that name the network, to append to a suggested command. Each has a blank before it."""
+    words = ""
+    for name in ("data_dir", "gateway", "rpc", "api_key_file"):
+        if (value := getattr(options, name, None)) and value != Path("data"):
+            words += f" --{name.replace('_', '-')} {shell_word(value)}"
+    return words
 
 
 def add_process_name(parser: argparse.ArgumentParser) -> None:

@@ -13,7 +13,7 @@ from chain.rules import NEWEST, rules
 from light.checking.strictjson import loads
 from psephos.commands.election.times import WHEN, date_text, parse_time
 from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
-from psephos.helpers.options import add_data_dir
+from psephos.helpers.options import add_data_dir, same_network
 from psephos.helpers.output import printable
 
 _TYPES = {method: type_ for type_, methods in rules(NEWEST).methods.items() for method in methods if method}
@@ -69,7 +69,8 @@ def run(options: argparse.Namespace) -> int:
         print(f"  Its opening: {date_text(made['opens_at'])}")
     print(f"  Its end: {date_text(made['closes_at'])}")
     if made["credentials"] == "codes":
-        print(f"  Its voters need codes: psephos election codes {id_} --count 100 --out slips.csv --table table.csv")
+        words = f"{id_} --count 100 --out slips.csv --table table.csv{same_network(options)}"
+        print(f"  Its voters need codes: psephos election codes {words}")
     if made["kinds"] in ("open", "both"):
         print("  Its ballots are open: everybody can read them.")
     if made["kinds"] == "secret" and any("method" in question for question in made["questions"]):
