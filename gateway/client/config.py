@@ -1,8 +1,10 @@
 """Finds and reads client.toml, the configuration of the client library."""
 
+import difflib
+import logging
 import os
 import tomllib
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +12,10 @@ from gateway.config import ElectionsConfig
 from light.following.pool import DEFAULT_VALIDATORS, ValidatorNode
 from serving.settings import ConfigError
 
+log = logging.getLogger(__name__)
+
 CONFIG_VARIABLE = "PSEPHOS_CLIENT_CONFIG"
+_KEYS_FOR_OTHERS = ("chain_id", "genesis_hash", "gateway_url", "rpc_urls")  # `psephos up` writes these too
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +38,7 @@ def load_client_config(path: Path | None = None) -> ClientConfig:
     found = path or _find_config()
     try:
         document: dict[str, Any] = tomllib.loads(found.read_text(encoding="utf-8"))
+        _warn_of_unknown_keys(found, document)
         folder = found.resolve().parent
         validators = tuple(
             ValidatorNode(one["node_id"], one["rpc_url"], one.get("p2p_url", "")) for one in document["validators"]
@@ -52,6 +58,13 @@ def load_client_config(path: Path | None = None) -> ClientConfig:
         raise ConfigError(f"client configuration {found}: {error} is missing; `make up` writes a full file") from None
     except (ValueError, TypeError) as error:
         raise ConfigError(f"client configuration {found}: {error}") from None
+
+
+def _warn_of_unknown_keys(path: Path, document: dict[str, Any]) -> None:
+    known = [*(setting.name for setting in fields(ClientConfig)), *_KEYS_FOR_OTHERS]
+    for key in document.keys() - known:
+        (nearest,) = difflib.get_close_matches(key, known, n=1, cutoff=0)
+        log.warning("client configuration %s: the key %r is unknown. Did you mean %s?", path, key, nearest)
 
 
 def _find_config() -> Path:

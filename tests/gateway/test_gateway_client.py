@@ -336,6 +336,15 @@ async def test_process_shares_one_global_client(network: Network, monkeypatch: p
         library.get_blockchain_client_sync()
 
 
+def test_only_a_misspelt_key_of_client_toml_gets_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    create(tmp_path, local_network(1, Ports(), chain_id=7770, dev=True, block_interval_ms=100))
+    file = tmp_path / "client.toml"
+    file.write_text('key_pasword_file = "s3cret"\n' + file.read_text())
+    library.load_client_config(file)
+    (warning,) = caplog.messages
+    assert warning.endswith("the key 'key_pasword_file' is unknown. Did you mean key_password_file?")
+
+
 def test_a_dev_network_writes_all_that_a_client_needs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     made = create(tmp_path / "data", local_network(3, Ports(), chain_id=7770, dev=True, block_interval_ms=100))
     monkeypatch.delenv(library.CONFIG_VARIABLE, raising=False)
