@@ -14,9 +14,11 @@ needs it too: `psephos init`, `genesis` and `trustee` write their folders with i
 Begin with `network.py`, which says which processes a network has, and on which ports. `creation.py` and `configs.py`
 write their keys, genesis and configuration files. `processes.py` starts, finds and signals them, `probe.py` asks how
 they are, and `supervisor.py` watches them for `psephos up`. `links.py` cuts and delays the links between nodes.
+`ownership.py` tells a network's own folder from a copy.
 `compose.py` acts on containers instead of processes, behind the same interface: `control.py`.
 `neighbours.py` does the part of that which is possible from inside a container.
 
-`view.py`, `welcome.py` and `terminal.py` draw what `up` and `status` show. `ports.py` finds free ports, and `lan.py`
-this machine's address in the local network.
+`view.py`, `welcome.py` and `terminal.py` draw what `up` and `status` show, and `console.py` makes every command's
+console. `ports.py` finds free ports and the holders of others, and `lan.py` this machine's
+address in the local network.
 """

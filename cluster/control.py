@@ -90,6 +90,9 @@ class Control(ABC):
     def command_line(self, words: str) -> str:
         """The command that does `psephos WORDS` to this network, in backquotes, to show to the user."""
 
+    def check_original(self, network: NetworkLayout) -> None:  # noqa: B027 - only a folder can be a copy
+        """Raise CommandError if this is a stopped copy of a running network, whose ports lead to the original."""
+
     def link_faults(self) -> list[LinkFault]:
         """The partitions and delays that are in force. Raises CommandError."""
         return [] if (text := self._read_links()) is None else parse_faults(text)

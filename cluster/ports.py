@@ -1,9 +1,12 @@
-"""Finds free ports for a network on this machine."""
+"""Finds free ports for a network on this machine, and the processes that hold the others."""
 
 import contextlib
+import os
 import random
 import socket
+import subprocess  # nosec B404 # for lsof
 from collections.abc import Collection, Iterator
+from pathlib import Path
 
 from chain.errors import CommandError
 from cluster.network import LOCAL, Ports
@@ -11,6 +14,7 @@ from cluster.network import LOCAL, Ports
 BLOCK = 20  # ports: enough for the largest network
 # Below the ports that the system gives to outgoing connections, which could take that of a killed process.
 FIRST_PORTS = range(10_000, 30_000, BLOCK)
+LISTENING = "0A"  # a socket's state in /proc/net/tcp
 
 
 def port_is_free(bind: str, port: int) -> bool:
@@ -50,3 +54,38 @@ def free_ports(count: int = BLOCK) -> int:
     """The first of `count` consecutive free ports."""
     with reserved_ports(count) as ports:
         return ports.gateway
+
+
+def listeners(port: int) -> list[int]:
+    """The pids of the processes that listen on a TCP port. Empty if the system hides them, as it may other users'."""
+    if not Path("/proc/net/tcp").exists():
+        return _listeners_by_lsof(port)
+    sockets = set()
+    for table in Path("/proc/net").glob("tcp*"):
+        for line in table.read_text().splitlines()[1:]:
+            _, local, _, state, *_, inode = line.split()[:10]
+            if state == LISTENING and int(local.rpartition(":")[2], 16) == port:
+                sockets.add(f"socket:[{inode}]")
+    pids = sorted(int(name) for name in os.listdir("/proc") if name.isdecimal())
+    return [pid for pid in pids if not sockets.isdisjoint(_open_files(pid))]
+
+
+def _open_files(pid: int) -> Iterator[str]:
+    with contextlib.suppress(OSError):  # the process has ended, or is another user's
+        for link in Path(f"/proc/{pid}/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                yield os.readlink(link)
+
+
+def _listeners_by_lsof(port: int) -> list[int]:
+    words = ["lsof", "-t", "-n", "-P", f"-iTCP:{port}", "-sTCP:LISTEN"]
+    try:
+        found = subprocess.run(words, capture_output=True, text=True, check=False, timeout=10)  # nosec B603 # no shell
+    except (OSError, subprocess.TimeoutExpired):
+        return []
+    return sorted(map(int, found.stdout.split()))
+
+
+def describe_pids(pids: Collection[int]) -> str:
+    """Words like " (pid 7)" or " (pids 7, 9)" to append to a subject; empty without pids."""
+    return f" (pid{'s' if len(pids) > 1 else ''} {', '.join(map(str, pids))})" if pids else ""

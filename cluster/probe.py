@@ -2,7 +2,7 @@
 
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -11,9 +11,12 @@ from typing import Any
 import httpx
 
 from chain.errors import CommandError
-from cluster.network import NODES, Process
+from chain.finality import quorum
+from cluster.links import LinkFault
+from cluster.network import NODES, NetworkLayout, Process
 from cluster.processes import POLL_S, ProcessTable
 from serving.authorities import HTTPS
+from serving.links import delay_ms
 
 TIMEOUT_S = 1.0
 
@@ -112,6 +115,24 @@ class Prober:
         call = {"jsonrpc": "2.0", "id": 1, "method": method, "params": []}
         result = _object(client.post(process.url, json=call, timeout=timeout_s)).get("result")
         return result if isinstance(result, dict) else {}
+
+
+def can_sign(network: NetworkLayout, health: Mapping[str, Health], faults: list[LinkFault]) -> bool:
+    """Whether a quorum of the validators is ready. Votes may have changed them, so a ready node names them.
+
+    A ready node has reached a quorum, but needs seconds to notice a pause or a cut. So it speaks only for the
+    validators that are not in this data directory.
+    """
+    nodes = network.of_kind(*NODES)
+    ready = [node for node in nodes if health.get(node.name, Health()).ready]
+    absent = {node.address for node in nodes if node not in ready}
+    with closing(Prober()) as prober:
+        for node in ready:
+            cut_off = {other.address for other in nodes if delay_ms(faults, node.name, other.name) is None}
+            validators = prober.validators(node)
+            if validators and len(validators - absent - cut_off) >= quorum(len(validators)):
+                return True
+    return False
 
 
 def wait_for_start(

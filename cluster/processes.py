@@ -1,18 +1,20 @@
 """Starts, finds, signals and stops a network's processes, from any terminal, even after their parent has crashed.
 
-The file run/<name>.json records the pid and the start time of each started process. The start time reveals whether the
-pid has since been reused. Each process has its own session, so that Ctrl-C in a terminal does not reach it.
+The file run/<name>.json records the pid, the start time and the data directory of each started process. The start time
+reveals whether the pid has since been reused, and the directory whether this file is only a copy.
+Each process has its own session, so that Ctrl-C in a terminal does not reach it.
 """
 
 import contextlib
 import json
+import logging
 import os
 import shlex
 import signal
 import subprocess  # nosec B404 # this module starts processes
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
@@ -20,8 +22,12 @@ from chain.errors import CommandError
 from cluster.control import STOP_GRACE_S, Control, State, read_if_any
 from cluster.links import FILE as LINKS
 from cluster.network import COMMANDS, CONFIG_FILES, LOCAL, NetworkLayout, Process, ProcessKind
-from cluster.ports import port_is_free
+from cluster.ownership import Home, is_locked, was_started_for, works_in
+from cluster.ports import describe_pids, listeners, port_is_free
 from serving.files import SHARED, delete, make_folder, write_atomically
+from serving.shell import shell_word
+
+log = logging.getLogger(__name__)
 
 ROOT = Path(__file__).resolve().parent.parent
 LOG_BYTES_MAX = 64 << 20
@@ -29,8 +35,13 @@ KILLED_WITHIN_S = 10.0
 POLL_S = 0.05
 STOP_ORDER: tuple[ProcessKind, ...] = ("gateway", "observer", "validator", "bootnode")
 SUPERVISOR = "supervisor"  # the name under which `psephos up` records itself
+SUPERVISOR_LOCK = "lock"  # the file in run/ that it holds
 # This file, in a gateway's folder, holds the environment variables that make the gateway reachable from the LAN.
 ENVIRONMENT_FILE = "lan.json"
+# `psephos.testing` sets this variable to a token. Commands that have it stop only what was started with the same token.
+STARTER_VARIABLE = "PSEPHOS_STARTER"
+# This program runs its arguments once it has read a byte. So no process runs unrecorded, whenever its starter dies.
+_GATE = (sys.executable, "-I", "-S", "-c", "import os, sys; os.read(0, 1) and os.execvp(sys.argv[1], sys.argv[1:])")
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +50,19 @@ class ProcessIdentity:
 
     pid: int
     started: str
+
+
+@dataclass(frozen=True, slots=True)
+class RunFile:
+    """The content of run/<name>.json. Releases up to 1.1.0 wrote only the identity.
+
+    `starter` is the value of STARTER_VARIABLE. `variables` has the names of the environment variables with settings.
+    """
+
+    identity: ProcessIdentity
+    home: Home | None = None
+    starter: str = ""
+    variables: tuple[str, ...] = ()
 
 
 def _stat(pid: int) -> tuple[str, str] | None:
@@ -63,7 +87,7 @@ def _stat_by_ps(pid: int) -> tuple[str, str] | None:
 
 def ask_ps(pid: int, *columns: str) -> str:
     """These columns of `ps` for one process, without headings; empty if the process does not exist."""
-    words = ["ps", *(word for column in columns for word in ("-o", f"{column}=")), "-p", str(pid)]
+    words = ["ps", "-ww", *(word for column in columns for word in ("-o", f"{column}=")), "-p", str(pid)]
     plain = {**os.environ, "LC_ALL": "C", "TZ": "UTC"}  # a start time must read the same in every terminal
     found = subprocess.run(words, capture_output=True, text=True, check=False, env=plain)  # nosec B603 # no shell
     return found.stdout.strip()
@@ -103,6 +127,12 @@ def environment(folder: Path) -> dict[str, str]:
     return found
 
 
+def setting_variables(process: Process) -> list[str]:
+    """The names of this environment's variables that would override settings of the process."""
+    prefix = f"PSEPHOS_{COMMANDS[process.kind].upper()}_"
+    return sorted(name for name in os.environ if name.upper().startswith(prefix))
+
+
 class ProcessTable(Control):
     """The processes of one data directory."""
 
@@ -111,6 +141,23 @@ class ProcessTable(Control):
         self.environment: dict[str, str] = {}
         """Extra environment variables for processes started from now on. They also inherit the current environment."""
         self._children: dict[int, subprocess.Popen[bytes]] = {}
+        self._starter = os.environ.get(STARTER_VARIABLE, "")
+        self._locked_home: Home | None = None
+        self._seen: dict[str, RunFile | None] = {}
+
+    @contextlib.contextmanager
+    def locked(self, name: str, refusal: str) -> Iterator[None]:
+        """Like `Control.locked`. If the directory is moved or deleted meanwhile, this table keeps its processes."""
+        with super().locked(name, refusal):
+            self._locked_home = Home.of(self.data_dir)
+            try:
+                yield
+            finally:
+                self._locked_home = None
+
+    def _has_lost_folder(self) -> bool:
+        """Whether the locked directory has gone. Another network may have its path now, and must be left alone."""
+        return self._locked_home is not None and not self._locked_home.is_at(self.data_dir)
 
     def folder(self, process: Process) -> Path:
         """The folder that holds everything the process owns."""
@@ -139,12 +186,27 @@ class ProcessTable(Control):
         return read_if_any(self.data_dir / LINKS)
 
     def _write_links(self, content: bytes) -> None:
+        if self._has_lost_folder():
+            return
         path = self.data_dir / LINKS
+        if content != (read_if_any(path) or b""):
+            self._check_not_moved()
         if content:
             make_folder(path.parent, mode=SHARED)
             write_atomically(path, content)
         else:
             delete(path)
+
+    def _check_not_moved(self) -> None:
+        for file in (self.data_dir / "run").glob("*.json"):
+            found = self._own_run_file(file.stem)
+            if found is None or found.home is None or file.stem == SUPERVISOR or not self.alive(file.stem):
+                continue
+            if not found.home.is_at(Path(found.home.path)):
+                raise CommandError(
+                    f"the network was started in {found.home.path}, and its nodes look for cuts only there: "
+                    f"restart it with {self.command_line('down')} and {self.command_line('up')}"
+                )
 
     def replace_folder(self, process: Process, path: str, files: Mapping[str, bytes]) -> None:
         for file in (self.folder(process) / path).iterdir():
@@ -152,13 +214,60 @@ class ProcessTable(Control):
         for name, content in files.items():
             write_atomically(self.folder(process) / path / name, content, mode=0o600)
 
-    def recorded(self, name: str) -> ProcessIdentity | None:
-        """The process last started under this name, even if it has ended."""
+    def _read_run_file(self, name: str) -> RunFile | None:
         try:
             document = json.loads(self._run_file(name).read_text())
-            return ProcessIdentity(int(document["pid"]), str(document["started"]))
+            return RunFile(
+                ProcessIdentity(int(document["pid"]), str(document["started"])),
+                Home(**document["home"]) if "home" in document else None,
+                document.get("starter", ""),
+                tuple(document.get("variables", ())),
+            )
         except (FileNotFoundError, ValueError, KeyError, TypeError):
             return None
+
+    def _is_own(self, name: str, found: RunFile) -> bool:
+        """Whether a run file was written for this directory, and has not come with a copy."""
+        if found.home is not None:
+            return found.home.lives_on_in(self.data_dir)
+        if state_of(found.identity) == "stopped":
+            return True
+        if name == SUPERVISOR:
+            return is_locked(self.data_dir / "run" / SUPERVISOR_LOCK)
+        is_here = works_in(found.identity.pid, self.data_dir / name)
+        if is_here is None:
+            return was_started_for(ask_ps(found.identity.pid, "command"), self._run_file(name))
+        return is_here
+
+    def _own_run_file(self, name: str) -> RunFile | None:
+        if not self._has_lost_folder():
+            found = self._read_run_file(name)
+            if found is not None:
+                self._seen[name] = found if self._is_own(name, found) else None
+            elif self._locked_home is None:  # under the lock, the last one is kept: `rm -rf` may be at work
+                return None
+        return self._seen.get(name)
+
+    def recorded(self, name: str) -> ProcessIdentity | None:
+        """The process last started under this name for this directory, even if it has ended."""
+        found = self._own_run_file(name)
+        return found.identity if found else None
+
+    def may_stop(self, name: str) -> bool:
+        """False only under STARTER_VARIABLE, for a live process that somebody else has started."""
+        found = self._own_run_file(name)
+        return not self._starter or found is None or found.starter == self._starter or not self.alive(name)
+
+    def check_original(self, network: NetworkLayout) -> None:
+        if any(self.alive(process.name) for process in network):
+            return
+        for process in network:
+            found = self._read_run_file(process.name)
+            if found and state_of(found.identity) != "stopped" and not port_is_free(process.bind, process.port):
+                raise CommandError(
+                    f"{self.data_dir} is a copy, and is not running: its ports lead to the original, whose "
+                    f"{process.name} has the pid {found.identity.pid}. Give the original's folder as --data-dir"
+                )
 
     def alive(self, name: str) -> ProcessIdentity | None:
         """The live process with this name, even if it is paused; None if there is none."""
@@ -172,7 +281,7 @@ class ProcessTable(Control):
     def command_line(self, words: str) -> str:
         """The command `psephos WORDS` for this data directory, in backquotes, to show to the user."""
         is_default = self.data_dir == Path("data").resolve()
-        return f"`psephos {words}{'' if is_default else ' --data-dir ' + shlex.quote(str(self.data_dir))}`"
+        return f"`psephos {words}{'' if is_default else ' --data-dir ' + shell_word(self.data_dir)}`"
 
     def _kill_command(self) -> str:
         """A line that kills a validator from any folder: if possible not the first, whose JSON-RPC people use."""
@@ -186,7 +295,8 @@ class ProcessTable(Control):
             if hosts := dict.fromkeys(one.host for one in processes or network if one.host != one.bind):
                 return [f"this network's processes are not run from here: see to them on {', '.join(hosts)}"]
             if used := [one.port for one in network if one.bind == LOCAL and not port_is_free(LOCAL, one.port)]:
-                other = f"but port {used[0]} is in use: if compose runs a network, see `psephos status --compose`"
+                pids = describe_pids(sorted({pid for port in used for pid in listeners(port)}))
+                other = f"but port {used[0]} is in use{pids}: if compose runs a network, see `psephos status --compose`"
                 return [*super().advice(network), other]
         return super().advice(network, processes)
 
@@ -196,27 +306,37 @@ class ProcessTable(Control):
     def crash(self, name: str) -> str:
         return "" if self.alive(name) else self.exit_reason(name)
 
-    def record(self, name: str, identity: ProcessIdentity) -> None:
-        """Record the process that runs under this name."""
+    def record(self, name: str, identity: ProcessIdentity, variables: Iterable[str] = ()) -> None:
+        """Record the process that runs under this name, and the names of the `variables` with its settings."""
         path = self._run_file(name)
         make_folder(path.parent, mode=SHARED)
-        write_atomically(path, json.dumps(asdict(identity)) + "\n")
+        found = self._seen[name] = RunFile(identity, Home.of(self.data_dir), self._starter, tuple(variables))
+        document = asdict(found)
+        write_atomically(path, json.dumps(document.pop("identity") | document) + "\n")
 
     def forget(self, name: str) -> None:
         """Delete the record of a process that was stopped on purpose, so that its end is not reported as a failure."""
-        self._run_file(name).unlink(missing_ok=True)
+        self._seen.pop(name, None)
+        if not self._has_lost_folder():
+            self._run_file(name).unlink(missing_ok=True)
 
-    def check_ports(self, process: Process) -> None:
-        """Raise CommandError if another program listens on a port that the process needs."""
+    def check_ports(self, *processes: Process) -> None:
+        """Raise CommandError, with the pids if they are known, if other programs listen on ports that these need."""
+        taken = taken_ports(processes)
+        if not taken:
+            return
+        port, process = next(iter(taken.items()))
         options = {"bootnode": "--bootnode-port", "gateway": "--gateway-port"}
-        for port in process.ports:
-            if not port_is_free(process.bind, port):
-                option = "--p2p-port" if port == process.p2p_port else options.get(process.kind, "--rpc-port")
-                raise CommandError(
-                    f"port {port}, which {process.name} needs, is used by another program: stop that program, or "
-                    f"choose another port with `psephos up {option} …`. If the program is another Psephos network, "
-                    "`psephos down --data-dir …` or `docker compose down` stops it"
-                )
+        option = "--p2p-port" if port == process.p2p_port else options.get(process.kind, "--rpc-port")
+        holders = {one: listeners(one) for one in taken}
+        others = "".join(f", and so is port {one}{describe_pids(holders[one])}" for one in taken if one != port)
+        pids = " ".join(map(str, sorted({pid for found in holders.values() for pid in found})))
+        raise CommandError(
+            f"port {port}, which {process.name} needs, is used by another program{describe_pids(holders[port])}"
+            f"{others}: stop that program, or choose another port with {self.command_line(f'up {option} …')}. If the "
+            "program is another Psephos network, `psephos down --data-dir …` or `docker compose down` stops it"
+            + (f". If that network's folder was deleted, `kill {pids}` does" if pids else "")
+        )
 
     def command(self, process: Process, config: Path) -> list[str]:
         """The command line that runs a process in the foreground."""
@@ -228,19 +348,22 @@ class ProcessTable(Control):
         if not config.is_file():
             raise CommandError(f"{config} is missing: restore it, or make another network with another --data-dir")
         self.check_ports(process)
-        log = self.log_file(process.name)
-        make_folder(log.parent, mode=SHARED)
-        if log.exists() and log.stat().st_size > LOG_BYTES_MAX:
-            log.replace(log.with_suffix(".log.1"))
+        variables, former = setting_variables(process), self._own_run_file(process.name)
+        if former and (missing := [name for name in former.variables if name not in variables]):
+            log.warning("%s last ran with %s; this start goes without", process.name, ", ".join(missing))
+        log_file = self.log_file(process.name)
+        make_folder(log_file.parent, mode=SHARED)
+        if log_file.exists() and log_file.stat().st_size > LOG_BYTES_MAX:
+            log_file.replace(log_file.with_suffix(".log.1"))
         path = os.pathsep.join(filter(None, (str(ROOT), os.environ.get("PYTHONPATH"))))
         ours = {"PYTHONPATH": path, "PSEPHOS_GATEWAY_STARTED_BY": "up"}
         ours["PSEPHOS_GATEWAY_PAGES__KILL_COMMAND"] = self._kill_command()
-        with log.open("ab") as output:
+        with log_file.open("ab") as output:
             output.write(f"--- psephos starts {process.name} at {time.strftime('%Y-%m-%dT%H:%M:%S%z')}\n".encode())
             output.flush()
             child = subprocess.Popen(  # nosec B603 # our own program, no shell
-                self.command(process, config),
-                stdin=subprocess.DEVNULL,
+                [*_GATE, *self.command(process, config)],
+                stdin=subprocess.PIPE,
                 stdout=output,
                 stderr=subprocess.STDOUT,
                 cwd=self.folder(process),
@@ -248,11 +371,13 @@ class ProcessTable(Control):
                 start_new_session=True,
             )
         self._children[child.pid] = child
-        found = _stat(child.pid)  # also works if the child has ended: it is a zombie until reaped
-        if found is None:
-            raise CommandError(f"{process.name} ended right after its start: see {log}")
-        identity = ProcessIdentity(child.pid, found[1])
-        self.record(process.name, identity)
+        assert child.stdin is not None
+        with child.stdin as gate:
+            identity = identify(child.pid)
+            if identity is None:
+                raise CommandError(f"{process.name} ended right after its start: see {log_file}")
+            self.record(process.name, identity, variables)
+            gate.write(b"!")
         return identity
 
     def exit_reason(self, name: str) -> str:
@@ -341,11 +466,22 @@ class ProcessTable(Control):
         return found
 
 
-def stop_all(table: ProcessTable, network: NetworkLayout, hurry: Callable[[], bool] = lambda: False) -> list[str]:
-    """Stop all processes in the order of STOP_ORDER, and heal all links. Returns the names of those that ran."""
+def taken_ports(processes: Iterable[Process]) -> dict[int, Process]:
+    """The ports of these processes on which something listens already, each with the process that needs it."""
+    return {port: one for one in processes for port in one.ports if not port_is_free(one.bind, port)}
+
+
+def stop_all(
+    table: ProcessTable, network: NetworkLayout, hurry: Callable[[], bool] = lambda: False, spare: Collection[str] = ()
+) -> list[str]:
+    """Stop the processes in the order of STOP_ORDER, and return the names of those that ran.
+
+    Those in `spare` go on, as do those that `table.may_stop` protects. If none is left, all links are healed.
+    """
     stopped: list[str] = []
     for kind in STOP_ORDER:
-        names = [process.name for process in network.of_kind(kind)]
+        names = [one.name for one in network.of_kind(kind) if one.name not in spare and table.may_stop(one.name)]
         stopped += table.stop(names, hurry=hurry)
-    table.set_link_faults(network, [])
+    if not any(table.alive(process.name) for process in network):
+        table.set_link_faults(network, [])
     return stopped

@@ -4,32 +4,35 @@ import contextlib
 import os
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
 from types import FrameType
 
 import httpx
 from rich.console import Console
 from rich.live import Live
+from rich.text import Text
 
-from chain.errors import describe
+from chain.errors import CommandError, describe
 from chain.finality import quorum
 from cluster import view, welcome
 from cluster.control import State
 from cluster.network import CONFIG_FILES, NetworkLayout, Process
-from cluster.probe import Health, Prober
-from cluster.processes import SUPERVISOR, ProcessTable, identify, stop_all
+from cluster.probe import Health, Prober, can_sign
+from cluster.processes import SUPERVISOR, SUPERVISOR_LOCK, ProcessTable, identify, setting_variables, stop_all
 from gateway.config import load_config
 from gateway.elections.demos import DEMO_ELECTION, SECRET_ELECTION, demo_elections
 from node.warnings import TOO_FEW_SIGN
 from serving.authorities import HTTPS
 from serving.interrupts import hangups_are_ignored
 from serving.settings import load_genesis
+from serving.shell import shell_word
 
 TICK_S = 1.0
 SIGNAL_POLL_S = 0.05
 BLOCKED_S = 10.0  # stop waiting for readiness once lost sign guards have blocked the chain for this long
 PLAIN_STATUS_S = 30.0
 GATEWAY_LEVEL_QUORUM = 2  # a gateway's highest degradation `level` that still counts as ready: a quorum answers
+DONE, WARNING, PAUSED = Text("✓", "green"), Text("!", "yellow"), Text("‖", "yellow")
 
 
 class Interrupts:
@@ -80,15 +83,19 @@ def sole_supervisor(table: ProcessTable) -> Iterator[None]:
     owner = table.alive(SUPERVISOR)
     refusal = (
         f"another `psephos up`{f' (pid {owner.pid})' if owner else ''} already manages {table.data_dir}: "
-        f"stop it with Ctrl-C or `psephos down --data-dir {table.data_dir}`, or use another --data-dir"
+        f"stop it with Ctrl-C or {table.command_line('down')}, or use another --data-dir"
     )
-    with table.locked("lock", refusal):
+    with table.locked(SUPERVISOR_LOCK, refusal):
         if identity := identify(os.getpid()):
             table.record(SUPERVISOR, identity)
         try:
             yield
         finally:
             table.forget(SUPERVISOR)
+
+
+def _is_ready(answer: Health) -> bool:
+    return answer.ready and (answer.level is None or answer.level <= GATEWAY_LEVEL_QUORUM)
 
 
 class Supervisor:
@@ -113,85 +120,129 @@ class Supervisor:
         self._states: dict[str, State] = {}
 
     def run(self, *, detach: bool) -> int:
-        """Start the network, watch it until a signal arrives, and then stop it. Returns the exit code.
+        """Start the network, watch it until a signal arrives, and then stop it. The caller is the `sole_supervisor`.
 
-        If `detach` is True, the method returns after startup and leaves the processes running.
+        With `detach`, return after the start, and leave the processes running. Returns the exit code. Raises
+        CommandError if a detached network is not ready.
         """
         interrupts = Interrupts()
-        with interrupts.installed(), sole_supervisor(self.table), contextlib.closing(self.prober):
-            keep = False
+        with interrupts.installed(), contextlib.closing(self.prober):
+            adopted = self._adopt()
             try:
                 self._start(interrupts)
-                code = self._await_ready(interrupts)
-                if code == 0 and not interrupts.stop:
-                    self._create_demos(interrupts)
-                    self._print_welcome(detach)
-                    keep = detach
-                    if not detach:
-                        self._watch(interrupts)
+                faults = self._await_ready(interrupts)
+            except BaseException:
+                self._stop(interrupts, spare=adopted)
+                raise
+            if detach:
+                return self._detach(interrupts, faults, adopted)
+            try:
+                return self._attend(interrupts, faults)
             finally:
-                if not keep:
-                    self.console.print("stopping …" if not interrupts.hurry else "killing …")
-                    stopped = stop_all(self.table, self.network, lambda: interrupts.hurry)
-                    self.console.print(f"stopped {', '.join(stopped) or 'nothing: no process was running'}")
-        return code
+                self._stop(interrupts)
+
+    def _detach(self, interrupts: Interrupts, faults: list[str], adopted: list[str]) -> int:
+        if not faults:
+            self._create_demos(interrupts)
+        if interrupts.stop:
+            self._stop(interrupts, spare=adopted)
+            raise CommandError("the start was interrupted by a signal")
+        if faults:
+            stays = f"Whatever runs keeps running: {self.table.command_line('down')} stops it"
+            raise CommandError("\n  ".join(["the network is not ready:", *faults]) + f"\n{stays}")
+        self._print_welcome(detach=True)
+        return 0
+
+    def _attend(self, interrupts: Interrupts, faults: list[str]) -> int:
+        if interrupts.stop:
+            return 0
+        for fault in faults:
+            self._say(WARNING, fault)
+        if all(self._states[process.name] == "stopped" for process in self.network.of_kind("validator")):
+            self.console.print("no validator could be started", style="red")
+            return 1
+        self._create_demos(interrupts)
+        self._print_welcome(detach=False)
+        self._watch(interrupts)
+        return 0
+
+    def _say(self, *parts: str | Text) -> None:
+        self.console.print(*parts, soft_wrap=True)
+
+    def _stop(self, interrupts: Interrupts, spare: Collection[str] = ()) -> None:
+        self._say("stopping …" if not interrupts.hurry else "killing …")
+        stopped = stop_all(self.table, self.network, lambda: interrupts.hurry, spare)
+        self._say(f"stopped {', '.join(stopped) or 'nothing'}")
+
+    def _adopt(self) -> list[str]:
+        """Report the processes that live already, and return their names."""
+        adopted = []
+        for process in self.network:
+            if (identity := self.table.alive(process.name)) is None:
+                continue
+            adopted.append(process.name)
+            state = "paused" if self.table.state(process.name) == "paused" else "already running"
+            self._say(f"{process.name} is {state} (pid {identity.pid}); the supervisor adopted it")
+            if variables := ", ".join(setting_variables(process)):
+                self._say(WARNING, f"{process.name} keeps its settings, and reads {variables} only at its next start")
+        return adopted
 
     def _start(self, interrupts: Interrupts) -> None:
-        missing = []
-        for process in self.network:
-            identity = self.table.alive(process.name)
-            if identity is None:
-                missing.append(process)
-            else:
-                state = "paused" if self.table.state(process.name) == "paused" else "already running"
-                self.console.print(f"{process.name} is {state} (pid {identity.pid}); the supervisor adopted it")
+        missing = [process for process in self.network if not self.table.alive(process.name)]
         if len(missing) == len(self.network.processes):  # as after a reboot, which no experiment should outlast
             self.table.set_link_faults(self.network, [])
-        for process in missing:  # check all ports first, so that a busy port cannot leave the network half started
-            self.table.check_ports(process)
+        self.table.check_ports(*missing)  # all first, so that a busy port cannot leave the network half started
         for process in missing:
             if interrupts.stop:
                 return
             self.table.start(process)
 
-    def _await_ready(self, interrupts: Interrupts) -> int:
-        """Wait up to `ready_timeout_s` for all running processes to become ready.
-
-        Returns the exit code: 1 if no validator is running, otherwise 0.
-        """
+    def _await_ready(self, interrupts: Interrupts) -> list[str]:
+        """Wait up to `ready_timeout_s` for all running processes to become ready. Returns the `_faults` that remain."""
         began = unblocked_at = time.monotonic()
         answered: set[str] = set()
         with self.console.status("starting …") as status:
             while not interrupts.stop:
                 health = self.prober.ask(self.network)
                 states = self._observe()
-                for process in self.network:
-                    if health[process.name].healthy and process.name not in answered:
-                        answered.add(process.name)
-                        took_s = time.monotonic() - began
-                        self.console.print(f"[green]✓[/green] {process.name} answers ({took_s:.1f} s)")
                 running = [name for name, state in states.items() if state == "running"]
+                for name in running:
+                    if health[name].healthy and name not in answered:
+                        answered.add(name)
+                        self._say(DONE, f"{name} answers ({time.monotonic() - began:.1f} s)")
                 waiting = [name for name in running if not self._is_started(health[name])]
-                if not waiting:
-                    break
                 now = time.monotonic()
                 if not any(health[name].detail.startswith(TOO_FEW_SIGN) for name in waiting):
                     unblocked_at = now
-                if now - began > self.ready_timeout_s or now - unblocked_at > BLOCKED_S:
+                if not waiting or now - began > self.ready_timeout_s or now - unblocked_at > BLOCKED_S:
                     for name in waiting:
-                        why = health[name].detail or "not ready"
-                        self.console.print(
-                            f"[yellow]![/yellow] {name}: {why} after {now - began:.0f} s; "
-                            f"see {self.table.log_file(name)}",
-                            soft_wrap=True,
-                        )
-                    break
-                status.update(f"waiting for {', '.join(waiting)} …")
+                        why = f"{health[name].detail or 'not ready'} after {now - began:.0f} s"
+                        self._say(WARNING, f"{name}: {why}; see {self.table.log_file(name)}")
+                    return self._faults(health)
+                status.update(Text(f"waiting for {', '.join(waiting)} …"))
                 interrupts.wait(0.2)
-        if interrupts.stop or any(self._states[p.name] != "stopped" for p in self.network.of_kind("validator")):
-            return 0
-        self.console.print("[red]no validator could be started[/red]")
-        return 1
+        return []
+
+    def _faults(self, health: Mapping[str, Health]) -> list[str]:
+        """Why the network is not ready; empty if every process answers, a quorum can sign and each gateway is ready."""
+        faults = []
+        for process in self.network:
+            name, answer = process.name, health[process.name]
+            if self._states[name] == "stopped":
+                faults.append(f"{name} {self.table.exit_reason(name)}")
+            elif self._states[name] == "paused":
+                faults.append(self.table.advice_for(name))
+            elif not answer.healthy:
+                faults.append(f"{name} does not answer ({answer.detail}): see {self.table.log_file(name)}")
+            elif process.kind == "gateway" and not _is_ready(answer):
+                faults.append(f"{name} is not ready: {answer.detail or f'it is at level {answer.level}'}")
+        cuts = self.table.link_faults()
+        if not can_sign(self.network, health, cuts):
+            reasons = [str(cut) for cut in cuts] + [
+                health[one.name].detail for one in self.network.of_kind("validator")
+            ]
+            faults.append("; ".join(["no quorum of the validators can sign", *dict.fromkeys(filter(None, reasons))]))
+        return faults
 
     def _is_started(self, answer: Health) -> bool:
         """Whether a process has finished starting.
@@ -202,7 +253,7 @@ class Supervisor:
         running = sum(self._states[process.name] == "running" for process in validators)
         if not answer.healthy or running < quorum(len(validators)):
             return answer.healthy
-        return answer.ready and (answer.level is None or answer.level <= GATEWAY_LEVEL_QUORUM)
+        return _is_ready(answer)
 
     def _create_demos(self, interrupts: Interrupts) -> None:
         """On development networks, create the demo elections that do not exist yet."""
@@ -226,9 +277,9 @@ class Supervisor:
         except httpx.HTTPError as error:
             fault = describe(error)
         if fault:
-            self.console.print(f"[yellow]![/yellow] election {id_} was not created: {fault}", soft_wrap=True)
+            self._say(WARNING, f"election {id_} was not created: {fault}")
         else:
-            self.console.print(f'[green]✓[/green] election {id_}, "{election["title"]}", {does}')
+            self._say(DONE, f'election {id_}, "{election["title"]}", {does}')
 
     def _print_welcome(self, detach: bool) -> None:
         pids = {p.name: identity.pid for p in self.network if (identity := self.table.alive(p.name))}
@@ -248,9 +299,9 @@ class Supervisor:
         data_dir = self.table.data_dir
         self.console.print(f"\nlogs: {data_dir / 'logs'}, or {self.table.command_line('logs -f')}", soft_wrap=True)
         if detach:
-            self.console.print(f"stop: psephos down --data-dir {data_dir}", soft_wrap=True, highlight=False)
+            self._say(f"stop: psephos down --data-dir {shell_word(data_dir)}")
         else:
-            self.console.print("Ctrl-C stops everything; the next `psephos up` resumes this network.\n")
+            self._say(f"Ctrl-C stops everything; {self.table.command_line('up')} resumes this network.\n")
 
     def _observe(self) -> dict[str, State]:
         """Look at every process, and print what changed since the last time."""
@@ -260,16 +311,12 @@ class Supervisor:
             if state == before:
                 continue
             if state == "stopped":
-                self.console.print(
-                    f"[red]✗ {name} {self.table.exit_reason(name)}[/red]; to start it again: "
-                    + self.table.command_line(f"start {name}"),
-                    soft_wrap=True,
-                    highlight=False,
-                )
+                ended = Text(f"✗ {name} {self.table.exit_reason(name)};", "red")
+                self._say(ended, f"to start it again: {self.table.command_line(f'start {name}')}")
             elif state == "paused":
-                self.console.print(f"[yellow]‖[/yellow] {self.table.advice_for(name)}", soft_wrap=True)
+                self._say(PAUSED, self.table.advice_for(name))
             else:
-                self.console.print(f"[green]✓[/green] {name} runs again")
+                self._say(DONE, f"{name} runs again")
         self._states = states
         return states
 

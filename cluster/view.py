@@ -1,10 +1,8 @@
 """Formats terminal output: the live status line and the status table."""
 
-import os
 from collections.abc import Mapping
 from pathlib import Path
 
-from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
@@ -12,16 +10,6 @@ from chain.finality import quorum
 from cluster.control import State
 from cluster.network import NetworkLayout
 from cluster.probe import Health
-
-FILE_WIDTH = 200  # table width when writing to a file or pipe; wide enough that no name or address wraps
-
-
-def make_console() -> Console:
-    """Return a console for tables. It is as wide as the terminal, or FILE_WIDTH columns if output is redirected."""
-    console = Console(highlight=False)
-    if not console.is_terminal and "COLUMNS" not in os.environ:
-        console.width = FILE_WIDTH
-    return console
 
 
 def _largest(values: list[int | None]) -> str:

@@ -6,6 +6,7 @@ from decimal import Decimal
 
 from rich.console import Console
 from rich.table import Table
+from rich.text import Text
 
 from chain.address import with_checksum
 from chain.domain import Domain
@@ -43,7 +44,7 @@ def checker_hash(network: NetworkLayout) -> str:
 
 def show_pages(console: Console, network: NetworkLayout, gateway: Process) -> None:
     """Print the address of the pages, and the hash of the receipt checker."""
-    console.print(f"\n[bold]open in a browser[/bold]\n{gateway.url}/", soft_wrap=True)
+    print_copyable(console, "open in a browser", f"{gateway.url}/")
     checker_line = f"the receipt checker {gateway.url}/check.html has the SHA-256 {checker_hash(network)}"
     console.print(checker_line, soft_wrap=True)
 
@@ -51,27 +52,31 @@ def show_pages(console: Console, network: NetworkLayout, gateway: Process) -> No
 def show_accounts(console: Console, genesis: Genesis) -> None:
     """Print whether the EVM is on, and the first accounts that genesis funds. Only public test keys are shown."""
     if genesis.evm is None:
-        console.print("\n[bold]EVM: off[/bold]. For Solidity contracts, make a new network with --evm", soft_wrap=True)
+        _print_fact(console, "\nEVM: off", ". For Solidity contracts, make a new network with --evm")
     else:
-        console.print(f"\n[bold]EVM: on[/bold], with {genesis.evm.gas:,} gas for contracts in a block", soft_wrap=True)
+        _print_fact(console, "\nEVM: on", f", with {genesis.evm.gas:,} gas for contracts in a block")
     keys = dev_accounts(genesis)
     others = [account for account, wei in genesis.alloc.items() if wei and account not in keys]
-    for accounts, heading in (
-        (list(keys), f'funded accounts[/bold]: {len(keys)}, from the public mnemonic "{MNEMONIC}"'),
-        (others, f"funded by --alloc[/bold]: {len(others)}"),
+    for accounts, heading, rest in (
+        (list(keys), "funded accounts", f': {len(keys)}, from the public mnemonic "{MNEMONIC}"'),
+        (others, "funded by --alloc", f": {len(others)}"),
     ):
         if accounts:
-            console.print(f"[bold]{heading}", soft_wrap=True)
+            _print_fact(console, heading, rest)
         for account in accounts[:ACCOUNTS_SHOWN]:
             key = f"  private key 0x{keys[account].secret.hex()}" if account in keys else ""
             ether = f"{Decimal(genesis.alloc[account]).scaleb(-18).normalize():,f}"
             console.print(f"{with_checksum(account)}  {ether} ether{key}", soft_wrap=True)
 
 
+def _print_fact(console: Console, heading: str, rest: str) -> None:
+    console.print(Text.assemble((heading, "bold"), rest), soft_wrap=True)
+
+
 def show_lan(console: Console, gateway: Process, key: str) -> None:
     """Print the address of the pages for phones on the same network, and the API key for creating elections."""
     url = address(gateway) + "/"
-    console.print(f"\n[bold]open on a phone in the same LAN[/bold]\n{url}", soft_wrap=True)
+    print_copyable(console, "open on a phone in the same LAN", url)
     console.file.write(qr_text(url))
     print_copyable(console, "API key for creating elections and sending anchors", key)
 
@@ -94,5 +99,5 @@ def results_line(gateway: Process, election_id: int) -> str:
 
 def print_copyable(console: Console, label: str, command: str) -> None:
     """Print a command on its own line, which is never wrapped, so that it can be copied."""
-    console.print(f"\n[bold]{label}[/bold]")
-    console.print(command, soft_wrap=True, markup=False, highlight=False)
+    console.print(f"\n{label}", style="bold")
+    console.print(command, soft_wrap=True)

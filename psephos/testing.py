@@ -11,6 +11,7 @@ package called `gateway`, `node` or `chain`.
 import contextlib
 import json
 import os
+import secrets
 import subprocess  # nosec B404 # this module runs psephos
 import sys
 import tempfile
@@ -51,6 +52,9 @@ class Network:
         environment: Mapping[str, str] | None = None,
     ) -> None:
         self._closing = contextlib.ExitStack()
+        # In a folder that others may use too, this token marks the processes that are ours to stop.
+        starter = "" if data_dir is None else secrets.token_hex(8)
+        self._lifeline: tuple[int, ...] = ()
         if data_dir is None:
             data_dir = self._closing.enter_context(tempfile.TemporaryDirectory(prefix="psephos-"))
         self.data_dir = Path(data_dir).absolute()
@@ -58,13 +62,12 @@ class Network:
         self._options = options
         # The project's own PYTHONPATH could hide our packages.
         self.environment = {**os.environ, "PYTHONPATH": str(Path(__file__).resolve().parents[1]), **(environment or {})}
+        self.environment["PSEPHOS_STARTER"] = starter
         self.ports = {"gateway": 0, "rpc": 0, "p2p": 0, "bootnode": 0}
 
     def __enter__(self) -> Self:
         try:
             self.up("--ready-timeout-s", str(READY_TIMEOUT_S))
-            if ended := [name for name, row in self.status().items() if row["state"] != "running"]:
-                raise NetworkError(f"{', '.join(ended)} did not start{self.logs()}")
         except BaseException:
             self.destroy()
             raise
@@ -153,6 +156,7 @@ class Network:
             timeout=timeout_s,
             check=False,
             input=typed,
+            pass_fds=self._lifeline if {"up", "start"}.intersection(arguments[:1]) else (),
         )
         if check and done.returncode:
             raise NetworkError(f"`psephos {' '.join(arguments)}` failed: {done.stdout}{done.stderr}{self.logs()}")
@@ -166,7 +170,14 @@ class Network:
 
     def up(self, *options: str) -> None:
         """Start or resume the network. Outside a `with` block, call `destroy` at the end."""
-        # If this process is killed, the pipe closes, and the shell that reads it stops the network.
+        # If this process is killed, the lifeline closes. Commands that start processes hold it too, so that the guard
+        # waits until they have started their last.
+        if not self._lifeline:
+            self._lifeline = (self._start_guard(),)
+        self.psephos(*self.up_arguments, "--detach", *options)
+
+    def _start_guard(self) -> int:
+        """Start a shell that stops the network once a pipe closes, and return our end of that pipe."""
         guard = subprocess.Popen(  # nosec B603 # a fixed script
             ["/bin/sh", "-c", 'read -r _; exec "$@"', "sh", *command("down", "--data-dir", str(self.data_dir))],
             env=self.environment,
@@ -177,10 +188,12 @@ class Network:
         )
         self._closing.enter_context(guard)
         self._closing.callback(guard.kill)
-        self.psephos(*self.up_arguments, "--detach", *options)
+        assert guard.stdin is not None
+        return guard.stdin.fileno()
 
     def destroy(self) -> None:
-        """Stop all processes, also paused ones, and delete a temporary folder."""
+        """Stop the processes that this object has started, also paused ones, and delete a temporary folder."""
         if (self.data_dir / "cluster.json").exists():
             self.psephos("down", "--data-dir", str(self.data_dir), check=False)
+        self._lifeline = ()
         self._closing.close()

@@ -7,6 +7,7 @@ from typing import Any
 
 from rich.console import Console
 from rich.table import Table
+from rich.text import Text
 
 from laboratory.bench.chart import COLOURS, Band, Curve, Panel, draw
 from laboratory.bench.figures import medians, per_second
@@ -48,12 +49,14 @@ def show(console: Console, results: dict[str, Any]) -> None:
     many = f", medians of {len(runs)} runs" if len(runs) > 1 else ""
     rate = f", {median['rate']:,.0f} records a second requested" if median["rate"] else ""
     console.print(
-        f"\n[bold]{median['kind']}, {median['mode']}[/bold]: {median['records']:,.0f} records, "
-        f"{median['records_a_request']:,.0f} per request, {median['clients']:,.0f} connections{rate}{many}"
+        Text(f"\n{median['kind']}, {median['mode']}:", "bold"),
+        f"{median['records']:,.0f} records, "
+        f"{median['records_a_request']:,.0f} per request, {median['clients']:,.0f} connections{rate}{many}",
     )
     console.print(
-        f"  [bold]{median['per_second']:,.0f} records a second[/bold] became final on all validators "
-        f"({median['final']:,.0f} records in {median['seconds']:.2f} s, in {median['blocks']:,.0f} blocks)"
+        Text(f"  {median['per_second']:,.0f} records a second", "bold"),
+        "became final on all validators "
+        f"({median['final']:,.0f} records in {median['seconds']:.2f} s, in {median['blocks']:,.0f} blocks)",
     )
     if len(runs) > 1:
         each = [f"{run['per_second']:,.0f}" for run in runs]
@@ -75,7 +78,7 @@ def show_checks(console: Console, results: dict[str, Any]) -> None:
     runs = results["runs"]
     for number, run in enumerate(runs, 1):
         for problem in run["problems"]:
-            console.print(f"  [red]✗ run {number}: {problem}[/red]", markup=True, highlight=False)
+            console.print(Text(f"  ✗ run {number}: {problem}", "red"))
     if all(run["checked"] for run in runs):
         console.print("  ✓ checked afterwards: every record was counted once, and all validators agree")
 
@@ -122,8 +125,10 @@ def _show_limits(console: Console, median: dict[str, Any]) -> None:
     else:
         share = f"  the generator took {median['generator_share']:.0%} of the CPU"
     if median["generator_was_limit"]:
-        share += "; [yellow]! the generator was the bottleneck: the network could handle more load[/yellow]"
-    console.print(share)
+        warning = Text("! the generator was the bottleneck: the network could handle more load", "yellow")
+        console.print(f"{share};", warning)
+    else:
+        console.print(share)
     if median["rate"]:
         console.print(
             f"  99 % of requests were sent within {median['sent_late_ms_p99']:.1f} ms of their scheduled time; "
@@ -131,8 +136,9 @@ def _show_limits(console: Console, median: dict[str, Any]) -> None:
         )
     if machine["others_cores"] is not None and machine["others_cores"] > OTHER_LOAD_CORES_MAX:
         console.print(
-            f"  [yellow]! other programs used {machine['others_cores']:.2f} of {machine['cores']:.0f} cores: "
-            "this slowed the benchmark[/yellow]"
+            f"  ! other programs used {machine['others_cores']:.2f} of {machine['cores']:.0f} cores: "
+            "this slowed the benchmark",
+            style="yellow",
         )
 
 

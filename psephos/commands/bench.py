@@ -8,6 +8,7 @@ import uvloop
 from rich.console import Console
 
 from chain.errors import CommandError
+from cluster.console import make_console
 from laboratory.bench import report
 from laboratory.bench.run import Run, SendingPace, measure, reserve_files
 from laboratory.bench.secretvotes import FORMS
@@ -81,7 +82,7 @@ def _add_load_options(parser: argparse.ArgumentParser, *, modes: bool = True, ga
 def run(options: argparse.Namespace) -> int:
     """Run the benchmark and show its figures. Returns exit code 1 if a run fails its checks, else 0."""
     check(options)
-    console = Console(highlight=False, stderr=options.json)
+    console = make_console(stderr=options.json)
     machine = report.describe_machine(options.scratch)
     runs = uvloop.run(run_loads(options, console))
     summary = report.document([(one.figures, one.problems) for one in runs], machine)

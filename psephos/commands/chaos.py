@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import cast
 
 import uvloop
-from rich.console import Console
 
 from chain.errors import CommandError
 from chain.signing import SigningKey
 from cluster.compose import ComposeProject
+from cluster.console import make_console
 from cluster.creation import KEY_FILES
 from cluster.network import LOCAL, NODES, NetworkLayout
 from cluster.processes import ProcessTable
@@ -95,7 +95,7 @@ def run(options: argparse.Namespace) -> int:
         raise CommandError(
             "--attack does not work with --compose: Docker hides the attackers' addresses and the p2p ports"
         )
-    console = Console(highlight=False, stderr=options.json)
+    console = make_console(stderr=options.json)
     if options.plan is not None and {options.duration, options.faults, options.every, options.attack} != {None}:
         raise PlanError("--duration, --faults, --every and --attack do not go with --plan: edit the plan instead")
     given = None if options.plan is None else read_plan(options.plan, "chaos")

@@ -7,6 +7,7 @@ from typing import Any
 
 from rich.console import Console
 from rich.table import Table
+from rich.text import Text
 
 from chain import hexes
 from chain.block import Block, Header
@@ -22,7 +23,7 @@ from chain.election.result import Sums, result_of
 from chain.errors import CommandError
 from chain.finality import sealers
 from chain.state import State
-from cluster.view import make_console
+from cluster.console import make_console
 from gateway.timestamps import format_time
 from light.reading.contents import read_anchored, read_cast
 from node.storage.store import KEY_CLASSES
@@ -241,7 +242,7 @@ def _show(document: Document, console: Console) -> None:
         elif isinstance(value, list) and value and isinstance(value[0], dict):
             tables[name] = value
         else:
-            console.print(f"{name.replace('_', ' '):<16}{_cell(value)}", soft_wrap=True, markup=False)
+            console.print(f"{name.replace('_', ' '):<16}{_cell(value)}", soft_wrap=True)
     for name, rows in tables.items():
         hidden = _ONLY_IN_DETAIL if name == "elections" else ()
         table = Table(
@@ -253,14 +254,15 @@ def _show(document: Document, console: Console) -> None:
         for row in rows:
             table.add_row(*(_cell(row.get(heading, "")) for heading in headings))
         console.print()
-        console.print(table, markup=False)
+        console.print(table)
     if integrity is not None:
         console.print()
         if integrity["holds"]:
             console.print(
-                f"[green]✓[/green] {integrity['blocks']} blocks, {integrity['transactions']} transactions and "
+                Text("✓", "green"),
+                f"{integrity['blocks']} blocks, {integrity['transactions']} transactions and "
                 f"{integrity['ballots']} ballots re-executed: "
-                f"{integrity['entries'] - integrity['entries_not_kept']} database entries match the results"
+                f"{integrity['entries'] - integrity['entries_not_kept']} database entries match the results",
             )
         if integrity["states_from_height"]:
             console.print(
@@ -270,7 +272,7 @@ def _show(document: Document, console: Console) -> None:
                 soft_wrap=True,
             )
         for fault in integrity["faults"]:
-            console.print(f"✗ {fault}", style="red", markup=False, soft_wrap=True)
+            console.print(f"✗ {fault}", style="red", soft_wrap=True)
 
 
 def _cell(value: object) -> str:

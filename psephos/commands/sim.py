@@ -9,6 +9,7 @@ from pathlib import Path
 
 from rich.console import Console
 
+from cluster.console import make_console
 from laboratory import folder, report
 from laboratory.plan import VALIDATORS_MAX, Plan
 from laboratory.planfile import SHIPPED, PlanError, dump_plan, read_plan
@@ -56,7 +57,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Play the plan, or the seeds. Returns exit code 0 if every promise is kept, else 1."""
-    console = Console(highlight=False, markup=False, soft_wrap=True, stderr=options.json)
+    console = make_console(soft_wrap=True, stderr=options.json)
     first, count = options.first or 0, SEEDS if options.seeds is None else options.seeds
     if options.plan is not None:
         if options.twins or {options.seeds, options.first, options.nodes} != {None}:

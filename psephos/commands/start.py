@@ -20,8 +20,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Start one process and wait until it answers."""
-    process = require(options.data_dir).named(options.name)
-    table = ProcessTable(options.data_dir)
+    network, table = require(options.data_dir), ProcessTable(options.data_dir)
+    process = network.named(options.name)
+    table.check_original(network)  # its key would sign in the original's network
     running = table.alive(process.name)
     if running is not None:
         raise CommandError(table.advice_for(process.name) or f"{process.name} runs already (pid {running.pid})")

@@ -13,16 +13,15 @@ from rich.table import Table
 from rich.text import Text
 
 from chain.errors import CommandError
-from chain.finality import quorum
 from cluster import view
+from cluster.console import make_console
 from cluster.control import Control
 from cluster.links import LinkFault
-from cluster.network import NODES, NetworkLayout, Process
-from cluster.probe import Health, Prober
+from cluster.network import NetworkLayout, Process
+from cluster.probe import Health, Prober, can_sign
 from cluster.processes import SUPERVISOR
 from psephos.helpers.output import add_json
 from psephos.helpers.target import add_target, open_target
-from serving.links import delay_ms
 
 Row = dict[str, object]
 _NUMBERS = ("height", "behind", "blocks/s", "round", "peers", "mempool", "ballots", "ballots/s", "anchors", "pid")
@@ -43,7 +42,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Show the processes of a network as a live table, as a table printed once, or as JSON."""
     network, table = open_target(options)
-    console = view.make_console()
+    console = make_console()
     if options.interval_s <= 0:
         raise CommandError(f"--interval-s {options.interval_s:g}: expected more than 0")
     with closing(Prober()) as prober:
@@ -51,7 +50,7 @@ def run(options: argparse.Namespace) -> int:
             return _watch(network, table, prober, console, options.interval_s)
         health = _ask(network, table, prober)
     rows, faults = _rows(network, table, health), table.link_faults()
-    has_quorum, advice = _has_quorum(network, health, faults), _advice(network, table, faults)
+    has_quorum, advice = can_sign(network, health, faults), _advice(network, table, faults)
     if options.json:
         more = {"has_quorum": has_quorum, "link_faults": [asdict(fault) for fault in faults], "advice": advice}
         print(json.dumps(_document(network, table, rows) | more, indent=2))
@@ -59,30 +58,12 @@ def run(options: argparse.Namespace) -> int:
     console.print(f"{_heading(network, table)}\n", soft_wrap=True)
     console.print(view.status_table(rows, table.data_dir))
     if notes := [*([] if has_quorum else ["✗ no quorum: too few validators are ready, so the chain waits"]), *advice]:
-        console.print("", *notes, sep="\n", soft_wrap=True, markup=False)
+        console.print("", *notes, sep="\n", soft_wrap=True)
     return 0 if has_quorum else 1
 
 
 def _advice(network: NetworkLayout, table: Control, faults: list[LinkFault]) -> list[str]:
     return [*table.advice(network), *(f"{fault}: {table.command_line('heal')} ends it" for fault in faults)]
-
-
-def _has_quorum(network: NetworkLayout, health: Mapping[str, Health], faults: list[LinkFault]) -> bool:
-    """Whether a quorum of the validators is ready. Votes may have changed them, so a ready node names them.
-
-    A ready node has reached a quorum, but needs seconds to notice a pause or a cut. So it speaks only for the
-    validators that are not in this data directory.
-    """
-    nodes = network.of_kind(*NODES)
-    ready = [node for node in nodes if health.get(node.name, Health()).ready]
-    absent = {node.address for node in nodes if node not in ready}
-    with closing(Prober()) as prober:
-        for node in ready:
-            cut_off = {other.address for other in nodes if delay_ms(faults, node.name, other.name) is None}
-            validators = prober.validators(node)
-            if validators and len(validators - absent - cut_off) >= quorum(len(validators)):
-                return True
-    return False
 
 
 def _ask(network: NetworkLayout, table: Control, prober: Prober) -> Mapping[str, Health]:
@@ -117,7 +98,7 @@ def _watch(network: NetworkLayout, table: Control, prober: Prober, console: Cons
                 live.update(Group(heading, line, "", live_table(rows, pace), "", *advice, hint), refresh=True)
                 time.sleep(max(0.0, began_s + interval_s - time.monotonic()))
     except KeyboardInterrupt:
-        return 0 if _has_quorum(network, health, table.link_faults()) else 1
+        return 0 if can_sign(network, health, table.link_faults()) else 1
 
 
 class GrowthRate:

@@ -46,6 +46,7 @@ def _height(text: str) -> int | str:
 def run(options: argparse.Namespace) -> int:
     """Print the events of all validators in the order of time, and what they mean."""
     network, table = open_target(options)
+    table.check_original(network)
     trace = asyncio.run(_collect(network, options.height))
     if trace is None:
         advice = table.advice(network, network.of_kind("validator")) or [f"{table.command_line('logs')} may show why"]

@@ -1,17 +1,18 @@
 """`psephos up`: makes a network on first use, starts it, and watches it."""
 
 import argparse
+from collections.abc import Iterable
 from dataclasses import asdict, replace
 
 from chain.errors import CommandError, as_command_error
+from cluster.console import make_console
 from cluster.creation import check_formats, create, reconfigure
 from cluster.lan import close_gateway, open_gateway
-from cluster.network import COMMANDS, NODES, NetworkLayout, Ports, load
+from cluster.network import COMMANDS, NODES, NetworkLayout, Ports, Process, load
 from cluster.ports import port_is_free, reserved_ports
-from cluster.processes import ProcessTable, stop_all
-from cluster.supervisor import Supervisor
+from cluster.processes import ProcessTable, environment, stop_all
+from cluster.supervisor import DONE, Supervisor, sole_supervisor
 from cluster.terminal import own_foreground
-from cluster.view import make_console
 from psephos.helpers.newnetwork import (
     add_local_options,
     add_network_options,
@@ -35,7 +36,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add_network_options(parser)
     add_local_options(parser)
     parser.add_argument("--lan", action="store_true", help="let other devices on the LAN open the gateway's web pages")
-    parser.add_argument("--detach", action="store_true", help="return once the network runs; `psephos down` stops it")
+    parser.add_argument(
+        "--detach",
+        action="store_true",
+        help="return 0 once the network is ready, or 1 with the reason; `psephos down` stops it",
+    )
     parser.add_argument(
         "--ready-timeout-s", type=float, default=60.0, metavar="S", help="how long to wait for readiness (default: 60)"
     )
@@ -58,31 +63,37 @@ def _can_keep_ports(network: NetworkLayout, table: ProcessTable) -> bool:
 
 
 def _run(options: argparse.Namespace, table: ProcessTable, network: NetworkLayout | None) -> int:
-    console = make_console()
+    console, is_new = make_console(), network is None
     if network is None:
         evm = read_evm_settings(options)
         alloc = read_alloc(options, has_evm=evm is not None)
         with console.status("making keys, genesis and configuration …"):
             network = create(table.data_dir, read_new_network(options, dev=True), evm=evm, alloc=alloc)
-        console.print(
-            f"[green]✓[/green] new network in {table.data_dir}: chain {network.chain_id}, "
-            f"genesis {network.genesis_hash}",
-            soft_wrap=True,
+        made = f"new network in {table.data_dir}: chain {network.chain_id}, genesis {network.genesis_hash}"
+        console.print(DONE, made, soft_wrap=True)
+    elif strange := [process for process in network if process.host != process.bind]:
+        raise CommandError(
+            f"{strange[0].name} belongs on another host: run it there with `psephos "
+            f"{COMMANDS[strange[0].kind]} --config …`"
         )
     else:
-        strange = [process.name for process in network if process.host != process.bind]
-        if strange:
-            raise CommandError(
-                f"{strange[0]} belongs on another host: run it there with `psephos "
-                f"{COMMANDS[network.named(strange[0]).kind]} --config …`"
-            )
         check_formats(table.data_dir, network)
-        network = _apply_options(options, network, table)
-        console.print(f"resuming the network in {table.data_dir}: chain {network.chain_id}", soft_wrap=True)
-    key = _set_lan_access(network, table, wanted=options.lan)
-    with own_foreground():
-        supervisor = Supervisor(network, table, console, ready_timeout_s=options.ready_timeout_s, admin_key=key)
-        return supervisor.run(detach=options.detach)
+    with sole_supervisor(table):  # before any option stops a process, which may be another supervisor's
+        if not is_new:
+            network = _apply_options(options, network, table)
+            console.print(f"resuming the network in {table.data_dir}: chain {network.chain_id}", soft_wrap=True)
+        key = _set_lan_access(network, table, wanted=options.lan)
+        with own_foreground():
+            supervisor = Supervisor(network, table, console, ready_timeout_s=options.ready_timeout_s, admin_key=key)
+            return supervisor.run(detach=options.detach)
+
+
+def _check_may_restart(table: ProcessTable, processes: Iterable[Process]) -> None:
+    if others := [process.name for process in processes if not table.may_stop(process.name)]:
+        raise CommandError(
+            f"these options need a restart of {', '.join(others)}, which this test has not started: "
+            f"run {table.command_line('down')} first, or use another folder"
+        )
 
 
 def _set_lan_access(network: NetworkLayout, table: ProcessTable, *, wanted: bool) -> str:
@@ -93,6 +104,8 @@ def _set_lan_access(network: NetworkLayout, table: ProcessTable, *, wanted: bool
             raise CommandError("--lan needs a gateway, but this network has none")
         return ""
     folder = table.folder(gateway)
+    if wanted or environment(folder):
+        _check_may_restart(table, [gateway])
     key, changed = open_gateway(folder, gateway) if wanted else ("", close_gateway(folder))
     if changed:
         table.stop([gateway.name])  # a running gateway still has its old settings
@@ -150,6 +163,7 @@ def _apply_options(options: argparse.Namespace, network: NetworkLayout, table: P
     )
     changed = with_block_time(options, changed)
     if changed != network:
+        _check_may_restart(table, network)
         stop_all(table, network)  # running processes still have the old configuration
         reconfigure(table.data_dir, network, changed)
     return changed

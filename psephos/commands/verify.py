@@ -6,11 +6,11 @@ from datetime import UTC, datetime
 from itertools import chain
 from pathlib import Path
 
-from rich.console import Console
-from rich.markup import escape
+from rich.text import Text
 
 from chain.domain import Domain
 from chain.errors import CommandError
+from cluster.console import make_console
 from light.checking.identifiers import batch_text
 from light.checking.product import Checkable, ProductReceipt, TreeProof, check_any, check_match, parse_any
 from light.checking.publication import Published, check_publication, parse_publication
@@ -70,13 +70,13 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _check(options: argparse.Namespace, document: Document) -> None:
-    console = Console(highlight=False, soft_wrap=True)
+    console = make_console(soft_wrap=True)
 
     def show(step: Step) -> None:
         document["steps"].append({"text": step.words, "details": step.details})
-        console.print(f"[green]✓[/green] {escape(step.words)}")
+        console.print(Text("✓", "green"), step.words)
         for name, value in step.details if options.explain else ():
-            console.print(f"    [dim]{escape(name)}[/dim] {escape(value)}")
+            console.print(Text(f"    {name}", "dim"), value)
 
     try:
         found = parse_any(read_document(options.receipt))
@@ -94,12 +94,12 @@ def _check(options: argparse.Namespace, document: Document) -> None:
         if options.tracker is not None:
             show(check_tracker(found, options.tracker))
     except InvalidReceipt as error:
-        console.print(f"[red]✗ The document is not valid.[/red] {escape(error.step)}: {escape(error.reason)}")
+        console.print(Text("✗ The document is not valid.", "red"), f"{error.step}: {error.reason}")
         if error.step == "reading the file":
             console.print(UNREADABLE)
         document["fault"] = f"{error.step}: {error.reason}"
         return
-    console.print("[green bold]The document is valid.[/green bold]")
+    console.print("The document is valid.", style="green bold")
     receipt = found.anchor if isinstance(found, ProductReceipt) else found
     notes = list(_notes(receipt, options.tracker)) if isinstance(receipt, Receipt) else []
     if checkpoint is None and head is not None:

@@ -99,6 +99,7 @@ def find_gateway(options: argparse.Namespace) -> GatewayClient:
     if options.gateway:
         return GatewayClient(options.gateway, key)
     network, table = require(options.data_dir), ProcessTable(options.data_dir)
+    table.check_original(network)
     gateway = network.gateway
     if gateway is None:
         raise CommandError(f"{options.data_dir} has no gateway: name one with --gateway")

@@ -157,6 +157,7 @@ def find_node(data_dir: Path, url: str | None) -> NodeClient:
     if url:
         return NodeClient(url, load(data_dir))
     network, table = require(data_dir), ProcessTable(data_dir)
+    table.check_original(network)
     for process in network.of_kind("validator"):
         if table.state(process.name) == "paused":
             continue  # it would accept the connection, and never answer

@@ -4,8 +4,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 
-from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
+
+from cluster.console import make_console
 
 UpdateBar = Callable[..., None]  # takes the keywords of rich's `Progress.update`: completed, total, description …
 
@@ -16,8 +17,8 @@ def progress(what: str, total: int | None = None, *, of_file: bool = False) -> I
 
     With `of_file`, the bar shows its numbers as bytes, and stays on the screen at the end.
     """
-    console = Console(stderr=True)
+    console = make_console(stderr=True)
     numbers = DownloadColumn() if of_file else MofNCompleteColumn()
-    columns = (TextColumn("{task.description}"), BarColumn(), numbers, TimeRemainingColumn())
+    columns = (TextColumn("{task.description}", markup=False), BarColumn(), numbers, TimeRemainingColumn())
     with Progress(*columns, console=console, disable=not console.is_terminal, transient=not of_file) as bar:
         yield partial(bar.update, bar.add_task(what, total=total))

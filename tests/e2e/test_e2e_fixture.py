@@ -11,7 +11,8 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.support.processes import ENVIRONMENT, ROOT, until
+from psephos.testing import Network, NetworkError
+from tests.support.processes import ENVIRONMENT, ROOT, Cluster, until
 
 pytestmark = pytest.mark.e2e
 
@@ -73,3 +74,28 @@ def test_documented_test_of_two_gateways_passes() -> None:
 def test_network_stops_even_if_its_test_is_killed(tmp_path: Path) -> None:
     assert subprocess.run([sys.executable, "-c", KILLED, tmp_path], env=ENVIRONMENT, check=False).returncode == 7
     until(lambda: not processes_in(tmp_path), 60, "all processes have ended")
+
+
+@pytest.mark.parametrize("is_alone", [True, False], ids=["alone", "with its group"])
+def test_network_stops_even_if_its_test_is_killed_during_the_start(tmp_path: Path, is_alone: bool) -> None:
+    def is_due() -> bool:
+        if is_alone:  # `up` lives on, and has not even made the network yet
+            return any("up" in one.info["cmdline"] for one in processes_in(tmp_path))
+        return (tmp_path / "logs" / "validator-1.log").exists()
+
+    with subprocess.Popen([sys.executable, "-c", KILLED, tmp_path], env=ENVIRONMENT, start_new_session=True) as test:
+        until(is_due, 100, "the start is under way")
+        (os.kill if is_alone else os.killpg)(test.pid, 9)
+    until(lambda: not processes_in(tmp_path), 180, "all processes have ended")
+
+
+def test_network_stops_only_what_it_has_started(cluster: Cluster) -> None:
+    cluster.validators = 1
+    cluster.up()
+    cluster.kill("bootnode")
+    before = {name: row["pid"] for name, row in cluster.status().items()}
+    with Network(cluster.data_dir, validators=1) as network:
+        assert network.status()["bootnode"]["state"] == "running"
+        with pytest.raises(NetworkError, match="which this test has not started"):
+            network.up("--block-time", "9")
+    assert {name: row["pid"] for name, row in cluster.status().items()} == before

@@ -2,6 +2,7 @@
 
 import os
 import shlex
+import shutil
 import signal
 import socket
 import subprocess
@@ -11,7 +12,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.support.processes import Cluster, until
+from psephos.testing import Network, NetworkError
+from tests.support.processes import ENVIRONMENT, Cluster, until
 
 pytestmark = pytest.mark.e2e
 
@@ -97,6 +99,11 @@ def test_a_killed_supervisor_leaves_processes_that_the_next_one_adopts(
     assert refused.returncode == 1
     assert f"another `psephos up` (pid {first.pid}) already manages" in refused.stderr
 
+    assert cluster.psephos(*cluster.up_arguments, "--block-time", "9", check=False).returncode == 1
+    with pytest.raises(NetworkError, match="already manages"), Network(cluster.data_dir, validators=1):
+        pass
+    assert first.poll() is None
+
     first.kill()
     first.wait()
     assert all(alive(pid) for pid in before.values())
@@ -116,6 +123,7 @@ def test_startup_errors_name_the_cause_and_the_remedy(cluster: Cluster, tmp_path
         assert refused.returncode == 1
         assert f"port {cluster.first_port + 2}, which validator-2 needs" in refused.stderr
         assert "--rpc-port" in refused.stderr
+        assert f"another program (pid {os.getpid()})" in refused.stderr
     assert not cluster.pids()
 
     (tmp_path / "foreign").mkdir()
@@ -124,6 +132,52 @@ def test_startup_errors_name_the_cause_and_the_remedy(cluster: Cluster, tmp_path
     assert refused.returncode == 1
     assert "thesis.tex" in refused.stderr
     assert os.listdir(tmp_path / "foreign") == ["thesis.tex"]
+
+
+def test_a_detached_up_succeeds_only_with_a_ready_network_and_stops_nothing(cluster: Cluster) -> None:
+    def failure(*options: str) -> str:
+        done = cluster.psephos(*cluster.up_arguments, "--detach", *options, check=False)
+        assert done.returncode == 1, done.stdout
+        return done.stdout + done.stderr
+
+    cluster.validators = 2
+    cluster.environment = ENVIRONMENT | {"PSEPHOS_GATEWAY_LIMITS__WAIT_S": "x"}
+    assert "environment variable PSEPHOS_GATEWAY_LIMITS__WAIT_S" in failure().partition("is not ready")[2]
+    before = {name: row["pid"] for name, row in cluster.status().items() if name != "gateway"}
+    assert None not in before.values()
+
+    cluster.environment = ENVIRONMENT | {"PSEPHOS_NODE_LOG__LEVEL": "DEBUG"}
+    with socket.create_server(("127.0.0.1", cluster.first_port)):
+        assert "validator-1 keeps its settings, and reads PSEPHOS_NODE_LOG__LEVEL only at" in failure()
+    started = cluster.psephos("start", "gateway", "--data-dir", str(cluster.data_dir))
+    assert "gateway last ran with PSEPHOS_GATEWAY_LIMITS__WAIT_S" in started.stderr
+
+    cluster.verb("pause", "bootnode")
+    cluster.verb("partition", "validator-2")
+    reasons = failure("--ready-timeout-s", "1").partition("the network is not ready")[2]
+    assert "bootnode is paused" in reasons
+    assert "no quorum of the validators can sign" in reasons
+    cluster.verb("resume", "bootnode")
+    cluster.verb("heal")
+    cluster.up()
+    assert before.items() <= {name: row["pid"] for name, row in cluster.status().items()}.items()
+    assert cluster.http.get(f"{cluster.gateway_url}/api/votes/results?election_id=1").json()["total"] == 0
+
+
+def test_after_the_folder_was_deleted_the_pids_are_named_and_ctrl_c_still_stops_them(
+    cluster: Cluster, foreground: Foreground
+) -> None:
+    cluster.validators = 1
+    up = foreground()
+    until(lambda: is_up(cluster) or up.poll() is not None, 90, "psephos up introduces itself")
+    pids = sorted(row["pid"] for row in cluster.status().values())
+    shutil.rmtree(cluster.data_dir, ignore_errors=True)
+    assert f"`kill {' '.join(map(str, pids))}`" in cluster.psephos(*cluster.up_arguments, check=False).stderr
+    said = cluster.psephos("down", "--data-dir", str(cluster.data_dir)).stderr
+    assert all(f"(pid {pid})" in said for pid in pids), said
+    up.send_signal(signal.SIGINT)
+    assert up.wait(60) == 0, told(cluster)
+    assert not any(alive(pid) for pid in pids)
 
 
 def test_every_subcommand_has_help(cluster: Cluster) -> None:

@@ -14,7 +14,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from rich.console import Console
 from rich.text import Text
 
 from chain.contracts.elections.storage import Flag
@@ -28,6 +27,7 @@ from chain.secret.audit import AuditResult, BallotBox, audit_election
 from chain.secret.ballot import UnsupportedElection, derive_credential
 from chain.secret.codes import read_code
 from chain.secret.group import multiply_base
+from cluster.console import make_console
 from light.checking.record_check import CheckedRecord, check_record
 from light.following.overrides import load_overrides
 from psephos.commands.election.working import seat_lines, working_lines
@@ -319,7 +319,7 @@ def _print_json(report: _Report) -> None:
 
 
 def _print_text(report: _Report) -> None:
-    console = Console(soft_wrap=True, highlight=False)
+    console = make_console(soft_wrap=True)
 
     def say(text: str, style: str = "") -> None:
         console.print(Text(printable(text), style))

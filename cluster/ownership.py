@@ -1,0 +1,73 @@
+"""Tells which data directory a process belongs to: the one that it was started for, even after `mv`, and no copy."""
+
+import fcntl
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+
+@dataclass(frozen=True, slots=True)
+class Home:
+    """A data directory at one moment. `mv` changes its `path`, and a copy has another `device` or `inode`."""
+
+    path: str
+    device: int
+    inode: int
+
+    @classmethod
+    def of(cls, folder: Path) -> "Home":
+        """The folder as it is now. Raises OSError."""
+        found = folder.stat()
+        return cls(str(folder), found.st_dev, found.st_ino)
+
+    def is_at(self, folder: Path) -> bool:
+        """Whether `folder` is this very directory."""
+        try:
+            found = folder.stat()
+        except OSError:
+            return False
+        return (found.st_dev, found.st_ino) == (self.device, self.inode)
+
+    def lives_on_in(self, folder: Path) -> bool:
+        """Whether `folder` is this directory, or what `mv` has made of it on another disk: a copy without original."""
+        try:
+            is_on_same_disk = folder.stat().st_dev == self.device
+        except OSError:
+            return False
+        return self.is_at(folder) if is_on_same_disk else not self.is_at(Path(self.path))
+
+
+# Releases up to 1.1.0 recorded no Home. The functions below ask the processes of those releases instead.
+
+
+def works_in(pid: int, folder: Path) -> bool | None:
+    """Whether a process was started in `folder`, its own within a data directory. None if /proc does not tell."""
+    link = Path(f"/proc/{pid}/cwd")
+    try:
+        found = link.stat()
+        home = Home(os.readlink(link), found.st_dev, found.st_ino)
+    except OSError:
+        return None
+    return home.lives_on_in(folder)
+
+
+def was_started_for(command_line: str, run_file: Path) -> bool:
+    """Whether a process belongs to the data directory of `run_file`, judged by the --config in its command line."""
+    config = Path(command_line.rpartition(" --config ")[2])
+    original = config.parent.parent / "run" / run_file.name
+    try:
+        return original.parent.samefile(run_file.parent) or original.read_bytes() != run_file.read_bytes()
+    except FileNotFoundError:
+        return True  # the directory was moved
+
+
+def is_locked(file: Path) -> bool:
+    """Whether a process holds the lock on this file, as a supervisor does in its own data directory."""
+    try:
+        with file.open() as lock:
+            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except FileNotFoundError:
+        return False
+    except BlockingIOError:
+        return True
+    return False
