@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 
-from serving.forks import Forks
 from serving.metrics import FORK_DETECTED, INFO, LOOP_LAG, Metric, MetricsServer, Page
 from serving.version import VERSION
 
@@ -18,7 +17,7 @@ MIRRORED = Metric(
 
 
 def serve_metric(
-    bind: str | None, kind: str, metric: Metric, read: Callable[[], int | None], forks: Forks
+    bind: str | None, kind: str, metric: Metric, read: Callable[[], int | None], sees_fork: Callable[[], bool]
 ) -> AbstractAsyncContextManager[None]:
     """Answer GET /metrics at `bind` (host:port) while the body of `async with` runs. If `bind` is None, do nothing.
 
@@ -27,7 +26,7 @@ def serve_metric(
 
     async def fill(page: Page) -> None:
         page.put(INFO, 1, VERSION, kind, kind, "")
-        page.put(FORK_DETECTED, bool(forks.open))
+        page.put(FORK_DETECTED, sees_fork())
         if (value := read()) is not None:
             page.put(metric, value)
 

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+from collections import Counter
 
 from light.following.follower import Follower
 from light.following.pool import NoValidator, Pool
@@ -35,6 +36,13 @@ class Concerns:
                 f"this gateway does not know all validators: none of its URLs has answered as {', '.join(missing)}. "
                 "List every validator under [[validators]] in its configuration, and restart it"
             )
+        for address, count in Counter(listed).items():
+            if address and count > 1:
+                names = " and ".join(one.node.node_id for one in self._pool.validators if one.address == address)
+                found.append(
+                    f"{names} claim the same address, 0x{address.hex()}: one node is listed twice under "
+                    "[[validators]], or one is an impostor. Remove the wrong entry, and restart this gateway"
+                )
         return found
 
     async def run(self) -> None:

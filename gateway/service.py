@@ -71,6 +71,7 @@ STOPPED = {
     "forked": "the validators have another history: records wait until `psephos rewind` has accepted it",
     "ahead": "the validators lack blocks that were final: records wait until they have them, or for `psephos rewind`",
 }
+NEEDS_GENESIS = "the validators name a recovery point: records wait until this gateway has the new genesis.json"
 AT_A_FORK = "To accept the history of a quorum of validators, stop this gateway and run `psephos rewind FOLDER`"
 AT_A_FORK_IN_MEMORY = "If the other history stands, close this client and send its votes again, the confirmed ones too"
 
@@ -232,8 +233,10 @@ class Gateway:
 
     def meaning(self, level: int) -> str:
         """The present level in words."""
-        status = self.pool.verdict.status
-        return STOPPED[status] if level == 3 and status else self._levels[level]
+        verdict = self.pool.verdict
+        if level != 3 or not verdict.status:
+            return self._levels[level]
+        return NEEDS_GENESIS if verdict.missing_point else STOPPED[verdict.status]
 
     def level_fields(self) -> Degradation:
         """The `level` of degradation for an answer. At level 3 and above, there is also a `warning`."""

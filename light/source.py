@@ -72,15 +72,22 @@ class Source:
             await self._rpc.close()
 
     async def head(self) -> Header:
-        """Wait until the client has caught up, and return the header of the last final block."""
-        while not self.follower.caught_up:
+        """Wait until the client has caught up, and return the header of the last final block.
+
+        Raises NoValidator if the client has stopped as at a fork.
+        """
+        while not self.pool.verdict.is_forked:
+            if self.follower.caught_up:
+                return self.follower.head.header
             await self.follower.wait_for(self.follower.head.header.number + 1, RECHECK_S)
-        return self.follower.head.header
+        raise NoValidator(self.pool.verdict.doubt)
 
     @contextlib.asynccontextmanager
     async def newest(self) -> AsyncIterator[ChainReader]:
         """Catch up to the newest block, and yield a ChainReader. Raises NoValidator if catching up takes too long."""
         async with self.running():
+            if self.pool.verdict.is_forked:
+                raise NoValidator(self.pool.verdict.doubt)
             height = self.pool.best_height()
             if height < 0:
                 faults = "; ".join(f"{one.node.node_id}: {one.last_error}" for one in self.pool.validators)

@@ -33,8 +33,8 @@ class Forks:
     def __contains__(self, fork: Fork) -> bool:
         return any(map(fork.is_same, self.open + self.accepted))
 
-    def describe(self, fork: Fork) -> str:
-        """The sentence for logs and concerns: the word "fork", the height, both hashes, and the next step."""
+    def describe(self, fork: Fork | str) -> str:
+        """The sentence for logs and concerns: a fork with its height and both hashes, or a text; then the next step."""
         return f"{fork}. {self._next_step} (docs/OPERATIONS.md, Forks)"
 
     def remind(self) -> None:

@@ -45,7 +45,7 @@ class Mirror:
         """
         self._source, self._store, self._until, self._publications = source, store, until, publications
         self._network = f"psephos-{source.domain.chain_id}"
-        self.forks = Forks(None, AT_A_FORK)  # the database's last block shows a fork again after a restart
+        self._forks = Forks(None, AT_A_FORK)  # the database's last block shows a fork again after a restart
         self._indexed = False
         self._pause_s = PAUSE_S  # before the next attempt at a database that fails
         self._unstored: list[Published] = []  # publications that have been read, but not written yet
@@ -61,11 +61,12 @@ class Mirror:
         Raises MirrorError, or StoreNotFound if the first attempt finds no database, since the URL may be wrong.
         """
         try:
-            async with self._source.running(self.forks) as loss_watch:
+            async with self._source.running(self._forks) as loss_watch:
                 for attempt in itertools.count():
                     try:
                         if (last := await self._store.open(self._source.domain)) is not None:
                             header = decode_header(last)
+                            loss_watch.check_time(header.number, header.timestamp)
                             loss_watch.remember([(header.number, header.hash)])
                             await self._source.pool.probe_all()
                         await self._follow(last)
@@ -89,7 +90,10 @@ class Mirror:
         """Copy the blocks after the header `last`. The next rows are made while the previous ones are written."""
         self._end_at_fork()
         if self._until == HEAD:
-            self._until = (await self._source.head()).number
+            try:
+                self._until = (await self._source.head()).number
+            except NoValidator as error:
+                raise MirrorError(str(error)) from None
         walk = await self._walk_from(last)
         self.newest_s = walk.head.timestamp
         log.info("mirroring from block %d on", walk.head.number + 1)
@@ -106,6 +110,10 @@ class Mirror:
             await self._finish_loading(walk, is_last=True)
         finally:
             await self._await_write()
+
+    def sees_fork(self) -> bool:
+        """Whether a fork is open, or the mirror has stopped as at one."""
+        return bool(self._forks.open) or self._source.pool.verdict.is_forked
 
     def _end_at_fork(self) -> None:
         """A mirror that somebody waits for raises MirrorError. Any other stays, so that its alert fires."""

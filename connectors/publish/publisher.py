@@ -42,10 +42,11 @@ _TOO_CHEAP = re.compile(r"underpriced|replacement|(fee|price|tip).*(too ?low|les
 
 
 class Candidate(NamedTuple):
-    """The last final block, and a fingerprint of its state, which stays the same while the network is idle."""
+    """The last final block, its Unix time, and a fingerprint of its state, which an idle network does not change."""
 
     named: BlockName
     fingerprint: str
+    timestamp: int
 
 
 class _Reception(Enum):
@@ -132,7 +133,7 @@ class Publisher:
             "0x" + raw.hex(), _hash(raw), offer.max_fee, offer.tip, height, found.fingerprint, now_s, estimate, head
         )
         self.state.nonce, self.state.accepted_s = nonce, None
-        sent.append(signed)
+        self.state.add(signed, found.timestamp)
         self.state.save(self._config.state)  # before sending, so that a crash cannot cause a second payment
         reception, reason = await self._broadcast(now_s)
         what = f"block {signed.height} in transaction {signed.hash}, offering up to {offer.max_fee / GWEI:.3g} gwei"

@@ -15,6 +15,7 @@ from connectors.publish.publisher import Candidate, Publisher
 from light.checking.publication import BlockName
 from light.following.pool import NoValidator
 from light.following.publication_files import published_blocks
+from light.following.verdict import FinalityVerdict
 from light.source import CATCH_UP_S, Source
 from serving.forks import Forks
 
@@ -42,6 +43,10 @@ async def publish(
     publisher = Publisher(config, key, endpoints, lambda: last_block(source))
     log.info("publishing in %s (chain %d) from account %s", config.network, config.chain_id, publisher.account)
     said, documents = "", []
+
+    def sees_fork() -> bool:
+        return bool(forks.open) or source.pool.verdict.is_forked
+
     try:
         forks.remind()
         publisher.state.source = list(source_options)
@@ -49,13 +54,15 @@ async def publish(
         remembered = [[one.block] for one in publisher.state.standing()]
         remembered += [[block] for _, block in islice(published_blocks(config.folder, source.domain), 1)]
         async with (
-            serve_metric(config.metrics, "publisher", AFFORDABLE, lambda: publisher.affordable, forks),
-            source.running(forks, remembered),
+            serve_metric(config.metrics, "publisher", AFFORDABLE, lambda: publisher.affordable, sees_fork),
+            source.running(forks, remembered) as loss_watch,
         ):
+            for (height, _), timestamp in publisher.state.block_times().items():
+                loss_watch.check_time(height, timestamp)
             while True:
                 before = said
                 verdict = source.pool.verdict
-                said = await publisher.step(time.time()) if verdict.may_confirm() else _STOPPED[verdict.status]
+                said = await publisher.step(time.time()) if verdict.may_confirm() else _why_stopped(verdict)
                 if said != before:
                     log.info("%s", said)
                     documents = sorted(config.folder.glob("*.json"))  # each new publication is news, too
@@ -66,6 +73,10 @@ async def publish(
         await endpoints.close()
 
 
+def _why_stopped(verdict: FinalityVerdict) -> str:
+    return f"paying for nothing more: {verdict.doubt}" if verdict.missing_point else _STOPPED[verdict.status]
+
+
 async def last_block(source: Source) -> Candidate:
     """Fetch the network's last final block. Raises NoValidator."""
     try:
@@ -74,4 +85,4 @@ async def last_block(source: Source) -> Candidate:
         raise NoValidator("no validator has served the newest block yet") from None
     source.pool.require()
     named = BlockName(source.domain.chain_id, source.domain.genesis_hash, header.number, header.hash)
-    return Candidate(named, header.state_root.hex())
+    return Candidate(named, header.state_root.hex(), header.timestamp)

@@ -56,7 +56,8 @@ class PublisherState:
     transaction, and `paid_s` is when the account last paid. Times are Unix times.
 
     `lost` has the hashes of those transactions whose blocks `psephos rewind` has given up. `source` has the options
-    with which the publisher last read our network, for that command.
+    with which the publisher last read our network, for that command. `timestamps` has the Unix times of the
+    published blocks, by the transactions' hashes; releases before 1.2.0 kept none.
     """
 
     account: str
@@ -70,6 +71,18 @@ class PublisherState:
     unproven: list[FinalTransaction] = field(default_factory=list)
     lost: list[str] = field(default_factory=list)
     source: list[str] = field(default_factory=list)
+    timestamps: dict[str, int] = field(default_factory=dict)
+
+    def add(self, signed: SignedPublication, timestamp: int) -> None:
+        """Add a pending transaction, and the Unix time of the block that it publishes."""
+        kept = {one.hash for one in self.standing()}
+        self.timestamps = {hash_: time_s for hash_, time_s in self.timestamps.items() if hash_ in kept}
+        self.timestamps[signed.hash] = timestamp
+        self.sent.append(signed)
+
+    def block_times(self) -> dict[BlockId, int]:
+        """The Unix times of the blocks of `standing`, as far as they are known."""
+        return {one.block: self.timestamps[one.hash] for one in self.standing() if one.hash in self.timestamps}
 
     def standing(self) -> list[SignedPublication]:
         """The last final transaction and the pending ones, unless their blocks were given up."""
@@ -99,6 +112,7 @@ def load_state(path: Path, account: str, network: int) -> PublisherState:
             [FinalTransaction(**one) for one in found["unproven"]],
             found.get("lost", []),
             found.get("source", []),
+            found.get("timestamps", {}),
         )
     except FileNotFoundError:
         return PublisherState(account, network)

@@ -14,6 +14,7 @@ _DOCUMENT = Reply(
 async def genesis_json(request: web.Request) -> web.Response:
     """The network's genesis. If you take it from here, you trust this gateway to name the right validators.
 
-    So fetch it once and keep it, or use the hash of block 0 that the operators publish.
+    So fetch it once and keep it, or use the hash of block 0 that the operators publish. Fetch it again after a
+    recovery that has lost blocks: only its `recoveries` rule out the receipts of those.
     """
     return web.Response(body=request.app[GATEWAY].genesis_json, content_type="application/json")

@@ -1,11 +1,11 @@
 """Finds the history that a quorum of validators has now, from block 0 and without any memory. `rewind` accepts it."""
 
-import contextlib
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from chain.errors import PeerError, describe
-from chain.finality import quorum
+from chain.finality import quorum, tolerance
 from chain.fork import Fork
 from chain.override import OverrideError
 from light.checking.proofs import NotProven, VerifiedHead
@@ -16,16 +16,25 @@ from light.following.pool import NoValidator, Pool, Validator
 from light.following.rpc_client import RpcFailure, ValidatorRefusal, gather_answers
 
 
+class NeededPoint(NamedTuple):
+    """The recovery point that would rule out lost blocks. `timestamp` is None while no later block exists."""
+
+    height: int
+    timestamp: int | None
+
+
 @dataclass(frozen=True, slots=True)
 class Loss:
     """The remembered `blocks` that the validators do not have, and the newest height that both are known to share.
 
-    `forks` are those to accept, as they look from the validators' history.
+    `forks` are those to accept, as they look from the validators' history. `needed_point` is set if the newest lost
+    block is known to be still final, since no recovery point rules it out.
     """
 
     blocks: frozenset[BlockId]
     shared_height: int
     forks: tuple[Fork, ...]
+    needed_point: NeededPoint | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,14 +48,22 @@ class AgreedChain:
     holders: list[Validator]
 
     async def hash_at(self, height: int) -> bytes:
-        """The hash of a block up to the head. One certificate would not do, since a lost block has one, too."""
+        """The hash of a block up to the head. One certificate would not do, since a lost block has one, too.
+
+        The holders are a quorum, so those of them who do not lie are enough, and are the most.
+        """
         if height == 0:
             return self.follower.first_header.hash
         told = await gather_answers(self.follower.reported_hash(one, height) for one in self.holders)
-        for hash_ in told:
-            if isinstance(hash_, bytes) and hash_ and told.count(hash_) >= quorum(len(self.head.validators)):
-                return hash_
-        raise NoValidator(f"no quorum of validators names the same block {height}")
+        named: dict[bytes, list[Validator]] = {}
+        for holder, hash_ in zip(self.holders, told, strict=True):
+            if isinstance(hash_, bytes) and hash_:
+                named.setdefault(hash_, []).append(holder)
+        voices = {hash_: _voices(holders) for hash_, holders in named.items()}
+        size = len(self.head.validators)
+        if max(voices.values(), default=0) < quorum(size) - tolerance(size):
+            raise NoValidator(f"no quorum of validators names the same block {height}")
+        return max(voices, key=voices.__getitem__)
 
     async def has(self, block: BlockId) -> bool:
         """Whether a block is part of this chain."""
@@ -57,12 +74,30 @@ class AgreedChain:
         hash_ = await self.hash_at(height)
 
         async def ask(validator: Validator) -> int:
-            (block,) = await self.follower.blocks(validator, height, 1)
+            block = await self.follower.bare_block(validator, height)
             if block.header.hash != hash_:
                 raise NotProven("it has another block")
             return block.header.timestamp
 
         return await self.pool.first_proof(f"block {height}", ask) if height else self.follower.first_header.timestamp
+
+    async def point_against(self, height: int, timestamp: int) -> NeededPoint | None:
+        """The point that rules out a lost block with this height and Unix time; None if a known one does.
+
+        It has the time of this chain's first block that is later, so it rules out no block of this chain.
+        """
+        if self.follower.domain.lost_by(height, timestamp):
+            return None
+        if self.head.header.timestamp <= timestamp:
+            return NeededPoint(self.head.header.number, None)
+        earlier, later = 0, self.head.header.number
+        while later - earlier > 1:
+            middle = (earlier + later) // 2
+            if await self.time_of(middle) > timestamp:
+                later = middle
+            else:
+                earlier = middle
+        return NeededPoint(earlier, await self.time_of(later))
 
     async def loss(self, trails: Iterable[Trail], forks: Iterable[Fork]) -> Loss:
         """Compare this chain with the blocks that a process remembers, and the forks that it has seen."""
@@ -98,15 +133,14 @@ async def find_agreed(pool: Pool, follower: Follower) -> AgreedChain:
         except (RpcFailure, ValidatorRefusal, PeerError, OverrideError) as error:
             faults.append(f"{validator.node.node_id}: {describe(error)}")
             continue
-        holders, height = {}, head.header.number
-        for one in present:
-            with contextlib.suppress(RpcFailure, ValidatorRefusal):
-                has_it = height == 0 or await follower.reported_hash(one, height) == head.header.hash
-                if has_it and one.address in head.validators:
-                    holders[one.address] = one
-        if len(holders) >= (needed := quorum(len(head.validators))):
-            found.append(AgreedChain(pool, follower, head, sets, list(holders.values())))
-        faults.append(f"{validator.node.node_id}: {len(holders)} of the {needed} needed have its block {height}")
+        holders, height = [one for one in present if one.address in head.validators], head.header.number
+        if height > 0:
+            told = await gather_answers(follower.reported_hash(one, height) for one in holders)
+            holders = [one for one, hash_ in zip(holders, told, strict=True) if hash_ == head.header.hash]
+        voices, needed = _voices(holders), quorum(len(head.validators))
+        if voices >= needed:
+            found.append(AgreedChain(pool, follower, head, sets, holders))
+        faults.append(f"{validator.node.node_id}: {voices} of the {needed} needed have its block {height}")
     if not found:
         raise NoValidator("no quorum of validators answers with one history: " + "; ".join(faults))
     newest = max(found, key=lambda one: one.head.header.number)
@@ -115,6 +149,11 @@ async def find_agreed(pool: Pool, follower: Follower) -> AgreedChain:
             names = (", ".join(one.node.node_id for one in each.holders) for each in (newest, other))
             raise NoValidator(f"two quorums have different histories ({' against '.join(names)}): stop the false one")
     return newest
+
+
+def _voices(nodes: Iterable[Validator]) -> int:
+    """How many addresses these nodes claim. Two that claim one count once, and neither replaces the other."""
+    return len({node.address for node in nodes})
 
 
 async def _head_of(follower: Follower, validator: Validator) -> tuple[VerifiedHead, ValidatorSets]:

@@ -116,7 +116,7 @@ class Follower:
 
         async def ask(validator: Validator) -> FinalBlock:
             blocks = await self.blocks(validator, height, 1)
-            if not blocks or blocks[0].header.number != height:
+            if not blocks:
                 raise NotProven(f"did not serve block {height}")
             check_final(blocks[0], self.validators_at(height), self.domain)
             return blocks[0]
@@ -128,11 +128,19 @@ class Follower:
         return self.sets.at(height)
 
     async def blocks(self, validator: Validator, height: int, count: int = BLOCKS_MAX) -> list[FinalBlock]:
-        """Blocks as one validator serves them, unchecked. There may be fewer than `count`.
+        """The blocks from `height` on, as one validator serves them. There may be fewer than `count`.
 
-        Raises RpcFailure, ValidatorRefusal or PeerError.
+        Only their heights are checked. Raises RpcFailure, ValidatorRefusal or PeerError.
         """
-        return [_block(item) for item in await self._get_items(validator, height, count, 0)]
+        items = await self._get_items(validator, height, count, 0)
+        return [_block(item, expected) for expected, item in enumerate(items, height)]
+
+    async def bare_block(self, validator: Validator, height: int) -> FinalBlock:
+        """One validator's block, unchecked and without its contents. Raises like `blocks`."""
+        items = await self._get_items(validator, height, 1, 0)
+        if not items:
+            raise NotProven(f"did not serve block {height}")
+        return _block(items[0], height, contents=False)
 
     async def reported_hash(self, validator: Validator, height: int) -> bytes:
         """The hash of one validator's block above 0, unchecked; empty if it has none. Raises like `Pool.call`."""
@@ -144,9 +152,7 @@ class Follower:
 
         It is verified from block 0, so it may belong to another history than the head.
         """
-        items = await self._get_items(validator, height, 1, 0)
-        if not items or (block := _block(items[0], contents=False)).header.number != height:
-            raise NotProven(f"did not serve block {height}")
+        block = await self.bare_block(validator, height)
         sets = ValidatorSets(self.sets.entries()[:1], self.sets.overrides)
         await self._prove_changes(sets, validator, 1, height - 1)
         verify_certificate(block.certificate, block.header, sets.resolve_sealers(block.header), self.domain)
@@ -220,19 +226,23 @@ class Follower:
     async def _step(self, validator: Validator) -> bool:
         """Ask one validator for the blocks after the head. Returns whether to ask again at once."""
         height = self.head.header.number
-        if validator.height - height > self._jump_heights:
+        best = self._pool.best_height()
+        # A jump takes several calls, which a liar could drag out. So its own claim is no reason to try one.
+        if min(validator.height, best) - height > self._jump_heights:
             # No parent's hash will show that its chain still has our head.
             return await self._shares_history(validator) and await self._jump(validator)
         claimed = validator.height
-        is_waiting = validator.reachable and 0 <= self._pool.best_height() <= height  # the next block is not made yet
+        is_waiting = validator.reachable and 0 <= best <= height  # the next block is not made yet
         items = await self._poll_blocks(validator, height + 1)
         if items is None:
             return True
         if not items and claimed > height:
             raise BlockWithheld(f"says that it has block {claimed}, but does not serve block {height + 1}")
+        if len(items) < min(best - height, BLOCKS_MAX):
+            self._avoided = validator  # else a liar could serve one block a second, and always be asked again
         for item in items:
             wanted = self._wants_blocks()
-            block = _block(item, contents=wanted)
+            block = _block(item, self.head.header.number + 1, contents=wanted)
             if block.header.parent_hash != self.head.header.hash:
                 await self._shares_history(validator)  # a fork is not wrong data
                 if validator.is_forked or not validator.reachable:
@@ -360,13 +370,13 @@ class Follower:
         return answer
 
 
-def _block(item: Any, *, contents: bool = True) -> FinalBlock:
-    """Parse a block from `poa_getBlocks`. Raises NotProven, RpcFailure or InvalidBlock if it is malformed.
+def _block(item: Any, height: int, *, contents: bool = True) -> FinalBlock:
+    """Parse block `height` from `poa_getBlocks`. Raises NotProven, RpcFailure or InvalidBlock if it is anything else.
 
     If `contents` is false, the transactions and receipts are left out of the result.
     """
     try:
-        return FinalBlock(
+        block = FinalBlock(
             decode_header(hex_bytes(item["header"])),
             hex_list(item["transactions"]) if contents else (),
             hex_list(item["receipts"]) if contents else (),
@@ -374,6 +384,9 @@ def _block(item: Any, *, contents: bool = True) -> FinalBlock:
         )
     except (KeyError, TypeError) as error:
         raise NotProven(f"a served block is malformed: {error!r}") from None
+    if block.header.number != height:
+        raise NotProven(f"served block {block.header.number} in the place of block {height}")
+    return block
 
 
 def _certificate(seals: Any) -> Certificate:

@@ -4,23 +4,24 @@ This is where a lost block is noticed. A validator has the blocks, lacks the new
 block in the place of one: a fork. `light.following.verdict` draws the conclusion, and `Pool.verdict` keeps it.
 """
 
-import contextlib
 import logging
 import time
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
+from chain.domain import RecoveryPoint
 from chain.errors import PeerError
+from chain.finality import LostBlock
 from chain.fork import Fork
 from chain.override import OverrideError
 from light.checking.proofs import FinalBlock
 from light.following.follower import Follower
 from light.following.pool import Pool, Validator
-from light.following.rpc_client import ValidatorRefusal, gather_answers
-from light.following.verdict import Evidence, FinalityVerdict, Testimony, judge
+from light.following.rpc_client import RpcFailure, ValidatorRefusal, gather_answers
+from light.following.verdict import Evidence, FinalityVerdict, PointsClaim, Testimony, judge
 from serving.forks import Forks
 
 log = logging.getLogger(__name__)
@@ -66,7 +67,10 @@ class LossWatch:
         self._trails: list[Trail] = [self._followed, self._followed.copy()]
         self._seen: dict[Validator, _Seen] = {}
         self.newest = head.number  # the height of the newest block that is remembered
-        self._ruled_out = ""  # why an override rules out the remembered head; then it is forked, whoever answers
+        self._ruled_out = ""  # why an override or a recovery point rules out a remembered block
+        self._points = frozenset(follower.domain.recoveries)
+        self._dated = set(self._followed)  # remembered blocks whose timestamps were held against the points
+        self._warned_of: set[Validator] = set()  # those whose other points have been logged
         try:
             follower.sets.check_overrides_fit(head)
         except OverrideError as error:
@@ -75,6 +79,7 @@ class LossWatch:
         pool.witness = self
         pool.verdict = FinalityVerdict(lost_fork=forks.open[-1] if forks.is_losing else None)
         follower.watchers.append(self._note)
+        self.check_time(head.number, head.timestamp)
         self.remember(*([(fork.height, fork.ours)] for fork in forks.open))
 
     def remember(self, *trails: Trail) -> None:
@@ -84,16 +89,38 @@ class LossWatch:
         self._seen.clear()
         self.judge()
 
+    def check_time(self, height: int, timestamp: int) -> None:
+        """Stop as at a fork if a recovery point rules out the remembered block with this height and Unix time."""
+        point = self._follower.domain.lost_by(height, timestamp)
+        if point is not None and not self._ruled_out:
+            self._ruled_out = self.forks.describe(
+                f"block {height}, which was verified here, was lost in a recovery, says the recovery point ({point}) "
+                "in genesis.json. So this process is on the losing side of a fork"
+            )
+            log.error("%s", self._ruled_out)
+            self.judge()
+
     def concerns(self) -> list[str]:
-        """A sentence for each open fork, and for being ahead or overridden."""
+        """A sentence for each open fork, for any other reason to stop, and for each validator with other points."""
         found = [self.forks.describe(fork) for fork in self.forks.open]
         verdict = self._pool.verdict
         if verdict.status == "ahead":
             advice = "If it is lost for good, run `psephos rewind` (docs/OPERATIONS.md, Forks)"
             found.append(f"ahead: {verdict.doubt}. {advice}")
-        elif self._ruled_out:
-            found.append(self._ruled_out)
-        return found
+        elif verdict.missing_point or self._ruled_out:
+            found.append(verdict.doubt)
+        return found + [self._other_points(validator) for validator in self._differing()]
+
+    def _differing(self) -> list[Validator]:
+        """The validators whose recovery points, as they named them last, are not those of this process."""
+        return [one for one in self._pool.validators if one.address and one.recoveries != self._points]
+
+    def _other_points(self, validator: Validator) -> str:
+        theirs, ours = (_listed(points) for points in (validator.recoveries, self._points))
+        return (
+            f"{validator.node.node_id} has other recovery points ({theirs}) than this process ({ours}): give every "
+            "host the same genesis.json, and restart those that had another"
+        )
 
     async def meet(self) -> None:
         """Probe all validators, before the follower starts. If they differ among themselves, it will join the most."""
@@ -123,16 +150,18 @@ class LossWatch:
             seen = _Seen(newest)
             await self._compare(validator, head, seen)
         else:
-            with contextlib.suppress(ValidatorRefusal):  # it is busy, and what it has shown still holds
+            try:
                 await self._compare(validator, head, seen)
+            except ValidatorRefusal:  # it is busy, and what it has shown still holds
+                if validator.lacks:
+                    return  # a greater height that it only claims does not end that
         self._seen[validator] = seen
         seen.due = max(seen.due, due)
         validator.is_forked = seen.fork is not None
         validator.lacks = seen.shared < 0 or head[0] < seen.due
 
     async def _compare(self, validator: Validator, head: BlockId, seen: _Seen) -> None:
-        has = partial(self._has, validator, head)
-        if seen.fork is not None and await has((seen.fork.height, seen.fork.theirs)):
+        if seen.fork is not None and await self._has(validator, head, (seen.fork.height, seen.fork.theirs)):
             return
         missing: list[BlockId] = []
         for number, trail in enumerate(self._trails):
@@ -140,7 +169,8 @@ class LossWatch:
             # The followed blocks are compared each time: this process may have slept through a whole recovery.
             if end and (trail is self._followed or seen.matched.get(number) != trail[end - 1]):
                 reached = trail[:end]  # a copy: the follower goes on meanwhile
-                if (count := await count_shared(reached, has)) < end:
+                has = self._has if trail is self._followed else self._shows
+                if (count := await count_shared(reached, partial(has, validator, head))) < end:
                     missing.append(reached[count])
                 else:
                     seen.matched[number] = reached[-1]
@@ -153,10 +183,34 @@ class LossWatch:
             return True
         return height <= head[0] and await self._follower.reported_hash(validator, height) == hash_
 
+    async def _shows(self, validator: Validator, head: BlockId, block: BlockId) -> bool:
+        """Like `_has`, for a block that is remembered without its timestamp.
+
+        If a recovery may have lost it, a validator's word is not enough: it must show the header.
+        """
+        height, hash_ = block
+        if not await self._has(validator, head, block):
+            return False
+        if block not in self._dated and any(height > point.height for point in self._points):
+            try:
+                header = (await self._follower.bare_block(validator, height)).header
+            except PeerError as error:
+                raise RpcFailure(f"serves wrong data: {error}") from None
+            if header.hash != hash_:
+                raise RpcFailure(f"serves wrong data: its block {height} is not the one that it has named")
+            self.check_time(height, header.timestamp)
+            self._dated.add(block)
+        return True
+
     async def _prove(self, validator: Validator, head: BlockId, height: int, ours: bytes) -> Fork | None:
-        """The fork, if the validator's other block is certified. It is reported, unless that branch is known."""
+        """The fork, if the validator's other block is certified. It is reported, unless that branch is known.
+
+        Raises RpcFailure if that block is lost. Such a node is no witness, not even of lacking blocks.
+        """
         try:
             block, _ = await self._follower.certified(validator, height)
+        except LostBlock as error:
+            raise RpcFailure(f"serves wrong data: {error}") from None
         except PeerError:
             return None
         if block.header.hash == ours:
@@ -183,10 +237,29 @@ class LossWatch:
             newest=self.newest,
             has_grown=self._followed[-1][0] > max(trail[-1][0] for trail in self._trails[1:]),
             ruled_out=self._ruled_out,
+            claims=self._claims(),
         )
-        pool.verdict = judge(pool.verdict, time.monotonic(), evidence, self._describe)
+        before = pool.verdict
+        pool.verdict = judge(before, time.monotonic(), evidence, self._describe)
         self.forks.set_losing(pool.verdict.lost_fork)
+        if pool.verdict.missing_point and not before.missing_point:
+            log.error("%s", pool.verdict.doubt)
+
+    def _claims(self) -> list[PointsClaim]:
+        """The points that each validator names beyond ours; none while all agree. Logs who differs, once each."""
+        differing = self._differing()
+        if not differing:
+            return []
+        for validator in differing:
+            if validator not in self._warned_of:
+                self._warned_of.add(validator)
+                log.warning("⚠ %s", self._other_points(validator))
+        return [PointsClaim(one.address, one.recoveries - self._points) for one in self._pool.validators if one.address]
 
     def _describe(self, lost_fork: Fork) -> str:
         """Name the fork that the log has named last, if there is one: it may be the same at another height."""
         return self.forks.describe(self.forks.open[-1] if self.forks.open else lost_fork)
+
+
+def _listed(points: Collection[RecoveryPoint]) -> str:
+    return "; ".join(map(str, sorted(points))) or "none"

@@ -11,9 +11,10 @@ from enum import Enum
 from statistics import median_high, median_low
 from typing import Any, Protocol, TypeVar
 
-from chain.domain import Domain
+from chain.domain import Domain, RecoveryPoint
 from chain.errors import describe
-from chain.finality import quorum
+from chain.finality import quorum, tolerance
+from chain.genesis import RECOVERIES_MAX
 from light.checking.identifiers import JSON_SAFE_MAX
 from light.following.rpc_client import (
     Request,
@@ -86,7 +87,8 @@ class Validator:
     node: ValidatorNode
     status: ValidatorStatus = ValidatorStatus.UNREACHABLE
     height: int = -1
-    address: bytes = b""
+    address: bytes = b""  # as it claims, like its recovery points
+    recoveries: frozenset[RecoveryPoint] = frozenset()
     block_time_s: float = 0.0
     round_trip_s: float = 0.0  # to the other validators, as it reports: their median
     clock_offset_s: float | None = None  # its Unix time minus time.monotonic(), as of when it became reachable
@@ -228,10 +230,21 @@ class Pool:
         return 1 if self._all_take_part else 2
 
     def best_height(self) -> int:
-        """The greatest reported height. Only the reachable validators with the fewest faults are considered."""
-        reachable = [validator for validator in self.validators if validator.reachable and not validator.is_forked]
-        least = min((validator.faults for validator in reachable), default=0)
-        return max((validator.height for validator in reachable if validator.faults == least), default=-1)
+        """The height to catch up with, or -1 if no validator answers. No liar can raise it, unless it answers alone.
+
+        If the set tolerates f liars, it is the (f+1)-th highest claim, or the lowest of fewer claims; but at least the
+        verified height. A set that tolerates none believes the validators with the fewest faults.
+        """
+        asked = [validator for validator in self.validators if validator.reachable and not validator.is_forked]
+        if not asked:
+            return -1
+        liars = tolerance(self.set_size)
+        if liars == 0:
+            least = min(validator.faults for validator in asked)
+            asked = [validator for validator in asked if validator.faults == least]
+        highest = sorted([validator.height for validator in asked], reverse=True)[: liars + 1]
+        verified = self._heads[-1][1] if self._heads else 0
+        return max(highest[-1], verified)
 
     def ordered(self) -> list[Validator]:
         """The validators in the order in which to ask them: by status, then by fewest faults, then the least busy.
@@ -368,6 +381,7 @@ class Pool:
             if height > JSON_SAFE_MAX or len(address) != ADDRESS_BYTES:
                 raise RpcFailure("answered poa_status with an impossible height or address")
             connected = {address, *(hex_bytes(peer["address"]) for peer in status["peers"])}
+            validator.address, validator.recoveries = address, _recoveries(status)
             validator.block_time_s = min(hex_int(status.get("blockTimeMs", "0x0")), BLOCK_TIME_S_MAX * 1000) / 1000
             others = [peer for peer in status["peers"] if hex_bytes(peer["address"]) in self._members]
             trips_ms = [hex_int(told) for peer in others if (told := peer.get("roundTripMs")) is not None]
@@ -375,7 +389,7 @@ class Pool:
             took_s = time.monotonic() - begin
             if self.witness is not None:
                 await self.witness.compare(validator, (height, hex_bytes(status.get("blockHash"))), due, newest)
-            validator.height, validator.address = height, address
+            validator.height = height
         except ValidatorRefusal as error:
             self._failed(validator, RpcFailure(f"refuses poa_status: {error}"))
             return
@@ -448,3 +462,11 @@ class Pool:
         if summary != self._summary and all(one.probed for one in self.validators):
             self._summary = summary
             log.info("Validator health check: %s healthy", summary)
+
+
+def _recoveries(status: dict[str, Any]) -> frozenset[RecoveryPoint]:
+    """The recovery points in an answer to `poa_status`; releases before 1.2.0 list none. Raises RpcFailure."""
+    listed = status.get("recoveries", [])
+    if not isinstance(listed, list) or len(listed) > RECOVERIES_MAX or not all(isinstance(one, dict) for one in listed):
+        raise RpcFailure(f"answered poa_status without a list of at most {RECOVERIES_MAX} recovery points")
+    return frozenset(RecoveryPoint(hex_int(one.get("height")), hex_int(one.get("timestamp"))) for one in listed)

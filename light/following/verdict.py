@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
+from chain.domain import RecoveryPoint
 from chain.finality import quorum
 from chain.fork import Fork
 
@@ -18,12 +19,13 @@ NO_BLOCK = -1
 
 @dataclass(frozen=True, slots=True)
 class FinalityVerdict:
-    """Which of the blocks that a process has verified it may still call final. Callers ask `may_confirm`.
+    """Says which of its verified blocks a process may still call final. Callers ask `may_confirm`.
 
     `status` is "forked" if the process reads and sends nothing more, and "ahead" if a quorum has lacked its blocks for
     AHEAD_AFTER_S. `doubt` says why blocks above `held_height` may be lost; it is empty if nothing points to that.
     `is_backed`: the validators have just shown that nothing is lost, so records may be deleted from the journal.
     `lost_fork` is the fork on whose losing side the process is, until a quorum shows its blocks again.
+    `missing_point` is a recovery point that the validators name, and that the process's genesis file lacks.
     `lacking_since_s` is the time since which a quorum has lacked the blocks, on the clock that `judge` is given.
     """
 
@@ -33,6 +35,7 @@ class FinalityVerdict:
     is_backed: bool = False
     lost_fork: Fork | None = None
     lacking_since_s: float = math.inf
+    missing_point: RecoveryPoint | None = None
 
     def may_confirm(self, height: float = ALL_BLOCKS) -> bool:
         """Whether the verified block at `height` may be called final; by default, whether all of them may."""
@@ -44,7 +47,7 @@ class FinalityVerdict:
 
 
 class Testimony(NamedTuple):
-    """What a node that can be reached has shown of the remembered blocks. `address` is the one that it claims.
+    """The remembered blocks that a node which can be reached has shown. `address` is the one that it claims.
 
     Unless it `lacks` some, it has them all. It has those up to `shared_height`. With a `fork`, it has shown a certified
     other block in the place of one.
@@ -54,6 +57,13 @@ class Testimony(NamedTuple):
     lacks: bool
     shared_height: int
     fork: Fork | None = None
+
+
+class PointsClaim(NamedTuple):
+    """The address that a node has claimed last, and those of its recovery points that this process lacks."""
+
+    address: bytes
+    points: Collection[RecoveryPoint]
 
 
 class Evidence(NamedTuple):
@@ -66,6 +76,12 @@ class Evidence(NamedTuple):
     newest: int  # the height of the newest remembered block
     has_grown: bool = False  # whether this process has followed the chain beyond all that earlier ones left to it
     ruled_out: str = ""  # why the operator's own files rule the remembered blocks out, whoever answers
+    claims: Sequence[PointsClaim] = ()  # also of nodes that have fallen silent since
+
+    @property
+    def blocking(self) -> int:
+        """So many validators that the rest are no quorum."""
+        return len(self.members) - quorum(len(self.members)) + 1
 
     def are_enough(self, nodes: Sequence[Testimony], needed: int) -> bool:
         """Whether these nodes claim the addresses of `needed` validators, or else are all that the process can ask."""
@@ -93,7 +109,14 @@ def judge(
     else:
         since_s = math.inf
 
-    if doubt := evidence.ruled_out or (lost_fork and describe(lost_fork)):
+    if point := _missing_point(evidence):
+        doubt = (
+            f"the validators name a recovery point ({point}) that this process's genesis.json lacks. It needs the new "
+            "file: get that from the network's operators, and start it again (docs/OPERATIONS.md, Forks)"
+        )
+        return FinalityVerdict("forked", NO_BLOCK, doubt, False, lost_fork, since_s, missing_point=point)
+    doubt = evidence.ruled_out or (describe(lost_fork) if lost_fork else "")
+    if doubt:
         return FinalityVerdict("forked", NO_BLOCK, doubt, lost_fork=lost_fork, lacking_since_s=since_s)
     is_ahead = now_s - since_s >= AHEAD_AFTER_S
     if is_ahead or (lacking and not having):
@@ -112,7 +135,21 @@ def _lost_fork(before: FinalityVerdict, evidence: Evidence, is_held: bool) -> Fo
     That outweighs a quorum for the remembered blocks, since addresses are only claimed.
     """
     forked = [node for node in evidence.testimonies if node.fork is not None]
-    size = len(evidence.members)
-    if forked and evidence.are_enough(forked, size - quorum(size) + 1):
+    if forked and evidence.are_enough(forked, evidence.blocking):
         return forked[0].fork
     return None if is_held else before.lost_fork
+
+
+def _missing_point(evidence: Evidence) -> RecoveryPoint | None:
+    """A point that so many validators name that the rest are no quorum, or that all nodes name.
+
+    An address counts only if all who claim it agree. So impostors cannot stop a process by an invented point. Liars can
+    silence as many honest validators in this way, but enough remain.
+    """
+    for point in sorted({point for claim in evidence.claims for point in claim.points}):
+        naming = [claim.address for claim in evidence.claims if point in claim.points]
+        denying = {claim.address for claim in evidence.claims if point not in claim.points}
+        undisputed = set(naming).intersection(evidence.members) - denying
+        if len(undisputed) >= evidence.blocking or len(naming) == evidence.nodes:
+            return point
+    return None

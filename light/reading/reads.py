@@ -138,15 +138,15 @@ class ChainReader:
 
     @property
     def verdict(self) -> FinalityVerdict:
-        """Which of the blocks that were verified earlier may still be called final."""
+        """Says which of the blocks that were verified earlier may still be called final."""
         return self._pool.verdict
 
     async def election(self, id_: int, known: ProvenElection | None = None) -> ProvenElection | None:
         """An election at the verified head; None if it is proven not to exist.
 
         If `known` holds what was proven earlier, only the mutable fields are read.
-        Raises NoValidator if a validator reports the election, but its block does not arrive within HEAD_WAIT_S, and
-        its subclass NewerElection.
+        Raises NoValidator if a validator reports the election, but its block does not arrive within HEAD_WAIT_S and no
+        quorum denies it; and its subclass NewerElection.
         """
         loop = asyncio.get_running_loop()
         end_s = loop.time() + HEAD_WAIT_S
@@ -156,11 +156,14 @@ class ChainReader:
             if found is not None:
                 return found
             if known is None and not await self._is_election_reported(id_):
-                self._pool.require()  # it may have been created in a block that the validators lack
-                return None
+                break
             # Another gateway may have made the election in a block that has not arrived here yet.
             if not await self._follower.wait_for(header.number + 1, end_s - loop.time()):
+                if known is None and await self._is_election_denied(id_):  # else one liar could keep a lost id taken
+                    break
                 raise NoValidator(f"election {id_} is reported by a validator, but its block has not arrived yet")
+        self._pool.require()  # it may have been created in a block that the validators lack
+        return None
 
     async def _document(self, election: Election) -> bytes:
         """Fetch the document of an election's definition, and check it against its proven hash."""
@@ -185,7 +188,13 @@ class ChainReader:
             result = await self._view(ELECTIONS, ELECTIONS_ABI.encode_call("election", id_))
         except Reverted:
             return False
-        return int(_decoded(ELECTIONS_ABI, "election", result)[0]) != ElectionState.UNKNOWN
+        return not _denies_election(hexes.data(result))
+
+    async def _is_election_denied(self, id_: int) -> bool:
+        """Whether a quorum of validators says that the election does not exist."""
+        call = _call(ELECTIONS, ELECTIONS_ABI.encode_call("election", id_))
+        answers = await self._pool.ask_all("eth_call", (call, "latest"))
+        return sum(map(_denies_election, answers)) >= quorum(self._pool.set_size)
 
     async def ballot(
         self, election: int, *, nullifier: bytes = b"", record_id: bytes = b"", by_quorum: bool = False
@@ -491,7 +500,7 @@ class ChainReader:
             found: list[FinalBlock] = []
             while (height := first + len(found)) <= last:
                 served = await self._follower.blocks(validator, height, min(last - height + 1, BLOCKS_MAX))
-                if [one.header.number for one in served] != list(range(height, height + len(served))) or not served:
+                if not served:
                     raise NotProven(f"it does not serve block {height}")
                 for block in served:
                     check_final(block, self._follower.validators_at(block.header.number), self._follower.domain)
@@ -612,6 +621,16 @@ async def _verify_found(abi: Abi, name: str, find: _Find, answer: Any) -> ChainR
         raise NoValidator(f"a validator refuses the call: {answer}")
     found, stored = _decoded(abi, name, hex_bytes(answer))
     return await find(stored) if found else None
+
+
+def _denies_election(answer: Any) -> bool:
+    """Whether a validator's answer to the view `election` says that there is none. An unreadable one does not."""
+    if isinstance(answer, ValidatorRefusal):
+        return answer.code == REVERTED
+    try:
+        return int(_decoded(ELECTIONS_ABI, "election", hex_bytes(answer))[0]) == ElectionState.UNKNOWN
+    except (NoValidator, RpcFailure):
+        return False
 
 
 def _trustees_document(group: TrusteeGroup, parts: Sequence[Sequence[str]]) -> str:

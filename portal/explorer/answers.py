@@ -42,11 +42,19 @@ class ForDevelopers(Answer):
     ]
 
 
+class ShownRecovery(Answer):
+    """A recovery point: a block above `height` whose timestamp is before `timestamp` is not final."""
+
+    height: Height
+    timestamp: Seconds
+
+
 class NetworkAnswer(Answer):
     """The state of the network."""
 
     chain_id: Annotated[int, Field(examples=[7770])]
     genesis_hash: BlockHash
+    recoveries: list[ShownRecovery]
     level: Level
     meaning: Annotated[str, Field(examples=["all validators"])]
     history: Annotated[

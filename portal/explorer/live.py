@@ -68,6 +68,7 @@ def network_view(gateway: Gateway) -> answers.NetworkAnswer:
     return {
         "chain_id": gateway.domain.chain_id,
         "genesis_hash": "0x" + gateway.domain.genesis_hash.hex(),
+        "recoveries": [{"height": one.height, "timestamp": one.timestamp} for one in gateway.domain.recoveries],
         "level": gateway.level(),
         "meaning": gateway.meaning(gateway.level()),
         "history": gateway.pool.verdict.status or None,

@@ -59,7 +59,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 async def _serve(mirror: Mirror, metrics: str | None) -> None:
-    async with serve_metric(metrics, "mirror", MIRRORED, lambda: mirror.newest_s, mirror.forks):
+    async with serve_metric(metrics, "mirror", MIRRORED, lambda: mirror.newest_s, mirror.sees_fork):
         await mirror.run()
 
 

@@ -3,7 +3,6 @@
 import httpx
 
 from connectors.metrics import MIRRORED, serve_metric
-from serving.forks import Forks
 from tests.support.processes import free_ports
 
 
@@ -11,7 +10,7 @@ async def test_metric_is_omitted_until_it_has_a_value() -> None:
     known: list[int | None] = [None, 1_800_000_000]
     port = free_ports(1)
     async with (
-        serve_metric(f"127.0.0.1:{port}", "mirror", MIRRORED, lambda: known.pop(0), Forks(None)),
+        serve_metric(f"127.0.0.1:{port}", "mirror", MIRRORED, lambda: known.pop(0), lambda: False),
         httpx.AsyncClient() as client,
     ):
         pages = [(await client.get(f"http://127.0.0.1:{port}/metrics")).text for _ in range(2)]

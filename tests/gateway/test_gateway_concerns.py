@@ -23,5 +23,6 @@ async def test_a_validator_that_is_not_listed_is_a_concern_and_one_that_is_down_
         missing, last.address, last.alive = last.address, first.address, True  # two URLs of one validator
         await until(gateway.concerns.sentences, "all URLs have answered", 30)
         ready = await api.get("/ready")
-    (concern,) = ready.json()["concerns"]
-    assert (ready.status_code, missing in concern, first.address in concern) == (200, True, False)
+    unknown, twice = ready.json()["concerns"]
+    assert (ready.status_code, missing in unknown, first.address in unknown) == (200, True, False)
+    assert f"validator-1 and validator-3 claim the same address, {first.address}" in twice

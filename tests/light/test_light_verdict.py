@@ -5,9 +5,10 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from chain.domain import RecoveryPoint
 from chain.fork import Fork
 from light.following import verdict as verdicts
-from light.following.verdict import AHEAD_AFTER_S, ALL_BLOCKS, NO_BLOCK, Evidence, FinalityVerdict, judge
+from light.following.verdict import AHEAD_AFTER_S, ALL_BLOCKS, NO_BLOCK, Evidence, FinalityVerdict, PointsClaim, judge
 
 NEWEST, SHARED = 9, 5
 FORK = Fork(SHARED + 1, b"o" * 32, b"t" * 32)
@@ -91,3 +92,25 @@ def test_every_verdict_gives_its_reason_and_is_stable(past: str) -> None:
         assert verdict.may_confirm() or not verdict.is_backed
         assert not (verdict.status and verdict.may_confirm())
         assert judge(verdict, AHEAD_AFTER_S, shown) == verdict
+
+
+@pytest.mark.parametrize(
+    ("naming", "others", "stops"),
+    [
+        ("a", "bcd", False),
+        ("ab", "cd", True),
+        ("aa", "cd", False),
+        ("xy", "abcd", False),  # observers
+        ("ab", "abcd", False),  # impostors
+        ("abc", "a", True),  # a liar claims an honest validator's address
+        ("x", "", True),
+    ],
+)
+def test_a_missing_point_stops_if_the_rest_are_no_quorum(naming: str, others: str, stops: bool) -> None:
+    point = RecoveryPoint(SHARED, 1_000)
+    claims = [PointsClaim(address.encode(), [point]) for address in naming]
+    claims += [PointsClaim(address.encode(), []) for address in others]
+    silent = evidence("-" * len(claims), claims=claims)
+    verdict = judge(FinalityVerdict(), 0, silent)
+    assert (verdict.is_forked, verdict.may_confirm(0), verdict.lost_fork) == (stops, not stops, None)
+    assert judge(verdict, 0, silent._replace(claims=())).may_confirm(), "it ends when the point is taken back"

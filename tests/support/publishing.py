@@ -42,7 +42,8 @@ class PublisherHarness:
 
     async def look(self) -> Candidate:
         """Return the fake network's last block, whose height is `self.height`."""
-        return Candidate(BlockName(*DOMAIN_FIELDS, self.height, keccak256(b"%d" % self.height)), f"logs {self.height}")
+        named = BlockName(*DOMAIN_FIELDS, self.height, keccak256(b"%d" % self.height))
+        return Candidate(named, f"logs {self.height}", timestamp=self.height)
 
     async def step(self, now_s: float) -> str:
         """Let the publisher take one step at the time `now_s`."""
