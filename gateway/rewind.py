@@ -2,9 +2,9 @@
 
 import shutil
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -25,8 +25,8 @@ from light.following.publication_files import newest_published, set_aside
 from light.reading.reads import prove_account
 from light.reading.state import genesis_state, load_state
 from light.source import Source
-from serving.files import sync_folder
-from serving.forks import Forks
+from serving.files import delete_leftovers, sync_folder
+from serving.forks import FILE_NAME, Forks
 from serving.keyfiles import load_key
 from serving.settings import load_genesis
 
@@ -47,8 +47,10 @@ class RewindResult:
     missing: tuple[float, float] | None = None
 
 
-async def rewind_gateway(config: GatewayConfig, *, apply: bool) -> RewindResult:
-    """Find what is lost, and with `apply` rewind.
+async def rewind_gateway(
+    config: GatewayConfig, *, apply: bool, keep: Callable[[RewindResult], None] = lambda _: None
+) -> RewindResult:
+    """Find what is lost, and with `apply` rewind. Before any block is given up, `keep` gets the report.
 
     Raises InUse, NoValidator, JournalCorrupt or OperatorError before any change, and OSError. Each step can be
     repeated, and what shows the loss goes last. So after a kill the gateway is still stopped, or is rewound.
@@ -66,14 +68,22 @@ async def rewind_gateway(config: GatewayConfig, *, apply: bool) -> RewindResult:
             files = await newest_published(config.publications, chain)
             others = [[block] for block in ((head.number, head.hash), *files.values())]
             loss = await chain.loss([*journal.trails(), *others], forks.open)
+            if apply:
+                delete_leftovers(config.journal, "*")
+                delete_leftovers(config.state.parent, config.state.name)
+                delete_leftovers(config.state.parent, FILE_NAME)
             if not loss.blocks:
                 if apply:
                     forks.accept()
                 return RewindResult(loss)
+            if (head.number, head.hash) in loss.blocks:
+                loss = replace(loss, needed_point=await chain.point_against(head.number, head.timestamp))
             gone = (await chain.loss(journal.all_trails(), ())).blocks
             missing = None if journal.reaches_back(gone) else await _missing(config, journal, chain, loss)
         records = _in_order(journal.lost(gone))
+        report = _report(loss, records, missing)
         if apply:
+            keep(report)
             for cache in map(config.state.with_name, ("records", "verdicts")):
                 if cache.exists():
                     shutil.rmtree(cache)
@@ -85,7 +95,7 @@ async def rewind_gateway(config: GatewayConfig, *, apply: bool) -> RewindResult:
             state.head, state.sets = chain.head, chain.sets
             await state.save()
             forks.accept(*loss.forks)
-    return _report(loss, records, missing)
+    return report
 
 
 async def _missing(

@@ -88,6 +88,15 @@ def writing(path: Path, *, mode: int = 0o644, exist_ok: bool = True) -> Iterator
     sync_folder(path.parent)  # else a power loss could bring the old file back
 
 
+def delete_leftovers(folder: Path, name: str) -> None:
+    """Delete what killed processes left of `writing` the files whose names match the pattern `name`. Raises OSError.
+
+    Only call it while nobody else can write these files.
+    """
+    for path in folder.glob(f".{name}.[0-9]*"):
+        delete(path)
+
+
 def _link(source: Path, target: Path) -> None:
     """Give a file the name `target`, unless that is taken. Raises FileExistsError, or another OSError."""
     try:

@@ -4,7 +4,9 @@ import argparse
 import asyncio
 import logging
 import re
+import sys
 from pathlib import Path
+from typing import NamedTuple
 
 from chain.errors import CommandError
 from connectors.publish.config import PublishConfig
@@ -16,12 +18,13 @@ from gateway.outbox.format import JournalCorrupt
 from gateway.rewind import RewindResult, rewind_gateway
 from gateway.timestamps import format_time
 from light.checking.identifiers import show_election_id
-from light.following.agreed import Loss
+from light.following.agreed import Loss, NeededPoint
 from light.following.pool import NoValidator
 from node.config import load_config as load_node_config
 from node.storage.restoring import unused
 from psephos.helpers.follow import add_source_options, open_source
 from psephos.helpers.output import add_json, result
+from psephos.helpers.untold import UntoldReport
 from serving.forks import Forks
 from serving.keyfiles import load_key
 from serving.settings import load_settings
@@ -32,6 +35,13 @@ WARNING = (
     "An election that was closed by hand in the lost blocks is open again until this gateway has closed it anew. One "
     "whose time has run out is counted without its lost ballots, and should be held again."
 )
+
+
+class _Outcome(NamedTuple):
+    """The report that was printed, and its copy on the disk, if such a process has one."""
+
+    report: RewindResult
+    untold: UntoldReport | None = None
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -52,9 +62,10 @@ def run(options: argparse.Namespace) -> int:
     kind, path = _configuration(options.folder)
     # The error says who is missing, if it matters.
     logging.getLogger("light.following.pool").addHandler(logging.NullHandler())
+    rewind = {"gateway": _gateway, "publish": _publisher, "node": _node}[kind]
     with result(options, has_progress=kind == "node") as document:
         try:
-            report = {"gateway": _gateway, "publish": _publisher, "node": _node}[kind](path, options)
+            report, untold = rewind(path, options)
         except InUse:
             raise CommandError(f"the process of {options.folder} is running: stop it first") from None
         except (NoValidator, JournalCorrupt) as error:
@@ -77,6 +88,9 @@ def run(options: argparse.Namespace) -> int:
             print(f"✓ {'rewound' if loss.blocks else 'the fork is acknowledged'}: start the process again")
         else:
             print(f"Nothing was changed. To accept this, run: psephos rewind {shell_word(options.folder)} --yes")
+    if options.yes and untold is not None:
+        sys.stdout.flush()
+        untold.forget()
     return 0
 
 
@@ -98,10 +112,12 @@ def _configuration(given: Path) -> tuple[str, Path]:
     return found[0]
 
 
-def _gateway(path: Path, options: argparse.Namespace) -> RewindResult:
+def _gateway(path: Path, options: argparse.Namespace) -> _Outcome:
     if options.rpc or options.genesis or options.override:
         raise CommandError(f"--rpc, --genesis and --override are for a publisher: a gateway has them in {path}")
-    report = asyncio.run(rewind_gateway(load_config(path), apply=options.yes))
+    config = load_config(path)
+    untold = UntoldReport(config.state.parent)
+    report = untold.completed(asyncio.run(rewind_gateway(config, apply=options.yes, keep=untold.keep)))
     _print_loss(report.loss)
     if report.loss.blocks:
         print(f"To deliver again: {len(report.records)} ballots and anchors, and {report.calls} changes of elections.")
@@ -110,10 +126,11 @@ def _gateway(path: Path, options: argparse.Namespace) -> RewindResult:
     if report.missing:
         span = " until ".join(map(format_time, report.missing))
         print(f"⚠ The journal does not reach back far enough. Backends must resend what was confirmed from {span}.")
-    return report
+    _warn_if_final(report.loss.needed_point, config.genesis, options)
+    return _Outcome(report, untold)
 
 
-def _publisher(path: Path, options: argparse.Namespace) -> RewindResult:
+def _publisher(path: Path, options: argparse.Namespace) -> _Outcome:
     config = load_settings(PublishConfig, path)
     key = load_key(config.key, config.key_password_file, what="the publisher's key")
     lock = FileLock(config.key, "a key")
@@ -126,15 +143,20 @@ def _publisher(path: Path, options: argparse.Namespace) -> RewindResult:
             if (value := getattr(options, name)) != usual
         }
         last = parser.parse_args([] if "data_dir" in given else state.source)
-        source = open_source(argparse.Namespace(**vars(last) | given))
-        loss = asyncio.run(rewind_publisher(config, state, source, apply=options.yes))
+        network = argparse.Namespace(**vars(last) | given)
+        untold = UntoldReport(config.state.parent)
+        rewinding = rewind_publisher(
+            config, state, open_source(network), apply=options.yes, keep=lambda loss: untold.keep(RewindResult(loss))
+        )
+        report = untold.completed(RewindResult(asyncio.run(rewinding)))
     finally:
         lock.release()
-    _print_loss(loss)
-    return RewindResult(loss)
+    _print_loss(report.loss)
+    _warn_if_final(report.loss.needed_point, network.genesis or network.data_dir / "genesis.json", options)
+    return _Outcome(report, untold)
 
 
-def _node(path: Path, options: argparse.Namespace) -> RewindResult:
+def _node(path: Path, options: argparse.Namespace) -> _Outcome:
     config = load_node_config(path)
     with unused(config.data):
         forks = Forks(config.data.parent)
@@ -148,7 +170,7 @@ def _node(path: Path, options: argparse.Namespace) -> RewindResult:
             f"`psephos export --data-dir {shell_word(path.parent)} --out FILE`, "
             "and only then move chain/ and the guard away."
         )
-    return RewindResult(loss)
+    return _Outcome(RewindResult(loss))
 
 
 def _print_loss(loss: Loss) -> None:
@@ -159,3 +181,19 @@ def _print_loss(loss: Loss) -> None:
             f"The validators do not have block {min(loss.blocks)[0]} as it was verified here. "
             f"The newest block that both histories are known to share is {loss.shared_height}."
         )
+
+
+def _warn_if_final(point: NeededPoint | None, genesis: Path, options: argparse.Namespace) -> None:
+    """Print the command that declares the loss; with --json, to standard error."""
+    if point is None:
+        return
+    command = f"psephos recovery {shell_word(genesis)} --height {point.height}"
+    if point.timestamp is None:
+        step = "The validators have made no later block yet. Stop them all, and follow what this prints"
+    else:
+        step = "Run this on every genesis.json, first on those of gateways, publishers and mirrors, and restart each"
+        command += f" --timestamp {point.timestamp} --yes"
+    print(
+        f"⚠ No recovery point rules out the lost blocks, so one liar could revive them. {step}:\n  {command}",
+        file=sys.stderr if options.json else sys.stdout,
+    )
