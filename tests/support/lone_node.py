@@ -84,14 +84,16 @@ class LoneNode:
         evm: EvmSettings | None = None,
         rules: int = NEWEST,
         gateways: Sequence[SigningKey] = (GATEWAY_KEY,),
+        keys: Sequence[SigningKey] = VALIDATOR_KEYS,
     ) -> None:
-        self.address = VALIDATOR_KEYS[0].address
+        """`keys` are those of the validators, sorted by address."""
+        self._keys, self.address = keys, keys[0].address
         self.database = MemoryDatabase()
         genesis = Genesis(
             rules=rules,
             chain_id=chain_id,
             timestamp=1_700_000_000,
-            validators=tuple(key.address for key in VALIDATOR_KEYS),
+            validators=tuple(key.address for key in keys),
             gateways=tuple(sorted(key.address for key in gateways)),
             alloc={key.address: 1_000 * ETHER for key in (ALICE, BOB, GATEWAY_KEY, *DEV_KEYS)},
             evm=evm,
@@ -138,7 +140,7 @@ class LoneNode:
                 round_trip_ms=None,
                 newest_rules=NEWEST,
             )
-            for n, key in enumerate(VALIDATOR_KEYS[1:], 1)
+            for n, key in enumerate(self._keys[1:], 1)
         ]
 
     def syncing(self) -> Syncing | None:
@@ -201,7 +203,7 @@ class LoneNode:
         miner = proposer(self.chain.next_validators, height, 0)
         executed = self.chain.build(transactions, miner=miner, timestamp=timestamp).executed
         digest = seal_digest(self.chain.domain, height, 0, executed.block.hash)
-        seals = tuple(key.sign(digest) for key in VALIDATOR_KEYS[: quorum(len(VALIDATOR_KEYS))])
+        seals = tuple(key.sign(digest) for key in self._keys[: quorum(len(self._keys))])
         certificate = Certificate(height, 0, executed.block.hash, seals)
         self.database.write(self.chain.prepare_writes(executed, certificate))
         self.chain.advance(executed)
