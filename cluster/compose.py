@@ -240,8 +240,11 @@ class ComposeProject(Control):
         return places_in_container(process)
 
     def advice_for(self, name: str) -> str:
-        if self.inspect(name).get("State", {}).get("Status") == "restarting":
-            return f"{name} ends whenever Docker starts it: {self.command_line(f'logs {name}')} shows why"
+        found = self.inspect(name)
+        state = found.get("State", {})
+        is_starting_again = found.get("RestartCount") and state.get("Health", {}).get("Status") == "starting"
+        if state.get("Status") == "restarting" or (self.state(name) == "running" and is_starting_again):
+            return f"{name} has ended, and Docker starts it again: {self.command_line(f'logs {name}')} shows why"
         return super().advice_for(name)
 
     def command_line(self, words: str) -> str:
