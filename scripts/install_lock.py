@@ -1,19 +1,20 @@
 """Installs a lock file into the Python that runs this: `install_lock.py LOCK [OPTION…]`, with options of `pip install`.
 
-pip installs uv (requirements-installer.lock, beside LOCK), and uv installs the lock, in a fraction of pip's time. If
-either step fails, pip installs the lock. Every file must have one of its lock's hashes. No bytecode is written: Python
-compiles a module when it is first imported. Only the standard library and pip are needed.
+pip installs uv and a current pip (requirements-installer.lock, beside LOCK). Then uv installs the lock, in a fraction
+of pip's time. If either step fails, pip installs the lock. Every file must have one of its lock's hashes. No bytecode
+is written: Python compiles a module when it is first imported. Only the standard library is needed.
 """
 
 import ast
 import os
 import subprocess  # nosec B404 # it runs pip and uv
 import sys
-import tempfile
+import sysconfig
+from importlib import invalidate_caches
+from importlib.util import find_spec
 from pathlib import Path
 
-PIP = (sys.executable, "-m", "pip", "--disable-pip-version-check", "--no-input")
-PIP_INSTALL = (*PIP, "install", "--require-hashes", "--no-compile")
+INSTALL = ("install", "--disable-pip-version-check", "--no-input", "--require-hashes", "--no-compile")
 # uv does not read pip's configuration. These are uv's variables for pip's settings. Unlike a command line, a variable
 # does not show a URL's password to other users.
 UV_VARIABLES = {
@@ -27,9 +28,26 @@ UV_VARIABLES = {
 YES = ("1", "y", "yes", "t", "true", "on")
 
 
-def pip_settings() -> dict[str, str]:
+def own_pip() -> list[str]:
+    """The command of this environment's pip, which is installed first if it is missing. Raises CalledProcessError."""
+    invalidate_caches()  # pip may have been installed since the last look
+    if find_spec("pip") is None:
+        subprocess.check_call([sys.executable, "-m", "ensurepip", "--default-pip"])  # nosec B603 # no shell
+    return [sys.executable, "-m", "pip"]
+
+
+def quickest_pip() -> list[str]:
+    """A pip for this environment. A new one borrows that of the Python that made it, since `ensurepip` is slow."""
+    if find_spec("pip") is None:
+        borrowed = [os.path.realpath(sys.executable), "-m", "pip", "--python", sys.executable]
+        if subprocess.run([*borrowed, "--version"], capture_output=True).returncode == 0:  # nosec B603 # no shell
+            return borrowed
+    return own_pip()
+
+
+def pip_settings(pip: list[str]) -> dict[str, str]:
     """The settings that `pip install` takes from its files and variables, by the names of its options."""
-    listed = subprocess.check_output([*PIP, "config", "list"], text=True)  # nosec B603 # no shell
+    listed = subprocess.check_output([*pip, "config", "list"], text=True)  # nosec B603 # no shell
     settings = {}
     for section in ("global.", "install.", ":env:."):  # a later one wins
         for line in listed.splitlines():
@@ -57,18 +75,18 @@ def uv_environment(settings: dict[str, str]) -> dict[str, str]:
 
 
 def install_with_uv(lock: Path, options: list[str]) -> None:
-    """Install uv into a temporary folder, and let it install the lock. Raises CalledProcessError or OSError."""
-    settings = pip_settings()
-    with tempfile.TemporaryDirectory(dir=sys.prefix) as folder:  # /tmp may forbid running programs
-        installer = lock.with_name("requirements-installer.lock")
-        get_uv = [*PIP_INSTALL, "--quiet", "--only-binary=:all:", "--target", folder, "-r", str(installer)]
-        subprocess.check_call(get_uv)  # nosec B603 # no shell
-        command = [f"{folder}/bin/uv", "pip", "install", "--python", sys.executable, "--require-hashes", "--no-config"]
-        command += ["--system-certs", "--index-strategy", "unsafe-best-match"]  # both as pip; the hashes make it safe
-        if settings.get("no-index", "").lower() in YES:
-            command.append("--no-index")
-        command += [*options, "-r", str(lock)]
-        subprocess.check_call(command, env=uv_environment(settings))  # nosec B603 # no shell
+    """Install uv, and let it install the lock. Raises CalledProcessError or OSError."""
+    pip = quickest_pip()
+    settings = pip_settings(pip)
+    installer = lock.with_name("requirements-installer.lock")
+    subprocess.check_call([*pip, *INSTALL, "--only-binary=:all:", "-r", str(installer)])  # nosec B603 # no shell
+    uv = os.path.join(sysconfig.get_path("scripts"), "uv")
+    command = [uv, "pip", "install", "--python", sys.executable, "--require-hashes", "--no-config"]
+    command += ["--system-certs", "--index-strategy", "unsafe-best-match"]  # both as pip; the hashes make it safe
+    if settings.get("no-index", "").lower() in YES:
+        command.append("--no-index")
+    command += [*options, "-r", str(lock)]
+    subprocess.check_call(command, env=uv_environment(settings))  # nosec B603 # no shell
 
 
 def main(lock: Path, options: list[str]) -> int:
@@ -77,7 +95,7 @@ def main(lock: Path, options: list[str]) -> int:
         install_with_uv(lock, options)
     except (subprocess.CalledProcessError, OSError):
         print("psephos: installing with uv failed, so pip takes over, which is slower", flush=True)  # noqa: T201
-        return subprocess.call([*PIP_INSTALL, *options, "-r", str(lock)])  # nosec B603 # no shell
+        return subprocess.call([*own_pip(), *INSTALL, *options, "-r", str(lock)])  # nosec B603 # no shell
     return 0
 
 

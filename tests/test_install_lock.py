@@ -4,7 +4,7 @@ import hashlib
 import json
 import os
 import subprocess
-import sys
+import venv
 import zipfile
 from pathlib import Path
 
@@ -62,7 +62,8 @@ def test_uv_gets_the_settings_of_pip_and_pip_takes_over_with_hashes(tmp_path: Pa
         "PIP_CERT": "ours.pem",
         "PIP_FIND_LINKS": f"{tmp_path} {tmp_path / 'missing'}",
     }
-    command = [sys.executable, install_lock.__file__, "requirements.lock", "--target", "installed"]
+    venv.create(tmp_path / "venv", symlinks=True)
+    command = ["venv/bin/python", install_lock.__file__, "requirements.lock", "--target", "installed"]
     done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
     assert "pip takes over" in done.stdout
     assert (done.returncode == 0) == (tmp_path / "installed/thing.py").exists() == has_hash, done.stderr
