@@ -19,6 +19,7 @@ from laboratory.bench.testbed import Testbed, fresh_network
 from psephos.helpers import benchmarks
 from psephos.helpers.benchmarks import COUNT_MAX, add_common_options, check_range
 from psephos.parser import Parser
+from serving.interrupts import run_interruptibly
 
 
 class Benchmark(NamedTuple):
@@ -128,4 +129,4 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(run_interruptibly(main))

@@ -2,6 +2,8 @@
 
 import io
 import json
+import logging
+import os
 import socket
 from pathlib import Path
 
@@ -36,6 +38,9 @@ def open_gateway(folder: Path, gateway: Process) -> tuple[str, bool]:
         "PSEPHOS_GATEWAY_API_KEYS": json.dumps(keys),
         "PSEPHOS_GATEWAY_PAGES__URL": address(gateway),
     }
+    for name in ("PSEPHOS_GATEWAY_BIND", "PSEPHOS_GATEWAY_PAGES__URL"):
+        if os.environ.get(name, wanted[name]) != wanted[name]:
+            logging.getLogger(__name__).warning("--lan replaces the value of %s with %s", name, wanted[name])
     if environment(folder) == wanted:
         return key, False
     write_atomically(folder / ENVIRONMENT_FILE, json.dumps(wanted) + "\n", mode=0o600)

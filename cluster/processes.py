@@ -130,7 +130,8 @@ def environment(folder: Path) -> dict[str, str]:
 def setting_variables(process: Process) -> list[str]:
     """The names of this environment's variables that would override settings of the process."""
     prefix = f"PSEPHOS_{COMMANDS[process.kind].upper()}_"
-    return sorted(name for name in os.environ if name.upper().startswith(prefix))
+    names = [name for name in os.environ if name.upper().startswith(prefix)]
+    return sorted(name for name in names if not name[len(prefix) :].startswith(("PORT", "URL")))  # not settings
 
 
 class ProcessTable(Control):

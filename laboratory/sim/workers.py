@@ -2,7 +2,6 @@
 
 import multiprocessing
 import os
-import signal
 import threading
 from multiprocessing.pool import Pool
 
@@ -14,7 +13,9 @@ def workers(count: int, *, tasks_each: int | None = None) -> Pool:
 
 def _end_with_parent() -> None:
     """End this process when its parent ends. Otherwise the workers of a killed parent would run for ever."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent handles Ctrl-C, and ends its workers
+    # Signals to the command's group are for the parent, which then ends its workers. An idle worker that died first
+    # would keep a lock of the pool, and the parent would wait for ever.
+    os.setpgid(0, 0)
     threading.Thread(target=_await_parent, name="parent", daemon=True).start()
 
 

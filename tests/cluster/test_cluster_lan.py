@@ -36,3 +36,12 @@ def test_lan_access_requires_an_api_key_and_can_be_undone(tmp_path: Path, monkey
 
 def test_url_is_rendered_as_a_text_qr_code() -> None:
     assert len(qr_text("http://192.168.1.5:8000/").splitlines()) > 10
+
+
+def test_a_variable_that_lan_access_replaces_gets_a_warning(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    network = create(tmp_path, local_network(1, Ports(), chain_id=7770, dev=True, block_interval_ms=100))
+    monkeypatch.setenv("PSEPHOS_GATEWAY_BIND", "127.0.0.1:9000")
+    open_gateway(tmp_path / "gateway", network.named("gateway"))
+    assert caplog.messages == ["--lan replaces the value of PSEPHOS_GATEWAY_BIND with 0.0.0.0:8000"]

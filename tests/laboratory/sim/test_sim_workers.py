@@ -62,3 +62,23 @@ def test_workers_end_with_a_killed_parent(command: list[str], tmp_path: Path) ->
         finally:
             parent.kill()
     until(lambda: not any(map(runs, started)), 60, "workers end with their parent")
+
+
+IDLE = """
+import os, signal, sys, time
+from laboratory.sim.workers import workers
+from serving.interrupts import run_interruptibly
+
+def work():
+    with workers(1) as pool:
+        assert pool.apply(os.getpgrp) != os.getpgrp()
+        os.killpg(0, signal.SIGTERM)
+        time.sleep(100)
+
+sys.exit(run_interruptibly(work))
+"""
+
+
+@pytest.mark.slow
+def test_a_signal_to_the_whole_group_ends_a_parent_with_idle_workers() -> None:
+    assert subprocess.run([sys.executable, "-c", IDLE], start_new_session=True, timeout=WITHIN_S).returncode == 143
