@@ -1,6 +1,9 @@
 """The folder of a run (`--out`): its plan, its history and its report."""
 
 import json
+import shlex
+import shutil
+import sys
 from collections.abc import Iterator
 from dataclasses import asdict
 from pathlib import Path
@@ -9,7 +12,7 @@ from typing import Any
 from laboratory import page, report
 from laboratory.plan import Plan
 from laboratory.planfile import dump_plan
-from laboratory.record import RunRecord
+from laboratory.record import InjectedFault, RunRecord, SkippedFault
 from serving.files import make_folder, write_atomically
 
 PLAN, SHRUNK, HISTORY, REPORT, PAGE = "plan.toml", "shrunk.toml", "history.jsonl", "report.json", "report.html"
@@ -29,21 +32,56 @@ def begin(folder: Path, plan: Plan, source: str | None = None) -> None:
         write_atomically(folder / PLAN, dump_plan(plan))
 
 
-def finish(folder: Path, record: RunRecord) -> report.ReportDocument:
-    """Write the history and the report, and return the content of report.json. Raises OSError."""
+def finish(folder: Path, record: RunRecord, replay: str) -> report.ReportDocument:
+    """Write the history and the report, and return the content of report.json. Raises OSError.
+
+    `replay` is the command line that plays this run again.
+    """
+    try:
+        return _write(folder, record, replay)
+    except KeyboardInterrupt:
+        if not record.is_interrupted:  # the first signal must not cost the evidence
+            _write(folder, record, replay)
+        raise
+
+
+def _write(folder: Path, record: RunRecord, replay: str) -> report.ReportDocument:
     lines = sorted(_history(record), key=lambda line: line["at_s"])
     write_atomically(folder / HISTORY, "".join(json.dumps(_plain(line)) + "\n" for line in lines))
-    document = report.make(record)
+    document = report.make(record) | {"replay": replay}
     write_atomically(folder / REPORT, json.dumps(document, indent=2) + "\n")
     write_atomically(folder / PAGE, page.render(record, document))
     return document
+
+
+def command_line(*words: object) -> str:
+    """`psephos WORDS`, to be pasted into a shell. A Path among the words is made absolute."""
+    program = Path(sys.argv[0])
+    is_off_path = program.name == "psephos" and shutil.which("psephos") is None  # as after `make up`
+    parts = (program if is_off_path else "psephos", *words)
+    return shlex.join(str(part.absolute() if isinstance(part, Path) else part) for part in parts)
+
+
+def _fault_line(one: InjectedFault | SkippedFault, event: str, at_s: float) -> dict[str, Any]:
+    line = {
+        "at_s": at_s,
+        "fault": one.fault.kind,
+        "nodes": one.fault.nodes,
+        "event": event,
+        "asked_at_s": one.asked_at_s,
+    }
+    if one.part_of:
+        line["part_of"] = one.part_of
+    return line
 
 
 def _history(record: RunRecord) -> Iterator[dict[str, Any]]:
     for one in record.injected:
         for event, at_s in (("begin", one.began_s), ("end", one.ended_s), ("back", one.back_s)):
             if at_s is not None:
-                yield {"at_s": at_s, "fault": one.fault.kind, "nodes": one.fault.nodes, "event": event}
+                yield _fault_line(one, event, at_s)
+    for skipped in record.skipped:
+        yield _fault_line(skipped, "skipped", skipped.at_s) | {"reason": skipped.reason}
     for request in record.requests:
         yield {"at_s": request.started_s, **asdict(request)}
 

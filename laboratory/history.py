@@ -114,6 +114,7 @@ class Violation(NamedTuple):
 
 
 ViolationDetails = Iterator[str]
+NO_DISK = "no disk was read"
 
 
 def check(
@@ -158,7 +159,7 @@ def _short(data: bytes) -> str:
 
 def _check_readable(disks: Sequence[DiskContents]) -> ViolationDetails:
     if not disks:
-        yield "no disk was read"
+        yield NO_DISK
     for disk in disks:
         for problem in disk.problems:
             yield f"{disk.name}: {problem}"

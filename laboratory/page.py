@@ -7,30 +7,50 @@ from importlib.resources import files
 
 from chain.finality import quorum
 from laboratory import timeline
-from laboratory.plan import KINDS
 from laboratory.planfile import dump_plan
 from laboratory.record import RunRecord
 from laboratory.report import OUTCOMES, SHOWN_MAX, ReportDocument, findings
 from light.following.traces import OWN_WORD, explain
 from portal import diagram
 
-_VERDICTS = {"kept": ("✓", "kept"), "broken": ("✗", "broken"), "open": ("–", "open")}
+_VERDICTS = {
+    "kept": ("✓", "kept"),
+    "broken": ("✗", "broken"),
+    "open": ("–", "open"),
+    "not checked": ("–", "not checked"),
+}
+_PENDING = (
+    "A `pending` dot does not mean that there was no quorum. The gateway answers so whenever a ballot is not final "
+    "within the time that its client offers to wait. In a run with faults, half of the requests offer none "
+    "(`Prefer: wait=0`), and get `pending` at once, even from a sound network."
+)
+_REPEATED = "A `repeated` dot is an `ok` for a ballot that had been sent before, and may long have been final."
 
 
 def render(record: RunRecord, report: ReportDocument) -> str:
     """The page for a record and its report. It has the style of the gateway's pages."""
     broken = list(report["promises"].values()).count("broken")
     title = ("Every promise was kept", "A promise was broken", f"{broken} promises were broken")[min(broken, 2)]
+    if report["verdict"] == "interrupted":
+        title = "The run was interrupted"
+    caveats = "".join(f'<p class="finding">{_words(caveat)}</p>' for caveat in report["caveats"])
     sheets = (files("portal") / "static/lib/base.css", files("laboratory") / "page.css")
     count, plan = len(record.validators), record.plan
     setting = [
         f"{count} {'simulated' if record.runner == 'sim' else 'real'} validator{'s' * (count > 1)}",
         f"a quorum is {quorum(count)}",
         *([f"links of {plan.delay_ms:g} ms"] if plan.delay_ms else []),
-        f"{plan.duration_s:g} s",
+        f"{report['duration_s']:g} s",
         f"seed {report['seed']}",
     ]
-    sections = [_promises(report), _course(record), _attacks(report), _heights(record), _counts(report), _plan(record)]
+    sections = [
+        _promises(report),
+        _course(record),
+        _attacks(report),
+        _heights(record),
+        _counts(report),
+        _plan(record, report),
+    ]
     body = "\n".join(f"<section>{content}</section>" for parts in sections if (content := "\n".join(parts)))
     return f"""<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">
@@ -38,7 +58,7 @@ def render(record: RunRecord, report: ReportDocument) -> str:
 <title>{title} · psephos {record.runner}</title>
 <style>{"".join(sheet.read_text(encoding="utf-8") for sheet in sheets)}</style></head>
 <body><main><header><p class="aside"><b>psephos {record.runner}</b> · {" · ".join(setting)}</p>
-<h1 class="{report["verdict"]}">{title}</h1></header>
+<h1 class="{report["verdict"]}">{title}</h1>{caveats}</header>
 {body}
 </main></body></html>
 """
@@ -59,7 +79,7 @@ def _promises(report: ReportDocument) -> Iterator[str]:
     yield '<ul class="promises" aria-label="Promises">'
     for promise, verdict in report["promises"].items():
         sign, word = _VERDICTS[verdict]
-        yield f'<li class="{verdict}"><b>{sign} {word}</b> {promise}</li>'
+        yield f'<li class="{verdict.replace(" ", "-")}"><b>{sign} {word}</b> {promise}</li>'
     yield "</ul>"
     for one in report["violations"][:SHOWN_MAX]:
         yield f'<p class="finding broken"><b>{_words(one["rule"])}:</b> {_words(one["detail"])}</p>'
@@ -68,7 +88,7 @@ def _promises(report: ReportDocument) -> Iterator[str]:
     for subject, text in findings(report):
         if subject == "caught":
             yield f'<p class="finding"><b>Caught:</b> {_words(text)}.</p>'
-    yield from (f'<p class="aside">{_words(note)}</p>' for note in report["notes"])
+    yield from (f'<p class="aside">{_words(note)}</p>' for note in report["notes"] if note not in report["caveats"])
 
 
 def _course(record: RunRecord) -> Iterator[str]:
@@ -76,20 +96,28 @@ def _course(record: RunRecord) -> Iterator[str]:
         return "" if at_s is None else f"{at_s:.2f}\u00a0s"
 
     yield f'<h2>What happened</h2><div class="wide" tabindex="0">{timeline.draw(record)}</div>'
+    dots = timeline.dots(record)
+    for name, explanation in (("pending", _PENDING), ("repeated", _REPEATED)):
+        if name in dots:
+            yield f'<p class="aside">{_words(explanation)}</p>'
     if record.injected:
         yield """<p class="aside">Lines that agree hide each other. A bar is pale until its process answers again.
 A chain that stands while it has no quorum breaks no promise.</p>"""
         rows = [
             (
-                f"`{one.fault.kind}`",
+                f"`{one.fault.kind}`" + (f", part of `{one.part_of}`" if one.part_of else ""),
                 ", ".join(f"`{name}`" for name in one.fault.nodes),
-                *map(second, (one.began_s, one.ended_s, one.back_s)),
-                KINDS[one.fault.kind].meaning,
+                *map(second, (one.asked_at_s, one.began_s, one.ended_s, one.back_s)),
+                one.kind.meaning,
             )
             for one in record.injected
         ]
-        table = _table(("fault", "of", "began", "ended", "answers again", "which means"), rows)
-        yield table if len(rows) <= 6 else f"<details><summary>All {len(rows)} faults</summary>{table}</details>"
+        table = _table(("fault", "of", "ordered", "began", "ended", "answers again", "which means"), rows)
+        yield (
+            table
+            if len(rows) <= 6
+            else f"<details><summary>All {len(rows)} effects of the faults</summary>{table}</details>"
+        )
 
 
 def _attacks(report: ReportDocument) -> Iterator[str]:
@@ -133,6 +161,7 @@ def _counts(report: ReportDocument) -> Iterator[str]:
     yield _table(("about", "measured"), findings(report))
 
 
-def _plan(record: RunRecord) -> Iterator[str]:
-    yield f"<h2>The plan</h2><p>Edit it, and play it again: <code>psephos {record.runner} --plan plan.toml</code></p>"
+def _plan(record: RunRecord, report: ReportDocument) -> Iterator[str]:
+    yield "<h2>The plan</h2><p>This command plays it again, with the same seed and options:</p>"
+    yield f'<pre tabindex="0"><code>{escape(report["replay"])}</code></pre>'
     yield f'<pre tabindex="0">{escape(dump_plan(record.plan))}</pre>'

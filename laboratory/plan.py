@@ -47,43 +47,88 @@ class FaultKind:
     stops: bool = False
 
 
-_AMOUNT = ("nodes", "for_s", "amount")
+_TIMED = ("nodes", "for_s")
 KINDS: Mapping[str, FaultKind] = {
     "kill": FaultKind("the processes end at once, and start again afterwards", stops=True),
     "pause": FaultKind("the processes freeze, and their connections stay open", stops=True),
     "partition": FaultKind("these nodes hear only each other; the gateway still reaches all nodes"),
-    "delay": FaultKind("messages from and to these nodes take `ms` longer, each way", fields=("nodes", "for_s", "ms")),
-    "blackout": FaultKind("all validators end at once; in `sim` they lose what is not synced", None, ("for_s",), True),
+    "delay": FaultKind(
+        "messages from and to these nodes take `ms` longer, each way; in `sim`, 5,000 ms or more cut their links",
+        fields=(*_TIMED, "ms"),
+    ),
+    "blackout": FaultKind(
+        "all validators end at once; in `sim` so do the observers, and all lose what is not synced",
+        fields=("for_s", "staggered"),
+        stops=True,
+    ),
     "restart": FaultKind("the processes are asked to stop, and start again afterwards", "chaos", stops=True),
     "power-loss": FaultKind("the nodes fall silent, and lose what is not synced", "sim", stops=True),
     "crash-at-disk-operation": FaultKind(
-        "the nodes end after `amount` more disk operations, for `for_s`", "sim", _AMOUNT
+        "each node ends after `amount` more disk operations, and stays away for `for_s` from then",
+        "sim",
+        (*_TIMED, "amount"),
+        stops=True,
     ),
-    "restart-storm": FaultKind("the nodes are killed `amount` times", "sim", _AMOUNT),
+    "restart-storm": FaultKind(
+        "each node is killed `amount` times within `for_s`, each time for up to 0.2 s",
+        "sim",
+        (*_TIMED, "amount"),
+        stops=True,
+    ),
     "shatter": FaultKind("no node hears any other", "sim", ("for_s",)),
-    "one-way-cut": FaultKind("the second of two nodes does not hear the first", "sim"),
-    "lonely-proposers": FaultKind("only a round's proposer gets its PREPAREs, and COMMITs are lost", "sim", ("for_s",)),
-    "slow": FaultKind("the nodes compute and sync slowly", "sim"),
+    "one-way-cut": FaultKind(
+        "the second of two nodes does not hear the first; after 5 s their connection ends, and neither hears the other",
+        "sim",
+    ),
+    "lonely-proposers": FaultKind(
+        "only a round's proposer gets its PREPAREs; its next ROUND-CHANGE and all COMMITs are lost", "sim", ("for_s",)
+    ),
+    "slow": FaultKind("the nodes take 8 ms for an event, about 120 ms for a sync, and 1.2 s to check a block", "sim"),
     "clock-jump": FaultKind(
-        "wall clocks jump by `amount` seconds or ten times that, either way", "sim", ("nodes", "amount")
+        "wall clocks jump by `amount` seconds or ten times that, either way, and stay wrong until the end",
+        "sim",
+        ("nodes", "amount"),
     ),
-    "disk-full": FaultKind("every write fails", "sim"),
-    "failing-sync": FaultKind("the next sync fails", "sim", ("nodes",)),
+    "disk-full": FaultKind(
+        "every write fails; each time the node ends, and starts again within 0.5 s", "sim", stops=True
+    ),
+    "failing-sync": FaultKind(
+        "each node's next sync fails; it ends, and starts again within 2 s", "sim", ("nodes",), stops=True
+    ),
     "wipe": FaultKind("the nodes are killed, and lose their chains", "sim", stops=True),
-    "lose-guard": FaultKind("the nodes are killed, and lose their sign guards", "sim", _AMOUNT),
-    "lose-several-guards": FaultKind(
-        "a blackout takes these nodes' guards, and an operator resumes them", "sim", _AMOUNT
+    "lose-guard": FaultKind(
+        "the nodes are killed, and lose their sign guards",
+        "sim",
+        (*_TIMED, "after_signing", "restart_others", "wipe"),
+        stops=True,
     ),
-    "stale-guard": FaultKind("the nodes are killed, and get old copies of their sign guards", "sim", _AMOUNT, True),
-    "set-change": FaultKind("the validators vote one in or out", "sim", ("amount",)),
-    "quorum-lost": FaultKind("too many validators go for ever, and an override names new ones", "sim", ("for_s",)),
+    "lose-several-guards": FaultKind(
+        "all nodes lose power for a quarter of `for_s`, and these lose their sign guards; after `for_s`, an operator "
+        "stops these for 0.2 s, and resumes their guards",
+        "sim",
+        (*_TIMED, "after_signing", "wipe", "staggered"),
+    ),
+    "stale-guard": FaultKind(
+        "the nodes are killed, and get old copies of their sign guards", "sim", (*_TIMED, "lag_ms"), stops=True
+    ),
+    "set-change": FaultKind("the validators vote one node in or out, or replace one", "sim", ("slow_one",)),
+    "quorum-lost": FaultKind(
+        "within 4 s, all liars and too many validators go for ever; the other nodes lose power for up to `for_s`, and "
+        "an override names new validators among them",
+        "sim",
+        ("for_s", "liar"),
+        stops=True,
+    ),
 }
 ANY_PROCESS = ("kill", "pause", "restart")  # all other kinds act only on validators and observers
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """A fault of the processes `nodes`. It begins at `at_s`, and ends `for_s` later, or with its plan."""
+    """A fault of the processes `nodes`. It is ordered at `at_s`, and lasts for `for_s`, or to the end of its plan.
+
+    The fields after `amount` pick a variant of the kinds that take them. docs/LABORATORY.md explains each.
+    """
 
     kind: str
     nodes: Names = ()
@@ -91,11 +136,13 @@ class Fault:
     for_s: Seconds = math.inf
     ms: Milliseconds = 0
     amount: Annotated[int, _whole(1, 1_000)] = 1
-
-    @property
-    def for_us(self) -> int:
-        """A finite `for_s` in microseconds."""
-        return round(self.for_s * 1e6)
+    after_signing: Switch = False
+    restart_others: Switch = False
+    wipe: Switch = False
+    staggered: Switch = False
+    lag_ms: Milliseconds = 0
+    slow_one: Switch = False
+    liar: Switch = False
 
     def __str__(self) -> str:
         by = f" by {self.ms:g} ms" if self.ms else ""
@@ -146,8 +193,9 @@ class Plan:
     machines: dict[str, Hardware] = field(default_factory=dict)
     observers: Annotated[int, _whole(0, 8)] = 0  # nodes that may be voted in
     empty_observers: Switch = False  # they begin with an empty disk
+    cold_start: Switch = False  # the plan's time begins before the nodes have started
     # Unless 0, the load of random runs replaces `rate`: two gateways cast so many ballots each, at any node and any
-    # time, and somebody calls a contract. The plan's time then begins before the nodes have started.
+    # time, and somebody calls a contract.
     erratic_ballots: Annotated[int, _whole(0, 50)] = 0
 
     @property

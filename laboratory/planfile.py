@@ -16,6 +16,7 @@ SHIPPED = {path.stem: path for path in sorted(Path(__file__).with_name("plans").
 SIMULATED_RATE_MAX = 1_000
 _ALWAYS_WRITTEN = ("validators", "seed", "duration_s", "delay_ms", "at_s")
 _FOR_BOTH = ("validators", "seed", "duration_s", "delay_ms", "rate", "faults")
+_AMOUNT_PICKED_A_VARIANT = ("lose-guard", "lose-several-guards", "stale-guard", "set-change")  # in release 1.1.0
 _TABLES = ("faults", "liars", "links", "machines")  # each is read by itself, so that a refusal can say where
 Part = TypeVar("Part", Plan, Fault, LinkQuality, Hardware)
 
@@ -92,6 +93,11 @@ def _fault(value: object, where: str, plan: Plan, runner: Runner) -> Fault:
     known = KINDS.get(str(table["kind"]))
     kind = _one_of(table["kind"], playable, where + (f"only `psephos {known.only}` plays" if known else "unknown kind"))
     taken = ("kind", "at_s", *KINDS[kind].fields)
+    if "amount" in table and kind in _AMOUNT_PICKED_A_VARIANT:
+        variants = ", ".join(name for name in KINDS[kind].fields if name not in ("nodes", "for_s"))
+        raise PlanError(f"{where}`amount` no longer picks a variant of {kind}; expected these instead: {variants}")
+    if "staggered" in table and runner == "chaos":
+        raise PlanError(f"{where}only `psephos sim` plays `staggered`; expected a fault without it")
     fault = _validated(Fault, table, where, taken)
     for name in ("nodes", "ms"):
         if name in taken and name not in table:

@@ -5,17 +5,41 @@ from typing import Any, NamedTuple
 
 from laboratory.heights import TracedHeights
 from laboratory.history import BallotRequest, Violation
-from laboratory.plan import KINDS, Fault, Plan, Runner
+from laboratory.plan import KINDS, Fault, FaultKind, Plan, Runner
+
+LIE = "lie"  # no plan has this kind, but `quorum-lost` may make a validator lie
+NOT_REACHED = "the run ended before its time"
+
+
+class Period(NamedTuple):
+    """A part of a run."""
+
+    from_s: float
+    to_s: float
 
 
 @dataclass(slots=True, eq=False)
 class InjectedFault:
-    """A fault that was carried out: when it began, when it was undone, and when each process answered again."""
+    """A fault as it really happened: from `began_s` to `ended_s`, all `fault.nodes` underwent `fault.kind`.
+
+    A fault of the plan leaves several of these if it acts at several moments, or in several ways.
+    """
 
     fault: Fault
     began_s: float
-    ended_s: float | None = None
-    answered_s: dict[str, float] = field(default_factory=dict)
+    ended_s: float | None = None  # None if it was never undone
+    answered_s: dict[str, float] = field(default_factory=dict)  # when each stopped process answered again
+    asked_at_s: float = 0.0  # when it was ordered
+    end_asked_s: float | None = None  # when a real network was ordered to undo it
+    number: int | None = None  # the place in the plan of the fault that caused it; None if none did
+    part_of: str = ""  # its cause, unless that is a fault of its own kind
+
+    @property
+    def kind(self) -> FaultKind:
+        """The meaning of its kind."""
+        if self.fault.kind == LIE:
+            return FaultKind("the validator claims that a block of the lost quorum was prepared")
+        return KINDS[self.fault.kind]
 
     @property
     def back_s(self) -> float | None:
@@ -24,8 +48,19 @@ class InjectedFault:
 
     def over_s(self, name: str, end_s: float) -> float:
         """When its effect on one process was over, in a run that ended at `end_s`."""
-        over_s = self.answered_s.get(name) if KINDS[self.fault.kind].stops else self.ended_s
+        over_s = self.answered_s.get(name) if self.kind.stops else self.ended_s
         return end_s if over_s is None else over_s
+
+
+@dataclass(slots=True, eq=False)
+class SkippedFault:
+    """A fault, or a part of one, that did not happen to `fault.nodes`. That was certain at `at_s`."""
+
+    fault: Fault
+    reason: str
+    at_s: float
+    asked_at_s: float | None  # None if it was never ordered
+    part_of: str = ""
 
 
 class HeightSample(NamedTuple):
@@ -56,6 +91,8 @@ class RunRecord:
     traces: TracedHeights
     requests: list[BallotRequest] = field(default_factory=list)
     injected: list[InjectedFault] = field(default_factory=list)
+    skipped: list[SkippedFault] = field(default_factory=list)
+    without_quorum: list[Period] = field(default_factory=list)
     heights: list[HeightSample] = field(default_factory=list)
     counted: list[tuple[float, int]] = field(default_factory=list)
     evidence: list[Accusation] = field(default_factory=list)
@@ -63,8 +100,25 @@ class RunRecord:
     disks: dict[str, tuple[int, int]] = field(default_factory=dict)  # a node's name → its height, and its ballots
     notes: list[str] = field(default_factory=list)  # sentences on how far the run can be believed
     ended_s: float = 0.0
+    is_interrupted: bool = False  # it was stopped before its checks were complete
     settled_s: float | None = None  # how long the network took to recover after the faults; None if it did not
     attacks: list[dict[str, Any]] = field(default_factory=list)  # a row for each phase of `chaos --attack`
+
+    @property
+    def played_s(self) -> float:
+        """How much of the plan's time was played."""
+        return max(0.0, min(self.plan.duration_s, self.ended_s))
+
+    def repeats(self) -> set[BallotRequest]:
+        """The requests that sent a ballot which had been sent before."""
+        sent: set[bytes] = set()
+        repeats = set()
+        for request in sorted(self.requests, key=lambda request: request.started_s):
+            if request.kind == "submit":
+                if request.record_id in sent:
+                    repeats.add(request)
+                sent.add(request.record_id)
+        return repeats
 
     def own_figures(self) -> dict[str, Any]:
         """The fields of report.json that only this runner has."""

@@ -1,16 +1,16 @@
 """Judges the record of a run, makes report.json of it, and shows that in a terminal."""
 
+from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 from rich.console import Console
 
-from chain.finality import quorum, tolerance
-from laboratory.plan import KINDS
-from laboratory.record import RunRecord
+from chain.finality import tolerance
+from laboratory.history import ACKNOWLEDGED
+from laboratory.record import Period, RunRecord
 
 ReportDocument = dict[str, Any]
 
@@ -60,8 +60,13 @@ def make(record: RunRecord) -> ReportDocument:
     plan, figures = record.plan, record.traces.figures()
     violations = [{"promise": _promise_of(one.rule), **one._asdict()} for one in record.violations]
     broken = {one["promise"] for one in violations}
-    # The simulator stops at the first violation, so it cannot vouch for the other promises.
-    others = "open" if broken and record.runner == "sim" else "kept"
+    verdict, others = "broken" if broken else "kept", "kept"
+    if record.is_interrupted:
+        verdict, others = "broken" if broken else "interrupted", "not checked"
+    elif broken and record.runner == "sim":
+        others = "open"  # the simulator stops at the first violation
+    caveats = _caveats(record) if verdict == "kept" else []
+    played = {one.number: one.part_of or one.fault.kind for one in record.injected if one.number is not None}
     promises = [*PROMISES, BEHAVES, *([WITHIN_LIMITS] if record.attacks else [])]
     confirmed = [one for one in record.requests if one.kind == "submit" and one.outcome == "ok"]
     # Heights that began after the plan's end had neither its faults nor its delays.
@@ -70,16 +75,17 @@ def make(record: RunRecord) -> ReportDocument:
     longest_s, at_s = _longest_wait(record)
     return {
         "runner": record.runner,
-        "verdict": "broken" if violations else "kept",
+        "verdict": verdict,
+        "caveats": caveats,
         "promises": {promise: "broken" if promise in broken else others for promise in promises},
         "violations": violations[:LISTED_MAX],
         "violations_count": len(violations),
         "beyond_tolerance": plan.is_beyond_tolerance,
-        "notes": [*_beyond_tolerance(record), *record.notes],
+        "notes": [*_beyond_tolerance(record), *record.notes, *_skipped(record), *caveats],
         "validators": len(record.validators),
         "seed": plan.seed,
-        "duration_s": plan.duration_s,
-        "faults": dict(Counter(injected.fault.kind for injected in record.injected)),
+        "duration_s": round(record.played_s, 3),
+        "faults": dict(Counter(played.values())),
         "liars": plan.liars,
         "evidence": [one._asdict() for one in record.evidence[:LISTED_MAX]],
         "requests": len(record.requests),
@@ -94,7 +100,7 @@ def make(record: RunRecord) -> ReportDocument:
         "ballots": {name: ballots for name, (_, ballots) in sorted(record.disks.items())},
         "longest_wait_for_a_block_s": round(longest_s, 2),
         "longest_wait_began_s": round(at_s, 2),
-        "without_quorum_s": round(sum(end - begin for begin, end in without_quorum(record)), 2),
+        "without_quorum_s": round(sum(end - begin for begin, end in record.without_quorum), 2),
         "settled_s": None if record.settled_s is None else round(record.settled_s, 2),
         **record.own_figures(),
     }
@@ -114,6 +120,42 @@ def _beyond_tolerance(record: RunRecord) -> list[str]:
     return [note] if record.plan.is_beyond_tolerance else []
 
 
+def _skipped(record: RunRecord) -> list[str]:
+    """A sentence for each fault that did not happen, or not to all its nodes."""
+    sentences: Counter[str] = Counter()
+    for one in record.skipped:
+        if one.asked_at_s is not None:
+            whom = f" for {', '.join(one.fault.nodes)}" if one.fault.nodes else ""
+            sentences[f"`{one.fault.kind}` of second {one.fault.at_s:g} was skipped{whom}: {one.reason}"] += 1
+    notes = [f"{sentence} ({count} times)." if count > 1 else f"{sentence}." for sentence, count in sentences.items()]
+    if unreached := sum(one.asked_at_s is None for one in record.skipped):
+        notes.append(f"The run ended before the time of {unreached} of its {len(record.plan.faults)} faults.")
+    return notes
+
+
+def _caveats(record: RunRecord) -> list[str]:
+    """Why a run that kept every promise proves little."""
+    periods = [Period(attack["began_s"], attack["began_s"] + attack["seconds"]) for attack in record.attacks[1:]]
+    if record.plan.liars:
+        periods.append(Period(0, record.played_s))
+    for one in record.injected:
+        if one.number is None:
+            continue
+        for name in one.fault.nodes:
+            to_s = one.over_s(name, record.ended_s)
+            if name.startswith("gateway") and one.ended_s is not None:
+                to_s = one.ended_s  # a gateway that is back may take ballots before we see it answer
+            periods.append(Period(one.began_s, to_s))
+    if not periods:
+        return ["No fault was played, so this run shows only how the network behaves without one."]
+    answers_s = sorted(one.ended_s for one in record.requests if one.kind == "submit" and one.outcome in ACKNOWLEDGED)
+    if not any(bisect_right(answers_s, from_s) < bisect_left(answers_s, to_s) for from_s, to_s in periods):
+        return [
+            "No ballot was acknowledged under the faults, so this run says little about what becomes of such a ballot."
+        ]
+    return []
+
+
 def _spread(values: Iterable[float]) -> dict[str, int | None]:
     ranked = sorted(values)
     places = {"p50": len(ranked) // 2, "p99": int(len(ranked) * 0.99), "max": -1}
@@ -128,27 +170,6 @@ def _longest_wait(record: RunRecord) -> tuple[float, float]:
             longest = max(longest, (sample.at_s - since, since))
             highest, since = sample.height, sample.at_s
     return max(longest, (record.ended_s - since, since))
-
-
-def without_quorum(record: RunRecord) -> list[tuple[float, float]]:
-    """The periods in which stopped processes and cuts left no quorum together. Empty if the validators may change."""
-    if record.plan.kinds & {"set-change", "quorum-lost"}:
-        return []
-    spans = [
-        (one.began_s, one.over_s(name, record.ended_s), one.fault, name)
-        for one in record.injected
-        for name in one.fault.nodes
-    ]
-    periods: list[tuple[float, float]] = []
-    for begin, end in pairwise(sorted({moment for span in spans for moment in span[:2]})):
-        active = [(fault, name) for began_s, over_s, fault, name in spans if began_s <= begin < over_s]
-        away = {name for fault, name in active if KINDS[fault.kind].stops}
-        cuts = [fault.nodes for fault, _ in active if fault.kind == "partition"]
-        cuts += [(name,) for fault, name in active if fault.kind == "shatter"]
-        sides = Counter(tuple(name in cut for cut in cuts) for name in record.validators if name not in away)
-        if max(sides.values(), default=0) < quorum(len(record.validators)):
-            periods.append((periods.pop()[0] if periods and periods[-1][1] == begin else begin, end))
-    return periods
 
 
 def findings(report: ReportDocument) -> list[tuple[str, str]]:
@@ -167,7 +188,7 @@ def findings(report: ReportDocument) -> list[tuple[str, str]]:
             ("rounds", f"{changed} of {traced} blocks needed a round change; the median took {messages} messages")
         )
     wait = "the longest wait for a block was {longest_wait_for_a_block_s} s, from second {longest_wait_began_s}"
-    wait += "; the faults left no quorum for {without_quorum_s} s" if report["without_quorum_s"] else ""
+    wait += "; there was no quorum for {without_quorum_s} s" if report["without_quorum_s"] else ""
     found.append(("blocks", wait.format(**report)))
     if report["settled_s"] is not None:
         found.append(
@@ -199,14 +220,26 @@ def show(console: Console, report: ReportDocument, folder: Path) -> None:
     say()
     answers = [(f"{count} {outcome}", OUTCOMES[outcome]) for outcome, count in report["outcomes"].items()]
     rows = [("requests", f"{report['requests']} about ballots, with these answers:"), *answers, *findings(report)]
-    for subject, text in [*rows, *(("note", note) for note in report["notes"]), ("report", folder / "report.html")]:
+    rows += [("note", note) for note in report["notes"] if note not in report["caveats"]]
+    rows += [("report", str(folder / "report.html")), ("play again", report["replay"])]
+    for subject, text in rows:
         say(f"  {subject:>12}  {text}")
     say()
     for violation in report["violations"][:SHOWN_MAX]:
         say(f"✗ {violation['rule']}: {violation['detail']}", "red")
     if (more := report["violations_count"] - SHOWN_MAX) > 0:
         say(f"… and {more} more in report.json", "red")
-    if broken := [f"“{promise}”" for promise, verdict in report["promises"].items() if verdict == "broken"]:
-        say(f"BROKEN: {', '.join(broken)}", "bold red")
+    if broken := _promises_that_are("broken", report):
+        say(f"BROKEN: {broken}", "bold red")
+    elif report["verdict"] == "interrupted":
+        say("INTERRUPTED: no violation was seen until then", "bold yellow")
     else:
         say("KEPT: all promises hold for every request and every disk", "bold green")
+    if unchecked := _promises_that_are("not checked", report):
+        say(f"Not checked: {unchecked}", "yellow")
+    for caveat in report["caveats"]:
+        say(f"Note: {caveat}", "yellow")
+
+
+def _promises_that_are(verdict: str, report: ReportDocument) -> str:
+    return ", ".join(f"“{promise}”" for promise, found in report["promises"].items() if found == verdict)

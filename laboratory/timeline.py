@@ -4,10 +4,9 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from html import escape
 
-from laboratory.history import ACKNOWLEDGED
-from laboratory.plan import KINDS
-from laboratory.record import InjectedFault, RunRecord
-from laboratory.report import OUTCOMES, without_quorum
+from laboratory.history import ACKNOWLEDGED, BallotRequest
+from laboratory.record import LIE, InjectedFault, RunRecord
+from laboratory.report import OUTCOMES
 
 WIDTH, LEFT, RIGHT = 1_000, 92, 984
 ROW, PANEL, GAP = 22, 112, 48
@@ -26,6 +25,21 @@ def draw(record: RunRecord) -> str:
     return "\n".join([opening, *shapes, *chart.axis(), "</svg>"])
 
 
+def dots(record: RunRecord) -> dict[str, list[BallotRequest]]:
+    """The requests that sent a ballot, by their dot's name: their outcome, or `repeated` for an `ok` to a repeat."""
+    repeats = record.repeats()
+    found: dict[str, list[BallotRequest]] = {name: [] for name in (*OUTCOMES, "repeated")}
+    for request in record.requests:
+        if request.kind == "submit":
+            found["repeated" if request.outcome == "ok" and request in repeats else request.outcome].append(request)
+    return {name: requests for name, requests in found.items() if requests}
+
+
+def _power(request: BallotRequest) -> float:
+    """The logarithm of the milliseconds that a request waited."""
+    return math.log10(max(1, 1000 * (request.ended_s - request.started_s)))
+
+
 def _text(x: float, y: float, text: str, classes: str = "") -> str:
     return f'<text x="{x:.0f}" y="{y:.0f}" class="{classes}">{escape(text)}</text>'
 
@@ -42,7 +56,7 @@ class _Chart:
     def __init__(self, record: RunRecord) -> None:
         self._record = record
         self._end_s = max(record.ended_s, 0.1)
-        self._stalls = without_quorum(record)
+        self._stalls = record.without_quorum
         step_s = _step(self._end_s, 14)
         self._marks_s = [number * step_s for number in range(int(self._end_s / step_s) + 1)]
         self.bottom = -20
@@ -83,7 +97,7 @@ class _Chart:
                 while (row := rows.setdefault((name, depth), [])) and row[-1].over_s(name, self._end_s) > one.began_s:
                     depth += 1
                 row.append(one)
-        others = {name: [(0.0, record.plan.duration_s, f"lies: {lie}")] for name, lie in record.plan.liars.items()}
+        others = {name: [(0.0, record.played_s, f"lies: {lie}")] for name, lie in record.plan.liars.items()}
         for attack in record.attacks[1:]:
             began_s = attack["began_s"]
             others.setdefault("attackers", []).append((began_s, began_s + attack["seconds"], attack["attack"]))
@@ -99,7 +113,9 @@ class _Chart:
             yield _text(LEFT - 8, y + 13, "" if depth else name, "end")
             for one in rows[name, depth]:
                 kind, ended_s = one.fault.kind, self._end_s if one.ended_s is None else one.ended_s
-                colour = kind if kind in ("pause", "partition", "delay") else "kill" if KINDS[kind].stops else "other"
+                colour = "kill" if one.kind.stops else "other"
+                if kind in ("pause", "partition", "delay", LIE):
+                    colour = kind
                 yield self._box(
                     one.began_s, one.over_s(name, self._end_s), y, ROW - 4, f"bar pale {colour}", "not yet back"
                 )
@@ -153,19 +169,14 @@ class _Chart:
 
     def latencies(self) -> Iterator[str]:
         """A dot for each ballot that was sent, on a logarithmic scale."""
-        sent = [one for one in self._record.requests if one.kind == "submit"]
-        powers = [math.log10(max(1, 1000 * (one.ended_s - one.started_s))) for one in sent]
-        outcomes = [outcome for outcome in OUTCOMES if any(one.outcome == outcome for one in sent)]
-        yield from self._frame(
-            "Latency: how long each request waited", PANEL + 28, zip(outcomes, outcomes, strict=True)
-        )
-        scale = (PANEL + 12) / (highest := math.ceil(max([2, *powers])))
+        by_name = dots(self._record)
+        yield from self._frame("Latency: how long each request waited", PANEL + 28, [(name, name) for name in by_name])
+        highest = math.ceil(max([2, *(_power(one) for requests in by_name.values() for one in requests)]))
+        scale = (PANEL + 12) / highest
         for mark in range(highest + 1):
             yield self._level(self.bottom - 8 - scale * mark, f"{10**mark} ms" if mark < 3 else f"{10 ** (mark - 3)} s")
-        for outcome in outcomes:
-            dots = {
-                f"M{self._x(one.started_s):.0f} {self.bottom - 8 - scale * power:.0f}h0"
-                for one, power in zip(sent, powers, strict=True)
-                if one.outcome == outcome
+        for name, requests in by_name.items():
+            pixels = {
+                f"M{self._x(one.started_s):.0f} {self.bottom - 8 - scale * _power(one):.0f}h0" for one in requests
             }
-            yield f'<path class="dots {outcome}" d="{"".join(sorted(dots))}"/>'
+            yield f'<path class="dots {name}" d="{"".join(sorted(pixels))}"/>'

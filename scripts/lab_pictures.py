@@ -20,7 +20,7 @@ def main() -> None:
     with sync_playwright() as playwright, tempfile.TemporaryDirectory() as place:
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--no-sandbox"])
         for name in SHIPPED:
-            folder.finish(Path(place), record_plan(read_plan(name, "sim"))[1])
+            folder.finish(Path(place), record_plan(read_plan(name, "sim"))[1], f"psephos sim --plan {name}")
             with open_page(browser, Path(place, folder.PAGE).as_uri(), (WIDTH, 100)) as page:
                 page.locator(".wide:has(.timeline)" if name in OVER_TIME else "figure .wide").first.evaluate(ALONE)
                 page.set_viewport_size(

@@ -5,6 +5,7 @@ KeyboardInterrupt. Under `asyncio.run` or `uvloop.run`, the first signal cancels
 KeyboardInterrupt once that task has cleaned up; a second signal raises it at once.
 """
 
+import os
 import signal
 import time
 from collections.abc import Callable
@@ -51,3 +52,9 @@ def run_interruptibly(command: Callable[[], int]) -> int:
 def hangups_are_ignored() -> bool:
     """Whether this process ignores SIGHUP, as `nohup` arranges. Nobody may then install a handler for it."""
     return signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
+
+
+def end_at_next_signal() -> None:
+    """From now on, Ctrl-C and SIGTERM end the process at once, without waiting for its threads or for any cleanup."""
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda number, _frame: os._exit(128 + number))

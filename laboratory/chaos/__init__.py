@@ -5,7 +5,7 @@ healed, and the history is compared with the chain.
 
 Begin with `chaos.py`, which conducts a run. `faults.py` draws random faults, and `injector.py` causes those of a plan.
 `load.py` holds the clients, `sampler.py` watches the nodes, and `disks.py` reads their databases. `record.py` holds all
-this for `laboratory`, which judges it and writes the report.
+this, judges it, and measures when there was no quorum.
 
 `attacks/` holds what a hostile client can do, rather than a failing machine.
 """

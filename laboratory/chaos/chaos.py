@@ -3,6 +3,8 @@
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import closing
+from itertools import product
 
 import httpx
 from rich.console import Console
@@ -12,29 +14,45 @@ from chain.genesis import domain_of
 from cluster.configs import secrets_folder
 from cluster.control import Control
 from cluster.network import NetworkLayout
+from cluster.probe import Prober
 from gateway.elections.nullifier import ElectionKey, election_key
 from laboratory.chaos.disks import read_disk
 from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import OPTIONS, WAITS_S, Load
 from laboratory.chaos.record import ChaosRecord
 from laboratory.chaos.sampler import NetworkSampler
-from laboratory.history import Violation, check
+from laboratory.history import Violation
 from laboratory.plan import Plan
+from laboratory.planfile import PlanError
 from laboratory.report import RECOVERS
 from serving.keyfiles import read_secret
 from serving.settings import load_genesis
+from serving.tasks import in_thread
 
 RATE = 40.0  # records a second, unless the plan says otherwise
 SETTLE_S = 90.0
 WATCH_S = 0.5
 CREATE_TIMEOUT_S = 60.0
+ACCESS_TIMEOUT_S = 5.0
+READY_S, READY_POLL_S = 60.0, 0.2
+SCOPES = "scope 'admin', or all of 'vote', 'anchor' and 'read'"
+_CALLS = (
+    ("POST", "/api/votes/submit"),
+    ("POST", "/v1/anchor"),
+    ("GET", "/api/votes/transaction-status"),
+)  # one a scope
 Disturbance = Callable[[Injector, Load], Awaitable[None]]  # must undo all faults before it returns
+
+
+def _first(error: BaseException) -> BaseException:
+    """The first error in nested groups of them."""
+    return _first(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error
 
 
 class Chaos:
     """Injects faults into one network. Uses `table` to start the network's processes and to send them signals."""
 
-    def __init__(self, network: NetworkLayout, table: Control, console: Console) -> None:
+    def __init__(self, network: NetworkLayout, table: Control, console: Console, api_key: str | None = None) -> None:
         """Raises CommandError if the network has no gateway, if a process is not running, or if a link is cut."""
         gateway = network.gateway
         if gateway is None:
@@ -45,8 +63,25 @@ class Chaos:
             raise CommandError(f"chaos needs whole links, but {left[0]}: {table.command_line('heal')} ends that")
         self.network, self.table = network, table
         self._console, self._gateway = console, gateway
+        self._headers = {} if api_key is None else {"X-API-Key": api_key}
+        self.record: ChaosRecord | None = None  # that of the latest run, also if it was cancelled or has failed
         with table.copy(gateway, "genesis.json") as file:
             self.genesis = load_genesis(file)
+
+    def check_access(self) -> None:
+        """Raise PlanError if a gateway would refuse the clients for their API key. This changes nothing."""
+        with httpx.Client(headers=self._headers, timeout=ACCESS_TIMEOUT_S, trust_env=False) as client:
+            for gateway, (method, path) in product(self.network.of_kind("gateway"), _CALLS):
+                try:
+                    status = client.request(method, gateway.url + path).status_code  # without a body, it is refused
+                except httpx.HTTPError:
+                    return  # it may be starting; `run` waits for that
+                self._check_status(gateway.name, f"{method} {path}", status)
+
+    def _check_status(self, name: str, call: str, status: int) -> None:
+        if status in (httpx.codes.UNAUTHORIZED, httpx.codes.FORBIDDEN):
+            problem = f"refuses this API key for {call} ({status})" if self._headers else "demands an API key"
+            raise PlanError(f"{name} {problem}: give --api-key-file, with a key of the {SCOPES}")
 
     async def run(
         self,
@@ -60,64 +95,109 @@ class Chaos:
         """Put the network under the plan's load while `disturb` runs, then wait for the network to recover.
 
         With `revote`, voters vote again, and the gateways then replay old journals, which must change nothing.
-        After that, kill all processes at once, read every disk, and start all processes again.
+        After that, kill all processes at once, and read every disk. Raises CommandError.
+
+        However it ends, even by cancellation, it heals the network, waits until that is ready, and leaves `record`.
         """
-        key = self._key(await self._create_election(revote))
+        key = self._key(time.time_ns() // 1_000_000)
         urls = tuple(gateway.url for gateway in self.network.of_kind("gateway"))
-        load = Load(urls, key, plan.seed, plan.rate or RATE, clients, waits_s, revote)
+        load = Load(urls, key, plan.seed, plan.rate or RATE, clients, waits_s, revote, self._headers)
         injector = Injector(self.network, self.table, load.now_s, self.print_progress)
         sampler = NetworkSampler(self.network, self.table, load)
-        record = ChaosRecord(
+        validators = [process.name for process in self.network.of_kind("validator")]
+        self.record = record = ChaosRecord(
             "chaos",
             plan,
-            [process.name for process in self.network.of_kind("validator")],
+            validators,
             sampler.traces,
             requests=load.requests,
             injected=injector.injected,
+            skipped=injector.skipped,
             heights=sampler.heights,
             load=load,
             usages=sampler.usages,
+            is_interrupted=True,
         )
         try:
+            await self._create_election(key.election, revote)
             await sampler.await_validators()
-            load.began = time.monotonic()
+            await self._play(disturb, injector, sampler, record)
+            await injector.power_off()
+            await self._read_disks(key.election, record)
+            record.is_interrupted = False
+        finally:
+            restoring = asyncio.create_task(self._restore(injector, sampler, record))
+            try:
+                await asyncio.shield(restoring)
+            finally:
+                await restoring  # a cancellation must not leave the network dead
+        return record
+
+    async def _play(
+        self, disturb: Disturbance, injector: Injector, sampler: NetworkSampler, record: ChaosRecord
+    ) -> None:
+        load = record.load
+        load.began = time.monotonic()
+        try:
             async with asyncio.TaskGroup() as tasks:
                 watchers = [tasks.create_task(sampler.run()), tasks.create_task(injector.watch(WATCH_S))]
-                await self._disturb(disturb, load, injector, plan.duration_s)
+                work = tasks.create_task(load.run())
+                await disturb(injector, load)
+                await asyncio.sleep(record.plan.duration_s - load.now_s())
+                load.stopping.set()
+                await work
                 record.settled_s = await self._await_recovery("last", sampler, record)
-                if revote and record.settled_s is not None:
+                if load.revote and record.settled_s is not None:
                     record.replayed = await injector.replay_journals()
                     await self._await_recovery("after the replay", sampler, record)
                 for watcher in watchers:
                     watcher.cancel()
-            record.ended_s = load.now_s()
-            await injector.power_off()
-            await self._read_disks(key.election, record)
+        except* CommandError as errors:
+            raise _first(errors) from None
         finally:
+            record.ended_s = load.now_s()
+
+    async def _restore(self, injector: Injector, sampler: NetworkSampler, record: ChaosRecord) -> None:
+        """Undo all that is left of the faults, wait until the network is ready, and complete the record."""
+        try:
             await injector.heal()
+            self.print_progress("all faults are undone; waiting until every process is ready …")
+            if record.is_interrupted:
+                await injector.await_answers()
+            if late := await self._await_ready():
+                status = self.table.command_line("status")
+                record.notes.append(f"{READY_S:.0f} s after the run, {', '.join(late)} were not ready: see {status}.")
+            else:
+                self.print_progress("the network is healed, and ready")
+        finally:
             injector.close()
             await sampler.close()
-            await load.close()
-        record.violations += [Violation("no process ends by itself", death) for death in injector.deaths]
-        record.violations += check(load.requests, load.tallies, record.contents, load.anchors, revote=revote)
-        record.counted = sorted((tally.ended_s, sum(tally.counts)) for tally in load.tallies)
-        record.notes.append(
-            f"Each of {clients} clients waits for its answer, so fewer ballots are sent while the chain stands. "
-            "At the end all processes were killed at once, and every answer was compared with every validator's disk."
-        )
-        return record
+            await record.load.close()
+            record.conclude(injector.deaths)
+
+    async def _await_ready(self) -> list[str]:
+        """Wait until each process is ready, and each gateway reaches all validators. Returns the names of the late."""
+        deadline = time.monotonic() + READY_S
+        with closing(Prober()) as prober:
+            while True:
+                healths = await asyncio.to_thread(prober.ask, self.network)
+                late = [name for name, health in healths.items() if not health.ready or health.level not in (None, 1)]
+                if not late or time.monotonic() > deadline:
+                    return late
+                await asyncio.sleep(READY_POLL_S)
 
     def print_progress(self, line: str) -> None:
         """Print a line about the progress of the run."""
         self._console.print(line, soft_wrap=True, highlight=False)
 
-    async def _create_election(self, revote: bool) -> int:
-        """Create an election, wait until it is final, and return its id. Raises CommandError."""
-        id_ = time.time_ns() // 1_000_000
+    async def _create_election(self, id_: int, revote: bool) -> None:
+        """Create an election, and wait until it is final. Raises CommandError."""
         document = {"election_id": id_, "title": "Chaos", "options": list(OPTIONS), "kinds": "open", "revote": revote}
         deadline = time.monotonic() + CREATE_TIMEOUT_S
         told = "no answer"
-        async with httpx.AsyncClient(base_url=self._gateway.url, timeout=30, trust_env=False) as client:
+        async with httpx.AsyncClient(
+            base_url=self._gateway.url, headers=self._headers, timeout=30, trust_env=False
+        ) as client:
             while time.monotonic() < deadline:
                 try:
                     answer = await client.post("/api/elections", json=document, headers={"prefer": "wait=10"})
@@ -126,7 +206,10 @@ class Chaos:
                 else:
                     told = f"{answer.status_code} {answer.text[:300]}"
                     if answer.status_code in (httpx.codes.OK, httpx.codes.CREATED):
-                        return id_
+                        return
+                    self._check_status(self._gateway.name, "POST /api/elections", answer.status_code)
+                    if answer.is_client_error and answer.status_code not in (408, 429):
+                        raise CommandError(f"{self._gateway.name} refuses to create the election: {told}")
                 await asyncio.sleep(0.5)
         raise CommandError(f"{self._gateway.name} did not create the election within {CREATE_TIMEOUT_S:.0f} s: {told}")
 
@@ -135,16 +218,6 @@ class Chaos:
         with self.table.copy(self._gateway, f"{secrets_folder(self.network, self._gateway)}master.secret") as file:
             secret = read_secret(file, "master secret")
         return ElectionKey(election_key(secret, domain_of(self.genesis), election), election)
-
-    async def _disturb(self, disturb: Disturbance, load: Load, injector: Injector, duration_s: float) -> None:
-        work = asyncio.create_task(load.run())
-        try:
-            await disturb(injector, load)
-            await asyncio.sleep(duration_s - load.now_s())
-            load.stopping.set()
-            await work
-        finally:
-            work.cancel()
 
     async def _await_recovery(self, name: str, sampler: NetworkSampler, record: ChaosRecord) -> float | None:
         """Wait for the network to recover, and return how many seconds that took. `name` names the test ballot.
@@ -182,6 +255,6 @@ class Chaos:
         for validator in self.network.of_kind("validator"):
             self.print_progress(f"reading the database of {validator.name} after killing it …")
             with self.table.copy(validator, "chain") as folder:
-                disk = await asyncio.to_thread(read_disk, validator.name, folder, self.genesis, election)
+                disk = await in_thread(read_disk, validator.name, folder, self.genesis, election)
             record.contents.append(disk)
             record.disks[disk.name] = len(disk.hashes) - 1, len(disk.ballots)

@@ -1,7 +1,12 @@
-"""Injects the faults of a plan into a running network's processes, and undoes all of them at the end."""
+"""Injects the faults of a plan into a running network's processes, and undoes all of them at the end.
+
+A call to Docker can take seconds. So a fault is dated when its call has returned, and by the thread that made the call:
+that note is also taken if the run is cancelled meanwhile.
+"""
 
 import asyncio
 import contextlib
+import itertools
 import math
 import signal
 import time
@@ -20,7 +25,7 @@ from cluster.network import NetworkLayout
 from gateway.outbox.check import check_journal
 from gateway.outbox.format import JournalCorrupt
 from laboratory.plan import KINDS, Fault, Plan
-from laboratory.record import InjectedFault
+from laboratory.record import NOT_REACHED, InjectedFault, SkippedFault
 from serving.links import LinkFault
 
 START_TRIES_S = 10.0
@@ -55,6 +60,11 @@ class Injector:
         self._holds: Counter[str] = Counter()
         self._journals: dict[str, tuple[int, dict[str, bytes]]] = {}  # by gateway: pending records, and the files
         self.injected: list[InjectedFault] = []
+        self.skipped: list[SkippedFault] = []
+        self._unplayed: dict[
+            int, SkippedFault
+        ] = {}  # by their numbers: the faults that are skipped if the run ends now
+        self._numbers = itertools.count()
         self.deaths: list[str] = []  # processes that exited unexpectedly
 
     async def play(self, plan: Plan) -> None:
@@ -62,15 +72,18 @@ class Injector:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self.run(plan.faults, plan.duration_s))
             if plan.delay_ms:
-                await self._begin(everywhere := Fault("delay", self._validators, ms=plan.delay_ms))
+                everywhere = Fault("delay", self._validators, ms=plan.delay_ms)
+                await self._begin(everywhere, lambda: None)
                 await asyncio.sleep(plan.duration_s - self._now_s())
-                await self._end(everywhere)
+                await self._end(everywhere, lambda: None)
 
     async def run(self, faults: Sequence[Fault], until_s: float = math.inf) -> None:
         """Carry out these faults, and undo them by `until_s`. They may overlap, even at one process."""
         async with asyncio.TaskGroup() as tasks:
             for fault in faults:
-                tasks.create_task(self._run_fault(replace(fault, nodes=fault.nodes or self._validators), until_s))
+                named, number = replace(fault, nodes=fault.nodes or self._validators), next(self._numbers)
+                self._unplayed[number] = SkippedFault(named, NOT_REACHED, 0, None)
+                tasks.create_task(self._run_fault(named, number, until_s))
 
     @contextlib.contextmanager
     def holding(self, names: Sequence[str]) -> Iterator[None]:
@@ -81,41 +94,77 @@ class Injector:
         finally:
             self._holds.subtract(names)
 
-    async def _run_fault(self, fault: Fault, until_s: float) -> None:
+    async def _run_fault(self, fault: Fault, number: int, until_s: float) -> None:
         await asyncio.sleep(fault.at_s - self._now_s())
-        self.injected.append(injected := InjectedFault(fault, self._now_s()))
-        self._print_progress(f"{injected.began_s:6.1f} s  {fault}")
-        stopped = fault.nodes if KINDS[fault.kind].stops else ()
+        asked_at_s = self._now_s()
+        self._unplayed[number] = SkippedFault(fault, "the run ended before it took effect", 0, asked_at_s)
+        injected = InjectedFault(fault, asked_at_s, asked_at_s=asked_at_s, number=number)
+        stopped = fault.nodes if injected.kind.stops else ()
         with self.holding(stopped):
-            await self._begin(fault)
+            await self._begin(fault, partial(self._note_begin, injected, number))
             await asyncio.sleep(min(until_s, injected.began_s + fault.for_s) - self._now_s())
+            injected.end_asked_s = self._now_s()
+            await self._end(fault, partial(self._note_end, injected))
+        await asyncio.gather(*(self._await_back(injected, name) for name in injected.fault.nodes if name in stopped))
+
+    def _note_begin(self, injected: InjectedFault, number: int, *missed: str) -> None:
+        """Note that a fault is in effect, except at the processes that it has `missed`."""
+        fault, injected.began_s = injected.fault, self._now_s()
+        del self._unplayed[number]
+        if missed:
+            reason = "the process could not be paused"
+            self.skipped.append(
+                SkippedFault(replace(fault, nodes=missed), reason, injected.began_s, injected.asked_at_s)
+            )
+        injected.fault = replace(fault, nodes=tuple(name for name in fault.nodes if name not in missed))
+        if injected.fault.nodes:
+            self.injected.append(injected)
+            self._print_progress(f"{injected.began_s:6.1f} s  {injected.fault}")
+
+    def _note_end(self, injected: InjectedFault) -> None:
+        if injected.ended_s is None:  # it is no longer in effect as a whole once its first process is released
             injected.ended_s = self._now_s()
-            await self._end(fault)
-        await asyncio.gather(*(self._await_back(injected, name) for name in stopped))
 
-    async def _begin(self, fault: Fault) -> None:
+    async def _begin(self, fault: Fault, note: Callable[..., None]) -> None:
+        """Cause a fault. Then `note` is called in the same thread, with the names of the processes that it missed."""
+
+        def act() -> None:
+            if fault.kind == "pause":
+                note(*(name for name in fault.nodes if not self._freeze(name)))
+                return
+            if fault.kind == "restart":
+                self._table.stop(fault.nodes, grace_s=STOP_GRACE_S)
+            else:
+                self._table.kill_all(fault.nodes)
+            note()
+
         self._active.append(fault)
-        if fault.kind in LINK_KINDS:
-            await self._set_links()
-        elif fault.kind == "restart":
-            await self._call(lambda: self._table.stop(fault.nodes, grace_s=STOP_GRACE_S))
-        elif fault.kind == "pause":
-            await asyncio.gather(*(self._call(self._signal, name, signal.SIGSTOP) for name in fault.nodes))
-        else:
-            await self._call(self._table.kill_all, fault.nodes)
+        await (self._set_links(note) if fault.kind in LINK_KINDS else self._call(act))
 
-    async def _end(self, fault: Fault) -> None:
+    def _freeze(self, name: str) -> bool:
+        """Pause a process, and return whether it is away. One that another fault has ended is paused when it starts."""
+        try:
+            self._table.signal(name, signal.SIGSTOP)
+        except CommandError:
+            return bool(self._stopping(name) - {"pause"})
+        return True
+
+    async def _end(self, fault: Fault, note: Callable[[], None]) -> None:
+        """Undo a fault. `note` is called in the same thread, after each process."""
+
+        def release(name: str, remaining: set[str]) -> None:
+            self._release(name, fault, remaining)
+            note()
+
         self._active.remove(fault)
         if fault.kind in LINK_KINDS:
-            await self._set_links()
+            await self._set_links(note)
         else:
-            await asyncio.gather(
-                *(self._call(self._release, name, fault, self._stopping(name)) for name in fault.nodes)
-            )
+            await asyncio.gather(*(self._call(release, name, self._stopping(name)) for name in fault.nodes))
 
     def _stopping(self, name: str) -> set[str]:
         """The kinds of the active faults that stop this process."""
-        return {fault.kind for fault in self._active if KINDS[fault.kind].stops and name in fault.nodes}
+        return {fault.kind for fault in tuple(self._active) if KINDS[fault.kind].stops and name in fault.nodes}
 
     def _release(self, name: str, fault: Fault, remaining: set[str]) -> None:
         """Undo a fault at one process, as far as the kinds of its `remaining` faults allow."""
@@ -128,10 +177,13 @@ class Injector:
             if remaining:
                 self._signal(name, signal.SIGSTOP)
 
-    async def _set_links(self) -> None:
+    async def _set_links(self, note: Callable[[], None]) -> None:
+        def change(faults: list[LinkFault]) -> None:
+            self._table.set_link_faults(self._network, faults)
+            note()
+
         self._has_set_links = True
-        change = partial(self._table.set_link_faults, self._network, _link_faults(self._active))
-        await asyncio.get_running_loop().run_in_executor(self._links_thread, change)
+        await asyncio.get_running_loop().run_in_executor(self._links_thread, change, _link_faults(self._active))
 
     async def _await_back(self, injected: InjectedFault, name: str) -> None:
         """Wait until a process answers. Gives up BACK_WITHIN_S after the last fault that stops it."""
@@ -169,9 +221,14 @@ class Injector:
         for name, (waiting, files) in self._journals.items():
             with self.holding([name]):
                 self._print_progress(f"{self._now_s():6.1f} s  {name} gets an old journal with {waiting} records")
+                asked_at_s = self._now_s()
                 await self._call(self._signal, name, signal.SIGKILL)
+                killed = InjectedFault(Fault("kill", (name,)), self._now_s(), asked_at_s=asked_at_s, part_of="--revote")
+                self.injected.append(killed)
                 await self._call(self._table.replace_folder, self._network.named(name), JOURNAL, files)
                 await self._call(self._start, name)
+                killed.ended_s = self._now_s()
+            await self._await_back(killed, name)
         return sum(waiting for waiting, _ in self._journals.values())
 
     def _start(self, name: str) -> None:
@@ -202,13 +259,47 @@ class Injector:
             self._start(name)
 
     async def heal(self) -> None:
-        """Resume all paused processes, start all that do not run, and end all cuts and delays."""
+        """End all cuts and delays, resume all paused processes, and start all that do not run.
+
+        What has not begun by now is noted as skipped. Cancel `run` first. Raises CommandError after it has tried all.
+        """
         self._active.clear()
-        for process in self._network:
-            await self._call(self._signal, process.name, signal.SIGCONT)
-            await self._call(self._start, process.name)
+        asked_s = self._now_s()
+
+        def note_ends(name: str = "") -> None:
+            """Note the end of the faults that stop this process; without a name, of those of the links."""
+            for one in self.injected:
+                is_undone = name in one.fault.nodes if one.kind.stops else not name
+                if is_undone and one.ended_s is None:
+                    one.end_asked_s = one.end_asked_s or asked_s
+                    self._note_end(one)
+
+        def revive(name: str) -> None:
+            self._signal(name, signal.SIGCONT)
+            self._start(name)
+            note_ends(name)
+
+        steps = [self._call(revive, process.name) for process in self._network]
         if self._has_set_links:
-            await self._set_links()
+            steps.append(self._set_links(note_ends))
+        outcomes = await asyncio.gather(*steps, return_exceptions=True)
+        self.skipped += [replace(one, at_s=asked_s) for one in self._unplayed.values()]
+        self._unplayed.clear()
+        for outcome in outcomes:
+            if outcome is not None:
+                raise outcome
+
+    async def await_answers(self) -> None:
+        """After `heal`, note when the processes of faults that were cut short answer again."""
+        cut_short = [one for one in self.injected if one.kind.stops and one.back_s is None]
+        await asyncio.gather(
+            *(
+                self._await_back(one, name)
+                for one in cut_short
+                for name in one.fault.nodes
+                if name not in one.answered_s
+            )
+        )
 
     async def power_off(self) -> None:
         """Send SIGKILL to all processes at once. Cancel `watch` first, or it will restart them."""

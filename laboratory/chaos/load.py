@@ -8,6 +8,7 @@ import contextlib
 import random
 import time
 import uuid
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -58,6 +59,7 @@ class Load:
     clients: int
     waits_s: tuple[int, ...] = WAITS_S
     revote: bool = False
+    headers: Mapping[str, str] = field(default_factory=dict, repr=False)  # for every request: the API key
     began: float = field(default_factory=time.monotonic)
     requests: list[BallotRequest] = field(default_factory=list)
     tallies: list[TallyRead] = field(default_factory=list)
@@ -68,7 +70,9 @@ class Load:
     def __post_init__(self) -> None:
         # The clients use aiohttp because httpx was a bottleneck: it needed most of a CPU core for 50 records a second.
         connector = aiohttp.TCPConnector(limit=self.clients + 2 * len(self.gateway_urls))
-        self._http = aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(total=TIMEOUT_S))
+        self._http = aiohttp.ClientSession(
+            connector=connector, headers=self.headers, timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)
+        )
 
     def now_s(self) -> float:
         """Seconds since `began`."""
@@ -185,29 +189,19 @@ class Load:
         self, kind: Literal["submit", "ask"], vote: SentBallot, gateway: int, method: str, path: str, **request: Any
     ) -> Outcome:
         started_s = self.now_s()
+        outcome: Outcome = "unknown"
+        place, detail = None, "the run was interrupted"
         try:
             status, reply = await self._ask(gateway, method, path, **request)
         except FAILURES as error:
-            outcome: Outcome = "unknown"
-            place, detail = None, type(error).__name__
+            detail = type(error).__name__
         else:
             outcome = _outcome(kind, status, reply)
             place = _place(reply) if outcome == "ok" else None
             detail = _summarise(status, reply)
-        self.requests.append(
-            BallotRequest(
-                kind=kind,
-                record_id=vote.record_id,
-                nullifier=vote.nullifier,
-                content=QUESTION.marks_of([vote.choice]),
-                started_s=started_s,
-                ended_s=self.now_s(),
-                outcome=outcome,
-                place=place,
-                detail=detail,
-                gateway=gateway,
-            )
-        )
+        finally:
+            sent = vote.record_id, vote.nullifier, QUESTION.marks_of([vote.choice])
+            self.requests.append(BallotRequest(kind, *sent, started_s, self.now_s(), outcome, place, detail, gateway))
         return outcome
 
     async def read_tally(self, gateway: int) -> int | None:

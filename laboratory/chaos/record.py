@@ -1,16 +1,18 @@
 """The record of a run of `psephos chaos`: what every runner records, and what only a real network has."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from itertools import pairwise
+from typing import Any, NamedTuple
 
+from chain.finality import quorum
 from laboratory.chaos.attacks import verdict
 from laboratory.chaos.attacks.runner import AttackPhase
 from laboratory.chaos.load import Load
 from laboratory.chaos.sampler import Usage
-from laboratory.history import DiskContents
-from laboratory.record import RunRecord
+from laboratory.history import NO_DISK, DiskContents, Violation, check
+from laboratory.record import InjectedFault, Period, RunRecord
 
 
 @dataclass(slots=True, kw_only=True)
@@ -22,10 +24,33 @@ class ChaosRecord(RunRecord):
     contents: list[DiskContents] = field(default_factory=list)
     replayed: int = 0  # records that the gateways sent again, from old copies of their journals
 
+    def conclude(self, deaths: Sequence[str]) -> None:
+        """Judge all that was seen. `deaths` has a sentence for each process that ended by itself."""
+        load = self.load
+        found = check(self.requests, load.tallies, self.contents, load.anchors, revote=load.revote)
+        self.violations += [Violation("no process ends by itself", death) for death in deaths]
+        self.violations += [one for one in found if not (self.is_interrupted and one.detail == NO_DISK)]
+        self.counted = sorted((tally.ended_s, sum(tally.counts)) for tally in load.tallies)
+        for one in self.injected:  # those of an interrupted run last until it has healed the network
+            self.ended_s = max(self.ended_s, one.ended_s or 0, one.back_s or 0)
+        measure_quorum(self)
+        ending = (
+            "At the end all processes were killed at once, and every answer was compared with every validator's disk."
+        )
+        if self.is_interrupted:
+            ending = "The run was interrupted before it had compared the answers with the disks."
+        self.notes.append(
+            f"Each of {load.clients} clients waits for its answer, so fewer ballots are sent while the chain stands."
+        )
+        self.notes.append(ending)
+
     def judge_attacks(self, phases: Sequence[AttackPhase]) -> None:
         """Add a row for each phase, and a violation for each limit that an attack broke alone."""
         for phase in phases:
-            self.attacks.append(verdict.judge(phase, self.requests, self.load.anchors, self.usages, self.contents))
+            row = verdict.judge(phase, self.requests, self.load.anchors, self.usages, self.contents)
+            if self.is_interrupted and not row["breaches"]:
+                row["verdict"] = "kept, but losses were not checked"
+            self.attacks.append(row)
         self.violations += verdict.violations(self.attacks)
 
     def own_figures(self) -> dict[str, Any]:
@@ -53,3 +78,51 @@ class ChaosRecord(RunRecord):
                 "descriptors": [first.descriptors, last.descriptors],
             }
         return shown
+
+
+def measure_quorum(record: RunRecord) -> None:
+    """Fill `without_quorum`: the periods in which stopped validators and cuts left no quorum together.
+
+    We learn late that a fault is over: when the call that undoes it returns, or when its process answers. So once
+    that call is under way, the first confirmation of a new ballot also ends the period, and the fault.
+    """
+    repeats = record.repeats()
+    confirmed = [one for one in record.requests if one.kind == "submit" and one.outcome == "ok" and one not in repeats]
+    spans = [_Span(one, name, one.over_s(name, record.ended_s)) for one in record.injected for name in one.fault.nodes]
+    moments = {moment for span in spans for moment in (span.cause.began_s, span.cause.end_asked_s, span.over_s)}
+    periods = record.without_quorum
+    for from_s, to_s in pairwise(sorted(moment for moment in moments if moment is not None)):
+        active = [span for span in spans if span.cause.began_s <= from_s < span.over_s]
+        if _has_quorum(record.validators, active):
+            continue
+        since_s = periods.pop().from_s if periods and periods[-1].to_s == from_s else from_s
+        ending = [span for span in active if span.cause.end_asked_s is not None and span.cause.end_asked_s <= from_s]
+        until_s = to_s
+        if _has_quorum(record.validators, [span for span in active if span not in ending]):
+            answers_s = (one.ended_s for one in confirmed if one.started_s >= since_s and one.ended_s >= from_s)
+            until_s = min(to_s, min(answers_s, default=to_s))
+        if until_s < to_s:
+            spans = _ended_by(until_s, ending, spans)
+        periods.append(Period(since_s, until_s))
+
+
+class _Span(NamedTuple):
+    """A fault at one of its processes, and when it was over there."""
+
+    cause: InjectedFault
+    name: str
+    over_s: float
+
+
+def _ended_by(at_s: float, ending: Sequence[_Span], spans: Sequence[_Span]) -> list[_Span]:
+    """Date the end of the `ending` faults no later than `at_s`, and return the other spans."""
+    for span in ending:
+        span.cause.ended_s = min(at_s, span.cause.ended_s or at_s)
+    return [span for span in spans if span not in ending]
+
+
+def _has_quorum(validators: Sequence[str], active: Sequence[_Span]) -> bool:
+    away = {span.name for span in active if span.cause.kind.stops}
+    cuts = [span.cause.fault.nodes for span in active if span.cause.fault.kind == "partition"]
+    sides = Counter(tuple(name in cut for cut in cuts) for name in validators if name not in away)
+    return max(sides.values(), default=0) >= quorum(len(validators))

@@ -143,7 +143,9 @@ class SimDisk:
             self._scheduler.after(self._sync_us(), lambda: self._finish(operation, resume))
 
     def _fail(self, operation: Operation, resume: Resume) -> None:
-        if self._running is operation:
+        if not (self.storage.is_full or self.storage.fails_next):  # the fault has ended meanwhile
+            self._finish(operation, resume)
+        elif self._running is operation:
             self.storage.fails_next = False
             self.crash()
             resume(DiskFailed("no space left on device" if self.storage.is_full else "input/output error"))

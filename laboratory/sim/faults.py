@@ -57,7 +57,7 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
         # If three of seven validators fail, the quorum is lost. The other four form a new set that tolerates one liar.
         drawn = NODES_MAX
     count = nodes or (max(4, drawn) if twins else drawn)
-    plan = Plan(count, seed, duration_s=random.choice((4, 8, 12, 20)))
+    plan = Plan(count, seed, duration_s=random.choice((4, 8, 12, 20)), cold_start=True)
     validators = plan.nodes
     plan.links = _draw_link_quality(random, Random(f"steps {seed}"))
     plan.machines = _draw_machines(random, validators, skews_s=(3, 40))
@@ -81,7 +81,7 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
     if not plan.liars and (guards := Random(f"guards {seed}")).random() < 0.2:
         victims = guards.sample(validators, guards.randint(count - quorum(count) + 1, count))
         at_ms, for_ms = _moment(guards, plan), guards.randint(50, 6_000)
-        plan.faults.append(_fault(SEVERAL_GUARDS, victims, at_ms, for_ms, guards.randint(1, 12)))
+        plan.faults.append(_fault(SEVERAL_GUARDS, victims, at_ms, for_ms))
     if count >= 2 and (far := Random(f"delay {seed}")).random() < 0.1:
         plan.faults.append(
             replace(_draw_fault(far, SimDraw("delay", 200, 8_000, "some"), plan), ms=far.randint(20, 800))
@@ -97,7 +97,7 @@ def _draw_changes(random: Random, plan: Plan, *, loses_quorum: bool) -> None:
         plan.observers = random.randint(0, min(2, max(0, NODES_MAX - plan.validators)))
         plan.empty_observers = random.random() < 0.5
         for _ in range(random.choice((1, 2, 4, 8))):
-            plan.faults.append(_fault("set-change", (), _moment(random, plan), 0, random.randint(1, 12)))
+            plan.faults.append(_fault("set-change", (), _moment(random, plan), 0))
         for _ in range(random.choice((0, 0, 1, 2)) if plan.observers else 0):
             fault = _draw_fault(random, random.choice((_KILL, _ISOLATE, _PAUSE, _CRASH, _SLOW, _LOSE_GUARD)), plan)
             plan.faults.append(replace(fault, nodes=(random.choice(plan.nodes[plan.validators :]),)))
@@ -143,6 +143,19 @@ def _draw_fault(random: Random, draw: SimDraw, plan: Plan) -> Fault:
 
 
 def _fault(kind: str, nodes: Iterable[str], at_ms: int, for_ms: int, amount: int = 1) -> Fault:
-    """A fault with those of these values that its kind takes."""
-    values: dict[str, Any] = {"nodes": tuple(nodes), "for_s": for_ms / 1000, "amount": amount}
+    """A fault with those of these values that its kind takes, and with a variant that they decide."""
+    dice = Random(f"variant {kind} {at_ms} {for_ms}")
+    after_signing = dice.random() < 0.5
+    values: dict[str, Any] = {
+        "nodes": tuple(nodes),
+        "for_s": for_ms / 1000,
+        "amount": amount,
+        "after_signing": after_signing,
+        "restart_others": dice.random() < (0.9 if after_signing else 0.1),  # so that all forget that signature
+        "wipe": dice.random() < 1 / 3,
+        "staggered": dice.random() < 0.8,
+        "lag_ms": dice.choice((0, 400, 800, 1_200)),
+        "slow_one": dice.random() < 1 / 3,
+        "liar": dice.random() < 0.8,
+    }
     return Fault(kind, at_s=at_ms / 1000, **{name: values[name] for name in values if name in KINDS[kind].fields})

@@ -52,10 +52,10 @@ class Governor:
         """Stop proposing changes. Abandon the change in progress, because its votes may have been lost."""
         self._campaign, self._is_retired, self._budget.proposed_set = None, True, None
 
-    def ask(self) -> bool:
-        """Propose a change that the network can tolerate now, and return whether there was one. One at a time."""
+    def ask(self) -> Campaign | None:
+        """Propose a change that the network can tolerate now, and return it; None if there is none. One at a time."""
         if self._campaign is not None or self._is_retired:
-            return False
+            return None
         random, members = self._world.random, set(self._world.referee.validators)
         changes = self._changes(members)
         random.shuffle(changes)
@@ -64,8 +64,8 @@ class Governor:
             target = members ^ ({account} if replacement == NOBODY else {account, replacement})
             if target and self._budget.tolerates(target):
                 self._begin(change, tuple(sorted(target)))
-                return True
-        return False
+                return self._campaign
+        return None
 
     def _changes(self, members: set[bytes]) -> list[Change]:
         there = [machine.key.address for machine in self._world.machines if machine.honest and not machine.is_gone]

@@ -65,7 +65,6 @@ class SimNetwork:
         self._processes: dict[SimEndpoint, list[SimSession]] = {}  # each running process, and its sessions
         self._sessions: list[SimSession] = []
         self._cuts: dict[Link, int] = {}  # link → the number of active faults on that link
-        self.lags_us: dict[int, int] = {}  # machine → extra delay of all messages from and to it
         self.delays: list[tuple[set[int], int]] = []  # machines, and the µs added once to each link of any of them
         self.is_lost: Callable[[bytes, bytes, bytes], bool] | None = None  # (sender, receiver, payload) → is lost
         self.delivered_count = 0
@@ -136,6 +135,14 @@ class SimNetwork:
         """Whether every running process believes that it is connected to all the others."""
         count = len(self._processes)
         return sum(len(self.peers_of(process)) for process in self._processes) == count * (count - 1)
+
+    def reaches(self, sender: SimEndpoint, receiver: SimEndpoint) -> bool:
+        """Whether no cut keeps a process from hearing another. While the way back is cut, no new session can begin."""
+        if self._cuts.get((sender.machine_index, receiver.machine_index)):
+            return False
+        if self._cuts.get((receiver.machine_index, sender.machine_index)):
+            return receiver.address in self._live_peers(sender)
+        return True
 
     def _is_cut(self, session: SimSession) -> bool:
         first, second = (side.process.machine_index for side in session.sides)
@@ -259,10 +266,9 @@ class SimNetwork:
         if session.is_over or (loss and random.random() < loss):
             return
         indexes = (side.process.machine_index, session.other(side.process).process.machine_index)
-        lag_us = sum(self.lags_us.get(index, 0) for index in indexes)
         copies = 2 if link_quality.duplication and random.random() < link_quality.duplication else 1
         for _ in range(copies):
-            delay_us = 200 + lag_us + int(random.expovariate(1.0) * link_quality.jitter_us)
+            delay_us = 200 + int(random.expovariate(1.0) * link_quality.jitter_us)
             if link_quality.spike and random.random() < link_quality.spike:
                 delay_us *= 100
             delay_us += sum(added_us for machines, added_us in self.delays if not machines.isdisjoint(indexes))

@@ -59,7 +59,7 @@ def read_height(payload: bytes) -> int:
 
 
 class Stage(ABC):
-    """What all actors of a simulated run share: time, chance, links, machines, and those who watch them.
+    """The things that all actors of a run share: time, chance, links, machines, and those who watch them.
 
     `World` is the stage on which a plan is played. It answers the three calls that need the actors themselves.
     """
@@ -84,6 +84,26 @@ class Stage(ABC):
     def honest_processes(self) -> "list[SimProcess]":
         """The running processes of honest machines."""
         return [machine.process for machine in self.machines if machine.honest and machine.process is not None]
+
+    def measure_quorum(self) -> None:
+        """Tell the recorder whether there is a quorum now, if the run is to be reported."""
+        if self.recorder.is_tracing:
+            self.recorder.note_quorum(self._has_quorum())
+
+    def _has_quorum(self) -> bool:
+        """Whether a quorum of the validators can sign, and each of them hears a quorum. A liar need hear nobody."""
+        validators = self.referee.validators
+        needed = quorum(len(validators))
+        if self.network.is_lost is not None and needed > 1:  # no COMMIT arrives
+            return False
+        signers = [machine.process for machine in self.machines if machine.process is not None and machine.can_sign]
+        signers = [process for process in signers if process.address in validators]
+        committing = set()
+        for process in signers:
+            heard = {other.address for other in signers if self.network.reaches(other, process)}
+            if len(heard) >= needed or not process.machine.honest:
+                committing.add(process.address)
+        return len(committing) >= needed
 
     def died(self, machine: "Machine") -> None:
         """Restart a process that has ended, as Compose and systemd do."""
@@ -127,7 +147,9 @@ class Machine:
         self.is_held = False  # a fault keeps the process from starting
         self.is_frozen = False  # a fault pauses the process, even one that starts meanwhile
         self.is_gone = False  # the machine is lost permanently, and never restarts
-        self.on_next_prepare_or_proposal: Callable[[], None] | None = None
+        self.after_signing: list[Callable[[], None]] = []  # called once, after its next PROPOSAL or PREPARE
+        self.on_crash: Callable[[], None] | None = None  # called when `crash_in` has ended the process
+        self.on_failed_sync: Callable[[], None] | None = None  # called when a failed write has ended the process
         self.old_guard: bytes | None = None  # a restored stale sign guard; cleared when the node next signs
         self.down_us = 500_000  # time until a process that has died is restarted
         self.crash_in = 0  # number of disk operations until the process crashes; 0 means never
@@ -138,6 +160,13 @@ class Machine:
     def is_up(self) -> bool:
         """Whether a process runs, and is not paused."""
         return self.process is not None and not self.process.is_paused
+
+    @property
+    def can_sign(self) -> bool:
+        """Whether its process is up, its disk takes writes, and its sign guard lets it sign."""
+        if self.process is None or self.process.is_paused or self.storage.is_full:
+            return False
+        return self.process.runtime.engine.status().signs
 
     def start(self) -> None:
         """Start a process with the disk's contents, unless one is running."""
@@ -199,7 +228,7 @@ class SimProcess:
             world.random,
             sync_us=lambda: int(world.random.expovariate(1.0) * machine.sync_us) + 50,
             on_operation=self._on_operation,
-            die=self._die,
+            die=lambda: self._die(machine.on_crash),
             guard_state=lambda: guard,
         )
         self.runtime = Runtime(
@@ -389,7 +418,7 @@ class SimProcess:
         def done(result: Any, error: BaseException | None) -> None:
             self._tasks.remove(task)
             if isinstance(error, DiskFailed):
-                self._die()
+                self._die(self.machine.on_failed_sync)
             elif isinstance(error, GarbledTransaction):
                 raise BrokenInvariant(
                     "honest peers are kept", f"{self.machine.name} got a garbled transaction: {error}"
@@ -404,9 +433,11 @@ class SimProcess:
         task.start()
         return cancel
 
-    def _die(self) -> None:
+    def _die(self, then: Callable[[], None] | None) -> None:
         if self.machine.process is self:
             self.machine.kill()
+            if then is not None:
+                then()
 
     def _on_operation(self) -> bool:
         machine = self.machine
@@ -450,9 +481,8 @@ class SimProcess:
             is_noted = noted.covers(statement) or noted.has_signed(statement)
             durable_height = self.machine.storage.database.head_height
             referee.signed(self.machine.name, signer, statement, durable_height, is_noted=is_noted)
-            if self.machine.on_next_prepare_or_proposal is not None and statement.kind in (Step.PROPOSAL, Step.PREPARE):
-                self._world.scheduler.after(0, self.machine.on_next_prepare_or_proposal)
-                self.machine.on_next_prepare_or_proposal = None
+            while self.machine.after_signing and statement.kind in (Step.PROPOSAL, Step.PREPARE):
+                self._world.scheduler.after(0, self.machine.after_signing.pop(0))
 
     def _check_stale_guard(self, statement: Statement, old_guard: bytes) -> None:
         """Check that a node with a stale sign guard signs only at heights above those of its forgotten signatures.

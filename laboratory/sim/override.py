@@ -1,5 +1,7 @@
 """Simulates the permanent loss of a quorum: the lost machines never return, and an override names new validators."""
 
+from collections.abc import Callable
+
 from chain.finality import MessageKind, proposed_by_round, quorum, tolerance
 from chain.override import Override
 from laboratory.plan import Fault
@@ -20,7 +22,8 @@ Prepares = dict[bytes, dict[bytes, SignedStatement]]  # by block hash, and then 
 class QuorumLoss:
     """Destroys the quorum while a block is being prepared, and then resumes the chain with an override.
 
-    If at least four validators survive, one of them may become a liar. It claims that the block was already prepared.
+    If the fault asks for a `liar` and at least four validators survive, one of them claims that the
+    block was already prepared.
     """
 
     def __init__(self, world: Stage, budget: FaultBudget, governor: Governor) -> None:
@@ -28,10 +31,14 @@ class QuorumLoss:
         self.awaited: Fault | None = None
         self.prepares: Prepares = {}  # those for the next height
         self.happened = False
+        self._stop_all: Callable[[Machine | None], None] = lambda _liar: None
 
-    def await_moment(self, fault: Fault) -> None:
-        """Destroy the quorum soon, preferably while the PREPAREs for a block are in transit."""
-        self.awaited = fault
+    def await_moment(self, fault: Fault, stop_all: Callable[[Machine | None], None]) -> None:
+        """Destroy the quorum soon, preferably while the PREPAREs for a block are in transit.
+
+        At that moment `stop_all` must cut the power of every machine. It gets the one that will lie, if any.
+        """
+        self.awaited, self._stop_all = fault, stop_all
         self._world.scheduler.after(PATIENCE_US, lambda: self._destroy_quorum(at_last=True))
 
     def overhear(self, signer: bytes, signed: SignedStatement) -> None:
@@ -56,15 +63,12 @@ class QuorumLoss:
             return
         self.awaited, self.happened = None, True
         liar = None
-        if tolerance(len(survivors)) > 0 and world.random.random() < 0.8:
+        if fault.liar and tolerance(len(survivors)) > 0:
             liar = world.random.choice(survivors)
         self._governor.retire()
         for machine in world.machines:
             machine.is_gone = not machine.honest or (machine in members and machine not in survivors)
-            machine.down_us = world.random.randint(50_000, 50_000 + fault.for_us)
-            if machine is liar:
-                machine.down_us = 1  # starts before all others
-            machine.kill(silently=True)
+        self._stop_all(liar)
         world.network.reset()
         self._resume(survivors)
         if liar is not None:

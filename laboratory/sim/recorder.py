@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from chain.contracts.elections.storage import read_log
 from laboratory.heights import TracedHeights
 from laboratory.plan import Plan
-from laboratory.record import Accusation, HeightSample, RunRecord
+from laboratory.record import Accusation, HeightSample, Period, RunRecord
 from laboratory.sim.clock import WALL_START_S
 from laboratory.sim.foundation import ELECTION
 from laboratory.sim.referee import Referee
@@ -29,7 +29,8 @@ class Recorder:
         self._scheduler, self._names = scheduler, names
         self._traces: dict[str, tuple[bytes, Trace, Ledger]] = {}  # by the name of a running node
         self.is_tracing = False
-        self.origin_us = 0 if plan.erratic_ballots else WARM_UP_US
+        self._no_quorum_since_s: float | None = None
+        self.origin_us = 0 if plan.cold_start else WARM_UP_US
         traces = TracedHeights(lambda height: {f"0x{one.hex()}": names[one] for one in referee.set_model.at(height)})
         self.record = RunRecord("sim", plan, plan.nodes[: plan.validators], traces, notes=[STAND_IN])
 
@@ -53,6 +54,16 @@ class Recorder:
         if self.now_s() < 0:
             self.record.traces.first = height + 1
 
+    def note_quorum(self, has_quorum: bool) -> None:
+        """Note whether there is a quorum now."""
+        now_s, since_s = self.now_s(), self._no_quorum_since_s
+        if has_quorum:
+            self._no_quorum_since_s = None
+            if since_s is not None and since_s < now_s:
+                self.record.without_quorum.append(Period(since_s, now_s))
+        elif since_s is None and now_s >= 0:
+            self._no_quorum_since_s = now_s
+
     def accused(self, name: str, evidence: Evidence) -> None:
         """Note the evidence that an honest node has found."""
         statement, liar = evidence.first.statement, self._names[evidence.validator]
@@ -71,7 +82,8 @@ class Recorder:
         """The record, at the end of the run."""
         for name in list(self._traces):
             self.ended(name)
-        self.record.ended_s = self.now_s()
+        self.note_quorum(True)  # ends a period that is still open
+        self.record.ended_s = max(0.0, self.now_s())
         return self.record
 
     def _note_head(self, name: str, ledger: Ledger) -> None:

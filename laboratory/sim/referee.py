@@ -1,6 +1,6 @@
 """Checks the invariants after every step: no forks, no breach of the sign guard's rules, durability, correct counts."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from chain import keyspace, signing
@@ -57,6 +57,7 @@ class Referee:
         self.domain = domain
         self._recover = recover
         self.blocks = list(first)
+        self.on_new_block: Callable[[], None] = lambda: None
         self._receipts: list[tuple[TransactionReceipt, ...]] = []  # of the blocks after `first`
         self.forks = ForkModel(block.header for block in first)
         self._shown_us: dict[tuple[str, Fork], int] = {}  # when each machine was first shown each fork
@@ -189,6 +190,7 @@ class Referee:
             self._transactions.add(transaction.hash)
             if transaction.to == ELECTIONS and transaction.data.startswith(CAST_BATCH) and receipt.succeeded:
                 self.election_model.cast(transaction.data)
+        self.on_new_block()
 
     def _compare(self, name: str, ledger: Ledger) -> None:
         """Compare the node's newest tally and validator sets with the referee's own models.

@@ -17,6 +17,7 @@ from laboratory.sim.world import Guest, World
 SHRINK_RUNS_MAX = 200
 STEP_S_MAX = 15  # the processor time in which simulated time must advance
 PROGRESS_US = 250_000
+MEASURE_US = 20_000  # how often to look for a quorum, besides at each fault and each block
 
 
 @dataclass(frozen=True)
@@ -38,7 +39,10 @@ def run_plan(plan: Plan, guest: type[Guest] | None = None) -> SeedResult:
 
 
 def record_plan(plan: Plan, on_progress: Callable[[float], None] = lambda _: None) -> tuple[SeedResult, RunRecord]:
-    """Run one plan for its report. `on_progress` gets the plan's time in seconds, now and then."""
+    """Run one plan for its report. `on_progress` gets the plan's time in seconds, now and then.
+
+    Ctrl-C ends the run, and is not raised: the record then says that it `is_interrupted`.
+    """
     world = World(plan)
     world.recorder.is_tracing = True
 
@@ -46,13 +50,25 @@ def record_plan(plan: Plan, on_progress: Callable[[float], None] = lambda _: Non
         world.scheduler.after(PROGRESS_US, tell)
         on_progress(max(0.0, world.recorder.now_s()))
 
-    tell()
-    result = _play(world)
+    def measure() -> None:
+        world.scheduler.after(MEASURE_US, measure)
+        world.measure_quorum()
+
+    try:
+        tell()
+        measure()
+        result = _play(world)
+    except KeyboardInterrupt:
+        world.recorder.record.is_interrupted = True
+        result = _result(world)
+    world.injector.give_up()
     for client in world.clients:
         client.kill()  # so that the history has the requests that still wait
     record = world.recorder.finish()
     record.settled_s = record.ended_s - plan.duration_s if world.has_recovered else None
-    if result.invariant:
+    if record.is_interrupted:
+        record.notes.insert(0, f"The run was interrupted at second {record.ended_s:.2f}.")
+    elif result.invariant:
         record.notes.insert(0, f"The run stopped at second {record.ended_s:.2f}, so the other promises stay open.")
     return result, record
 
@@ -60,7 +76,7 @@ def record_plan(plan: Plan, on_progress: Callable[[float], None] = lambda _: Non
 def _play(world: World) -> SeedResult:
     """An unexpected exception from the code under test is reported as a broken invariant."""
     invariant = detail = ""
-    plan, referee, record = world.plan, world.referee, world.recorder.record
+    referee, record = world.referee, world.recorder.record
     logging.disable(logging.CRITICAL)
     try:
         with _step_limit(world.scheduler):
@@ -74,6 +90,11 @@ def _play(world: World) -> SeedResult:
         record.traces.marked[broken.height or referee.height + 1] = "where a promise broke"
     finally:
         logging.disable(logging.NOTSET)
+    return _result(world, invariant, detail)
+
+
+def _result(world: World, invariant: str = "", detail: str = "") -> SeedResult:
+    plan, referee = world.plan, world.referee
     figures = referee.height, world.scheduler.now_us // 1000, len(referee.acknowledged)
     return SeedResult(plan.seed, plan.validators, invariant, detail, *figures)
 

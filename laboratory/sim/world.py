@@ -174,6 +174,7 @@ class World(Stage):
                 self.overheard.pop(self.random.randrange(len(self.overheard)))
 
     def announce_block(self) -> None:
+        self.measure_quorum()
         for client in self.clients:
             client.hear_of_block()
 
@@ -219,9 +220,8 @@ class World(Stage):
         self.faults_ended = True
         self._faults_ended_us, self._faults_ended_height = self.scheduler.now_us, self.referee.height
         self.network.link_quality = FAULT_FREE_LINKS
-        self.network.lags_us.clear()
         self.injector.stop()
-        if self.plan.erratic_ballots or not self.plan.links.keeps_order or ISOLATED_PROPOSERS in self.plan.kinds:
+        if not self.plan.links.keeps_order or ISOLATED_PROPOSERS in self.plan.kinds:
             self.network.reset()  # messages were lost, and only a new session sends them again
         needs_liars = self.plan.validators - len(self.plan.liars) < quorum(self.plan.validators)
         for machine in self.machines:

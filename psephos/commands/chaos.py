@@ -1,10 +1,13 @@
 """`psephos chaos`: injects faults into a running network under load, and checks that its guarantees hold."""
 
 import argparse
+import asyncio
 import contextlib
 import json
+import os
 import secrets
-from collections.abc import Sequence
+import shlex
+from collections.abc import Coroutine, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import cast
@@ -25,15 +28,17 @@ from laboratory.chaos.attacks.attacker import Attackers
 from laboratory.chaos.attacks.catalogue import BALLOTS, OBSERVER, TOGETHER, parse_attacks
 from laboratory.chaos.attacks.runner import AttackRunner
 from laboratory.chaos.attacks.target import attack_target_of
-from laboratory.chaos.chaos import Chaos
+from laboratory.chaos.chaos import SCOPES, Chaos
 from laboratory.chaos.faults import DRAWS, draw_faults, parse_kinds
 from laboratory.chaos.injector import LINK_KINDS, Injector
 from laboratory.chaos.load import Load
 from laboratory.chaos.record import ChaosRecord
 from laboratory.plan import Plan
 from laboratory.planfile import PlanError, check_names, read_plan
+from psephos.helpers.gatewayclient import read_api_key
 from psephos.helpers.output import add_json
 from psephos.helpers.target import add_target, open_target
+from serving.interrupts import ECHO_S, end_at_next_signal
 from serving.keyfiles import load_key
 
 DURATION_S, EVERY_S = 120.0, 4.0
@@ -41,6 +46,11 @@ CLIENTS = 8
 ATTACKED_RATE, ATTACKED_CLIENTS = 50.0, 48  # more clients, because each one waits for finality
 ATTACKED_WAITS_S = (10,)  # clients wait for finality, so that every ballot's latency is measured
 FAULTS_SHARE = 0.85  # faults stop after this fraction of the run; the load continues to the end
+COMPOSE_SETTINGS = ("COMPOSE_PROJECT_NAME", "COMPOSE_FILE", "COMPOSE_PROFILES")
+FOREGROUND = (
+    "At its end, chaos kills all containers at once, and starts them again. A `docker compose up` in the foreground "
+    "will end then; the containers go on without it, and `docker compose logs --follow` shows their output."
+)
 EXAMPLES = ("psephos chaos --plan dead-proposer", "psephos chaos --duration 60 --seed 7", "psephos chaos --attack all")
 
 
@@ -50,7 +60,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "and checks every node's data. Each acknowledged ballot must be stored exactly once, refused ballots must be "
         "absent, and tallies must never have decreased. After the checks, the command restarts the processes and "
         "writes a report. With --attack, attackers on this machine flood the network instead. Exit code 0: every "
-        "promise was kept; 1: one was broken; 2: the plan cannot be played."
+        "promise was kept; 1: one was broken; 2: the plan cannot be played, or an API key is missing; 130 or 143: "
+        "it was interrupted, and has healed the network."
     )
     add_target(parser)
     parser.add_argument("--plan", metavar="FILE", help="a plan in TOML, or dead-proposer, slow-link or split")
@@ -77,11 +88,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="run attacks instead of faults: `all`, or a comma-separated list of names from docs/OPERATIONS.md. "
         "The attacks run one by one, and then all at once. --duration is the total time",
     )
+    parser.add_argument("--api-key-file", type=Path, metavar="F", help=f"file with an API key of the {SCOPES}")
     add_json(parser)
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the faults or attacks. Returns exit code 0 if all checks pass, else 1."""
+    """Run the faults or attacks. Returns 0 if all checks pass, else 1. Raises KeyboardInterrupt, too."""
     for name, value, least in (
         ("duration", options.duration, 5),
         ("rate", options.rate, 0.1),
@@ -113,16 +125,60 @@ def run(options: argparse.Namespace) -> int:
     out = options.out or table.data_dir / "chaos"
     # Two runs at once would blame the network for each other's faults.
     with table.locked("chaos.lock", f"another `psephos chaos` runs on {table.data_dir}"):
-        chaos = Chaos(network, table, console)
+        chaos = Chaos(network, table, console, read_api_key(options.api_key_file))
+        chaos.check_access()
         plan.validators = len(network.of_kind("validator"))  # so that `sim` plays the written plan at this size
         folder.begin(out, plan, options.plan)
-        record = _run_attacks(chaos, options, plan, names) if names else _run_faults(chaos, options, plan)
-        document = folder.finish(out, record)
-    verdict.show(console, document["attacks"])
-    report.show(console, document, out)
-    if options.json:
-        print(json.dumps(document))
+        if options.compose:
+            chaos.print_progress(FOREGROUND)
+        try:
+            if names:
+                _run_attacks(chaos, options, plan, names)
+            else:
+                _run_faults(chaos, options, plan)
+        finally:
+            if chaos.record is not None:  # also after Ctrl-C or an error: it is the evidence
+                document = folder.finish(out, chaos.record, _replay(options, plan, out))
+                verdict.show(console, document["attacks"])
+                report.show(console, document, out)
+                if options.json:
+                    print(json.dumps(document))
     return 1 if document["violations_count"] else 0
+
+
+def _replay(options: argparse.Namespace, plan: Plan, out: Path) -> str:
+    """The command line that plays this run again. It names the file of an API key, and never the key."""
+    words: list[object] = ["chaos", "--compose"] if options.compose else ["chaos", "--data-dir", options.data_dir]
+    if options.attack:
+        words += ["--attack", options.attack, "--duration", plan.duration_s]
+    else:
+        words += ["--plan", out / folder.PLAN]
+    words += ["--seed", plan.seed]
+    for name in ("rate", "clients", "api_key_file", "out"):
+        if (value := getattr(options, name)) is not None:
+            words += [f"--{name.replace('_', '-')}", value]
+    if options.revote:
+        words.append("--revote")
+    line = folder.command_line(*words)
+    if options.compose:  # these choose the project
+        settings = [f"{name}={shlex.quote(os.environ[name])}" for name in COMPOSE_SETTINGS if name in os.environ]
+        return " ".join([*settings, line])
+    return line
+
+
+async def _heal_if_cancelled(chaos: Chaos, work: Coroutine[None, None, ChaosRecord]) -> None:
+    """Await a run. The first signal cancels it, so that it heals the network; the second ends this process."""
+    task = asyncio.create_task(work)
+    try:
+        await asyncio.shield(task)
+    except asyncio.CancelledError:
+        asyncio.get_running_loop().call_later(ECHO_S, end_at_next_signal)
+        chaos.print_progress(
+            "interrupted: healing the network, and writing the report. A second signal ends this at once"
+        )
+        task.cancel()
+        await task
+        raise
 
 
 def _draw(options: argparse.Namespace, seed: int, network: NetworkLayout) -> Plan:
@@ -147,16 +203,16 @@ def _check(plan: Plan, network: NetworkLayout) -> None:
         )
 
 
-def _run_faults(chaos: Chaos, options: argparse.Namespace, plan: Plan) -> ChaosRecord:
+def _run_faults(chaos: Chaos, options: argparse.Namespace, plan: Plan) -> None:
     """Cause the plan's faults under load."""
     chaos.print_progress(f"chaos: seed {plan.seed}, {plan.duration_s:g} s, {len(plan.faults)} faults")
     work = chaos.run(
         lambda injector, _: injector.play(plan), plan, clients=options.clients or CLIENTS, revote=options.revote
     )
-    return uvloop.run(work)
+    uvloop.run(_heal_if_cancelled(chaos, work))
 
 
-def _run_attacks(chaos: Chaos, options: argparse.Namespace, plan: Plan, names: Sequence[str]) -> ChaosRecord:
+def _run_attacks(chaos: Chaos, options: argparse.Namespace, plan: Plan, names: Sequence[str]) -> None:
     """Run attacks under load."""
     table = cast(ProcessTable, chaos.table)  # `run` has refused --compose
     key = SigningKey(secrets.token_bytes(32))
@@ -184,6 +240,8 @@ def _run_attacks(chaos: Chaos, options: argparse.Namespace, plan: Plan, names: S
             waits_s=ATTACKED_WAITS_S,
             revote=options.revote,
         )
-        record = uvloop.run(work)
-    record.judge_attacks(runner.phases)
-    return record
+        try:
+            uvloop.run(_heal_if_cancelled(chaos, work))
+        finally:
+            if chaos.record is not None:
+                chaos.record.judge_attacks(runner.phases)

@@ -13,6 +13,7 @@ from cluster.console import make_console
 from laboratory import folder, report
 from laboratory.plan import VALIDATORS_MAX, Plan
 from laboratory.planfile import SHIPPED, PlanError, dump_plan, read_plan
+from laboratory.record import RunRecord
 from laboratory.sim.faults import draw_plan
 from laboratory.sim.run import SeedResult, record_plan, run_plan, shrink
 from laboratory.sim.workers import workers
@@ -32,7 +33,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "Simulates a network: the nodes run the real code, but their clocks, links and disks are simulated. It plays "
         "a plan of faults (docs/LABORATORY.md), or draws one from each seed, on all cores. The same plan always gives "
         "the same run. A failed run also writes shrunk.toml, with the fewest faults that still cause the failure. "
-        "Exit code 0: every promise was kept; 1: one was broken; 2: the plan cannot be played."
+        "Exit code 0: every promise was kept; 1: one was broken; 2: the plan cannot be played; 130 or 143: "
+        "it was interrupted."
     )
     parser.add_argument("--plan", metavar="FILE", help=f"a plan in TOML, or one of {', '.join(SHIPPED)}")
     parser.add_argument(
@@ -71,19 +73,27 @@ def run(options: argparse.Namespace) -> int:
         document = _play_seeds(range(first, first + count), options, console)
     if options.json:
         print(json.dumps(document))
+    if "not checked" in document.get("promises", {}).values():
+        raise KeyboardInterrupt  # it was put off until the report was written
     return 1 if document["violations_count"] else 0
+
+
+def _finish(out: Path, record: RunRecord) -> report.ReportDocument:
+    return folder.finish(out, record, folder.command_line("sim", "--plan", out / folder.PLAN, "--out", out))
 
 
 def _play(plan: Plan, out: Path, console: Console, source: str | None = None) -> report.ReportDocument:
     folder.begin(out, plan, source)
     console.print(f"sim: {plan.validators} validators, seed {plan.seed}, {plan.duration_s:g} s")
+    if plan.faults:
+        console.print("the plan orders:")
     for fault in plan.faults:
         console.print(f"{fault.at_s:6.1f} s  {fault}")
     with progress("simulated seconds", int(plan.duration_s)) as update:
         result, record = record_plan(plan, lambda now_s: update(completed=min(now_s, plan.duration_s)))
-    document = folder.finish(out, record)
+    document = _finish(out, record)
     report.show(console, document, out)
-    if result.invariant:
+    if result.invariant and not record.is_interrupted:
         console.print("looking for the smallest plan that still fails …")
         smallest, _ = shrink(plan)
         write_atomically(out / folder.SHRUNK, dump_plan(smallest))
@@ -97,7 +107,7 @@ def _play_seed(out: Path | None, nodes: int | None, twins: bool, seed: int) -> S
     if out is None:
         return run_plan(plan)
     result, record = record_plan(plan)
-    folder.finish(place, record)
+    _finish(place, record)
     return result
 
 

@@ -90,12 +90,17 @@ def api_key_in(file: Path, content: bytes) -> str:
     return key
 
 
+def read_api_key(file: Path | None) -> str | None:
+    """The key in the file of --api-key-file; None without that option. Raises CommandError."""
+    if file is None:
+        return None
+    with as_command_error(OSError, prefix=f"--api-key-file {file} cannot be read: "):
+        return api_key_in(file, file.read_bytes())
+
+
 def find_gateway(options: argparse.Namespace) -> GatewayClient:
     """A client for the gateway given by --gateway. The default is the data directory's gateway."""
-    key = None
-    if options.api_key_file is not None:
-        with as_command_error(OSError, prefix=f"--api-key-file {options.api_key_file} cannot be read: "):
-            key = api_key_in(options.api_key_file, options.api_key_file.read_bytes())
+    key = read_api_key(options.api_key_file)
     if options.gateway:
         return GatewayClient(options.gateway, key)
     network, table = require(options.data_dir), ProcessTable(options.data_dir)

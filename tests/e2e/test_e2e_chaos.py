@@ -1,8 +1,12 @@
-"""`psephos chaos` on real networks: one run from the command line, and one run with two hundred kills."""
+"""`psephos chaos` on real networks: runs from the command line, one that is interrupted, and two hundred kills."""
 
 import asyncio
+import hashlib
 import json
 import random
+import shlex
+import subprocess
+import sys
 from collections import defaultdict
 from collections.abc import Sequence
 from pathlib import Path
@@ -19,8 +23,8 @@ from laboratory.chaos.record import ChaosRecord
 from laboratory.chaos.sampler import Usage
 from laboratory.history import ACKNOWLEDGED
 from laboratory.plan import Fault, Plan
-from laboratory.planfile import read_plan
-from tests.support.laboratory import check_split, commands
+from laboratory.planfile import dump_plan, read_plan
+from tests.support.laboratory import check_split, commands, fault_times, read_run
 from tests.support.processes import Cluster
 
 KILLS = 200
@@ -113,6 +117,63 @@ def test_attacks_cause_no_lost_record_and_no_unbounded_memory_use(cluster: Clust
     assert report["anchors"] > 5
     assert report["violations"] == [], told
     assert {row["state"] for row in cluster.status().values()} == {"running"}
+
+
+@pytest.mark.e2e
+def test_a_run_with_a_key_is_interrupted_heals_and_is_played_again(cluster: Cluster, tmp_path: Path) -> None:
+    key, out = "psk_" + "k" * 40, tmp_path / "my run"
+    keys = [
+        {"name": name, "sha256": hashlib.sha256(secret.encode()).hexdigest(), "scopes": scopes}
+        for name, secret, scopes in (("lab", key, ["vote", "anchor", "read"]), ("weak", f"{key}w", ["vote", "read"]))
+    ]
+    cluster.environment = {**cluster.environment, "PSEPHOS_GATEWAY_API_KEYS": json.dumps(keys)}
+    cluster.up()
+    faults = [Fault("pause", ("validator-1", "validator-2"), 0), Fault("kill", ("validator-3",), 7, 0.5)]
+    (tmp_path / "plan.toml").write_text(dump_plan(Plan(duration_s=8, faults=faults)))
+    words = ["chaos", "--data-dir", str(cluster.data_dir), "--plan", str(tmp_path / "plan.toml"), "--out", str(out)]
+
+    def vote(voter: str) -> object:
+        body = {"election_id": 1, "voter_id": voter, "choice": 0}
+        headers = {"X-API-Key": key, "Prefer": "wait=20"}
+        return cluster.http.post(f"{cluster.gateway_url}/api/votes/submit", json=body, headers=headers).json()["status"]
+
+    (key_file := tmp_path / "key").write_text(f"{key}w")
+    for given in ([], ["--api-key-file", str(key_file)]):
+        refused = cluster.psephos(*words, *given, check=False)
+        assert (refused.returncode, "--api-key-file" in refused.stderr, out.exists()) == (2, True, False)
+
+    key_file.write_text(key)
+    pids = set(cluster.pids())
+    command = [
+        sys.executable,
+        "-P",
+        "-m",
+        "psephos",
+        *words,
+        "--api-key-file",
+        str(key_file),
+        "--revote",
+        "--clients",
+        "3",
+    ]
+    with subprocess.Popen(command, env=cluster.environment, stdout=subprocess.PIPE, text=True) as running:
+        assert running.stdout is not None
+        assert any("pause validator-1" in line for line in running.stdout)
+        running.terminate()
+        told = running.communicate(timeout=200)[0]
+    report, history = read_run(out)
+    assert (running.returncode, report["verdict"], "is healed" in told) == (143, "interrupted", True), told
+    assert set(report["promises"].values()) == {"not checked"}
+    assert fault_times(history).keys() == {("pause", "begin"), ("pause", "end"), ("pause", "back"), ("kill", "skipped")}
+    assert (set(cluster.pids()), vote("first")) == (pids, "confirmed")
+    assert not any(key in text for text in (told, *(path.read_text() for path in out.iterdir())))
+
+    replay = shlex.split(report["replay"])[1:]
+    assert {"--revote", "--clients", "--api-key-file"} <= {*replay}
+    cluster.psephos(*replay, timeout_s=280)
+    assert vote("second") == "confirmed"
+    again, _ = read_run(out)
+    assert (again["seed"], again["replay"], again["verdict"]) == (report["seed"], report["replay"], "kept")
 
 
 def _kills(seed: int) -> list[Fault]:

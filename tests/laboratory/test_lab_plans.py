@@ -38,6 +38,10 @@ KILL = '[[faults]]\nkind = "kill"\nnodes = ["validator-1"]\n'
         ("sim", "validators = 1\n" + KILL.replace("kill", "partition"), "one side of the cut"),
         ("sim", '[liars]\nvalidator-1 = "fib"', "unknown lie 'fib'; expected one of .*equivocate"),
         ("sim", '[liars]\ngateway = "twin"', "unknown validator 'gateway'"),
+        ("sim", KILL.replace("kill", "lose-guard") + "amount = 3", "no longer.*after_signing, restart_others, wipe$"),
+        ("sim", 'faults = [{kind = "set-change", amount = 1}]', "no longer.*slow_one$"),
+        ("sim", KILL.replace("kill", "lose-guard") + "wipe = 1", "wipe is 1; expected true or false"),
+        ("chaos", 'faults = [{kind = "blackout", staggered = true}]', "only `psephos sim` plays `staggered`"),
         ("sim", "[links]\nloss = 2", "links: loss is 2"),
     ],
 )

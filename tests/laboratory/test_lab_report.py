@@ -7,8 +7,9 @@ import pytest
 
 import laboratory
 from laboratory import page, report
+from laboratory.chaos.record import measure_quorum
 from laboratory.heights import OPEN_MAX, TracedHeights
-from laboratory.history import Violation
+from laboratory.history import BallotRequest, Violation
 from laboratory.plan import Fault, Plan, Runner
 from laboratory.record import InjectedFault, RunRecord
 from light.following.traces import Event, event_view
@@ -27,7 +28,7 @@ def test_a_violation_breaks_its_promise_and_is_shown_as_text(runner: Runner, oth
     made = report.make(record)
     broken = {promise for promise, verdict in made["promises"].items() if verdict != others}
     assert (made["violations_count"], broken) == (2, {"The chain does not fork", report.BEHAVES})
-    assert "&lt;script&gt;" in page.render(record, made)
+    assert "&lt;script&gt;" in page.render(record, made | {"replay": ""})
 
 
 def test_each_rule_of_a_promise_is_one_that_a_runner_checks() -> None:
@@ -46,7 +47,39 @@ def test_a_cut_and_a_kill_take_the_quorum_only_together() -> None:
         InjectedFault(Fault("kill", ("validator-2", "gateway")), 6, 8, {"validator-2": 9, "gateway": 15}),
         InjectedFault(Fault("delay", ("validator-3",)), 7, 12),
     ]
-    assert report.without_quorum(record) == [(6, 9)]
+    measure_quorum(record)
+    assert record.without_quorum == [(6, 9)]
+
+
+@pytest.mark.parametrize(
+    ("confirmed_s", "is_repeat", "until_s", "ended_s"),
+    [
+        (7, False, 7, 7),  # while the call that undoes the pause has yet to return
+        (8.5, False, 8.5, 8),  # before the process was seen to answer
+        (4, False, 9, 8),  # under the fault itself: that must show
+        (7, True, 9, 8),  # it may have been final before
+    ],
+)
+def test_a_new_ballot_ends_a_fault_only_once_that_is_being_undone(
+    confirmed_s: float, is_repeat: bool, until_s: float, ended_s: float
+) -> None:
+    record, names = record_of("chaos"), ("validator-1", "validator-2")
+    record.injected = [InjectedFault(Fault("pause", names), 2, 8, dict.fromkeys(names, 9), end_asked_s=6)]
+    record.requests = [BallotRequest("submit", b"id", b"", b"", 3, confirmed_s, "ok")]
+    if is_repeat:
+        record.requests.append(BallotRequest("submit", b"id", b"", b"", 1, 1.5, "pending"))
+    measure_quorum(record)
+    assert (record.without_quorum, record.injected[0].ended_s) == ([(2, until_s)], ended_s)
+
+
+def test_an_interrupted_run_that_has_seen_a_violation_is_broken_and_claims_nothing_else() -> None:
+    record = record_of("chaos")
+    record.is_interrupted, record.violations = True, [Violation("no process ends by itself", "gateway ended")]
+    record.requests = [BallotRequest("submit", b"id", b"", b"", 1, 1.5, "pending")]
+    made = report.make(record)
+    assert made["verdict"] == made["promises"][report.BEHAVES] == "broken"
+    assert set(made["promises"].values()) == {"broken", "not checked"}
+    assert "dot does not mean that there was no quorum" in page.render(record, made | {"replay": ""})
 
 
 def test_the_slowest_height_outlasts_a_long_run_and_a_restart() -> None:

@@ -32,6 +32,12 @@ def check_split(folder: Path) -> None:
     assert history == sorted(history, key=lambda line: line["at_s"])
     at = fault_times(history)
     assert at["partition", "begin"] < at["kill", "begin"] < at["kill", "end"] <= at["kill", "back"]
+    assert all(line["asked_at_s"] <= line["at_s"] for line in history if "fault" in line)
+    sent: set[str] = set()
+    for line in (line for line in history if line.get("kind") == "submit"):
+        is_inside = at["partition", "begin"] < line["at_s"] and line["ended_s"] < at["partition", "end"]
+        assert not (is_inside and line["outcome"] == "ok" and line["record_id"] not in sent), line
+        sent.add(line["record_id"])
     assert report["longest_wait_for_a_block_s"] > 4
     assert report["slowest_heights"][0]["duration_ms"] > 4_000
     assert any(line.get("outcome") == "ok" and line["at_s"] > at["partition", "end"] for line in history)

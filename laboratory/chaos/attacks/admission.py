@@ -29,8 +29,13 @@ def admitted(address: bytes, network: NetworkLayout, table: ProcessTable) -> Ite
     table.environment[VARIABLE] = json.dumps(sorted({*known, "0x" + address.hex()}))
     try:
         for validator in validators:
-            table.stop([validator.name])
-            table.start(validator)
+            try:
+                table.stop([validator.name])
+            except KeyboardInterrupt:
+                table.stop([validator.name])  # it is stopping already, and must not be left so
+                raise
+            finally:
+                table.start(validator)
             wait_for_start(table, [validator], lambda health: health.ready, READY_S)
         yield
     finally:

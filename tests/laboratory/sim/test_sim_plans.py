@@ -1,8 +1,12 @@
 """`psephos sim --plan`: the experiments of docs/LABORATORY.md show what it says, and faults do what a plan says."""
 
+import math
 import os
+import re
+import shlex
 import subprocess
 import sys
+from dataclasses import fields
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -10,8 +14,9 @@ from typing import Any
 import pytest
 
 from bench.laboratory import simulated_row
-from laboratory.plan import KINDS, LIES, Fault, Plan
+from laboratory.plan import KINDS, LIES, Fault, Hardware, LinkQuality, Plan
 from laboratory.planfile import SHIPPED, dump_plan, parse_plan, read_plan
+from laboratory.report import make as report_of
 from laboratory.sim.clock import WALL_START_S
 from laboratory.sim.run import record_plan
 from laboratory.sim.world import World
@@ -84,8 +89,12 @@ def test_a_written_plan_gives_the_same_bytes_in_a_process_without_test_libraries
     script = f"import sys; sys.modules.update(dict.fromkeys({absent})); from psephos.cli import main; sys.exit(main())"
     again = [word.replace("drawn", first) for word in commands("sim")[-1]]
     subprocess.run([sys.executable, "-c", script, *again], env={**os.environ, "PYTHONHASHSEED": "12345"}, check=True)
-    for name in ("plan.toml", "history.jsonl", "report.html"):
+    for name in ("plan.toml", "history.jsonl"):
         assert Path(first, name).read_bytes() == Path("again", name).read_bytes(), name
+    pages = [
+        re.sub("<code>psephos sim .*?</code>", "", Path(out, "report.html").read_text()) for out in (first, "again")
+    ]
+    assert pages[0] == pages[1], "only the command that plays it again names the folder"
 
 
 @pytest.mark.parametrize("kinds", [("kill", "kill"), ("pause", "pause"), ("kill", "pause"), ("pause", "kill")])
@@ -99,9 +108,9 @@ def test_a_process_stays_away_until_its_last_fault_ends(kinds: tuple[str, str]) 
 @pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.only != "chaos"])
 def test_each_kind_can_last_until_the_end(kind: str) -> None:
     nodes = ("validator-1", "validator-2") if "nodes" in KINDS[kind].fields else ()
-    _, record = record_plan(Plan(duration_s=2, rate=2, faults=[Fault(kind, nodes, 1, ms=60_000)]))
+    _, record = record_plan(Plan(duration_s=2, rate=4, observers=1, faults=[Fault(kind, nodes, 1, ms=60_000)]))
     assert not record.violations
-    assert [one.fault.kind for one in record.injected] == [kind]
+    assert report_of(record)["faults"] == {kind: 1}
 
 
 def test_too_many_liars_who_do_no_harm_break_no_promise() -> None:
@@ -118,7 +127,12 @@ def test_the_table_is_what_the_simulator_says(validators: int) -> None:
     assert numbers(row) == pytest.approx(numbers(simulated_row(validators)), abs=3), "run bench.laboratory"
 
 
-def test_the_tour_names_every_plan_kind_and_lie() -> None:
+def test_the_tour_explains_every_plan_field_kind_and_lie() -> None:
+    names = {one.name for shape in (Plan, Fault, LinkQuality, Hardware) for one in fields(shape)}
+    assert [name for name in names if not re.search(rf"`\[*{name}[].`]", TOUR)] == []
+    for name, kind in KINDS.items():
+        taken, runner = ", ".join(f"`{one}`" for one in kind.fields), f"`{kind.only}`" if kind.only else "both"
+        assert f"| `{name}` | {taken} | {runner} | {kind.meaning} |" in TOUR
     assert set(SHIPPED) <= {command[2] for command in commands("sim")}
     assert [name for name in (*KINDS, *LIES) if f"`{name}`" not in TOUR] == []
 
@@ -139,4 +153,39 @@ def test_a_backdated_block_is_final_only_without_the_check(is_checked: bool, mon
 @pytest.mark.parametrize("kind", ["set-change", "quorum-lost"])
 def test_the_report_admits_a_fault_that_could_not_happen(kind: str) -> None:
     _, record = record_plan(parse_plan(f'validators = 1\nduration_s = 1\nfaults = [{{kind = "{kind}"}}]', "sim"))
-    assert f"`{kind}` at 0 s spared all" in record.notes[-1]
+    made = report_of(record)
+    assert made["faults"] == {}
+    assert f"`{kind}` of second 0 was skipped" in made["notes"][-2]
+    assert made["notes"][-1].startswith("No fault was played")
+
+
+def test_an_interrupted_run_leaves_its_evidence_and_a_command_that_plays_it_again(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def interrupt(world: World) -> None:
+        if world.recorder.now_s() > 1.5:
+            raise KeyboardInterrupt
+
+    Path("my plan.toml").write_text(
+        dump_plan(Plan(1, duration_s=3, faults=[Fault("pause", ONE, 1), Fault("kill", ONE, 2)]))
+    )
+    with monkeypatch.context() as patch:
+        patch.setattr(World, "measure_quorum", interrupt)
+        assert main(["sim", "--plan", "my plan.toml", "--out", "my run"]) == 130
+    report, history = read_run(Path("my run"))
+    assert (report["verdict"], set(report["promises"].values())) == ("interrupted", {"not checked"})
+    assert (report["faults"], round(report["duration_s"], 1)) == ({"pause": 1}, 1.5)
+    assert [(line["fault"], line["event"]) for line in history if "fault" in line] == [
+        ("pause", "begin"),
+        ("kill", "skipped"),
+    ]
+    assert main(shlex.split(report["replay"])[1:]) == 0
+    assert read_run(Path("my run"))[0]["faults"] == {"pause": 1, "kill": 1}
+
+
+@pytest.mark.parametrize(("for_s", "is_noted"), [(math.inf, True), (0.5, False)])
+def test_a_verdict_without_a_ballot_under_the_faults_has_a_note(for_s: float, is_noted: bool) -> None:
+    faults = [Fault("kill", ("gateway",), 0, for_s), Fault("slow", ONE, 0)]
+    made = report_of(record_plan(Plan(duration_s=2, faults=faults))[1])
+    assert made["verdict"] == "kept"
+    assert ["No ballot was acknowledged" in caveat for caveat in made["caveats"]] == [True] * is_noted

@@ -15,7 +15,15 @@ LOOK_US = 5_000
 
 def _busy_world(nodes: int, *faults: Fault, first_sync_us: int = 1_000) -> World:
     """A network in which two gateways always have ballots to cast."""
-    plan = Plan(nodes, nodes, BUSY_MS / 1000, faults=[*faults], links=LinkQuality(jitter_us=100), erratic_ballots=400)
+    plan = Plan(
+        nodes,
+        nodes,
+        BUSY_MS / 1000,
+        faults=[*faults],
+        links=LinkQuality(jitter_us=100),
+        erratic_ballots=400,
+        cold_start=True,
+    )
     plan.machines["validator-1"] = Hardware(sync_us=first_sync_us)
     world = World(plan)
     for machine in world.machines:
@@ -43,7 +51,7 @@ def test_a_slow_validator_takes_its_turns(nodes: int, cost_us: int, sync_us: int
 @pytest.mark.slow
 @pytest.mark.parametrize("check_ms", [1_500, 5_000])
 def test_blocks_become_final_although_every_check_outlasts_the_first_round(check_ms: int) -> None:
-    plan = Plan(3, 3, 30, links=LinkQuality(jitter_us=100), erratic_ballots=12)
+    plan = Plan(3, 3, 30, links=LinkQuality(jitter_us=100), erratic_ballots=12, cold_start=True)
     world, final = World(plan), list[bool]()
     for machine in world.machines:
         machine.check_us = check_ms * 1_000
