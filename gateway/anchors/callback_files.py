@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from gateway.answers import CallbackStatus
+from light.checking.records import Anchor
 from serving.files import make_folder, write_atomically
 
 log = logging.getLogger(__name__)
@@ -24,10 +25,14 @@ _SAVED = ("url", "body", "ended", "status", "attempts", "failures", "since_s")  
 
 @dataclass(eq=False, slots=True)
 class Callback:
-    """The callback for one batch. `body` is the message to send, and `ended` marks it as the last message."""
+    """The callback for one batch. `body` is the message to send, and `ended` marks it as the last message.
+
+    `anchor` is the one that its caller has sent; None in a file of release 1.1.0 or older.
+    """
 
     batch_id: bytes
     url: str
+    anchor: Anchor | None = None
     body: dict[str, Any] | None = None
     ended: bool = False
     status: CallbackStatus = "pending"  # of the newest message
@@ -60,6 +65,8 @@ def write(folder: Path, callback: Callback) -> None:
     """Store a callback durably. Raises OSError."""
     make_folder(folder)
     document = {"batch_id": callback.batch_id.hex()} | {name: getattr(callback, name) for name in _SAVED}
+    if (anchor := callback.anchor) is not None:
+        document["anchor"] = [anchor.merkle_root.hex(), anchor.leaf_count, anchor.algorithm]
     write_atomically(path_of(folder, callback), json.dumps(document))
 
 
@@ -67,7 +74,11 @@ def read(path: Path) -> Callback | None:
     """The callback in a file; None, with a warning, if the file is missing or damaged."""
     try:
         found = json.loads(path.read_bytes())
-        return Callback(bytes.fromhex(found["batch_id"]), **{name: found[name] for name in _SAVED if name in found})
+        callback = Callback(bytes.fromhex(found["batch_id"]), **{name: found[name] for name in _SAVED if name in found})
+        if "anchor" in found:
+            root, leaf_count, algorithm = found["anchor"]
+            callback.anchor = Anchor(callback.batch_id, bytes.fromhex(root), leaf_count, algorithm)
+        return callback
     except (ValueError, KeyError, TypeError, OSError) as error:
         log.warning("callback file %s is ignored: %s", path, error)
         return None
@@ -88,4 +99,4 @@ def drop_messages(folder: Path) -> None:
     """Make the next start look up each completed anchor again before it calls back. Raises OSError."""
     for callback in load(folder)[0]:
         if callback.body is not None and callback.body["status"] == "completed":
-            write(folder, Callback(callback.batch_id, callback.url, attempts=callback.attempts))
+            write(folder, Callback(callback.batch_id, callback.url, callback.anchor, attempts=callback.attempts))

@@ -18,6 +18,7 @@ from gateway.answers import CallbackAnswer
 from gateway.config import CallbacksConfig
 from gateway.problems import Forbidden, Invalid, Problem, Unavailable
 from gateway.requests import show_batch_id
+from light.checking.records import Anchor
 from serving.authorities import HTTPS
 from serving.keyfiles import read_or_make_secret
 from serving.tasks import BackgroundTasks, in_thread
@@ -131,19 +132,24 @@ class Callbacks:
         known = self._find(batch_id)
         return None if known is None else {"status": known.status, "attempts": known.attempts}
 
-    async def failed_url(self, batch_id: bytes) -> str | None:
-        """The URL of a batch's callback, if that has failed."""
+    def asked_for(self, batch_id: bytes) -> Anchor | None:
+        """The anchor whose caller waits for the batch's callback; None if nobody waits, or if that is not known."""
+        callback = self._open.get(batch_id)
+        return None if callback is None else callback.anchor
+
+    async def failed(self, batch_id: bytes) -> Callback | None:
+        """A batch's callback, if that has failed."""
         async with self._lock(batch_id):
             if (known := self._find(batch_id)) is None or known.status != "failed":
                 return None
-            saved = await in_thread(files.read, self._path(known))
-        return None if saved is None else saved.url
+            return await in_thread(files.read, self._path(known))
 
-    async def register(self, batch_id: bytes, url: str) -> None:
+    async def register(self, anchor: Anchor, url: str) -> None:
         """Store a batch's callback durably, in place of an earlier one, and `hold` it. Raises Unavailable."""
+        batch_id = anchor.batch_id
         async with self._lock(batch_id):
             known = self._find(batch_id)
-            callback = Callback(batch_id, url, attempts=0 if known is None else known.attempts)
+            callback = Callback(batch_id, url, anchor, attempts=0 if known is None else known.attempts)
             try:
                 await in_thread(files.write, self._config.folder, callback)
             except OSError as error:

@@ -108,7 +108,7 @@ class AnchorKind(Kind[Anchor]):
         return []
 
 
-def conflict_of(anchor: Anchor, on_chain: ChainRecord) -> Refusal | None:
+def conflict_of(anchor: Anchor, on_chain: Entry[Anchor] | ChainRecord) -> Refusal | None:
     """Why the chain cannot take an anchor, given the one that it has for this batch; None if they are the same."""
     difference = anchor_difference(on_chain.record, anchor)
     return None if difference is None else Refusal("AnchorExists", f"the batch is anchored with {difference}")

@@ -117,7 +117,8 @@ class AnchorService:
         self._tasks.spawn(self._log_stats_periodically(), forever=True)
         for batch_id in self._callbacks.waiting():
             entry = self.entry(batch_id)
-            if entry is None:  # the anchor may have become final or failed just before the gateway stopped
+            # The anchor may have become final or failed just before the gateway stopped.
+            if entry is None or not self._is_called_back(entry.record):
                 self._tasks.spawn(self._notify_from_chain(batch_id))
             elif not entry.pending:
                 self._on_outcome(entry)
@@ -172,13 +173,16 @@ class AnchorService:
     async def submit(
         self, anchor: Anchor, is_reported: bool, callback_url: str | None = None
     ) -> tuple[AnchorStatus, bool]:
-        """Store an anchor durably, unless it is known. Returns its status and whether it is new. Raises Problem.
+        """Store an anchor durably, unless it is known. Returns its status and whether it is new.
 
-        Set `is_reported` if `lookups` has found this batch on the chain.
+        Set `is_reported` if `lookups` has found this batch on the chain. Raises Problem or NoValidator.
         """
         known: Entry[Anchor] | ChainRecord | None = None
         earlier, is_new = self.entry(anchor.batch_id), False
         lost = earlier if earlier is not None and has_lost(earlier) else None
+        if callback_url is not None and earlier is None and not self._is_called_back(anchor):
+            # Another anchor's callback is still to be sent, and only the chain's word may put this one in its place.
+            is_reported = await self._chain.anchor(anchor.batch_id, by_quorum=True) is not None
         if is_reported or lost is not None:
             known = await self._read_from_chain(anchor, lost)
         if known is None:
@@ -194,13 +198,19 @@ class AnchorService:
         entry.updated_at_ms = time.time_ns() // 1_000_000
         self._outbox.delivery.enqueue([entry])
 
-    async def retry_callback(self, anchor: Anchor, known: Entry[Anchor] | ChainRecord) -> bool:
-        """Send an anchor's callback anew if it has failed. Returns whether it had. Raises Forbidden or Unavailable."""
-        if (url := await self._callbacks.failed_url(anchor.batch_id)) is not None:
-            self._callbacks.check(url)
-            await self._call_back(anchor, known, url)
+    async def retry_callback(self, known: Entry[Anchor] | ChainRecord) -> bool:
+        """Send a batch's callback anew if it has failed. Returns whether it had. Raises Forbidden or Unavailable."""
+        anchor = anchor_in(known)
+        if (failed := await self._callbacks.failed(anchor.batch_id)) is not None:
+            self._callbacks.check(failed.url)
+            await self._call_back(failed.anchor or anchor, known, failed.url)
         self._callbacks.hold(anchor.batch_id)
-        return url is not None
+        return failed is not None
+
+    def _is_called_back(self, anchor: Anchor) -> bool:
+        """False if the batch's callback was asked for with another anchor."""
+        asked = self._callbacks.asked_for(anchor.batch_id)
+        return asked is None or anchor_difference(asked, anchor) is None
 
     async def _read_from_chain(self, anchor: Anchor, lost: Entry[Anchor] | None) -> ChainRecord | None:
         """Fetch and verify the batch's anchor. Returns None if the chain has none, or if no validator answers.
@@ -230,18 +240,21 @@ class AnchorService:
     async def _call_back(self, anchor: Anchor, known: Entry[Anchor] | ChainRecord, url: str) -> None:
         """Register a callback, and begin its message if the anchor's outcome is known already."""
         self.remember(anchor.batch_id)
-        await self._callbacks.register(anchor.batch_id, url)
-        self._tasks.spawn(self._notify(anchor, known))
+        await self._callbacks.register(anchor, url)
+        if self._is_called_back(anchor_in(known)):
+            self._tasks.spawn(self._notify(known))
+        else:
+            self._tasks.spawn(self._notify_from_chain(anchor.batch_id))
 
     def on_published(self) -> None:
         """Send callbacks for newly published anchors. Does nothing unless the setting `completed` is "published"."""
         if self._config.completed == "published":
             for batch_id in self._callbacks.waiting():
                 entry = self.entry(batch_id)
-                if entry is None:
+                if entry is None or not self._is_called_back(entry.record):
                     self._tasks.spawn(self._notify_from_chain(batch_id))
                 elif entry.location is not None:
-                    self._tasks.spawn(self._notify(entry.record, entry))
+                    self._tasks.spawn(self._notify(entry))
 
     def status(self, known: Entry[Anchor] | ChainRecord) -> AnchorStatus:
         """The anchor's status: one of STATUSES. The setting `completed` says when an anchor counts as completed."""
@@ -298,14 +311,19 @@ class AnchorService:
             self._times_s.append(max(time.time() - entry.received_at_ms / 1000, 0.0))
             self._completions.append(time.monotonic())
         if entry.record.batch_id in self._callbacks:
-            self._tasks.spawn(self._notify(entry.record, entry))
+            self._tasks.spawn(self._notify(entry))
 
-    async def _notify(self, anchor: Anchor, known: Entry[Anchor] | ChainRecord) -> None:
-        """Give an anchor's callback its message, if the anchor has an outcome."""
-        batch_id, location = anchor.batch_id, known.location
-        error = _error_of(known) if isinstance(known, Entry) and location is None else None
-        if location is None and error is None:
-            return
+    async def _notify(self, known: Entry[Anchor] | ChainRecord) -> None:
+        """Give a batch's callback its message, if `known` tells the outcome of the anchor that its caller has sent."""
+        batch_id, location = anchor_in(known).batch_id, known.location
+        anchor = self._callbacks.asked_for(batch_id) or anchor_in(known)
+        conflict, error = conflict_of(anchor, known), None
+        if location is not None and conflict is not None:
+            location, error = None, str(conflict)
+        elif isinstance(known, Entry) and location is None:
+            error = _error_of(known)
+            if error is None or conflict is not None:
+                return  # it has no outcome yet, or is another caller's failure
         status, public = "failed" if location is None else "completed", self._public_fields(location)
         if public == _UNPUBLISHED:
             return  # `on_published` sends the callback once the anchor is published
@@ -335,8 +353,8 @@ class AnchorService:
                 denials += on_chain is None
             except NoValidator:
                 on_chain = None
-            if on_chain is not None and isinstance(on_chain.record, Anchor):
-                await self._notify(on_chain.record, on_chain)
+            if on_chain is not None:
+                await self._notify(on_chain)
                 return
             await asyncio.sleep(ASK_AGAIN_S)
         # Neither the journal nor the chain has the anchor, so it was never acknowledged.

@@ -6,7 +6,7 @@ from aiohttp import web
 
 from gateway import answers
 from gateway.anchors.kind import has_lost
-from gateway.anchors.service import CURSOR_PATTERN, STATUSES, anchor_in, status_of
+from gateway.anchors.service import CURSOR_PATTERN, STATUSES, status_of
 from gateway.api.common import GATEWAY, Json, answer, number_of, read_body
 from gateway.api.operations import Parameter, Reply, in_path, in_query, number, operation
 from gateway.outbox.entry import Entry
@@ -144,7 +144,7 @@ async def retry(request: web.Request) -> Json[answers.AnchorRetried]:
         elif known.refusal is not None:
             known = gateway.outbox.add(known.record)  # needs a new entry: the old one is marked as rejected
             await known.durable()
-    if not await gateway.anchors.retry_callback(anchor_in(known), known) and status != "failed":
+    if not await gateway.anchors.retry_callback(known) and status != "failed":
         raise Problem(400, "not-failed", f"This anchor is {status}.")
     message = "Retry started. Processing in background."
     return answer({"message": message, "anchor_id": anchor_id(batch_id), "job_id": job_id(batch_id)})

@@ -120,7 +120,7 @@ async def test_callback_for_an_anchor_that_was_never_journaled_is_dropped(
     secret.chmod(0o600)
     callbacks = CallbacksConfig(hosts=("127.0.0.1:9",), secret=secret, folder=tmp_path / "callbacks")
     async with network.gateway(callbacks=callbacks) as (gateway, _):
-        await gateway.callbacks.register(BATCH.bytes + bytes(16), "http://127.0.0.1:9/told")
+        await gateway.callbacks.register(Anchor(BATCH.bytes + bytes(16), bytes(32), 1, ""), "http://127.0.0.1:9/told")
     assert list(callbacks.folder.glob("*.json"))
     async with network.gateway(callbacks=callbacks) as (gateway, _):
         await until(lambda: not list(callbacks.folder.glob("*.json")), "it is forgotten", 20)

@@ -3,6 +3,7 @@
 import hashlib
 import hmac
 import json
+import shutil
 import time
 import uuid
 from collections.abc import AsyncIterator
@@ -13,7 +14,9 @@ import pytest
 from aiohttp import web
 
 from gateway.anchors.callbacks import KEPT, next_pause_s, sign
+from gateway.api.anchors import anchor_of
 from gateway.config import CallbacksConfig
+from gateway.requests import AnchorBody
 from gateway.rewind import rewind_gateway
 from serving.keyfiles import SecretError, read_secret
 from tests.support.gateway_network import Network, client_settings, until
@@ -284,24 +287,53 @@ async def test_no_callback_and_no_awaited_result_rests_on_a_lost_block(network: 
         assert backend.told[0]["block_number"] == (await api.get(f"/v1/anchor/{batch}")).json()["block_number"]
 
 
+ANCHOR_A = {"batch_id": str(uuid.UUID(int=7)), "merkle_root": "aa" * 32, "product_count": 3}
+ANCHOR_B = ANCHOR_A | {"merkle_root": "bb" * 32}
+
+
 @pytest.mark.slow
+@pytest.mark.parametrize("is_forgotten", [False, True])
 async def test_callback_of_a_root_that_lost_says_failed_also_when_it_is_retried(
-    tmp_path: Path, backend: Backend
+    tmp_path: Path, backend: Backend, is_forgotten: bool
 ) -> None:
-    anchor = {"batch_id": str(uuid.UUID(int=7)), "merkle_root": "aa" * 32, "product_count": 3}
     async with two_sites(tmp_path) as (network, first, second):
         await first.start()
-        await first.api.post("/v1/anchor", anchor)
+        await first.api.post("/v1/anchor", ANCHOR_A)
         await first.catch_up()
+        callbacks = settings(network, f"127.0.0.1:{backend.port}").model_copy(update={"attempts_max": 1})
         second.reach(0)
-        await second.start(
-            callbacks=settings(network, f"127.0.0.1:{backend.port}").model_copy(update={"attempts_max": 1})
-        )
+        await second.start(callbacks=callbacks)
         backend.refuse = 1
-        other = anchor | {"merkle_root": "bb" * 32, "callback_url": backend.url}
-        assert (await second.api.post("/v1/anchor", other)).status_code == 202
+        assert (await second.api.post("/v1/anchor", ANCHOR_B | {"callback_url": backend.url})).status_code == 202
         await second.catch_up()
         await until(second.gateway.callbacks.failed_count, "the callback is given up", 60)
-        assert (await second.api.post(f"/v1/anchor/{anchor['batch_id']}/retry")).status_code == 200
+        if is_forgotten:
+            await second.stop()
+            shutil.rmtree(network.config(second.name).journal)
+            await second.start(callbacks=callbacks)
+            await second.catch_up()
+        assert (await second.api.post(f"/v1/anchor/{ANCHOR_A['batch_id']}/retry")).status_code == 200
         await until(lambda: backend.told, "it is told", 60)
         assert [(one["status"], one["merkle_root"]) for one in backend.told] == [("failed", "bb" * 32)]
+
+
+@pytest.mark.slow
+async def test_a_root_that_loses_does_not_touch_the_callback_of_the_one_that_stands(
+    tmp_path: Path, backend: Backend
+) -> None:
+    async with two_sites(tmp_path) as (network, first, second):
+        callbacks = settings(network, f"127.0.0.1:{backend.port}")
+        await first.start()
+        await second.start(callbacks=callbacks, anchors={"completed": "published"})  # so that the callback waits
+        await first.api.post("/v1/anchor", ANCHOR_A)
+        await first.catch_up()
+        await second.catch_up()
+        await second.gateway.anchors.submit(anchor_of(AnchorBody.read(ANCHOR_A)), True, backend.url)
+        await second.cut_off()
+        assert (await second.api.post("/v1/anchor", ANCHOR_B | {"callback_url": backend.url})).status_code == 503
+        assert (await second.api.post("/v1/anchor", ANCHOR_B)).status_code == 202
+        await second.catch_up()
+        await second.stop()
+        await second.start(callbacks=callbacks)
+        await until(lambda: backend.told, "it is told", 60)
+        assert [(one["status"], one["merkle_root"]) for one in backend.told] == [("completed", "aa" * 32)]
