@@ -223,10 +223,13 @@ def _earlier_attempt(gateway: Gateway, ballot: Ballot, revote: bool) -> Entry[Ba
     """The entry of which `ballot` is a retry. Raises EarlierBallot if the voter has another, and only that counts."""
     ballots = gateway.ballots
     last = ballots.last_of(ballot.election, ballot.nullifier)
-    if revote:
-        named = ballots.by_alias(ballot.record_id)
-        if named is not None and named.refusal is None and named.record.nullifier == ballot.nullifier:
+    if last is None and not revote:  # the usual case
+        return None
+    named = ballots.by_alias(ballot.record_id)
+    if named is not None and named.refusal is None and named.record.nullifier == ballot.nullifier:
+        if revote:
             return named
+        last = named  # not the latest, if the voter has sent others while the election could not be read
     if last is None or last.refusal is not None:
         return None
     first, second = ballots.as_sent(last.record), ballots.as_sent(ballot)

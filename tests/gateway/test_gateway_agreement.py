@@ -115,7 +115,7 @@ class Backend:
             self.repeat_or_contradict_anchor: 5,
             self.ask_for_anchor: 3,
             self.change_links: 4,
-            self.stop: 2,
+            self.stop: 3,
         }
         closing_at = dict(
             zip(self._chance.sample(range(steps // 2, steps), 2), self._chance.sample([*ELECTIONS], 2), strict=True)
@@ -205,7 +205,7 @@ class Backend:
             site.reach(count)
 
     async def stop(self, site: Site) -> None:
-        how = self._chance.choice([site.stop, site.kill])
+        how = self._chance.choice([site.stop, site.kill, site.forget])
         print(site.name, how.__name__)
         await how()
 

@@ -163,12 +163,23 @@ async def test_a_late_vote_hears_that_a_dead_gateway_may_hold_it(pair: Pair) -> 
 @pytest.mark.parametrize("blank", [True, False])
 async def test_a_gateway_that_has_forgotten_the_election_recognises_no_retry(pair: Pair, blank: bool) -> None:
     """With `blank`, the marks of the choice 0 are those that the choice 1 has without it."""
-    network, first, _ = pair
+    _, first, _ = pair
     await create(first.api, blank=blank)
     await first.cut_off()
     assert (await first.api.vote("ann", 0, transaction_id="t", wait=0)).status_code == 202
-    await first.stop()
-    network.config(first.name).state.unlink()  # as if it had been killed before it saved the election
+    await first.forget()
     await first.start()
     for choice in (0, 1):
         assert (await first.api.vote("ann", choice, transaction_id="t", wait=0)).status_code == 503
+
+
+async def test_a_refused_ballot_does_not_turn_a_retry_into_a_conflict(pair: Pair) -> None:
+    _, first, _ = pair
+    await create(first.api)
+    assert (await first.api.vote("ann", 0, transaction_id="t", wait=30)).status_code == 200
+    await first.forget()
+    first.reach(0)
+    await first.start()
+    assert (await first.api.vote("ann", 1, transaction_id="another", wait=0)).status_code == 202, "the chain decides"
+    await first.catch_up()
+    assert (await first.api.vote("ann", 0, transaction_id="t")).json()["status"] == "confirmed"

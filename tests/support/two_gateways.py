@@ -53,6 +53,11 @@ class Site:
             saved.rename(state)
         self.reach(reachable)
 
+    async def forget(self) -> None:
+        """Stop, and lose all that was verified, like a gateway that is killed before its first save."""
+        await self.stop()
+        self._network.config(self.name).state.unlink(missing_ok=True)
+
     def reach(self, count: int) -> None:
         """Let this many of the three validators answer this gateway."""
         for number, proxy in enumerate(self.proxies):
