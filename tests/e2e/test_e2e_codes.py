@@ -100,7 +100,7 @@ def test_no_slips_are_written_while_the_roll_has_a_voter_of_the_gateway(
 
 
 def test_voters_of_a_spreadsheet_get_one_slip_each(secretary: Secretary) -> None:
-    Path("voters.csv").write_text("\ufeffName;Weight;Mail\r\nZoë, B.;7;z@example.org\r\n=Bo;;b@example.org\r\n")
+    Path("voters.csv").write_text("\ufeffName;Weight;Mail\r\nZoë, B.;7;z@example.org\r\n=Bo;1;b@example.org\r\n")
     options = ("--voters", "voters.csv", "--site", "https://vote.example/", "--out")
     assert "weights are rare" in secretary.codes(*options, "slips.csv")
     zoe, bo = rows("slips.csv")
@@ -109,12 +109,17 @@ def test_voters_of_a_spreadsheet_get_one_slip_each(secretary: Secretary) -> None
     assert Path("slips.csv").stat().st_mode & 0o777 == 0o600
     assert "2 slips already" in secretary.codes(*options, "slips.csv")
     assert "would have two slips" in secretary.codes(*options, "again.csv", code=1)
+    Path("more.csv").write_text("Name;Mail\nCy;c@example.org\nDi;C@example.org\nEd;b@example.org\n")
+    told = secretary.codes("--voters", "more.csv", "--out", "more-slips.csv")
+    for warning in ("line 3: the address 'c@example.org' is in line 2", "slip 2 (=Bo) has the address of 'Ed'"):
+        assert told.index(warning) < told.index("holds 3 slips")
+    secretary.codes(*(f"--revoke={number}" for number in (3, 4, 5)))
     assert "is taken" in secretary.codes("--count", "1", "--out", "slips.csv", code=1)
     for _ in range(2):
         secretary.codes("--revoke", "Zoë, B.", "--out", "another.csv")
-    assert rows("another.csv")[0]["mail"] == rows("table.csv")[2]["mail"] == "z@example.org"
+    assert rows("another.csv")[0]["mail"] == rows("table.csv")[5]["mail"] == "z@example.org"
     assert secretary.show()["roll"] == {"voters": 2, "weight": 8, "frozen": False}
-    assert "slip 2 (=Bo)\n  slip 3 (Zoë, B.)" in secretary.codes("--missing", "--freeze")
+    assert "slip 2 (=Bo)\n  slip 6 (Zoë, B.)" in secretary.codes("--missing", "--freeze")
     assert '"missing": [{"slip": 2, "name": "=Bo"' in secretary.codes("--missing", "--json")
     assert "frozen" in secretary.codes("--count", "1", "--out", "late.csv", code=1)
     Path("voters.csv").write_text("Cy,1.5\n")

@@ -37,6 +37,9 @@ def load_spreadsheet(page: Page) -> None:
     page.get_by_label("Names, one on each line").fill("Name\tVotes\nAnn\t1,500")
     expect(page.locator("#understood")).to_contain_text("Line 2: the weight of 'Ann' is '1,500'")
     expect(page.locator("textarea:invalid")).to_have_count(1)
+    page.get_by_label("Names, one on each line").fill("Name\tVotes\tEmail\nAnn\t2\ta@b.c\nBo\t1\ta@b.c\nCy\t3")
+    expect(page.locator("#understood .warn p")).to_contain_text(["Line 4: 'Cy' has as many", "Line 3: the address"])
+    expect(page.locator("textarea:invalid")).to_have_count(0)
     lines = [f"{number:04};{name};1;m{number}@club.example" for number, name in enumerate(MEMBERS, 1)]
     sheet = "\r\n".join(["Number;Name;Votes;Email", *lines]).encode("utf-8-sig")
     page.get_by_label("load a spreadsheet").set_input_files({"name": "a.csv", "mimeType": "text/csv", "buffer": sheet})
@@ -105,6 +108,9 @@ def mend_the_roll(secretary: Page, lost: str) -> list[str]:
     expect(secretary.locator(".slip")).to_contain_text("Slip 41 · Member 40", timeout=SLOW_MS)
     secretary.get_by_role("button", name="Add a voter").click()
     secretary.get_by_label("Name", exact=True).fill("Late Lee")
+    secretary.get_by_label("Email").fill("M7@club.example")
+    expect(secretary.get_by_text("This is the address of slip 7")).to_be_visible()
+    secretary.get_by_label("Email").clear()
     secretary.get_by_role("button", name="Yes, ").click()
     return links_of(secretary, 2)
 

@@ -16,13 +16,41 @@ READ = {
     "Lee, Ann\n\n Flat 12 \nBo, 3\r\nCy\t40": [("Lee, Ann", 1, {}), ("Flat 12", 1, {}), ("Bo", 3, {}), ("Cy", 40, {})],
     'Name\nLee, Ann, 3\n"Berg; van",2': [("Lee, Ann", 3, {}), ("Berg; van", 2, {})],
     "Number\tNAME\tVotes\tE-Mail\n0042\tAnn\t1500\ta@b.c": [("Ann", 1500, {"voter_number": "0042", "email": "a@b.c"})],
-    '\ufeffsep=;\r\nname;Weight;street;\r\n;;;\r\nZoë, B.;;"a\nb";': [("Zoë, B.", 1, {"street": "a\nb"})],
+    '\ufeffsep=;\r\nname;Weight;street;\r\n;;;\r\nZoë, B.;1;"a\nb";': [("Zoë, B.", 1, {"street": "a\nb"})],
     "name,votes\nFlat 1,500": [("Flat 1", 500, {})],
+    "Name;Shares;Votes\nAnn;900;1": [("Ann", 1, {"shares": "900"})],
+    "Name;Flat;Phone;Born;Note\nAnn;12;+49 30 1234;1.2.1980\nBo;12a": [
+        ("Ann", 1, {"flat": "12", "phone": "+49 30 1234", "born": "1.2.1980", "note": ""}),
+        ("Bo", 1, {"flat": "12a", "phone": "", "born": "", "note": ""}),
+    ],
+    "Ann,\nBo,": [("Ann", 1, {}), ("Bo", 1, {})],
+    "Ann;5\nBo;5": [("Ann", 5, {}), ("Bo", 5, {})],
+    "Ann;1\nBo;2\nTotal Oil Ltd;4": [("Ann", 1, {}), ("Bo", 2, {}), ("Total Oil Ltd", 4, {})],
 }
+# These are read, with one warning: its line, and some of its words.
+WARNED = {
+    "Name;Votes\nAnn;300\nBo;5\nHolding;305": (4, "as many votes as all others"),
+    "Ann\nBo\nSummers, 2\n\n": (3, "as many votes as all others"),
+    "Name;Votes\nAnn;300\nBo;5\nTotal;299": (4, "is read as a voter"),
+    "Name;Votes\nAnn;3\nBo;5\nSubtotal;8\nCy;1": (4, "is read as a voter"),
+    "Ann\nBo\nTotal:": (3, "is read as a voter"),
+    "Name;Email\nAnn;a@b.c\nBo;\nCy;\nDi;A@B.c": (5, "'a@b.c' is in line 2 too"),
+    "Name;Mail;Second\nAnn;a@b.c;a@b.c\nBo;b@b.c;Bo <a@b.c>": (3, "'a@b.c' is in line 2 too"),
+}
+SHARES = ("900", "0042", "1,500", "1.500,50", "1\xa0500", "12.5 %", "125/1000", "$50", "")
+TOTALS = ("Total", "TOTAL:", "Grand total", "Total (2 members)", "Sum", "Summe", "Gesamt", "Suma", "Totaux", "Σ")
 NO_WEIGHTS = ("1,500", "2.500", "0042", "0", "-1", "+2", "1e3", "1 500", "1,5", "٣", "two", "10000000001", "a@b.c")
 REFUSED = {
     **{f"Bo\n\nAnn{between}{weight}": 3 for between in ("\t", ";", ",", ", ") for weight in NO_WEIGHTS},
     **{f"Name{between}Votes\nAnn{between}{weight}": 2 for between in "\t;," for weight in NO_WEIGHTS},
+    **{f"Name;Shares;Email\nAnn;{shares};a@b.c\nBo;50;b@b.c": 1 for shares in SHARES},
+    **{f"Name;Votes\nAnn;300\nBo;5\n{total};305\n;": 4 for total in TOTALS},
+    "\nStimmen\tName\n3\tAnn": 2,
+    "Ann\nBo\nCy\nTotal, 3": 4,
+    "Name;Votes\nAnn;3\nBo;": 3,
+    "Name;Votes\nAnn;3\nBo": 3,
+    "Name;Weight;Shares\nAnn;;3": 2,
+    "Bo\t\nAnn\t3": 1,
     "Ann 1,500": 1,
     "Zoë Lee\nBo\nzoe\u0308  LEE, 2": 3,
     "Member, Shares\nAnn, 3": 1,
@@ -37,22 +65,40 @@ REFUSED = {
 
 
 def by_command(text: str) -> Any:
+    """The voters and the warnings, or the refusal; in sentences like the page's."""
     try:
-        return [(row.pop("name"), int(row.pop("weight")), row) for row in parse_voters(text)]
+        voters, warnings = parse_voters(text)
     except ValueError as error:
         return f"L{str(error)[1:]}."
+    return [(row.pop("name"), int(row.pop("weight")), row) for row in voters], [f"L{one[1:]}." for one in warnings]
 
 
 def by_page(texts: list[str]) -> list[Any]:
-    outcomes = run(*({"job": "voters", "text": text} for text in texts))
-    return [one.get("refused") or [tuple(voter.values()) for voter in one["made"]] for one in outcomes]
+    return [
+        one.get("refused") or ([tuple(voter.values()) for voter in one["made"]["voters"]], one["made"]["warnings"])
+        for one in run(*({"job": "voters", "text": text} for text in texts))
+    ]
 
 
 def test_lists_are_read_or_refused_with_their_line() -> None:
-    texts = [*READ, *REFUSED]
+    texts = [*READ, *WARNED, *REFUSED]
     for text, page in zip(texts, by_page(texts), strict=True):
-        for read in (page, by_command(text)):
-            assert read == READ[text] if text in READ else str(read).startswith(f"Line {REFUSED[text]}: "), text
+        command = by_command(text)
+        assert page == command or ("quotation mark" in page and "quotation mark" in command), text
+        for read in (page, command):
+            if text in READ:
+                assert read == (READ[text], []), text
+            elif text in WARNED:
+                (line, words), (_, (warning,)) = WARNED[text], read
+                assert warning.startswith(f"Line {line}: "), text
+                assert words in warning, text
+            else:
+                assert str(read).startswith(f"Line {REFUSED[text]}: "), text
+
+
+def test_a_column_of_shares_is_refused_with_both_ways_out() -> None:
+    refusal = by_command("Name;Shares\nAnn;900\nBo;50\nCy;50")
+    assert all(words in refusal for words in ("'Shares'", "head it 'votes'", "add a column 'votes'"))
 
 
 @pytest.mark.slow
@@ -61,6 +107,11 @@ def test_page_and_command_agree_on_random_lists() -> None:
     heads = ["", "", "Name\n", "name,Votes\n", "code;name;weight\n", "\nname\t\temail\r\n"]
     parts = ["Ann", "ann", "Ö", "李", "3", "500", "0", ", ", "\r\n", '"a,;"', "'=", *',;\t\n\n\r ".@\xa0']
     texts = [draw.choice(heads) + "".join(draw.choices(parts, k=draw.randrange(9))) for _ in range(3000)]
+    names = ["Ann", "Bo", "Cy", "Di", "Ed", "Sum Li", "*", *TOTALS]
+    cells = ["1", "1", "1", "2", "2", "3", "a@b.c", "A@b.c", "<a@b.c>", "@", "٣", "²", *SHARES]
+    for _ in range(3000):
+        lines = [f"{name};{draw.choice(cells)}" for name in draw.sample(names, draw.randrange(1, 5))]
+        texts.append(draw.choice(["", "Name;Votes\n", "Name;Shares\n", "Name;Email\n"]) + "\n".join(lines))
     for text, page in zip(texts, by_page(texts), strict=True):
         command = by_command(text)
         assert page == command or ("quotation mark" in page and "quotation mark" in command), text

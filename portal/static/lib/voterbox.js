@@ -7,6 +7,18 @@ import { readVoters, withColumns } from './voterlist.js'
 /** @import { Voter } from './voterlist.js' */
 
 const SHOWN_MAX = 500
+const WARNINGS_MAX = 10
+
+/** A notice with the first warnings about a list, or false if there are none. @param {string[]} warnings */
+export const listWarnings = (warnings) =>
+  warnings.length > 0 &&
+  h(
+    'div',
+    { class: 'notice warn', role: 'status' },
+    h('strong', {}, 'Please check the list of voters.'),
+    warnings.slice(0, WARNINGS_MAX).map((words) => h('p', {}, words)),
+    warnings.length > WARNINGS_MAX && h('p', {}, `And ${count(warnings.length - WARNINGS_MAX)} more.`),
+  )
 
 /** @param {Voter[]} voters */
 function understood(voters) {
@@ -29,12 +41,13 @@ function understood(voters) {
 const refuse = (words) => show('understood', h('p', { class: 'notice bad', role: 'status' }, h('span', {}, words)))
 
 /**
- * Connect the box with #roll-file and #understood. Returns a function that gives its voters, or why it has none.
+ * Connect the box with #roll-file and #understood. The function that it returns gives the list as it was read.
  * @param {HTMLInputElement} box
  */
 export function voterBox(box) {
   const file = /** @type {HTMLInputElement} */ (byId('roll-file'))
-  let read = { text: '', voters: /** @type {Voter[]} */ ([]), fault: '' }
+  /** @type {{ text: string, voters: Voter[], warnings: string[], fault: string }} */
+  let read = { text: '', voters: [], warnings: [], fault: '' }
   file.addEventListener('change', async () => {
     if (!file.files?.length) return
     const text = textOf(new Uint8Array(await file.files[0].arrayBuffer()))
@@ -45,10 +58,10 @@ export function voterBox(box) {
   })
   return () => {
     if (box.value === read.text) return read
-    read = { text: box.value, voters: [], fault: '' }
+    read = { text: box.value, voters: [], warnings: [], fault: '' }
     try {
-      read.voters = readVoters(read.text)
-      show('understood', ...understood(read.voters)).hidden = !read.voters.length
+      read = { ...read, ...readVoters(read.text) }
+      show('understood', listWarnings(read.warnings), ...understood(read.voters)).hidden = !read.voters.length
     } catch (error) {
       read.fault = /** @type {Error} */ (error).message
       refuse(read.fault)

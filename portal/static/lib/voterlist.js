@@ -16,9 +16,17 @@ const COLUMNS = new Map(OUR_COLUMNS.map((name) => [name, `voter_${name}`]))
   .set('votes', 'weight')
   .set('e-mail', 'email')
 const NAME_COLUMNS = 'Name the columns in a first line, like: name, votes, email'
+// As spreadsheets show numbers: 900, 1,500.5, 1 500, 12.5 %, $50 or 125/1000. A date or a phone number is none.
+const NUMBER = /^[-$€£]? ?(\d{1,3}([ .,'’]\d{3})+|\d+)([.,/]\d+)? ?[%‰$€£]?$/
+const TOTAL =
+  /^((grand|sub)?tota(ls?|le|les|al|ux)|sum|sum(a|me)|somm[ae]|soma|(ins)?gesamt|(gesamt|zwischen)summe|σ|∑)$/
+const BETWEEN_WORDS = /[- .,:=()*_]+/
+const BETWEEN_ADDRESSES = /[ <>,;"]+/
 
 /** @param {number} line @param {string} words */
-const fault = (line, words) => new Error(`Line ${line}: ${words}.`)
+const atLine = (line, words) => `Line ${line}: ${words}.`
+/** @param {number} line @param {string} words */
+const fault = (line, words) => new Error(atLine(line, words))
 
 /** A text that is equal for names that differ only in case, spaces or encoding. @param {string} name */
 export const nameKey = (name) => name.normalize('NFKC').toLowerCase().trim().replace(/\s+/g, ' ')
@@ -48,33 +56,98 @@ function* typedLines(text, skipped) {
   }
 }
 
-/** The voters of a file or a paste (docs/ELECTIONS.md). Throws an Error that names the line.
- * @param {string} text @returns {Voter[]} */
+/** The voters of a file or a paste (docs/ELECTIONS.md), and what may be a mistake. Throws an Error that names the line.
+ * @param {string} text @returns {{ voters: Voter[], warnings: string[] }} */
 export function readVoters(text) {
   const [head] = csvLines(text),
     hasHeading = head?.cells.some((cell) => HEADING.test(cell.toLowerCase())),
     named = hasHeading ? columnsOf(head.line, head.cells) : [],
-    columns = named.length > 1 ? named : ['name', 'weight'],
-    lines = named.length > 1 ? [...csvLines(text)].slice(1) : [...typedLines(text, hasHeading ? head.line : 0)],
+    isTable = named.length > 1,
+    columns = isTable ? named : ['name', 'weight'],
+    lines = isTable ? [...csvLines(text)].slice(1) : [...typedLines(text, hasHeading ? head.line : 0)],
+    hasWeights = isTable ? columns.includes('weight') : lines.some(({ cells }) => cells[1]),
     seen = new Map(hasHeading ? [['name', head.line]] : []) // a repeated heading is no voter
-  return lines.map(({ line, cells }) => {
-    const stray = cells.find((cell, at) => cell && !columns[at])
-    if (stray) throw fault(line, `'${stray}' is in no column. Write weights without commas. ${NAME_COLUMNS}`)
-    const { name, weight, ...more } = Object.fromEntries(
-      columns.map((column, at) => [column, cells[at] ?? '']).filter(([column]) => column),
-    )
-    if (!name) throw fault(line, 'the name is missing')
-    if (weight && (!/^[1-9]\d*$/.test(weight) || Number(weight) > WEIGHT_MAX))
-      throw fault(
-        line,
-        `the weight of '${name}' is '${weight}', expected plain digits without a leading zero, at ` +
-          `most ${WEIGHT_MAX}. If it is no weight, name the columns in a first line, or put the name in quotes`,
-      )
-    const key = nameKey(name)
-    if (seen.has(key)) throw fault(line, `'${name}' is in line ${seen.get(key)} too. Give two people different names`)
+  /** @type {Map<number, Voter>} */
+  const byLine = new Map()
+  for (const { line, cells } of lines) {
+    const voter = voterOf(line, columns, cells, hasWeights && (isTable || cells.length > 1)),
+      key = nameKey(voter.name)
+    if (seen.has(key))
+      throw fault(line, `'${voter.name}' is in line ${seen.get(key)} too. Give two people different names`)
     seen.set(key, line)
-    return { name, weight: Number(weight || 1), more }
-  })
+    byLine.set(line, voter)
+  }
+  const voters = [...byLine.values()]
+  if (isTable && !hasWeights) refuseUnreadNumbers(head, columns, voters)
+  return { voters, warnings: [...totals(byLine), ...sharedAddresses(byLine)] }
+}
+
+/** @param {number} line @param {string[]} columns @param {string[]} cells @param {boolean} needsWeight
+ * @returns {Voter} */
+function voterOf(line, columns, cells, needsWeight) {
+  const stray = cells.find((cell, at) => cell && !columns[at])
+  if (stray) throw fault(line, `'${stray}' is in no column. Write weights without commas. ${NAME_COLUMNS}`)
+  const { name, weight, ...more } = Object.fromEntries(
+    columns.map((column, at) => [column, cells[at] ?? '']).filter(([column]) => column),
+  )
+  if (!name) throw fault(line, 'the name is missing')
+  if (needsWeight && !weight)
+    throw fault(line, `the weight of '${name}' is empty. Write 1 for one vote, or remove the line`)
+  if (weight && (!/^[1-9]\d*$/.test(weight) || Number(weight) > WEIGHT_MAX))
+    throw fault(
+      line,
+      `the weight of '${name}' is '${weight}', expected plain digits without a leading zero, at ` +
+        `most ${WEIGHT_MAX}. If it is no weight, name the columns in a first line, or put the name in quotes`,
+    )
+  return { name, weight: Number(weight || 1), more }
+}
+
+/** In a list without weights, a column of numbers may be meant as the weights. Throws an Error if there is one.
+ * @param {{ line: number, cells: string[] }} head @param {string[]} columns @param {Voter[]} voters */
+function refuseUnreadNumbers(head, columns, voters) {
+  for (const [at, column] of columns.entries()) {
+    const cells = voters.map((one) => one.more?.[column] ?? '').filter(Boolean)
+    if (cells.length && cells.every((cell) => NUMBER.test(nameKey(cell))))
+      throw fault(
+        head.line,
+        `the column '${head.cells[at]}' holds only numbers, and no column gives weights. If these are ` +
+          "the weights, head it 'votes'. If not, add a column 'votes' with a 1 for each voter",
+      )
+  }
+}
+
+/** Warnings of lines that may be a spreadsheet's total. Throws an Error if name and weight both say so.
+ * @param {Map<number, Voter>} byLine */
+function* totals(byLine) {
+  const last = [...byLine.keys()].at(-1),
+    all = [...byLine.values()].reduce((sum, one) => sum + one.weight, 0)
+  for (const [line, { name, weight }] of byLine) {
+    const words = nameKey(name).split(BETWEEN_WORDS).filter(Boolean),
+      isSum = line === last && byLine.size > 2 && 2 * weight === all
+    if (isSum && words.some((word) => TOTAL.test(word)))
+      throw fault(line, `'${name}' is the total of the lines above, and no voter. Remove this line`)
+    if (isSum) yield atLine(line, `'${name}' has as many votes as all others together. If this is a total, remove it`)
+    else if (words.length && words.every((word) => TOTAL.test(word)))
+      yield atLine(line, `'${name}' is read as a voter. If this is a total, remove it`)
+  }
+}
+
+/** @param {Map<number, Voter>} byLine */
+function* sharedAddresses(byLine) {
+  const seen = new Map()
+  for (const [line, voter] of byLine) {
+    for (const address of addressesIn(Object.values(voter.more ?? {}))) {
+      if (seen.has(address))
+        yield atLine(line, `the address '${address}' is in line ${seen.get(address)} too. Its reader can vote for both`)
+      else seen.set(address, line)
+    }
+  }
+}
+
+/** The different mail addresses in these cells, in lower case. @param {string[]} cells */
+export function addressesIn(cells) {
+  const words = cells.flatMap((cell) => nameKey(cell).split(BETWEEN_ADDRESSES))
+  return [...new Set(words.filter((word) => word.slice(1, -1).includes('@')))]
 }
 
 /** A heading and a row for each voter: first the given cells, then the voters' further columns.

@@ -24,7 +24,7 @@ import { ballotReader } from '../lib/recount.js'
 import { differences, entriesOf, keepTable, keptTable, readTable, slipName, tableCsv, weightsOf } from '../lib/roll.js'
 import { handOut, listSlips, makeSlips, sent } from '../lib/slips.js'
 import { stateTag, turnoutOf } from '../lib/turnout.js'
-import { nameKey, withColumns } from '../lib/voterlist.js'
+import { addressesIn, nameKey, withColumns } from '../lib/voterlist.js'
 
 /** @import { Entry, Row } from '../lib/roll.js' */
 
@@ -331,6 +331,13 @@ byId('add').onclick = () => {
   name.oninput = () => {
     const twin = table?.find((row) => row.name && !row.revoked && nameKey(row.name) === nameKey(name.value))
     name.setCustomValidity(twin ? `There is ${slipName(twin)} already. Give two people different names.` : '')
+  }
+  const shared = h('p', { class: 'warn', role: 'status' })
+  email.oninput = () => {
+    const [address] = addressesIn([email.value]),
+      holder = table?.find((row) => !row.revoked && addressesIn(Object.values(row.more ?? {})).includes(address))
+    shared.textContent = holder ? `This is the address of ${slipName(holder)}, too. Its reader can vote for both.` : ''
+    email.parentElement?.after(shared)
   }
   confirmed(
     'Add a voter?',

@@ -33,7 +33,7 @@ from light.reading.reads import ChainReader
 from light.source import Source
 from merkle.log import Frontier, leaf_hash
 from psephos.commands.election.verify import network_mark
-from psephos.commands.election.voterlist import name_key, read_voters, voter_lines
+from psephos.commands.election.voterlist import addresses_in, name_key, read_voters, voter_lines
 from psephos.commands.election.votertable import (
     CREDENTIAL,
     Row,
@@ -48,7 +48,7 @@ from psephos.commands.election.votertable import (
 )
 from psephos.helpers.follow import add_source_options, open_source
 from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
-from psephos.helpers.output import Document, add_json, result
+from psephos.helpers.output import Document, add_json, printable, result
 from psephos.helpers.progress import progress
 from serving.files import rename
 
@@ -295,9 +295,9 @@ class _Clerk:
         """The voters for whom the command asks slips."""
         options = self._options
         if options.voters:
-            voters = read_voters(options.voters)
-            print("\n".join(voter_lines(voters)))
-            return voters
+            listed = read_voters(options.voters)
+            print("\n".join(voter_lines(listed)), flush=True)
+            return listed.voters
         if options.count:
             return [{"name": "", "weight": "1"}] * int(options.count)
         if options.out and not void and not is_begun:
@@ -325,6 +325,8 @@ class _Clerk:
                 raise CommandError(f"{other['name']!r} has the weight {other['weight']}: {rule} each weight must be 1")
             if (size := len(roll.weights) + len(voters)) > most:
                 raise CommandError(f"the roll would have {size:,} voters: {rule} it can have at most {most:,}")
+        if self._options.voters:
+            self._warn_of_held_addresses(voters)
         rows = []
         for number, voter in enumerate(voters, self._next_number()):
             code = write_code(secrets.randbelow(CODES))
@@ -333,6 +335,15 @@ class _Clerk:
             rows.append(own | voter | own | self._marks)
         write_rows(self._unchecked, list(rows[0]), rows)
         return self._by_credential(rows)
+
+    def _warn_of_held_addresses(self, voters: Sequence[Row]) -> None:
+        held = [slip for slip in self._table.values() if not slip.revoked]
+        holders = {address: slip for slip in held for address in addresses_in(dict(slip.more).values())}
+        for voter in voters:
+            for address in addresses_in(dict(further(voter)).values()):
+                if holder := holders.get(address):
+                    warning = f"{holder} has the address of '{voter['name']}', {address}. Its reader can vote for both"
+                    print(printable(f"Warning: {warning}."), flush=True)
 
     async def _add(self, rows: dict[str, Row]) -> None:
         """Steps 2 to 5 of the module's docstring. Each does nothing if an earlier command has done it."""

@@ -2,8 +2,9 @@
 
 import re
 import unicodedata
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from chain.contracts.elections.roll import WEIGHT_MAX
 from chain.errors import as_command_error
@@ -19,42 +20,112 @@ _COLUMNS = {"votes": "weight", "e-mail": "email"} | {
     name: f"voter_{name}" for name in (*TABLE_COLUMNS, *SLIP_COLUMNS) if name not in ("name", "weight")
 }
 _NAME_COLUMNS = "Name the columns in a first line, like: name, votes, email"
+# As spreadsheets show numbers: 900, 1,500.5, 1 500, 12.5 %, $50 or 125/1000. A date or a phone number is none.
+_NUMBER = re.compile("[-$€£]? ?([0-9]{1,3}([ .,'’][0-9]{3})+|[0-9]+)([.,/][0-9]+)? ?[%‰$€£]?")
+_TOTAL = re.compile(
+    "(grand|sub)?tota(ls?|le|les|al|ux)|sum|sum(a|me)|somm[ae]|soma|(ins)?gesamt|(gesamt|zwischen)summe|σ|∑"
+)
+_BETWEEN_WORDS = re.compile("[- .,:=()*_]+")
+_BETWEEN_ADDRESSES = re.compile('[ <>,;"]+')
 
 
-def read_voters(path: Path) -> list[Row]:
+class VoterList(NamedTuple):
+    """Each voter's `name`, `weight` and further columns. `warnings` say what may be a mistake, each with its line."""
+
+    voters: list[Row]
+    warnings: list[str]
+
+
+def read_voters(path: Path) -> VoterList:
     """Read a file with `parse_voters`. Raises CommandError, also if it has no voter."""
     with as_command_error(OSError, ValueError, prefix=f"{path}: "):
-        if not (voters := parse_voters(read_text(path))):
+        listed = parse_voters(read_text(path))
+        if not listed.voters:
             raise ValueError("expected one voter in each line, with a name and perhaps a weight")
-    return voters
+    return listed
 
 
-def parse_voters(text: str) -> list[Row]:
-    """Each voter's `name`, `weight` and further columns (docs/ELECTIONS.md). Raises ValueError with the line."""
+def parse_voters(text: str) -> VoterList:
+    """Read a list as docs/ELECTIONS.md describes it. Raises ValueError with the line."""
     first, head = next(csv_lines(text), (0, []))
     has_heading = any(_HEADING.fullmatch(cell.lower()) for cell in head)
     columns = _columns(first, head) if has_heading else []
-    if len(columns) > 1:
+    is_table = len(columns) > 1
+    if is_table:
         lines = list(csv_lines(text))[1:]
+        has_weights = "weight" in columns
     else:
         columns, lines = ["name", "weight"], list(_typed_lines(text, first if has_heading else 0))
-    voters, seen = [], {"name": first} if has_heading else {}  # a repeated heading is no voter
+        has_weights = any(any(cells[1:2]) for _, cells in lines)
+    voters: dict[int, Row] = {}  # by line
+    seen = {"name": first} if has_heading else {}  # a repeated heading is no voter
     for line, cells in lines:
-        if stray := next((cell for at, cell in enumerate(cells) if cell and not any(columns[at : at + 1])), None):
-            raise ValueError(f"line {line}: '{stray}' is in no column. Write weights without commas. {_NAME_COLUMNS}")
-        row = {column: cells[at] if at < len(cells) else "" for at, column in enumerate(columns) if column}
-        name, weight = row["name"], row.get("weight") or "1"
-        if not name:
-            raise ValueError(f"line {line}: the name is missing")
-        if not re.fullmatch("[1-9][0-9]{0,10}", weight) or int(weight) > WEIGHT_MAX:
+        voter = _voter(line, columns, cells, needs_weight=has_weights and (is_table or len(cells) > 1))
+        if (other := seen.setdefault(name_key(voter["name"]), line)) != line:
+            raise ValueError(f"line {line}: '{voter['name']}' is in line {other} too. Give two people different names")
+        voters[line] = voter
+    if is_table and not has_weights:
+        _refuse_unread_numbers(first, head, columns, list(voters.values()))
+    return VoterList(list(voters.values()), [*_totals(voters), *_shared_addresses(voters)])
+
+
+def _voter(line: int, columns: Sequence[str], cells: Sequence[str], *, needs_weight: bool) -> Row:
+    if stray := next((cell for at, cell in enumerate(cells) if cell and not any(columns[at : at + 1])), None):
+        raise ValueError(f"line {line}: '{stray}' is in no column. Write weights without commas. {_NAME_COLUMNS}")
+    row = {column: cells[at] if at < len(cells) else "" for at, column in enumerate(columns) if column}
+    name, weight = row["name"], row.get("weight") or "1"
+    if not name:
+        raise ValueError(f"line {line}: the name is missing")
+    if needs_weight and not row["weight"]:
+        raise ValueError(f"line {line}: the weight of '{name}' is empty. Write 1 for one vote, or remove the line")
+    if not re.fullmatch("[1-9][0-9]{0,10}", weight) or int(weight) > WEIGHT_MAX:
+        raise ValueError(
+            f"line {line}: the weight of '{name}' is '{weight}', expected plain digits without a leading zero, at "
+            f"most {WEIGHT_MAX}. If it is no weight, name the columns in a first line, or put the name in quotes"
+        )
+    return row | {"weight": weight}
+
+
+def _refuse_unread_numbers(line: int, head: Sequence[str], columns: Sequence[str], voters: Sequence[Row]) -> None:
+    """In a list without weights, a column of numbers may be meant as the weights. Raises ValueError if there is one."""
+    for heading, column in zip(head, columns, strict=True):
+        if column in ("", "name"):
+            continue
+        cells = [name_key(voter[column]) for voter in voters if voter[column]]
+        if cells and all(map(_NUMBER.fullmatch, cells)):
             raise ValueError(
-                f"line {line}: the weight of '{name}' is '{weight}', expected plain digits without a leading zero, at "
-                f"most {WEIGHT_MAX}. If it is no weight, name the columns in a first line, or put the name in quotes"
+                f"line {line}: the column '{heading}' holds only numbers, and no column gives weights. If these are "
+                "the weights, head it 'votes'. If not, add a column 'votes' with a 1 for each voter"
             )
-        if (other := seen.setdefault(name_key(name), line)) != line:
-            raise ValueError(f"line {line}: '{name}' is in line {other} too. Give two people different names")
-        voters.append(row | {"weight": weight})
-    return voters
+
+
+def _totals(voters: dict[int, Row]) -> Iterator[str]:
+    """Warnings of lines that may be a spreadsheet's total. Raises ValueError if name and weight both say so."""
+    last, weight = max(voters, default=0), sum(int(voter["weight"]) for voter in voters.values())
+    for line, voter in voters.items():
+        name = voter["name"]
+        is_total_word = [bool(_TOTAL.fullmatch(word)) for word in _BETWEEN_WORDS.split(name_key(name)) if word]
+        is_sum = line == last and len(voters) > 2 and 2 * int(voter["weight"]) == weight
+        if is_sum and any(is_total_word):
+            raise ValueError(f"line {line}: '{name}' is the total of the lines above, and no voter. Remove this line")
+        if is_sum:
+            yield f"line {line}: '{name}' has as many votes as all others together. If this is a total, remove it"
+        elif is_total_word and all(is_total_word):
+            yield f"line {line}: '{name}' is read as a voter. If this is a total, remove it"
+
+
+def _shared_addresses(voters: dict[int, Row]) -> Iterator[str]:
+    seen: dict[str, int] = {}
+    for line, voter in voters.items():
+        for address in addresses_in(cell for column, cell in voter.items() if column != "name"):
+            if (other := seen.setdefault(address, line)) != line:
+                yield f"line {line}: the address '{address}' is in line {other} too. Its reader can vote for both"
+
+
+def addresses_in(cells: Iterable[str]) -> list[str]:
+    """The different mail addresses in these cells, in lower case."""
+    words = (word for cell in cells for word in _BETWEEN_ADDRESSES.split(name_key(cell)))
+    return list(dict.fromkeys(word for word in words if "@" in word[1:-1]))
 
 
 def name_key(name: str) -> str:
@@ -83,11 +154,15 @@ def _typed_lines(text: str, skipped: int) -> Iterator[tuple[int, list[str]]]:
             yield line, cells
 
 
-def voter_lines(voters: Sequence[Row]) -> Iterator[str]:
-    """The list as it was understood: its totals, and a table of the first voters."""
+def voter_lines(listed: VoterList) -> Iterator[str]:
+    """The list as it was understood: its totals, a table of the first voters, and the first warnings."""
+    voters, warnings = listed
     yield f"Read {len(voters):,} voters with the weight {sum(int(row['weight']) for row in voters):,}:"
     rows = [list(voters[0]), *(list(row.values()) for row in voters[:SHOWN_MAX])]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     yield from (printable("  " + "  ".join(map(str.ljust, row, widths)).rstrip()) for row in rows)
     if len(voters) > SHOWN_MAX:
         yield f"  and {len(voters) - SHOWN_MAX:,} more"
+    yield from (printable(f"Warning: {warning}.") for warning in warnings[:SHOWN_MAX])
+    if len(warnings) > SHOWN_MAX:
+        yield f"There are {len(warnings) - SHOWN_MAX:,} more warnings."
