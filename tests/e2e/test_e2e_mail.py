@@ -5,12 +5,14 @@ import secrets
 import ssl
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
 from aiosmtpd.smtp import AuthResult
 
+from psephos.commands.election import mail as mailing
 from psephos.commands.election import mailserver
 from serving.files import appending
 from tests.support.election_pages import cast_by_http, rows_of
@@ -28,6 +30,10 @@ LINKS = Path("links.csv")
 def id_(running: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
     """An election in German, with its links and table in the current folder."""
     monkeypatch.chdir(tmp_path)
+    return create_with_links(running)
+
+
+def create_with_links(running: Cluster) -> str:
     made = str(secrets.randbelow(1 << 48))
     Path("texts.json").write_text('{"lang": "de-AT"}')
     Path("roll.csv").write_text("Name;EMail\n" + "".join(f"Zoë {at};{one}\n" for at, one in enumerate(ADDRESSES)))
@@ -66,6 +72,89 @@ def test_each_voter_gets_her_link_once_and_then_a_reminder(running: Cluster, id_
             in_process(running, *words(id_, box.url, "table.csv"), "--remind")
         assert [to for to, _ in box.got] == ADDRESSES[2:]
         assert not any(link.partition("#")[2] in str(box.got) for link in links.values())
+
+
+def test_the_election_is_that_of_the_links_and_never_one_of_another_network(
+    running: Cluster, id_: str, cluster: Cluster
+) -> None:
+    cluster.up()
+    local = ("--title", "Local", "--option", "x", "--kind", "open", "--codes")
+    in_process(cluster, "election", "create", id_, *local)
+    if not Path("data").exists():
+        Path("data").symlink_to(cluster.data_dir)
+    lines = [line.rsplit(",", 2)[0] for line in LINKS.read_text().splitlines()]
+    Path("from-the-page.csv").write_text("\n".join(lines))  # it names neither election nor network
+    with mailbox() as box:
+        for file, refusal in (
+            (LINKS, "is for the network"),
+            (Path("from-the-page.csv"), "another election or network"),
+        ):
+            mail = words(id_, box.url, file)
+            shown = in_process(None, *mail, "--dry-run")
+            assert "Subject: Bäume" in shown
+            assert f"{running.gateway_url}, which opens only on this computer" in shown
+            assert refusal in in_process(cluster, *mail, code=1)
+            assert refusal in in_process(None, *mail, "--gateway", cluster.gateway_url, code=1)
+        assert "another election or network" in in_process(None, *words(id_, box.url, "table.csv"), "--remind", code=1)
+        assert not box.asked
+
+
+def test_a_code_that_cannot_vote_is_left_out_and_named(running: Cluster, id_: str) -> None:
+    in_process(running, "election", "codes", id_, "--table", "table.csv", "--revoke", "2", "--out", "again.csv")
+    with mailbox() as box:
+        assert "Zoë 1 has a void slip" in in_process(None, *words(id_, box.url))
+        assert box.asked == ADDRESSES[:1] + ADDRESSES[2:]
+        code = rows_of(LINKS)[3]["code"]
+        LINKS.write_text(LINKS.read_text().replace(code, code[:-1]).replace("m5@", "m4@"))
+        told = in_process(None, *words(id_, box.url), "--dry-run", code=1)
+        assert "Zoë 3 <m3@example.org>: this slip is not on the roll" in told
+        assert "m4@example.org gets 2 codes" in told
+
+
+@pytest.mark.parametrize("reply", ["451 try again later", "421 too many messages"])
+def test_what_the_server_puts_off_is_left_for_the_next_run_and_holds_up_nobody(id_: str, reply: str) -> None:
+    with mailbox() as box:
+        mail = words(id_, box.url)
+        box.put_off = dict.fromkeys([ADDRESSES[1], *ADDRESSES[3:8]], reply)
+        told = in_process(None, *mail, code=1)
+        assert box.asked == ADDRESSES[:6]
+        assert "2 sent, 0 refused, 0 sent before, 23 left for later" in told
+        assert "Try later" in told
+        assert "Correct the addresses" not in told
+        in_process(None, *mail, code=1)
+        assert {to for to, _ in box.got} == set(ADDRESSES) - set(box.put_off)
+        box.put_off = dict.fromkeys(ADDRESSES[:7], reply)
+        for _ in range(2):
+            in_process(None, *mail, code=1)
+        assert box.got[-1][0] == ADDRESSES[7]
+        box.put_off = {}
+        in_process(None, *mail)
+    assert sorted(to for to, _ in box.got) == sorted(ADDRESSES)
+
+
+def test_nobody_is_reminded_whose_ballot_is_pending(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    cluster.up()
+    id_ = create_with_links(cluster)
+    first, second = (row["code"] for row in rows_of(LINKS)[:2])
+    ballot = f"{cluster.gateway_url}/api/elections/{id_}/ballot"
+    cluster.http.post(ballot, json={"code": first, "choice": 0}, headers={"Prefer": "wait=20"}).raise_for_status()
+    for name in ("validator-2", "validator-3"):
+        cluster.verb("kill", name)
+    assert cluster.http.post(ballot, json={"code": second, "choice": 0}).json()["status"] == "pending"
+    with mailbox() as box:
+        remind = (*words(id_, box.url, "table.csv"), "--remind")
+        monkeypatch.setattr(mailing, "PENDING_WAIT_S", 0.5)
+        assert "ballots are still pending (1)" in in_process(cluster, *remind, code=1)
+        assert not box.asked
+        monkeypatch.setattr(mailing, "PENDING_WAIT_S", 120)
+        with ThreadPoolExecutor(1) as thread:
+            started = thread.submit(cluster.verb, "start", "validator-2")
+            in_process(None, *remind, "--gateway", cluster.gateway_url)
+            started.result()
+    assert box.asked == ADDRESSES[2:]
 
 
 def test_after_a_kill_only_one_message_goes_twice(id_: str) -> None:

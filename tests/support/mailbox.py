@@ -11,15 +11,23 @@ from cluster.ports import free_ports
 
 
 class Mailbox:
-    """`got` has each message's recipient and text. Addresses that begin with `nobody` are refused."""
+    """`got` has each message's recipient and text. Addresses that begin with `nobody` are refused.
+
+    `put_off` has the temporary reply for some addresses, and `asked` each address that a client has named.
+    """
 
     def __init__(self) -> None:
         self.port = free_ports(1)
         self.url = f"smtp://127.0.0.1:{self.port}"
         self.got: list[tuple[str, str]] = []
+        self.put_off: dict[str, str] = {}
+        self.asked: list[str] = []
         self.before_reply: Callable[[], object] = lambda: None
 
     async def handle_RCPT(self, _server: Any, _session: Any, envelope: Any, address: str, _options: Any) -> str:  # noqa: N802
+        self.asked.append(address)
+        if address in self.put_off:
+            return self.put_off[address]
         if address.startswith("nobody"):
             return "550 no such user"
         envelope.rcpt_tos.append(address)

@@ -1,41 +1,52 @@
 """`psephos election mail`: sends voters their links, or reminders, from the organiser's computer.
 
-A gateway is asked only for what is public. Each message that the server has taken is noted on disk before the next
-one goes, so after a kill at most one goes twice.
+Mail cannot be recalled, so each code is first looked up on the roll. A gateway is asked only for what is public. Each
+message that the server has taken is noted on disk before the next one goes, so after a kill at most one goes twice.
 """
 
 import argparse
+import ipaddress
 import re
+import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from email.message import EmailMessage
 from functools import partial
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 from chain.errors import CommandError, as_command_error, describe
+from chain.secret.codes import public_credential, read_code
 from chain.secret.group import point_text
-from cluster.network import load
 from psephos.commands.election.codes import UNCHECKED, read_election_id
 from psephos.commands.election.letters import Letter, address_of, message_of
-from psephos.commands.election.mailserver import VARIABLE, MailServer
-from psephos.commands.election.votertable import read_rows, read_table
+from psephos.commands.election.mailserver import VARIABLE, MailServer, TryLater
+from psephos.commands.election.verify import network_mark
+from psephos.commands.election.voterlist import addresses_in
+from psephos.commands.election.votertable import Row, read_rows, read_table
 from psephos.helpers.gatewayclient import GatewayClient, add_gateway_options, find_gateway
-from psephos.helpers.options import add_data_dir
 from psephos.helpers.output import printable
 from psephos.helpers.progress import progress
 from serving.files import appending
+from serving.hosts import LOCAL, is_address
 
 Compose = Callable[[Letter], EmailMessage]
 
 REPORT_EVERY = 100
+PUT_OFF_IN_A_ROW_MAX = 3
+PENDING_WAIT_S = 10.0
+POLL_INTERVAL_S = 0.2
+_PUT_OFF = "later:"  # in FILE.sent, before the mark of a letter that the server has put off
 _VOTER = slice(74, 106)  # in a leaf (docs/RECEIPTS.md)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Sends each voter their link from this computer, so that no gateway sees a code. What is sent is noted in "
-        "FILE.sent: run again, the command goes on where it was. Exits with 1 if an address was refused."
+        "FILE.sent: run again, the command goes on where it was. Exits with 1 if a message is left to send. "
+        "The election is read from --gateway or --data-dir if you give one, otherwise from the links' site."
     )
     parser.add_argument("election", metavar="ID", help="an election that was created with codes")
     parser.add_argument(
@@ -55,41 +66,48 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--site", metavar="URL", help="the URL of the voting site, if FILE has codes but no links")
     parser.add_argument("--dry-run", action="store_true", help="show one message, and send nothing")
     add_gateway_options(parser, "read")
-    add_data_dir(parser)
+    parser.add_argument(
+        "--data-dir", type=Path, metavar="D", help="the network's folder (default: the links' site, or else ./data)"
+    )
 
 
 def run(options: argparse.Namespace) -> int:
-    """Send the messages that are not sent yet. Returns 1 if an address was refused. Raises CommandError."""
+    """Send the messages that are not sent yet. Returns 1 if one is left to send. Raises CommandError."""
     id_, path = read_election_id(options.election), options.file
     with as_command_error(ValueError, prefix=f"--from {options.sender!r}: "):
         sender = address_of(options.sender)
-    letters = _reminders(path) if options.remind else _invitations(path, id_, options.site)
+    rows = [] if options.remind else read_rows(path, "email")
+    letters = _reminders(path) if options.remind else _invitations(path, rows, id_, options.site)
     if not any(letter.email for letter in letters):
         raise CommandError(f"{path} has no addresses: add a column `email`")
-    if not options.gateway and load(options.data_dir) is None:  # the organiser has used only the pages
-        options.gateway = letters[0].link.rpartition("/v/")[0]
-    with closing(find_gateway(options)) as gateway:
+    with closing(_gateway(options, letters[0])) as gateway:
         election = gateway.get(f"/api/elections/{id_}")
+        _require_network(gateway, id_, path, {row["network"] for row in rows if row.get("network")})
         if election["state"] not in ("scheduled", "open"):
             raise CommandError(f"election {id_} is {election['state']}: nobody can vote, so nothing is sent")
+        letters, strangers = _on_the_roll(gateway, election, path, letters)
         if options.remind:
             letters = _not_voted(gateway, id_, letters)
-    for letter in letters:
-        if not letter.email:
-            print(f"! {printable(letter.name) or 'A voter without a name'} has no address, and gets no mail")
-    letters = list({letter.mark: letter for letter in letters if letter.email}.values())
+    letters = list({letter.mark: letter for letter in _with_address(letters)}.values())
+    for warning in _warnings(letters):
+        print(printable(f"! Warning: {warning}"), flush=True)
     compose = partial(message_of, election=election, sender=sender)
     if options.dry_run:
-        return _show(letters, compose)
-    with closing(MailServer(options.smtp, options.password_file, sender.addr_spec)) as server:
-        return _send(server, letters, compose, Path(f"{path}.sent"))
+        is_complete = _show(letters, compose)
+    else:
+        with closing(MailServer(options.smtp, options.password_file, sender.addr_spec)) as server:
+            is_complete = _send(server, letters, compose, Path(f"{path}.sent"))
+    return 0 if is_complete and not strangers else 1
 
 
-def _invitations(path: Path, id_: int, site: str | None) -> list[Letter]:
+# --- who gets a letter -------------------------------------------------------------------------------------------
+
+
+def _invitations(path: Path, rows: Sequence[Row], id_: int, site: str | None) -> list[Letter]:
     if path.suffix == UNCHECKED:
         raise CommandError(f"the codes in {path} may not be on the roll: repeat `psephos election codes` first")
     letters = []
-    for row in read_rows(path, "email"):
+    for row in rows:
         name, link = row.get("name", ""), row.get("link")
         if not link and not (site and row.get("code")):
             advice = "name the voting site with --site" if row.get("code") else "if it is your table, add --remind"
@@ -106,29 +124,134 @@ def _reminders(path: Path) -> list[Letter]:
     return [Letter(slip.name, dict(slip.more).get("email", ""), credential=slip.credential) for slip in slips]
 
 
+def _site_of(letter: Letter) -> str:
+    """The site of a letter's link, like https://vote.example; "" for a reminder."""
+    return letter.link.partition("#")[0].rpartition("/v/")[0]
+
+
+def _gateway(options: argparse.Namespace, first: Letter) -> GatewayClient:
+    """The gateway that the options name, or else the links' site. ./data may hold any network, so it comes last."""
+    if not options.gateway and options.data_dir is None:
+        options.gateway, options.data_dir = _site_of(first) or options.site, Path("data")
+    return find_gateway(options)
+
+
+def _require_network(gateway: GatewayClient, id_: int, path: Path, named: set[str]) -> None:
+    """Raise CommandError if the file names another network than the gateway's. A file from the page names none."""
+    if not named:
+        return
+    mark = network_mark(bytes.fromhex(gateway.get(f"/log/{id_}/head")["genesisHash"][2:]))
+    if others := named - {mark}:
+        raise CommandError(
+            f"{path} is for the network {printable(min(others))}, but {gateway.url} serves {mark}. Nothing is sent: "
+            "name a gateway of the file's network with --gateway"
+        )
+
+
+def _listed(gateway: GatewayClient, path: str, items: str, total: str) -> Iterator[dict[str, Any]]:
+    """The items of all pages of a list. `items` and `total` name the fields of a page."""
+    at = 0
+    while (page := gateway.get(f"{path}?from={at}"))[items]:
+        yield from page[items]
+        at += len(page[items])
+        if at >= page[total]:
+            break
+
+
+def _credential(letter: Letter, uuid: str) -> str:
+    """The public credential of a letter's slip; "" if its link holds no code."""
+    if not letter.link:
+        return letter.credential
+    try:
+        return point_text(public_credential(uuid, read_code(letter.link.partition("#")[2])))
+    except ValueError:
+        return ""
+
+
+def _on_the_roll(
+    gateway: GatewayClient, election: dict[str, Any], path: Path, letters: Sequence[Letter]
+) -> tuple[list[Letter], int]:
+    """The letters whose slips can vote, and the number of slips that were never on the roll. Names all it leaves out.
+
+    A credential depends on the network and the election. So if none is on the roll, this raises CommandError.
+    """
+    id_ = election["election_id"]
+    entries = _listed(gateway, f"/api/elections/{id_}/voters", "entries", "total") if election["roll"] else ()
+    roll = {entry["credential"]: entry["weight"] for entry in entries}  # the weight 0 revokes
+    weights = [roll.get(_credential(letter, election["uuid"])) for letter in letters]
+    if weights.count(None) == len(letters):
+        raise CommandError(
+            f"no slip of {path} is on the roll of election {id_} at {gateway.url}, so the file is for another election "
+            "or network. Nothing is sent: check ID and FILE, or name the right gateway with --gateway"
+        )
+    for letter, weight in zip(letters, weights, strict=True):
+        if weight is None:
+            _print_refusal(letter, "this slip is not on the roll, so it gets no mail. Check its line in the file")
+        elif not weight:
+            print(f"! {_named(letter)} has a void slip in this file, and gets no mail from it", flush=True)
+    return [letter for letter, weight in zip(letters, weights, strict=True) if weight], weights.count(None)
+
+
 def _not_voted(gateway: GatewayClient, id_: int, letters: Sequence[Letter]) -> list[Letter]:
-    """The reminders of those who are on the roll and have no ballot, by the gateway's word."""
+    """The reminders of those who have no ballot, by the gateway's word. Raises CommandError if ballots stay pending."""
+    results, end_s = f"/api/votes/results?election_id={id_}", time.monotonic() + PENDING_WAIT_S
+    if pending := gateway.get(results)["pending"]:
+        print(f"! Warning: ballots are pending ({pending:,}). Waiting up to {PENDING_WAIT_S:.0f} s …", flush=True)
+    while pending and time.monotonic() < end_s:
+        time.sleep(POLL_INTERVAL_S)
+        pending = gateway.get(results)["pending"]
+    if pending:
+        raise CommandError(
+            f"ballots are still pending ({pending:,}), so their voters would be told that they have not voted. Nothing "
+            "is sent: repeat the command once the network has counted them"
+        )
+    leaves = _listed(gateway, f"/log/{id_}/leaves", "leaves", "size")
+    voted = {point_text(bytes.fromhex(one["leaf"][2:])[_VOTER]) for one in leaves}
+    return [letter for letter in letters if letter.credential not in voted]
 
-    def listed(path: str, items: str, total: str) -> Iterator[dict[str, Any]]:
-        at = 0
-        while (page := gateway.get(f"{path}?from={at}"))[items]:
-            yield from page[items]
-            if (at := at + len(page[items])) >= page[total]:
-                break
 
-    weights = {one["credential"]: one["weight"] for one in listed(f"/api/elections/{id_}/voters", "entries", "total")}
-    if not any(letter.credential in weights for letter in letters):
-        raise CommandError(f"no slip of this table is on the roll of election {id_}. Check ID and FILE")
-    for one in listed(f"/log/{id_}/leaves", "leaves", "size"):
-        weights.pop(point_text(bytes.fromhex(one["leaf"][2:])[_VOTER]), None)
-    return [letter for letter in letters if weights.get(letter.credential)]
+def _with_address(letters: Sequence[Letter]) -> Iterator[Letter]:
+    for letter in letters:
+        if letter.email:
+            yield letter
+        else:
+            print(f"! {_named(letter)} has no address, and gets no mail")
+
+
+def _warnings(letters: Sequence[Letter]) -> Iterator[str]:
+    invitations = [letter for letter in letters if letter.link]
+    for site in dict.fromkeys(map(_site_of, invitations)):
+        if reach := _limited_reach(site):
+            yield f"the links lead to {site}, which opens only {reach}. Voters elsewhere cannot use them"
+    addresses = Counter(address for letter in invitations for address in addresses_in([letter.email]))
+    for address, codes in addresses.items():
+        if codes > 1:
+            yield f"{address} gets {codes:,} codes. Its reader can vote with each"
+
+
+def _limited_reach(site: str) -> str:
+    """The only place where a site can be opened, in words; "" if its address does not show a limit."""
+    with as_command_error(ValueError, prefix=f"the links' site {printable(site)} is no address: "):
+        host = urlsplit(site).hostname or ""
+    address = ipaddress.ip_address(host) if is_address(host) else None
+    if host.rpartition(".")[2] == LOCAL or (address and (address.is_loopback or address.is_unspecified)):
+        return "on this computer"
+    return "in its local network" if address and not address.is_global else ""
+
+
+# --- sending -----------------------------------------------------------------------------------------------------
+
+
+def _named(letter: Letter) -> str:
+    return printable(letter.name) or "A voter without a name"
 
 
 def _print_refusal(letter: Letter, reason: object) -> None:
     print(printable(f"✗ {letter.name} <{letter.email}>: {reason}"), flush=True)
 
 
-def _show(letters: Sequence[Letter], compose: Compose) -> int:
+def _show(letters: Sequence[Letter], compose: Compose) -> bool:
+    """Print the first message. Returns whether all addresses are well-formed."""
     good = []
     for letter in letters:
         try:
@@ -140,21 +263,41 @@ def _show(letters: Sequence[Letter], compose: Compose) -> int:
         head = [f"{name}: {message[name]}" for name in ("From", "To", "Subject")]
         print("\n".join([*head, "", *message.get_content().splitlines(), ""]))
     print(f"Nothing was sent. There are messages for {len(good):,} voters.")
-    return int(len(good) < len(letters))
+    return len(good) == len(letters)
 
 
-def _send(server: MailServer, letters: Sequence[Letter], compose: Compose, notes: Path) -> int:
-    sent = 0
-    with appending(notes) as note, progress("messages") as update_bar:
-        before = set(notes.read_bytes().split())
-        due = [letter for letter in letters if letter.mark.encode() not in before]
+def _due(letters: Sequence[Letter], notes: Path) -> list[Letter]:
+    """The letters that are not sent yet. Those that were put off come last, so that they cannot hold up the others."""
+    places = {note: place for place, note in enumerate(notes.read_text("ascii", "replace").split())}
+    unsent = [letter for letter in letters if letter.mark not in places]
+    return sorted(unsent, key=lambda letter: places.get(_PUT_OFF + letter.mark, -1))
+
+
+def _send(server: MailServer, letters: Sequence[Letter], compose: Compose, notes: Path) -> bool:
+    """Send the letters that `notes` does not list as sent. Returns whether none is left."""
+    sent = refused = put_off_in_a_row = 0
+    with appending(notes) as append, progress("messages") as update_bar:
+
+        def note(text: str) -> None:
+            append(f"\n{text}\n".encode())  # on a line of its own, even after one that a power cut has torn
+
+        due = _due(letters, notes)
         for done, letter in enumerate(due):
+            if put_off_in_a_row == PUT_OFF_IN_A_ROW_MAX:
+                print(f"Stopped: the mail server has put off {put_off_in_a_row} messages in a row.")
+                break
             update_bar(completed=done, total=len(due))
             if done % REPORT_EVERY == 0:
                 print(f"Sending message {done + 1:,} of {len(due):,} …", flush=True)
             try:
                 refusal = server.send(compose(letter))
-            except OSError as error:  # first, since a bad certificate is a ValueError too
+                put_off_in_a_row = 0
+            except TryLater as reply:
+                note(_PUT_OFF + letter.mark)
+                print(printable(f"! {letter.name} <{letter.email}> is left for the next run: {reply}"), flush=True)
+                put_off_in_a_row += 1
+                continue
+            except OSError as error:  # before ValueError, since a bad certificate is that too
                 raise CommandError(
                     f"the mail server failed after {sent:,} of {len(due):,} messages ({printable(describe(error))}). "
                     "Check --smtp, --from and the password, and repeat the command: it goes on where it was"
@@ -163,13 +306,17 @@ def _send(server: MailServer, letters: Sequence[Letter], compose: Compose, notes
                 refusal = str(error)
             if refusal:
                 _print_refusal(letter, refusal)
+                refused += 1
             else:
-                note(f"\n{letter.mark}\n".encode())  # on a line of its own, even after one that a power cut has torn
+                note(letter.mark)
                 sent += 1
-    refused = len(due) - sent
-    print(f"{'✗' if refused else '✓'} {sent:,} sent, {refused:,} refused, {len(letters) - len(due):,} sent before")
+    left = len(due) - sent - refused
+    counts = f"{sent:,} sent, {refused:,} refused, {len(letters) - len(due):,} sent before"
+    print(f"{'✗' if refused or left else '✓'} {counts}{f', {left:,} left for later' if left else ''}")
     if refused:
         print("  Correct the addresses in the file, and repeat the command: it sends only what is missing.")
-    elif letters and not due:
+    if left:
+        print("  The mail server cannot take all now. Try later: the same command sends only what is missing.")
+    if letters and not due:
         print(f"  To send them once more, delete {notes}.")
-    return int(refused > 0)
+    return sent == len(due)

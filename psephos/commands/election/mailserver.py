@@ -15,7 +15,12 @@ VARIABLE = "PSEPHOS_SMTP_PASSWORD"
 TIMEOUT_S = 120
 MESSAGES_PER_CONNECTION = 20  # many servers hang up after some dozens
 _PORTS = {"smtps": 465, "smtp": 587}
-_CLOSING, _NOT_ADMITTED = 421, 530  # these replies are about the session, not about an address
+_NOT_ADMITTED = 530  # this reply is about the session, not about an address
+_TEMPORARY = range(400, 500)
+
+
+class TryLater(Exception):
+    """The server cannot take a message now, but may later. The exception's text is the server's reply."""
 
 
 class MailServer:
@@ -64,19 +69,17 @@ class MailServer:
     def send(self, message: EmailMessage) -> str | None:
         """Send a message with one recipient. Returns why the server refuses it, or None.
 
-        Raises OSError if no message can be sent.
+        Raises TryLater, or OSError if no message can be sent.
         """
-        smtp = self._smtp if self._smtp and self._messages % MESSAGES_PER_CONNECTION else self._connect()
-        self._messages += 1
         try:
-            smtp.send_message(message)
-        except smtplib.SMTPNotSupportedError:
-            return "the server takes only addresses in ASCII"
-        except smtplib.SMTPRecipientsRefused as error:
-            return _refusal(*next(iter(error.recipients.values())))
-        except smtplib.SMTPDataError as error:
-            return _refusal(error.smtp_code, error.smtp_error)
-        return None
+            smtp = self._smtp if self._smtp and self._messages % MESSAGES_PER_CONNECTION else self._connect()
+            self._messages += 1
+            return _refusal_of(smtp, message)
+        except smtplib.SMTPResponseException as error:
+            if error.smtp_code not in _TEMPORARY:
+                raise
+            self.close()  # the server may have ended the session, or never have begun it
+            raise TryLater(_reply(error.smtp_code, error.smtp_error)) from None
 
     def close(self) -> None:
         """End the connection, if there is one."""
@@ -87,8 +90,23 @@ class MailServer:
             self._smtp = None
 
 
-def _refusal(code: int, text: bytes | str) -> str:
-    reply = f"{code} {text if isinstance(text, str) else text.decode(errors='replace')}"
-    if code in (_CLOSING, _NOT_ADMITTED):
-        raise smtplib.SMTPException(reply)
-    return reply
+def _refusal_of(smtp: smtplib.SMTP, message: EmailMessage) -> str | None:
+    """Send a message. Returns a refusal that is for good and only of this message, and raises any other."""
+    text: bytes | str
+    try:
+        smtp.send_message(message)
+    except smtplib.SMTPNotSupportedError:
+        return "the server takes only addresses in ASCII"
+    except smtplib.SMTPRecipientsRefused as error:
+        code, text = next(iter(error.recipients.values()))
+    except smtplib.SMTPDataError as error:
+        code, text = error.smtp_code, error.smtp_error
+    else:
+        return None
+    if code in _TEMPORARY or code == _NOT_ADMITTED:
+        raise smtplib.SMTPResponseException(code, text)
+    return _reply(code, text)
+
+
+def _reply(code: int, text: bytes | str) -> str:
+    return f"{code} {text if isinstance(text, str) else text.decode(errors='replace')}"
