@@ -247,14 +247,24 @@ class Credential(Answer):
     ]
 
 
-class ElectionChange(BlockPlace, Degradation):
+class RepeatedCreation(Answer):
+    """Tells a request that creates an election from an earlier, equal one."""
+
+    repeated: NotRequired[
+        Annotated[
+            Literal[True], Field(description="an earlier request has created this election, or waits to be final")
+        ]
+    ]
+
+
+class ElectionChange(BlockPlace, RepeatedCreation, Degradation):
     """The status of a call that creates or changes an election."""
 
     status: Annotated[Literal["confirmed", "pending"], Field(examples=["confirmed"])]
     election_id: ElectionIdOut
 
 
-class ChangedElection(ElectionAnswer, BlockPlace, Degradation):
+class ChangedElection(ElectionAnswer, BlockPlace, RepeatedCreation, Degradation):
     """An election after a change that is final."""
 
     status: Annotated[Literal["confirmed"], Field(examples=["confirmed"])]

@@ -443,7 +443,7 @@ class QuestionBody(_Asked):
         ge=0,
         le=OPTIONS_MAX - 1,
         description="the number of an option, from 0, that is never elected and that each winner must beat; not for "
-        "a motion, `stv` or `star`",
+        "a motion, `stv` or `star`, nor with `unranked` set to `ignored`",
     )
     random_order: bool = Field(False, description="whether pages shuffle the options for each voter")
 

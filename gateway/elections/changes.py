@@ -47,7 +47,10 @@ _ENDED = {"close": (ElectionState.DELIVERING, ElectionState.CLOSED), "cancel": (
 async def create(
     gateway: Gateway, body: ElectionBody, wait_s: float, caller: ApiKeyConfig | None = None
 ) -> tuple[answers.ElectionChanged, bool]:
-    """Create an election. Returns the answer, and False if the same election existed already. Raises Problem."""
+    """Create an election. Returns the answer, and False if the same election existed already. Raises Problem.
+
+    The answer says `repeated` if an earlier request has made the same election, even if that is not final yet.
+    """
     elections, id_ = gateway.elections, body.election_id
     if elections.rules.version < NEWEST:
         with contextlib.suppress(NoValidator):
@@ -62,12 +65,32 @@ async def create(
             raise not_valid("closes_at", body.closes_at, "a time in the future")
         if (version := await gateway.chain.rules_version()) > NEWEST:
             raise Unavailable("no-validator", f"This gateway could not serve a new election: {UnknownRules(version)}.")
-    entry = await _send(gateway, create_call(id_, definition), wait_s)
+    call = create_call(id_, definition)
+    earlier = gateway.outbox.find(call)
+    is_repeat = elections.known(id_) is not None or (earlier is not None and earlier.refusal is None)
+    if not is_repeat:
+        require_sound(definition)
+    entry = await _send(gateway, call, wait_s)
     if entry.refusal is None:
-        return await _changed(gateway, id_, entry), entry.outcome != "repeated"
+        return await _changed(gateway, id_, entry, is_repeat=is_repeat), entry.outcome != "repeated"
     if entry.refusal.name == "ElectionExists":
         return await _existing(gateway, body, definition, caller), False
     raise refused(entry.refusal, election_id=show_election_id(id_))
+
+
+def require_sound(definition: Definition) -> None:
+    """Refuse settings that are sound alone, and elect the wrong option together. Raises Invalid.
+
+    Only new elections are held to this. The chain accepts these settings, and release 1.1.0 has created such elections.
+    """
+    for number, question in enumerate(definition.questions):
+        if question.unranked == "ignored" and question.none_of_the_above is not None:
+            raise Invalid(
+                "not-valid",
+                f"The body is not valid: questions[{number}].unranked: 'ignored', expected 'last', since the question "
+                'has none_of_the_above. Ballots that leave out "none of the above" would not count against it, so a '
+                "single ballot could drop the option that all others rank first.",
+            )
 
 
 async def _existing(
@@ -87,7 +110,7 @@ async def _existing(
     is_ours = Flag.BY_GATEWAY in election.stored.flags or election.stored.creator == gateway.address
     if is_ours and wanted.kinds == found.kinds and _comparable(replace(wanted, **defaults)) == _comparable(found):
         if found.key_check in (bytes(32), wanted.key_check):
-            return _confirmed(gateway, election, {})
+            return _confirmed(gateway, election, {}, is_repeat=True)
         if not gateway.elections.key_fits(election):
             raise key_mismatch()
     raise election_exists(body.election_id, election_view(gateway, election))
@@ -217,23 +240,38 @@ def _refusal(gateway: Gateway, election: ProvenElection, refusal: Refusal, **ext
     return refused(refusal, election_id=show_election_id(election.id), state=state, **extra)
 
 
-async def _changed(gateway: Gateway, id_: int, entry: Entry[CallRecord]) -> answers.ElectionChanged:
+async def _changed(
+    gateway: Gateway, id_: int, entry: Entry[CallRecord], *, is_repeat: bool = False
+) -> answers.ElectionChanged:
     """The answer to a call that was not refused. It shows the election if the call is final."""
     location = entry.proven
     place: answers.BlockPlace = {} if location is None or entry.outcome == "repeated" else location_view(location)
     with contextlib.suppress(NoValidator):  # the change is final all the same
         if location is not None and (election := await gateway.elections.get(id_, fresh=True)) is not None:
-            return _confirmed(gateway, election, place)
+            return _confirmed(gateway, election, place, is_repeat=is_repeat)
     change: answers.ElectionChange = {
         "status": "pending" if location is None else "confirmed",
         "election_id": show_election_id(id_),
         **place,
+        **_repetition(is_repeat),
         **gateway.level_fields(),
     }
     return change
 
 
-def _confirmed(gateway: Gateway, election: ProvenElection, place: answers.BlockPlace) -> answers.ChangedElection:
+def _confirmed(
+    gateway: Gateway, election: ProvenElection, place: answers.BlockPlace, *, is_repeat: bool = False
+) -> answers.ChangedElection:
     """The answer to a change that is final. `place` is empty if an earlier call has made it. Raises NoValidator."""
     gateway.pool.require()
-    return {"status": "confirmed", **place, **gateway.level_fields(), **election_view(gateway, election)}
+    return {
+        "status": "confirmed",
+        **place,
+        **_repetition(is_repeat),
+        **gateway.level_fields(),
+        **election_view(gateway, election),
+    }
+
+
+def _repetition(is_repeat: bool) -> answers.RepeatedCreation:
+    return {"repeated": True} if is_repeat else {}

@@ -174,6 +174,12 @@ function readQuestion(boxes) {
   )
   for (const box of [seats, max]) box.setCustomValidity(box.valueAsNumber > names.length ? tooMany : '')
   min.setCustomValidity(min.valueAsNumber > max.valueAsNumber ? 'This is more than voters may choose at most.' : '')
+  unranked.setCustomValidity(
+    unranked.value === 'ignored' && given.none_of_the_above !== undefined
+      ? 'With “none of the above”, options without a rank must come last. Otherwise ballots that leave it out do ' +
+          'not count against it, and a single ballot could drop the option that all others rank first.'
+      : '',
+  )
   const number = (/** @type {HTMLInputElement} */ box) => (box.disabled ? 1 : box.valueAsNumber)
   return {
     title: title.value.trim(),

@@ -19,12 +19,12 @@ import {
   tell,
 } from '../lib/dom.js'
 import { questionEditor } from '../lib/editor.js'
-import { isShuffled, paperOf } from '../lib/paper.js'
+import { isShuffled, paperOf, pathOf } from '../lib/paper.js'
 import { decidedBy, questionBox } from '../lib/questions.js'
 import { keepTable } from '../lib/roll.js'
 import { handOut, listSlips, makeSlips, patiently, reachWarning, sent } from '../lib/slips.js'
 import { ENGLISH, reader, whoCanRead } from '../lib/texts.js'
-import { voterBox } from '../lib/voterbox.js'
+import { listWarnings, voterBox } from '../lib/voterbox.js'
 import { WEIGHT_MAX } from '../lib/voterlist.js'
 
 const QUESTIONS_MAX = 32
@@ -36,6 +36,7 @@ const MADE_PUBLIC =
 const TRIES = 30
 const WEEK_MS = 7 * 24 * 3600 * 1000
 const DRAFT = 'psephos-election-draft'
+const ATTEMPT = 'psephos-election-attempt' // the request that this tab has sent, until it is final
 /** The boxes that a draft keeps. The voters' names are not among them. */
 const DRAFTED = [
   ...'title description secret sealed revote opens closes least codes quorum contact'.split(' '),
@@ -242,6 +243,7 @@ function review() {
       ['Voting again', one.revote ? 'yes: the last ballot counts' : 'no: the first ballot counts'],
       ['Who can read a vote', readers()],
     ]),
+    all.length > 0 && listWarnings(listed().warnings),
     warnings.map((words) => words && h('p', { class: 'notice warn' }, h('span', {}, words))),
     h('h3', {}, 'This is what voters see'),
     prose(one.description),
@@ -259,13 +261,50 @@ function review() {
   byId('review').querySelector('h2')?.focus()
 }
 
-/** Create the election, and return its id, which is the next free number. */
+/** Whether an election has this id. Throws Refusal. @param {number} id */
+async function isTaken(id) {
+  try {
+    await patiently(() => ask(pathOf(id)))
+    return true
+  } catch (error) {
+    if (error instanceof Refusal && error.status === 404) return false
+    throw error
+  }
+}
+
+/**
+ * Send a request for the first time. Returns false if its id belongs to an earlier request. Throws Refusal.
+ * Only this first answer can tell: to a retry, the gateway says "repeated" also of this tab's own election.
+ * @param {{ election_id: number }} body
+ */
+async function begin(body) {
+  if (await isTaken(body.election_id)) return false
+  sessionStorage.setItem(ATTEMPT, JSON.stringify(body))
+  try {
+    if (!(await ask('/api/elections', { body, wait: 0 })).repeated) return true
+  } catch (error) {
+    if (error instanceof Refusal && error.isPassing) return true // it may have arrived
+    sessionStorage.removeItem(ATTEMPT)
+    throw error
+  }
+  sessionStorage.removeItem(ATTEMPT)
+  return false
+}
+
+/** Create the election, and return its id, which is the next free number. It is never that of an equal election. */
 async function create() {
-  const { total } = await ask('/api/elections?limit=1')
-  for (let id = total + 1; id <= total + TRIES; id++) {
+  const election = wanted(),
+    attempt = sessionStorage.getItem(ATTEMPT),
+    bodyOf = (/** @type {number} */ id) => ({ election_id: id, ...election }),
+    isRetry = (/** @type {number} */ id) => attempt === JSON.stringify(bodyOf(id))
+  const tried = JSON.parse(attempt ?? '{}').election_id,
+    first = isRetry(tried) ? tried : (await ask('/api/elections?limit=1')).total + 1
+  for (let id = first; id < first + TRIES; id++) {
     try {
-      await sent('/api/elections', { election_id: id, ...wanted() })
-      return id
+      if (!isRetry(id) && !(await begin(bodyOf(id)))) continue
+      const made = await sent('/api/elections', bodyOf(id))
+      sessionStorage.removeItem(ATTEMPT)
+      if (!made.roll?.voters) return id // else the first answer was lost, and somebody else was faster
     } catch (error) {
       if (!(error instanceof Refusal) || error.code !== 'election-exists') throw error
     }
