@@ -1,10 +1,14 @@
 """Tests what statutes ask of a winner, from the form to the minutes, in a real browser."""
 
+import re
+from typing import Any
+
 import pytest
-from playwright.sync_api import expect
+from playwright.sync_api import Route, expect
 
 from tests.support.browser import OpenPage
-from tests.support.election_pages import SLOW_MS, api_of, cast_by_http, fill_question, links_of, page_of
+from tests.support.election_pages import SLOW_MS, api_of, cast_by_http, downloaded, fill_question, links_of, page_of
+from tests.support.organiser import Organiser, in_process
 from tests.support.processes import Cluster
 
 pytestmark = pytest.mark.pages
@@ -22,6 +26,11 @@ def test_the_minutes_show_who_lacks_a_majority(network: Cluster, open_page: Open
     item.get_by_label("What decides").select_option("schulze")
     item.get_by_label("None of the above").select_option("1")
     item.get_by_label("Ratio that no. 1").fill("3/1")
+    unranked = item.get_by_label("Options without a rank")
+    unranked.select_option("ignored")
+    expect(unranked).to_have_js_property("validity.valid", False)
+    assert "a single ballot could drop" in unranked.evaluate("(box) => box.validationMessage")
+    unranked.select_option("last")
     page.get_by_label("Codes", exact=True).fill("3")
     page.get_by_label("Secret", exact=True).uncheck()
     page.get_by_role("button", name="Review").click()
@@ -39,3 +48,69 @@ def test_the_minutes_show_who_lacks_a_majority(network: Cluster, open_page: Open
         expect(sheet.locator("#sheet")).to_contain_text(words)
     sheet.get_by_role("button", name="Count all ballots here").click()
     expect(sheet.get_by_text("This is the reported result")).to_be_visible()
+
+
+def held(network: Cluster, id_: int, questions: list[Any], ballots: list[list[Any]], **fields: Any) -> Organiser:
+    """A closed election with a roll of nine, of whom the first have cast these ballots."""
+    one = Organiser(network, id_)
+    body = {"election_id": id_, "title": "Meeting", "kinds": "open", "roll": True, "questions": questions, **fields}
+    one.post("/api/elections", **body).raise_for_status()
+    one.post(f"{one.path}/roll", add=[{"voter_id": str(number)} for number in range(9)]).raise_for_status()
+    for number, answers in enumerate(ballots):
+        one.vote(voter_id=str(number), answers=answers).raise_for_status()
+    one.final()
+    return one
+
+
+def test_both_sheets_show_the_empty_ballots_that_count_against_a_majority(
+    network: Cluster, open_page: OpenPage
+) -> None:
+    chair = {"title": "Chair", "options": ["Ann", "Bo"], "min": 0}
+    questions = [chair | {"majority_to_win": "simple"}, chair | {"majority": "simple"}]
+    one = held(network, 9_101, questions, [[["Ann"]] * 2] * 4 + [[["Bo"]] * 2] + [[[]] * 2] * 3)
+    sheet = open_page(f"{network.gateway_url}/elections/{one.id}")
+    expect(sheet.locator(".outcome")).to_contain_text(["Nobody is elected", "has not passed"])
+    expect(sheet.locator(".bars li")).to_have_text(
+        [re.compile(row) for row in ("Ann 4", "Bo 1", "Empty ballots 3")] * 2
+    )
+    record = downloaded(sheet, "Download the record", "link")
+    told = in_process(network, "election", "results", str(one.id))
+    verified = in_process(None, "election", "verify", str(record))
+    for text in (sheet.locator("#sheet").inner_text(), told, verified):
+        assert (text.count("more than half of all ballots"), text.count("not blank")) == (2, 0)
+    assert re.search(r"\(empty\) +3", told)
+    assert re.search(r"3 +\(empty\)", verified)
+
+
+def test_without_the_quorum_no_sheet_seats_anybody(network: Cluster, open_page: OpenPage) -> None:
+    asked = {"title": "Board", "options": ["Ann", "Bo", "Cy"], "seats": 3}
+    rules = [("rank", "schulze"), ("rank", "stv"), ("score", "star")]
+    questions = [asked, *(asked | {"type": type_, "method": method} for type_, method in rules)]
+    ranks = {"Ann": 1, "Bo": 2, "Cy": 3}
+    one = held(network, 9_102, questions, [[["Ann"], ranks, ranks, ranks]] * 2, quorum="1/2")
+    sheet = open_page(f"{network.gateway_url}/elections/{one.id}")
+    expect(sheet.locator(".outcome")).to_contain_text(["The quorum was not met"] * 4)
+    texts = [sheet.locator("#sheet").text_content() or "", downloaded(sheet, "Save the result").read_text()]
+    texts.append(in_process(network, "election", "results", str(one.id)))
+    texts.append(in_process(None, "election", "verify", str(downloaded(sheet, "Download the record", "link"))))
+    for text in texts:
+        assert not re.findall(
+            r"gets (?:a|the) seat|seat in round|(?<!nobody is )[Ee]lected|winner|(?:Ann|Cy) wins", text
+        )
+
+
+def test_the_sheet_warns_of_an_older_election_with_the_refused_pair(network: Cluster, open_page: OpenPage) -> None:
+    def as_of_release_1_1(route: Route) -> None:
+        shown = route.fetch().json()
+        route.fulfill(json=shown | {"definition": shown["definition"].replace('"last"', '"ignored"')})
+
+    asked = {"title": "Chair", "options": ["Ann", "None"], "type": "rank", "method": "schulze", "none_of_the_above": 1}
+    one = held(network, 9_103, [asked], [[{"Ann": 1, "None": 2}]])
+    sheet = open_page(f"{network.gateway_url}/elections/{one.id}")
+    expect(sheet.locator(".outcome")).to_have_text("Elected: Ann.")
+    expect(sheet.get_by_text("Warning")).to_have_count(0)
+    sheet.route(f"**{one.path}", as_of_release_1_1)
+    sheet.reload()
+    expect(sheet.get_by_text("Warning: ballots that give “None” no rank")).to_be_visible()
+    assert "Warning" in downloaded(sheet, "Save the result").read_text()
+    sheet.unroute_all(behavior="ignoreErrors")

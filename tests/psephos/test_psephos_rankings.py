@@ -68,3 +68,12 @@ def test_a_stopped_node_counts_and_exports_rankings(tmp_path: Path, capsysbinary
     assert main(["export", "--data-dir", str(tmp_path)]) == 0
     cast = [one for one in map(json.loads, capsysbinary.readouterr().out.splitlines()) if one["type"] == "ballot"]
     assert [(one["choice"], one["answers"]) for one in cast[2:4]] == [(None, [{"Cy": 1}] * 3), (None, None)]
+
+
+async def test_the_record_of_an_older_election_with_the_refused_pair_is_valid_and_warns(tmp_path: Path) -> None:
+    meeting = Meeting().create("open", (1,), questions=(SCHULZE._replace(unranked="ignored", none_of_the_above=2),))
+    meeting.finish()
+    (tmp_path / "record").write_bytes(await meeting.record())
+    code, said = run_helper(verification, tmp_path / "record")
+    assert code == 0
+    assert "Warning: ballots that give 'Cy' no rank do not count against it" in said

@@ -216,16 +216,28 @@ export function questionBox(text, question, at, isTitled) {
   return { element, read }
 }
 
-/** @param {string} majority */
-const shareInWords = (majority) =>
-  `${majority === 'simple' ? 'more than half' : `at least ${majority}`} of the votes that are not blank`
+/** The share that a question needs, and of what. @param {string} majority @param {Question} question */
+function shareInWords(majority, { min, blank }) {
+  const base = min === 0 && !blank ? 'all ballots, including the empty ones' : 'the votes that are not blank'
+  return `${majority === 'simple' ? 'more than half' : `at least ${majority}`} of ${base}`
+}
+
+/** A warning if a question's settings can elect the wrong option, or "". Gateways now refuse these settings.
+ * @param {Question} question */
+export function warningOf({ options, unranked, none_of_the_above: nobody }) {
+  if (unranked !== 'ignored' || nobody === undefined) return ''
+  return (
+    `Warning: ballots that give “${options[nobody].name}” no rank do not count against it. So a few ballots can drop ` +
+    'an option that most voters prefer. Check the pairs before you use this result.'
+  )
+}
 
 /** What decides a question, in words for the organiser and the minutes. @param {Question} question */
 export function decidedBy(question) {
   const { options, majority_to_win: needed, none_of_the_above: nobody } = question
   return [
     methodInWords(question),
-    needed && `A winner needs ${shareInWords(needed)}.`,
+    needed && `A winner needs ${shareInWords(needed, question)}.`,
     nobody !== undefined && `A winner must beat “${options[nobody].name}”, which is never elected.`,
     ...options.map(({ name, ratio }) => ratio && `“${name}” must beat it by at least ${ratio.replace('/', ' to ')}.`),
   ]
@@ -234,7 +246,8 @@ export function decidedBy(question) {
 }
 
 /** @param {Question} question */
-function methodInWords({ method, unranked, majority, seats, options, max }) {
+function methodInWords(question) {
+  const { method, unranked, majority, seats, options, max } = question
   const filled = seats === 1 ? 'one seat' : `${seats} seats`
   if (method === 'schulze')
     return (
@@ -244,6 +257,6 @@ function methodInWords({ method, unranked, majority, seats, options, max }) {
   if (method === 'stv') return `Ranked, for ${filled}, by the single transferable vote (STV, Scottish rules).`
   if (method === 'star')
     return `Scored from 0 to ${max}, for ${filled}, by STAR: for each seat, a run-off between the two highest scores.`
-  if (majority) return `“${options[0].name}” needs ${shareInWords(majority)}.`
+  if (majority) return `“${options[0].name}” needs ${shareInWords(majority, question)}.`
   return `${seats === 1 ? 'The option' : `The ${seats} options`} with the most votes ${seats === 1 ? 'wins' : 'win'}.`
 }

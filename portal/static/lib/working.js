@@ -1,18 +1,23 @@
 // Shows how the result of one question came about: its counts as bars, Schulze's pairs, the rounds of STV, the run-offs
 // of STAR.
 
-import { count, h, s } from './dom.js'
+import { count, counted, h, s } from './dom.js'
 
 /** @import { Children } from './dom.js' */
 /** @import { Question } from './paper.js' */
 /** @typedef {import('./api.js').Got<'/api/votes/results'>['questions'][number]} QuestionResult */
 /** @typedef {(name: string) => string} MarkOf - Returns "elected", "tie" or "" for an option. */
 /**
+ * @typedef {{ isFinal: boolean, lacksQuorum: boolean, weight: number, hasSealed: boolean }} Standing - What holds for
+ * all questions of an election. `weight` has voted, and `hasSealed` says whether some of it is in sealed ballots.
+ */
+/**
  * @typedef {{ name: string, votes: number | null, share?: number | null, mark?: string, needs?: number }} Row - A line
  * of the sheet, or of its CSV file. `needs` is the majority that it needs, in percent.
  */
 /** @typedef {{ shown: Children[], rows: Row[] }} Working - `rows` has the same figures as `shown`, for the CSV file. */
 
+export const ABSTENTIONS = 'Abstentions (blank)'
 const LABELLED_MIN = 6 // percent of a bar's width: a narrower part has no room for its round's number
 
 /** Votes with up to five decimals. @param {number} votes */
@@ -168,8 +173,12 @@ function growingBar(totals, quota, most, isOut) {
   )
 }
 
-/** One round of STV in words. @param {NonNullable<QuestionResult['rounds']>[number]} round @param {number} quota */
-function roundInWords({ surplus_of: surplus, excluded, totals, elected, lot }, quota) {
+/** What is said of an option that a count puts first. @param {boolean} lacksQuorum */
+const success = (lacksQuorum) => (lacksQuorum ? 'is ahead' : 'gets a seat')
+
+/** One round of STV in words.
+ * @param {NonNullable<QuestionResult['rounds']>[number]} round @param {number} quota @param {boolean} lacksQuorum */
+function roundInWords({ surplus_of: surplus, excluded, totals, elected, lot }, quota, lacksQuorum) {
   const step =
     surplus !== null
       ? `The votes that ${surplus} has above the quota move on.`
@@ -182,15 +191,15 @@ function roundInWords({ surplus_of: surplus, excluded, totals, elected, lot }, q
     ...elected.map((name) =>
       totals[name] >= quota
         ? `${name} reaches the quota.`
-        : `${name} gets a seat, since no more options than seats are left.`,
+        : `${name} ${success(lacksQuorum)}, since no more options than seats are left.`,
     ),
   ]
     .filter(Boolean)
     .join(' ')
 }
 
-/** How each option fared under STV, the best first. @param {QuestionResult} result */
-function fatesOf({ results, winners, rounds = [] }) {
+/** How each option fared under STV, the best first. @param {QuestionResult} result @param {boolean} lacksQuorum */
+function fatesOf({ results, winners, rounds = [] }, lacksQuorum) {
   return results
     .map(({ name }) => {
       const totals = rounds.map((round) => round.totals[name]),
@@ -198,7 +207,7 @@ function fatesOf({ results, winners, rounds = [] }) {
       const won = rounds.findIndex((round) => round.elected.includes(name))
       const fate =
         won >= 0
-          ? `seat in round ${won + 1}`
+          ? `${lacksQuorum ? 'ahead' : 'seat'} in round ${won + 1}`
           : out >= 0
             ? `out in round ${out + 1}`
             : totals.some(Boolean)
@@ -224,10 +233,10 @@ function fatesOf({ results, winners, rounds = [] }) {
     .sort((a, b) => b.merit - a.merit || b.peak - a.peak)
 }
 
-/** @param {QuestionResult} result @param {MarkOf} markOf @returns {Working} */
-function stvWorking(result, markOf) {
+/** @param {QuestionResult} result @param {MarkOf} markOf @param {boolean} lacksQuorum @returns {Working} */
+function stvWorking(result, markOf, lacksQuorum) {
   const { title, quota = 0, rounds = [] } = result
-  const options = fatesOf(result)
+  const options = fatesOf(result, lacksQuorum)
   const most = 1.04 * Math.max(quota, ...options.map((one) => one.peak)),
     lost = 'No further choice, or rounded off'
   /** @type {[string, HTMLElement[]][]} */
@@ -237,14 +246,14 @@ function stvWorking(result, markOf) {
       out >= 0 && at >= out
         ? h('td', { class: 'soft' }, at === out ? 'out' : '–')
         : at === won
-          ? h('td', { class: 'won' }, exact(total), h('span', { class: 'unseen' }, ', gets a seat'))
+          ? h('td', { class: 'won' }, exact(total), h('span', { class: 'unseen' }, `, ${success(lacksQuorum)}`))
           : h('td', {}, exact(total)),
     ),
   ])
   return {
     shown: [
       note(
-        `The dashed line is the quota: ${count(quota)} ${quota === 1 ? 'vote wins' : 'votes win'} a seat. Each ` +
+        `The dashed line is the quota: a seat needs ${counted(quota, 'vote')}. Each ` +
           'bar begins with the first choices, and grows by the votes that move to it. ' +
           'Its parts are numbered by round.',
       ),
@@ -275,7 +284,7 @@ function stvWorking(result, markOf) {
       h(
         'ol',
         {},
-        rounds.map((round) => h('li', {}, roundInWords(round, quota))),
+        rounds.map((round) => h('li', {}, roundInWords(round, quota, lacksQuorum))),
       ),
       figures(
         `Rounds: ${title}`,
@@ -295,14 +304,15 @@ function stvWorking(result, markOf) {
   }
 }
 
-/** @param {QuestionResult} result @param {MarkOf} markOf @returns {Working} */
-function starWorking(result, markOf) {
+/** @param {QuestionResult} result @param {MarkOf} markOf @param {boolean} lacksQuorum @returns {Working} */
+function starWorking(result, markOf, lacksQuorum) {
   const scores = countsOf(result, markOf, true).map((row) => ({ ...row, share: null })),
     { runoffs = [] } = result
   const parts = runoffs.map(({ finalists, preferred, no_preference: neither, winner, lot }, at) => {
     const heading = runoffs.length > 1 ? `Run-off for seat ${at + 1}` : 'Run-off',
       [a, b] = finalists
-    if (finalists.length < 2) return { heading, rows: [], words: `Only ${winner} is left, and gets the seat.` }
+    if (finalists.length < 2)
+      return { heading, rows: [], words: `Only ${winner} is left, and ${success(lacksQuorum)}.` }
     const why =
       preferred[a] === preferred[b]
         ? 'The run-off is tied. Then the higher sum decides, then the number of top scores, then a lot: it goes to'
@@ -329,28 +339,36 @@ function starWorking(result, markOf) {
   }
 }
 
+/** The rows of a question that chooses, for the ballots that count for no option. Where each voter ticks at most one
+ * option, these rows and the options' add up to the weight that has voted.
+ * @param {Question} question @param {QuestionResult} result @param {Standing} standing @returns {Row[]} */
+export function rowsBesideOptions({ blank, min, max }, result, { weight, hasSealed }) {
+  const blanks = result.blank_count ?? 0,
+    rows = blank ? [{ name: ABSTENTIONS, votes: blanks }] : [],
+    rest = result.results.reduce((left, one) => left - (one.count ?? 0), weight - blanks)
+  if (max > 1 || !rest) return rows
+  const sealed = min ? 'Sealed ballots' : 'Empty or sealed ballots'
+  return [...rows, { name: hasSealed ? sealed : 'Empty ballots', votes: rest }]
+}
+
 /** The counts of a question, and the steps from them to its winners.
  * @param {Question} question
  * @param {QuestionResult} result
  * @param {MarkOf} markOf
- * @param {boolean} isFinal
+ * @param {Standing} standing
  * @returns {Working} */
-export function workingOf(
-  { type, blank, majority, majority_to_win: toWin, none_of_the_above: nobody },
-  result,
-  markOf,
-  isFinal,
-) {
-  const abstentions = { name: 'Abstentions (blank)', votes: result.blank_count ?? 0 }
+export function workingOf(question, result, markOf, standing) {
+  const { type, majority, majority_to_win: toWin, none_of_the_above: nobody } = question,
+    { isFinal, lacksQuorum } = standing
   if (type === 'choose') {
     const needed = majority ?? toWin,
       rows = countsOf(result, markOf, isFinal && !majority)
     if (needed) {
       const [above, below] = needed === 'simple' ? [1, 2] : needed.split('/').map(Number)
-      const standing = majority ? [rows[0]] : rows.filter((row) => row.name !== result.results[nobody ?? -1]?.name)
-      for (const row of standing) row.needs = (100 * above) / below
+      const running = majority ? [rows[0]] : rows.filter((row) => row.name !== result.results[nobody ?? -1]?.name)
+      for (const row of running) row.needs = (100 * above) / below
     }
-    if (blank) rows.push(abstentions)
+    rows.push(...rowsBesideOptions(question, result, standing))
     return {
       shown: [
         bars(rows),
@@ -360,7 +378,10 @@ export function workingOf(
     }
   }
   const own = countsOf(result, markOf, false),
-    left = [abstentions, { name: 'Invalid', votes: result.invalid_count ?? 0 }]
+    left = [
+      { name: ABSTENTIONS, votes: result.blank_count ?? 0 },
+      { name: 'Invalid', votes: result.invalid_count ?? 0 },
+    ]
   const method = result.order
     ? schulzeWorking
     : result.rounds?.length
@@ -368,7 +389,7 @@ export function workingOf(
       : result.runoffs?.length
         ? starWorking
         : null
-  const { shown, rows } = method?.(result, markOf) ?? {
+  const { shown, rows } = method?.(result, markOf, lacksQuorum) ?? {
     shown: [note(type === 'rank' ? 'First choices:' : 'Sums of the scores:'), bars(own)],
     rows: own,
   }

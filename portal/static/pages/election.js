@@ -21,13 +21,13 @@ import {
 } from '../lib/dom.js'
 import { follow, throttle } from '../lib/live.js'
 import { awaitsKey, isShuffled, paperOf, pathOf } from '../lib/paper.js'
-import { decidedBy } from '../lib/questions.js'
+import { decidedBy, warningOf } from '../lib/questions.js'
 import { ballotReader, sumsOf } from '../lib/recount.js'
 import { percentage, resultOf } from '../lib/result.js'
 import { differences, entriesOf, keptTable, weightsOf } from '../lib/roll.js'
 import { networkMark } from '../lib/slips.js'
 import { stateTag, turnoutOf } from '../lib/turnout.js'
-import { bars, workingOf } from '../lib/working.js'
+import { ABSTENTIONS, bars, workingOf } from '../lib/working.js'
 
 /** @import { Paper, Question } from '../lib/paper.js' */
 /** @typedef {import('../lib/api.js').Got<'/api/elections/1'>} Election */
@@ -139,11 +139,17 @@ function outcomeOf({ type, seats, majority }, { winners, tied, passed, unfilled,
     return passed
       ? 'The motion has passed.'
       : `The motion has not passed${lacksQuorum ? ': the quorum was not met' : ''}.`
+  if (lacksQuorum)
+    return [
+      'The quorum was not met, so no seat is filled.',
+      winners.length && `${type === 'choose' ? 'Most votes' : 'Ahead'}: ${winners.join(', ')}.`,
+      tied.length && `Tied: ${tied.join(', ')}.`,
+    ]
+      .filter(Boolean)
+      .join(' ')
   const tie = `Tie for ${counted(seats - winners.length, 'seat')}: ${tied.join(', ')}. The count does not decide it.`
   return [
-    lacksQuorum && 'The quorum was not met.',
-    winners.length &&
-      `${!lacksQuorum ? 'Elected' : type === 'choose' ? 'Most votes' : 'Ahead'}: ${winners.join(', ')}.`,
+    winners.length && `Elected: ${winners.join(', ')}.`,
     tied.length && tie,
     unfilled === seats && 'Nobody is elected.',
     unfilled && `${counted(unfilled, 'seat')} ${unfilled === 1 ? 'stays' : 'stay'} unfilled.`,
@@ -159,17 +165,18 @@ function outcomeOf({ type, seats, majority }, { winners, tied, passed, unfilled,
  * @param {number} at its place on the ballot
  * @param {QuestionResult} result
  * @param {boolean} isHidden
- * @param {boolean} isFinal
- * @param {boolean} lacksQuorum
+ * @param {import('../lib/working.js').Standing} standing
  */
-function questionPart(question, at, result, isHidden, isFinal, lacksQuorum) {
+function questionPart(question, at, result, isHidden, standing) {
+  const { isFinal, lacksQuorum } = standing,
+    warning = warningOf(question)
   const markOf = (/** @type {string} */ name) =>
     !isFinal ? '' : result.tied.includes(name) ? 'tie' : result.winners.includes(name) && !lacksQuorum ? 'elected' : ''
-  const names = [...question.options.map((one) => one.name), ...(question.blank ? ['Abstentions (blank)'] : [])],
+  const names = [...question.options.map((one) => one.name), ...(question.blank ? [ABSTENTIONS] : [])],
     isPlain = question.type !== 'choose' && !isHidden
   const { shown, rows } = isHidden
     ? { shown: [bars(names.map((name) => ({ name, votes: null })))], rows: [] }
-    : workingOf(question, result, markOf, isFinal)
+    : workingOf(question, result, markOf, standing)
   const outcome = isFinal ? outcomeOf(question, result, lacksQuorum) : '',
     said = outcome && h('p', { class: 'outcome' }, outcome)
   const file = (/** @type {string} */ format) =>
@@ -184,6 +191,7 @@ function questionPart(question, at, result, isHidden, isFinal, lacksQuorum) {
     h('h2', { dir: 'auto' }, question.title),
     prose(question.description),
     h('p', { class: 'soft small' }, decidedBy(question)),
+    warning && h('p', { class: 'notice warn small' }, h('span', {}, warning)),
     isPlain ? [said, ...shown.flat()].flat() : [...shown.flat(), said].flat(),
     isPlain &&
       h(
@@ -194,9 +202,10 @@ function questionPart(question, at, result, isHidden, isFinal, lacksQuorum) {
         question.type === 'rank' && [' or ', file('blt')],
       ),
   )
+  const told = `${outcome} ${warning}`.trim()
   return {
     element,
-    rows: rows.map((row) => [question.title, row.name, row.votes ?? '', row.share ?? '', row.mark ?? '', outcome]),
+    rows: rows.map((row) => [question.title, row.name, row.votes ?? '', row.share ?? '', row.mark ?? '', told]),
   }
 }
 
@@ -281,9 +290,14 @@ function showSheet(election, results, steps) {
   const now = JSON.stringify([about, facts, state, results.questions, steps])
   if (now === drawn) return
   drawn = now
-  const isFinal = !isHidden && state === 'closed' && (election.kinds !== 'secret' || results.verified)
+  const standing = {
+    isFinal: !isHidden && state === 'closed' && (election.kinds !== 'secret' || results.verified),
+    lacksQuorum: results.quorum_met === false,
+    weight: results.total_weight,
+    hasSealed: election.kinds !== 'secret' && results.sealed_count > 0,
+  }
   const parts = paper.definition.questions.map((question, at) =>
-    questionPart(question, at, results.questions[at], isHidden, isFinal, results.quorum_met === false),
+    questionPart(question, at, results.questions[at], isHidden, standing),
   )
   show(
     'sheet',

@@ -13,7 +13,7 @@ from chain.election.result import METHODS
 from psephos.commands.election.codes import proven_roll, read_election_id, require_equal
 from psephos.commands.election.times import WHEN, date_text, parse_time
 from psephos.commands.election.votertable import read_table
-from psephos.commands.election.working import seat_lines, working_lines
+from psephos.commands.election.working import rows_beside_options, rule_lines, seat_lines, working_lines
 from psephos.helpers.follow import add_source_options
 from psephos.helpers.gatewayclient import GatewayClient, GatewayFault, add_gateway_options, find_gateway
 from psephos.helpers.options import add_data_dir
@@ -174,29 +174,38 @@ def _sheet(election: Answer, result: Answer) -> Iterator[str]:
     else:
         if result["preliminary"]:
             yield "PRELIMINARY: more ballots may come."
-        for number, question in enumerate(result["questions"], 1):
+        for number, (asked, question) in enumerate(zip(election["questions"], result["questions"], strict=True), 1):
             yield ""
             yield f"{number}. {question['title']}"
-            yield from _counts(question, "ahead, without a quorum" if result["quorum_met"] is False else "winner")
+            has_sealed = election["kinds"] != "secret" and result["sealed_count"] > 0
+            beside = rows_beside_options(asked, question, result["total_weight"], has_sealed=has_sealed)
+            lines = (*_counts(question, beside, lacks_quorum=result["quorum_met"] is False), *rule_lines(asked))
+            yield from (f"   {line}" for line in lines)
     if result.get("disputed"):
         yield "DISPUTED: the trustees' proofs fail the gateway's check. Run `psephos election verify` on the record."
     elif not result["verified"] and result.get("counted") is not False:
         yield "The gateway could not verify these numbers at the newest block: ask again later."
 
 
-def _counts(question: Answer, winner: str) -> Iterator[str]:
-    marks = dict.fromkeys(question["winners"], winner) | dict.fromkeys(question["tied"], "TIED")
-    width = max(len("(blank)"), *(len(option["name"]) for option in question["results"]))
+def _counts(question: Answer, beside: dict[str, int], *, lacks_quorum: bool) -> Iterator[str]:
+    """The counts of a question and its outcome. `beside` has the rows below those of the options."""
     if question["blank_count"] is None:
-        yield "   Not counted: the gateway cannot read the ballots now."
+        yield "Not counted: the gateway cannot read the ballots now."
         return
+    marks = dict.fromkeys(question["winners"], "ahead, without a quorum" if lacks_quorum else "winner")
+    marks |= dict.fromkeys(question["tied"], "TIED")
+    width = max(map(len, [*beside, *(option["name"] for option in question["results"])]))
     for option in question["results"]:
         numbers = f"{option['count']:>14,}  {option['percentage']:6.2f} %"
-        yield f"   {option['name']:<{width}}{numbers}  {marks.get(option['name'], '')}".rstrip()
-    if question["blank_count"]:
-        yield f"   {'(blank)':<{width}}{question['blank_count']:>14,}"
-    yield from (f"   {line}" for line in (*working_lines(question), *seat_lines(question)))
-    if question["tied"]:
-        yield f"   A tie for the remaining seats: {', '.join(question['tied'])}"
+        yield f"{option['name']:<{width}}{numbers}  {marks.get(option['name'], '')}".rstrip()
+    for label, weight in beside.items():
+        yield f"{label:<{width}}{weight:>14,}"
+    yield from working_lines(question, lacks_quorum=lacks_quorum)
     if question["passed"] is not None:
-        yield f"   The motion {'is passed' if question['passed'] else 'is NOT passed'}"
+        yield f"The motion {'is passed' if question['passed'] else 'is NOT passed'}"
+    elif lacks_quorum:
+        yield "Without the quorum, no seat is filled."
+    else:
+        yield from seat_lines(question)
+        if question["tied"]:
+            yield f"A tie for the remaining seats: {', '.join(question['tied'])}"

@@ -17,7 +17,8 @@ from typing import Any
 from rich.text import Text
 
 from chain.contracts.elections.storage import Flag
-from chain.election.definition import Definition
+from chain.election.definition import Definition, question_document
+from chain.election.question import Question
 from chain.election.result import QuestionResult, Result, result_of
 from chain.election.state import ElectionState
 from chain.errors import CommandError, as_command_error
@@ -30,7 +31,7 @@ from chain.secret.group import multiply_base
 from cluster.console import make_console
 from light.checking.record_check import CheckedRecord, check_record
 from light.following.overrides import load_overrides
-from psephos.commands.election.working import seat_lines, working_lines
+from psephos.commands.election.working import rows_beside_options, rule_lines, seat_lines, working_lines
 from psephos.helpers.output import add_json, printable
 from psephos.helpers.progress import progress
 from psephos.helpers.trust import add_trust_options, trusted_domain
@@ -41,10 +42,15 @@ _VERDICTS = {VALID: "valid", FALSE: "false", UNPROVEN: "unproven"}
 
 @dataclass(slots=True)
 class _Report:
-    """The findings of a check, in sentences. `missing` is what is not shown, and `notes` what no check can show."""
+    """The findings of a check, in sentences. `missing` is what is not shown, and `notes` what no check can show.
+
+    `asked` are the questions whose `result` it is. `has_sealed` says whether some of the ballots are sealed.
+    """
 
     about: dict[str, Any] = field(default_factory=dict)
     result: Result | None = None
+    asked: tuple[Question, ...] = ()
+    has_sealed: bool = False
     shown: list[str] = field(default_factory=list)
     missing: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
@@ -158,7 +164,7 @@ def _report_record(checked: CheckedRecord, tracker: str | None, *, is_trusted: b
     result, when = checked.result, _date(header.timestamp)
     if result.quorum_met is False:
         result = result._replace(questions=tuple(question.without_winners() for question in result.questions))
-    report = _Report(about | numbers, result)
+    report = _Report(about | numbers, result, definition.questions, has_sealed=facts.sums.sealed_voters > 0)
     report.shown.append(
         f"These are the definition, the roll and all ballots of election {facts.stored.id} on network {network}, "
         f"{'which you named, ' * is_trusted}as of its final block {header.number} ({when})."
@@ -245,7 +251,8 @@ def _report_archive(audited: AuditResult, tracker: str | None) -> _Report:
     # An archive says nothing of seats, majorities or methods. So it names no winners, and its rankings are not counted.
     result = result_of(Definition(form.uuid, form.uuid, form.questions), sums._replace(rows=()), 0)
     questions = tuple(question.without_winners()._replace(working=None) for question in result.questions)
-    report = _Report({"uuid": form.uuid, "fingerprint": form.fingerprint}, result._replace(questions=questions))
+    about = {"uuid": form.uuid, "fingerprint": form.fingerprint}
+    report = _Report(about, result._replace(questions=questions), form.questions)
     if sums.rows:
         report.about["rows"] = [
             [[*row] for row, times in one.weights.items() for _ in range(times)] for one in sums.rows
@@ -327,9 +334,10 @@ def _print_text(report: _Report) -> None:
     if title := report.about.get("title"):
         say(f"Election {report.about['election_id']}: {title}", "bold")
     if (result := report.result) is not None:
-        for question in result.questions:
+        for asked, question in zip(map(question_document, report.asked), result.questions, strict=True):
             say(f"  {question.title}", "bold")
-            for line in _question_lines(question, is_final=not report.missing):
+            beside = rows_beside_options(asked, question.document(), result.total_weight, has_sealed=report.has_sealed)
+            for line in (*_question_lines(question, beside, is_final=not report.missing), *rule_lines(asked)):
                 say(f"  {line}")
         quorum = {None: "", True: "; the quorum is met", False: "; the quorum is not met, so nobody is elected"}[
             result.quorum_met
@@ -346,15 +354,16 @@ def _print_text(report: _Report) -> None:
         say("Valid: this is the result of exactly these ballots.", "green bold")
 
 
-def _question_lines(question: QuestionResult, *, is_final: bool) -> Iterator[str]:
+def _question_lines(question: QuestionResult, beside: dict[str, int], *, is_final: bool) -> Iterator[str]:
     for option in question.results:
         if option.count is not None:
             rank = " (wins)" * (option.name in question.winners) + " (tied)" * (option.name in question.tied)
             yield f"{option.count:>14,}  {option.percentage:6.2f} %  {option.name}{rank * is_final}"
-    if question.blank_count:
-        yield f"{question.blank_count:>14,}  {'':8}  (blank)"
+    for label, weight in beside.items():
+        yield f"{weight:>14,}  {'':8}  {label}"
     if is_final:
-        yield from working_lines(document := question.document())
+        document = question.document()
+        yield from working_lines(document, lacks_quorum=False)  # without a quorum, the result has no working
         yield from seat_lines(document)
     if question.passed is not None and is_final:
         yield f"{'':14}  The motion {'passed' if question.passed else 'failed'}."

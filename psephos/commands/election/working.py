@@ -1,4 +1,7 @@
-"""Tells in lines of text how a question was counted."""
+"""Tells in lines of text how a question was counted.
+
+`asked` is a question of an election's definition, and `question` an item of a result's `questions`; both as JSON.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
@@ -8,8 +11,43 @@ from chain.election.result import METHODS
 _BY_LOT = ", by lot"
 
 
-def working_lines(question: Mapping[str, Any]) -> Iterator[str]:
-    """The lines below the options' counts. `question` is an item of a result's `questions`, as JSON."""
+def rows_beside_options(
+    asked: Mapping[str, Any], question: Mapping[str, Any], total_weight: int, *, has_sealed: bool
+) -> dict[str, int]:
+    """The weight of the ballots that count for no option, by the label of its row.
+
+    Where each voter ticks at most one option, these rows and the options' add up to `total_weight`.
+    """
+    blank = question["blank_count"]
+    rows = {"(blank)": blank} if blank else {}
+    if asked["type"] != "choose" or asked["max"] > 1 or blank is None:
+        return rows
+    if rest := total_weight - blank - sum(option["count"] for option in question["results"]):
+        if not has_sealed:
+            rows["(empty)"] = rest
+        else:
+            rows["(sealed)" if asked["min"] else "(empty or sealed)"] = rest
+    return rows
+
+
+def rule_lines(asked: Mapping[str, Any]) -> Iterator[str]:
+    """The majority that a question needs, and of what; and a warning if its settings can elect the wrong option."""
+    if needed := asked["majority"] or asked.get("majority_to_win"):
+        who = asked["options"][0]["name"] if asked["majority"] else "A winner"
+        share = "more than half" if needed == "simple" else f"at least {needed}"
+        counts_empty_ones = asked["min"] == 0 and not asked["blank"]
+        base = "all ballots, including the empty ones" if counts_empty_ones else "the votes that are not blank"
+        yield f"{who} needs {share} of {base}."
+    if asked.get("unranked") == "ignored" and "none_of_the_above" in asked:
+        nobody = asked["options"][asked["none_of_the_above"]]["name"]
+        yield (
+            f"Warning: ballots that give '{nobody}' no rank do not count against it. So a few ballots can drop an "
+            "option that most voters prefer. Check the pairs before you use this result."
+        )
+
+
+def working_lines(question: Mapping[str, Any], *, lacks_quorum: bool) -> Iterator[str]:
+    """The lines below the options' counts. Without the quorum, options are only ahead."""
     if question.get("invalid_count") is None:
         return
     counts = "total scores" if question["method"] == "star" else "first preferences"
@@ -19,10 +57,10 @@ def working_lines(question: Mapping[str, Any]) -> Iterator[str]:
     if "order" in question:
         yield from _schulze(question)
     if question.get("rounds"):
-        yield from _stv(question)
+        yield from _stv(question, "Ahead" if lacks_quorum else "Elected")
     for seat, runoff in enumerate(question.get("runoffs", ()), 1):
         met = " against ".join(f"{name} {weight:,}" for name, weight in runoff["preferred"].items())
-        outcome = f"{runoff['winner']} wins{' (a lot was drawn)' * runoff['lot']}"
+        outcome = f"{runoff['winner']} {'is ahead' if lacks_quorum else 'wins'}{' (a lot was drawn)' * runoff['lot']}"
         yield f"Run-off {seat}: {met}, {runoff['no_preference']:,} without a preference. {outcome}"
 
 
@@ -46,7 +84,7 @@ def _schulze(question: Mapping[str, Any]) -> Iterator[str]:
     yield from _table([["", *map(str, range(1, len(names) + 1))], *lines])
 
 
-def _stv(question: Mapping[str, Any]) -> Iterator[str]:
+def _stv(question: Mapping[str, Any], verdict: str) -> Iterator[str]:
     yield f"Quota: {question['quota']:,}"
     for number, one in enumerate(question["rounds"], 1):
         what = "first preferences"
@@ -54,7 +92,7 @@ def _stv(question: Mapping[str, Any]) -> Iterator[str]:
             what = f"the surplus of {one['surplus_of']} is transferred"
         elif one["excluded"] is not None:
             what = f"{one['excluded']} is excluded"
-        elected = f". Elected: {', '.join(one['elected'])}" * bool(one["elected"])
+        elected = f". {verdict}: {', '.join(one['elected'])}" * bool(one["elected"])
         yield f"Round {number}: {what}{_BY_LOT * one['lot']}{elected}"
     lines = [[name, *(one["totals"][name] for one in question["rounds"])] for name in question["rounds"][0]["totals"]]
     lines.append(["(exhausted)", *(one["exhausted"] for one in question["rounds"])])
