@@ -1,4 +1,4 @@
-"""A real browser and a real network. A test fails if the browser reports an error or calls another host."""
+"""A real browser and a real network. A test fails if a page reports an error, calls another host, or is too wide."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -7,6 +7,7 @@ import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Page, Request, expect, sync_playwright
 
 from tests.support.browser import WITHIN_MS, OpenPage, chromium
+from tests.support.overflow import OverflowWatch
 from tests.support.processes import Cluster
 
 OWN_NOTES = (  # errors that the browser itself logs for a 4xx or 5xx response, or when the gateway is down
@@ -51,7 +52,15 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 @pytest.fixture
-def open_page(browser: Browser) -> Iterator[OpenPage]:
+def overflow(browser: Browser, monkeypatch: pytest.MonkeyPatch) -> OverflowWatch:
+    """Looks for sideways overflow in each state that the test reaches."""
+    watch = OverflowWatch(browser)
+    watch.attach(monkeypatch)
+    return watch
+
+
+@pytest.fixture
+def open_page(browser: Browser, overflow: OverflowWatch) -> Iterator[OpenPage]:
     """A function `open_page(url, **settings)` that opens a URL in a new browser context with these settings."""
     complaints: list[str] = []
     windows = []
@@ -79,6 +88,8 @@ def open_page(browser: Browser) -> Iterator[OpenPage]:
         return page
 
     yield open_
+    overflow.look()
     for window in windows:
         window.close()
     assert not complaints, complaints
+    assert not overflow.found, "\n".join(overflow.found)

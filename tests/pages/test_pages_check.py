@@ -8,6 +8,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from tests.support.browser import OpenPage
+from tests.support.overflow import OverflowWatch
 from tests.support.processes import Cluster
 
 pytestmark = pytest.mark.pages
@@ -47,6 +48,10 @@ def check_all(page: Page, receipt: dict[str, Any]) -> None:
     expect(page.get_by_role("heading", name="Not valid")).to_be_visible()
     page.get_by_label("tracker").clear()
     page.reload()
+    page.get_by_label("tracker").fill(receipt["record"]["tracker"])
+    expect(page.locator("#verdict")).to_contain_text("choose your receipt, too")
+    page.get_by_label("tracker").clear()
+    expect(page.locator("#verdict")).to_be_empty()
     root = receipt["log"]["root"]
     assert verdict_on(page, text.replace(root, root[:-1] + ("0" if root[-1] != "0" else "1")).encode()) == "Not valid"
     for content, words in (
@@ -75,3 +80,15 @@ def test_saved_checker_works_offline(
     page = open_page(saved.as_uri(), offline=True)
     expect(page.get_by_text(receipt["genesisHash"])).to_be_visible()
     check_all(page, receipt)
+
+
+def test_a_tracker_that_does_not_wrap_would_be_noticed(
+    network: Cluster, open_page: OpenPage, receipt: dict[str, Any], overflow: OverflowWatch
+) -> None:
+    page = open_page(f"{network.gateway_url}/check", bypass_csp=True)
+    page.add_style_tag(content="#verdict li { white-space: nowrap }")
+    assert verdict_on(page, json.dumps(receipt).encode()) == "Valid"
+    assert "at 375 px" in str(overflow.found)
+    assert page.viewport_size == {"width": 1280, "height": 720}
+    page.reload()
+    overflow.found.clear()

@@ -19,6 +19,8 @@ from tests.support.browser import PHONE, OpenPage
 from tests.support.election_pages import (
     COUNTED,
     api_of,
+    cast,
+    cast_by_http,
     confirm,
     create,
     downloaded,
@@ -224,17 +226,17 @@ def test_each_of_1500_codes_casts_one_ballot(network: Cluster, open_page: OpenPa
     links = create(organiser, "Which day?", ["Monday", "Friday"], 1_500, secret=False)
     address = f"{api_of(links[0])}/ballot"
 
-    def cast(codes: list[str], choice: int) -> set[int]:
+    def cast_all(codes: list[str], choice: int) -> set[int]:
         """Cast a ballot with each code, and return the HTTP statuses. Threads must not share an httpx client."""
         with httpx.Client(timeout=30, trust_env=False, headers={"Prefer": "wait=20"}) as client:
             return {client.post(address, json={"code": code, "choice": choice}).status_code for code in codes}
 
     codes = [link.partition("#")[2] for link in links]
     with ThreadPoolExecutor(32) as threads:
-        assert list(threads.map(lambda first: cast(codes[first::32], 1), range(32))) == [{200}] * 32
-    assert cast(codes[::50], 0) == {409}
+        assert list(threads.map(lambda first: cast_all(codes[first::32], 1), range(32))) == [{200}] * 32
+    assert cast_all(codes[::50], 0) == {409}
     forged = codes[0][:-1] + ("A" if codes[0][-1] != "A" else "B")
-    assert cast([forged], 1) == {422}
+    assert cast_all([forged], 1) == {422}
     shown = open_page(page_of(links[0]))
     expect(shown.get_by_role("listitem").filter(has_text="Friday")).to_contain_text("1,500 (100 %)")
 
@@ -371,3 +373,41 @@ def test_a_choice_among_64_options_fits_a_phone(network: Cluster, open_page: Ope
     assert voter.evaluate("document.documentElement.scrollWidth") <= PHONE["width"]
     listed = open_page(f"{network.gateway_url}/elections", viewport=PHONE)
     expect(listed.get_by_text("1 of 1 voter").first).to_be_visible()
+
+
+def test_words_without_a_break_fit_every_page(network: Cluster, open_page: OpenPage) -> None:
+    """The fixture `overflow` is what checks each of these states."""
+    title, first, second, name = (letter * 90 for letter in "TABN")
+    page = open_page(f"{network.gateway_url}/elections/new")
+    page.get_by_label("Names, one on each line").fill(f"Name;Email\n{name};{name}@b.c\nBo;{name}@b.c")
+    fill_question(page, title, [first, second])
+    for number, method in enumerate(("schulze", "stv", "star"), 2):
+        page.get_by_role("button", name="Add a question").click()
+        item = page.get_by_role("group", name=f"Item {number}")
+        fill_question(item, title, [first, second])
+        item.get_by_label("What decides").select_option(method)
+    page.get_by_label("Secret", exact=True).uncheck()
+    for step in ("Review", "Create the election"):
+        page.get_by_role("button", name=step).click()
+    links = links_of(page, 2)
+    page.goto(links[0])
+    page.get_by_role("radio", name=first).check()
+    page.get_by_label(f"Rank of {first}").first.select_option("1")
+    for abstain in page.get_by_role("checkbox").all()[1:]:
+        abstain.check()
+    cast(page)
+    receipt = downloaded(page, "Keep the receipt")
+    cast_by_http(links[1], [[first], {first: 1}, {first: 1, second: 2}, {first: 5}])
+    page.goto(page_of(links[0], "/manage"))
+    confirm(page, "End voting now")
+    expect(page.get_by_text("Voting is over")).to_be_visible()
+    page.goto(page_of(links[0]))
+    expect(page.locator(".outcome")).to_have_count(4, timeout=60_000)
+    page.get_by_role("button", name="Count all ballots here").click()
+    expect(page.get_by_text("This is the reported result")).to_be_visible()
+    page.goto(f"{network.gateway_url}/check")
+    page.locator("input[type=file]").set_input_files(receipt)
+    expect(page.get_by_role("heading", name="Valid", exact=True)).to_be_visible()
+    for path in ("/elections", "/blocks"):
+        page.goto(network.gateway_url + path)
+        expect(page.get_by_text(title).first).to_be_visible()

@@ -1,12 +1,31 @@
 """The page that shows the network's state, while validators are killed."""
 
+from itertools import pairwise
+
 import pytest
-from playwright.sync_api import expect
+from playwright.sync_api import Page, expect
 
 from tests.support.browser import OpenPage
+from tests.support.overflow import WIDTHS
 from tests.support.processes import Cluster
 
 pytestmark = pytest.mark.pages
+
+
+def check_advice(page: Page) -> None:
+    """Each command stands under its own sentence."""
+    parts = ("validator-2 ", "On its host", "psephos start", "If it was paused", "psephos resume")
+    places = """(notice, parts) => parts.map((words) => {
+      const texts = document.createTreeWalker(notice.querySelector('li'), NodeFilter.SHOW_TEXT), range = new Range()
+      while (!texts.nextNode().data.startsWith(words));
+      range.selectNode(texts.currentNode)
+      return range.getBoundingClientRect().toJSON()
+    })"""
+    for width in WIDTHS:
+        page.set_viewport_size({"width": width, "height": 800})
+        for above, below in pairwise(page.locator("#state").evaluate(places, parts)):
+            assert above["bottom"] <= below["top"]
+            assert abs(above["left"] - below["left"]) < 20
 
 
 def test_network_page_shows_stopped_validators_and_how_to_start_them(network: Cluster, open_page: OpenPage) -> None:
@@ -20,6 +39,7 @@ def test_network_page_shows_stopped_validators_and_how_to_start_them(network: Cl
         expect(start[2]).to_be_visible()
         expect(page.get_by_text("psephos resume validator-2", exact=True)).to_be_visible()  # it may only be paused
         expect(state).to_contain_text("Nothing is lost")
+        check_advice(page)
         for number in range(3):  # an idle chain makes few blocks; one of these three is validator-2's turn
             vote = {"voter_id": f"while-one-is-away-{number}", "election_id": 1, "choice": 0}
             network.http.post(f"{network.gateway_url}/api/votes/submit", json=vote, headers={"prefer": "wait=20"})

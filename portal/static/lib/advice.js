@@ -1,10 +1,13 @@
 // What an operator can do. That depends on how the network was started: `started_by` in /api/network.
 
-import { copyable } from './dom.js'
+import { copyable, h } from './dom.js'
 
 /** @typedef {import('./api.js').Network} Network */
 
-/** The commands that bring a silent validator back.
+/** @param {string} sentence @param {string} command */
+const step = (sentence, command) => h('div', { class: 'advice' }, h('p', {}, `${sentence}:`), copyable(command))
+
+/** The commands that bring a silent validator back, each under its sentence.
  * @param {Network} network @param {string | null} name */
 export function revival({ started_by: how }, name) {
   const [where, first, otherwise, second] = {
@@ -33,7 +36,7 @@ export function revival({ started_by: how }, name) {
       'psephos node --config node.toml',
     ],
   }[how]
-  return [`${where}: `, copyable(first), `${otherwise}: `, copyable(second)]
+  return [step(where, first), step(otherwise, second)]
 }
 
 /** What a gateway needs, so that phones can open its links.

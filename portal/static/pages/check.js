@@ -57,6 +57,26 @@ async function check(files, genesis) {
   )
 }
 
+/** Say that a tracker alone cannot be checked, or take that back if the box is empty again. @param {string} tracker */
+function askForReceipt(tracker) {
+  show(
+    'verdict',
+    tracker.trim() &&
+      h(
+        'div',
+        { class: 'notice' },
+        h('strong', {}, 'A tracker alone cannot be checked here: choose your receipt, too.'),
+        h(
+          'p',
+          {},
+          'That is the file that you saved with “Keep the receipt”. If you have none, open the link on your slip: ' +
+            'it shows the tracker that counts. Or download the record from the election’s page, and run ',
+          h('code', {}, 'psephos election verify FILE --tracker TRACKER'),
+        ),
+      ),
+  )
+}
+
 function start() {
   const genesis = trusted()
   genesis.then(
@@ -72,9 +92,11 @@ function start() {
       ),
   )
   const input = /** @type {HTMLInputElement} */ (byId('file'))
-  for (const field of [input, byId('tracker')])
-    field.addEventListener('change', () => input.files?.length && check(input.files, genesis))
-  if (input.files?.length) check(input.files, genesis) // it was chosen before this script had loaded
+  const tracker = /** @type {HTMLInputElement} */ (byId('tracker'))
+  const update = () => (input.files?.length ? check(input.files, genesis) : askForReceipt(tracker.value))
+  for (const field of [input, tracker]) field.addEventListener('change', update)
+  tracker.addEventListener('input', () => input.files?.length || askForReceipt(tracker.value))
+  update() // the boxes may have been filled before this script had loaded
   addEventListener('dragover', (event) => event.preventDefault())
   addEventListener('drop', (event) => {
     event.preventDefault()

@@ -79,7 +79,6 @@ async function begun(hasCode) {
         said('not_begun'),
         isPlanned && election.opens_at ? said('begins', { time: fullDate(election.opens_at, text.lang) }) : '',
         said('opens'),
-        hasCode && said('no_ballot_yet'),
       )
     } catch (error) {
       if (!(error instanceof Refusal)) throw error
@@ -352,7 +351,8 @@ async function cast(ballot, name) {
  */
 function fate({ election }, standing) {
   if (standing === undefined) return [said('cannot_tell')]
-  if (!standing) return [said(['open', 'delivering'].includes(election.state) ? 'no_ballot_yet' : 'no_ballot')]
+  if (!standing && election.state === 'open') return [said('no_ballot_yet')]
+  if (!standing) return [said(election.state === 'delivering' ? 'not_arrived' : 'no_ballot')]
   return [said('counts'), said('used_other'), h('code', { class: 'tracker', dir: 'ltr' }, standing)]
 }
 
