@@ -41,7 +41,7 @@ _VERDICTS = {VALID: "valid", FALSE: "false", UNPROVEN: "unproven"}
 
 
 @dataclass(slots=True)
-class _Report:
+class _Findings:
     """The findings of a check, in sentences. `missing` is what is not shown, and `notes` what no check can show.
 
     `asked` are the questions whose `result` it is. `has_sealed` says whether some of the ballots are sealed.
@@ -101,9 +101,9 @@ def run(options: argparse.Namespace) -> int:
         elif options.code:
             _report_code(report, checked, options.tracker)
     except InvalidArchive as error:
-        report = _Report(fault=str(error))
+        report = _Findings(fault=str(error))
     except UnsupportedElection as error:
-        report = _Report(missing=[f"This program cannot check the election's ballots or its result: {error}."])
+        report = _Findings(missing=[f"This program cannot check the election's ballots or its result: {error}."])
     (_print_json if options.json else _print_text)(report)
     return report.code
 
@@ -155,7 +155,7 @@ def network_mark(genesis_hash: bytes) -> str:
 # --- what was shown ----------------------------------------------------------------------------------------------
 
 
-def _report_record(checked: CheckedRecord, tracker: str | None, *, is_trusted: bool) -> _Report:
+def _report_record(checked: CheckedRecord, tracker: str | None, *, is_trusted: bool) -> _Findings:
     head, facts, paper, box = checked
     definition, network, header = paper.definition, network_mark(head.genesis_hash), head.header
     about = {"election_id": str(facts.stored.id), "title": definition.title, "uuid": definition.uuid}
@@ -164,7 +164,7 @@ def _report_record(checked: CheckedRecord, tracker: str | None, *, is_trusted: b
     result, when = checked.result, _date(header.timestamp)
     if result.quorum_met is False:
         result = result._replace(questions=tuple(question.without_winners() for question in result.questions))
-    report = _Report(about | numbers, result, definition.questions, has_sealed=facts.sums.sealed_voters > 0)
+    report = _Findings(about | numbers, result, definition.questions, has_sealed=facts.sums.sealed_voters > 0)
     report.shown.append(
         f"These are the definition, the roll and all ballots of election {facts.stored.id} on network {network}, "
         f"{'which you named, ' * is_trusted}as of its final block {header.number} ({when})."
@@ -202,7 +202,7 @@ def _date(seconds: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(min(seconds, 1 << 48)))
 
 
-def _report_ending(report: _Report, checked: CheckedRecord) -> None:
+def _report_ending(report: _Findings, checked: CheckedRecord) -> None:
     """Tell the planned and the real end, the ballots that came after it, and the trustees."""
     facts, stored, planned = checked.facts, checked.facts.stored, checked.paper.definition.closes_at
     by_hand, late = Flag.CLOSED_EARLY in stored.flags, stored.late if stored.rules.watches_late_ballots else None
@@ -246,13 +246,13 @@ def _missing_result(checked: CheckedRecord) -> str | None:
     return f"There is no result yet: in this record the trustees have not decrypted the {what}."
 
 
-def _report_archive(audited: AuditResult, tracker: str | None) -> _Report:
+def _report_archive(audited: AuditResult, tracker: str | None) -> _Findings:
     form, box, sums = audited.election, audited.box, audited.sums
     # An archive says nothing of seats, majorities or methods. So it names no winners, and its rankings are not counted.
     result = result_of(Definition(form.uuid, form.uuid, form.questions), sums._replace(rows=()), 0)
     questions = tuple(question.without_winners()._replace(working=None) for question in result.questions)
     about = {"uuid": form.uuid, "fingerprint": form.fingerprint}
-    report = _Report(about, result._replace(questions=questions), form.questions)
+    report = _Findings(about, result._replace(questions=questions), form.questions)
     if sums.rows:
         report.about["rows"] = [
             [[*row] for row, times in one.weights.items() for _ in range(times)] for one in sums.rows
@@ -272,7 +272,7 @@ def _report_archive(audited: AuditResult, tracker: str | None) -> _Report:
     return report
 
 
-def _report_ballots(report: _Report, box: BallotBox, tracker: str | None, *, is_last: bool) -> None:
+def _report_ballots(report: _Findings, box: BallotBox, tracker: str | None, *, is_last: bool) -> None:
     """`is_last` says whether no more ballots can come."""
     ballots, counted = len(box.trackers), len(box.voters)
     report.about |= {"ballots": ballots, "counted": counted}
@@ -291,7 +291,7 @@ def _report_ballots(report: _Report, box: BallotBox, tracker: str | None, *, is_
         report.fault = f"the ballot with the tracker {tracker} was replaced by a later one of the same voter"
 
 
-def _report_code(report: _Report, checked: CheckedRecord, tracker: str | None) -> None:
+def _report_code(report: _Findings, checked: CheckedRecord, tracker: str | None) -> None:
     """Ask for a code, and say what counts for it. To have no ballot is no fault: its voter may have stayed away."""
     facts, definition = checked.facts, checked.paper.definition
     if not definition.has_credentials:
@@ -316,7 +316,7 @@ def _report_code(report: _Report, checked: CheckedRecord, tracker: str | None) -
 # --- printing ----------------------------------------------------------------------------------------------------
 
 
-def _print_json(report: _Report) -> None:
+def _print_json(report: _Findings) -> None:
     document = {"valid": report.code == VALID, "verdict": _VERDICTS[report.code], "fault": report.fault}
     document |= report.about | {"shown": report.shown, "not_shown": report.missing, "notes": report.notes}
     if report.result is not None:
@@ -325,7 +325,7 @@ def _print_json(report: _Report) -> None:
     print(json.dumps(document))
 
 
-def _print_text(report: _Report) -> None:
+def _print_text(report: _Findings) -> None:
     console = make_console(soft_wrap=True)
 
     def say(text: str, style: str = "") -> None:
