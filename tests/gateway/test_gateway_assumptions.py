@@ -16,7 +16,7 @@ import pytest
 from chain.election.box import Counted, LastBallots
 from chain.election.definition import Definition, InvalidDefinition, question_document, write_definition
 from chain.election.question import Question
-from chain.election.result import QuestionResult, Result, result_of
+from chain.election.result import METHODS, QuestionResult, Result, result_of
 from gateway.elections.changes import require_sound
 from gateway.problems import Invalid, Problem
 from gateway.requests import ElectionBody, OptionBody, QuestionBody
@@ -27,20 +27,19 @@ from tests.support.gateway_network import Network, until
 from tests.support.scripts import NEEDS_NODE, run
 
 SETTINGS: dict[str, list[Any]] = {
-    "type": ["choose", "rank", "score"],
-    "method": ["schulze", "stv", "star"],
     "unranked": ["last", "ignored"],
     "min": [0, 0, 1, 2],
     "max": [1, 2, 3, 5],
     "blank": [True, False],
     "seats": [1, 2, 3],
-    "majority": ["simple", "1/3", "2/3", "1/1"],
+    "majority": [None, None, None, "simple", "1/3", "2/3", "1/1"],
     "majority_to_win": ["simple", "1/3", "1/2", "2/3"],
     "none_of_the_above": [0, 1, 2],
     "random_order": [True, False],
 }
-TEXTS = {"title", "description", "options", "name"}
 SCHULZE = {"type": "rank", "method": "schulze"}
+COUNTS = [{}, {}, SCHULZE, SCHULZE, SCHULZE, {"type": "rank", "method": "stv"}, {"type": "score", "method": "star"}]
+TEXTS = {"title", "description", "options", "name"}
 PAIR: dict[str, Any] = {"title": "Chair", "options": ["Ada", "Bo", "Cy", "None"], **SCHULZE}
 PAIR |= {"unranked": "ignored", "none_of_the_above": 3}
 
@@ -84,20 +83,20 @@ def accepted(question: dict[str, Any], version: int = 2, **fields: Any) -> Defin
 
 
 def any_definition(chance: random.Random) -> Definition:
-    """Settings are drawn blindly, so that no pair is left out which the gateway accepts."""
-    type_ = chance.choice(["choose", "choose", "rank", "rank", "rank", "score"])
-    while True:
-        options: list[dict[str, str]] = [{"name": name} for name in "ABCDE"[: chance.randint(2, 5)]]
-        if chance.random() < 0.2:
-            chance.choice(options)["ratio"] = chance.choice(["1/1", "3/2", "3/1"])
-        names = chance.sample(list(SETTINGS), chance.randint(1, 5))
-        question = {name: chance.choice(SETTINGS[name]) for name in names}
-        question |= {"type": type_, "title": "Who?", "options": options}
-        if type_ != "choose":
-            question["method"] = chance.choice(SETTINGS["method"])
-        fields = {"roll": True, "quorum": chance.choice([None, None, "1/2"]), "kinds": chance.choice(["open", "both"])}
+    """Offer the gateway one setting after another, and keep those that it accepts. So settings often meet."""
+    names, version = "ABCDE"[: chance.randint(2, 5)], chance.choice([1, 2, 2, 2, 2])
+    fields = {"roll": True, "quorum": chance.choice([None, None, "1/2"]), "kinds": chance.choice(["open", "both"])}
+    question = {"title": "Who?", "options": list(names), **chance.choice(COUNTS)}
+    offers = [{name: chance.choice(values)} for name, values in SETTINGS.items() if chance.random() < 0.7]
+    chance.shuffle(offers)
+    ratios = [chance.choice([None, None, None, "1/1", "3/2", "3/1"]) for _ in names]
+    offers.append({"options": [{"name": name, "ratio": ratio} for name, ratio in zip(names, ratios, strict=True)]})
+    definition = accepted(question, version, **fields)
+    for offer in offers:
         with suppress(Problem, InvalidDefinition):
-            return accepted(question, chance.choice([1, 2, 2, 2]), **fields)
+            definition = accepted(question | offer, version, **fields)
+            question |= offer
+    return definition
 
 
 def any_marks(chance: random.Random, asked: Question) -> bytes:
@@ -122,7 +121,7 @@ def elections(seed: int, count: int) -> Iterator[Held]:
     chance = random.Random(seed)
     for _ in range(count):
         definition = any_definition(chance)
-        for _ in range(10):
+        for _ in range(30):
             weights = chance.choices([1, 1, 2, 3, 9], k=chance.randint(1, 6))
             ballots = [Ballot(any_marks(chance, definition.questions[0]), weight) for weight in weights]
             if definition.kinds == "both" and chance.random() < 0.3:
@@ -182,7 +181,7 @@ def unseated(held: Held) -> Iterator[str]:
 
 
 @pytest.mark.parametrize(
-    ("seed", "count"), [(0, 100), *(pytest.param(seed, 1500, marks=pytest.mark.slow) for seed in (1, 2))]
+    ("seed", "count"), [(0, 40), *(pytest.param(seed, 600, marks=pytest.mark.slow) for seed in (1, 2))]
 )
 def test_no_accepted_settings_overturn_what_voters_assume(seed: int, count: int) -> None:
     for held in elections(seed, count):
@@ -190,14 +189,15 @@ def test_no_accepted_settings_overturn_what_voters_assume(seed: int, count: int)
 
 
 def test_every_setting_is_drawn() -> None:
-    assert {*QuestionBody.model_fields, *OptionBody.model_fields} == {*SETTINGS, *TEXTS, "ratio"}
+    assert {*QuestionBody.model_fields, *OptionBody.model_fields} == {*SETTINGS, *TEXTS, *SCHULZE, "ratio"}
+    assert {one.get("method") for one in COUNTS} == {None, *METHODS}
 
 
 @NEEDS_NODE
 @pytest.mark.slow
 def test_where_each_ticks_at_most_one_the_rows_of_both_sheets_add_up() -> None:
     jobs, expected = [], []
-    for held in elections(3, 600):
+    for held in elections(3, 250):
         if not held.asked.is_summed or held.asked.max > 1:
             continue
         result, asked = held.result(), question_document(held.asked)
