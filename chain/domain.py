@@ -36,3 +36,7 @@ class Domain:
             if height > point.height and timestamp < point.timestamp:
                 return point
         return None
+
+    def is_above_recovery(self, height: int) -> bool:
+        """Whether a lost history may have reached this height, so that its signed statements may still be around."""
+        return any(height > point.height for point in self.recoveries)

@@ -79,6 +79,11 @@ class Histories:
         known.held = events if is_in_doubt else ()
         return () if is_in_doubt else events
 
+    def held_echoes(self) -> Iterator[MessageReceived]:
+        """The statements that `hold` still keeps."""
+        for known in self._peers.values():
+            yield from (event for event in known.held if isinstance(event, MessageReceived))
+
     def is_heard(self, peer: bytes) -> bool:
         """Whether the peer's consensus messages count."""
         known = self._peers[peer]

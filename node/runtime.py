@@ -12,6 +12,7 @@ from functools import partial
 
 from chain.block import Block
 from chain.contracts import members
+from chain.domain import RecoveryPoint
 from chain.errors import PeerError
 from chain.execution import HEADER_BYTES_MAX, NeedsNewerRules
 from chain.finality import Certificate, Statement, pack_certificate, quorum, sealers
@@ -234,8 +235,8 @@ class Runtime:
                 self._on_fork(parting.fork)
             else:
                 log.warning(
-                    "ignoring peer 0x%s: it has another block %d, without a valid certificate. It lies, or follows an "
-                    "override that this node lacks", peer.hex(), parting.height,
+                    "ignoring peer 0x%s: it has another block %d, without a valid certificate. It lies, has blocks "
+                    "that a recovery has lost, or follows an override that this node lacks", peer.hex(), parting.height,
                 )  # fmt: skip
         await self._step(*self.histories.release(peer))
         await self._compare_or_sync(Fetched(peer, pairs))
@@ -258,11 +259,14 @@ class Runtime:
         if sender not in (event.peer, self._key.address):  # no relaying: a relay could alter the unsigned attachments
             raise payloads.BadPayload(f"a statement signed by 0x{sender.hex()}, not by this peer")
         self.trace.received(message.signed, sender)
-        guard = self.engine.guard if sender == self._key.address else None
-        if guard is None or guard.needs_floor or guard.covers(message.statement):
+        if sender != self._key.address:
             yield consensus.MessageReceived(message, sender)
+            return
+        guard, echo = self.engine.guard, consensus.MessageReceived(message, sender, echoed_by=event.peer)
+        if guard is None or guard.needs_floor or guard.covers(message.statement):
+            yield echo
         else:
-            self.histories.hold(event.peer, consensus.MessageReceived(message, sender))
+            self.histories.hold(event.peer, echo)
 
     def _queued_statements(self) -> Iterator[consensus.MessageReceived]:
         """Yield up to QUEUED_MAX consensus messages that are already in the queue."""
@@ -380,6 +384,14 @@ class Runtime:
             if ready.behind is not None:
                 self._step_syncer(consensus.PeerStatus(ready.behind.peer, ready.behind.height - 1))
 
+    def doubters(self) -> list[bytes]:
+        """The peers that show, from above a recovery point, a statement of this validator which its guard lacks."""
+        peers = set(self.engine.doubters())
+        for echo in self.histories.held_echoes():
+            if echo.echoed_by is not None and self._ledger.domain.is_above_recovery(echo.message.statement.height):
+                peers.add(echo.echoed_by)
+        return sorted(peers)
+
     def sealers(self, certificate: Certificate) -> tuple[bytes, ...]:
         """The signers of a certificate's seals. Signers that are already known from COMMITs are not recovered again."""
         return sealers(certificate, self._ledger.domain, self._signers)
@@ -401,7 +413,9 @@ class Runtime:
             log.debug("refused a message of 0x%s: %s", refused.peer.hex(), refused.reason)
 
     def _build(self, request: consensus.Build) -> consensus.Built:
-        genesis = self._ledger.genesis
+        genesis, timestamp = self._ledger.genesis, self._next_timestamp()
+        if self._ledger.domain.lost_by(request.height, timestamp):  # a node does not validate its own blocks
+            return consensus.Built(request.height, request.round, None)
         selected = self.mempool.select(
             gas_max=genesis.gas_limit // 2,
             bytes_max=genesis.block_bytes_max - HEADER_BYTES_MAX,
@@ -414,7 +428,7 @@ class Runtime:
         built = self._ledger.build(
             time.limit(selected),
             miner=self._key.address,
-            timestamp=max(self._ledger.head.timestamp, self._time_s()),
+            timestamp=timestamp,
             upgrade_ready=ready,
             on_tick=time.refuse_slow_code,
         )
@@ -460,6 +474,14 @@ class Runtime:
     def _time_s(self) -> int:
         """Unix time, corrected to match most validators' clocks, so that no block is refused because of clock skew."""
         return self._wall_clock_s() - self.clock_error_s
+
+    def _next_timestamp(self) -> int:
+        return max(self._ledger.head.timestamp, self._time_s())
+
+    @property
+    def awaited_recovery(self) -> RecoveryPoint | None:
+        """A recovery point whose time has not come, so that this node builds no block yet."""
+        return self._ledger.domain.lost_by(self._ledger.head.number + 1, self._next_timestamp())
 
     async def _execute(self, run: Run, block: Block, certificate: Certificate) -> None:
         """Execute a final block, and add it to the run. Raises PeerError if it is not valid.

@@ -3,6 +3,8 @@
 The rules are Algorithms 2 and 3 of arXiv 2002.03613 (the "upon" rules of the EEA specification). Each rule's docstring
 names its source. The rules look at everything known, not only at the latest message. So the order and repetition of
 messages do not matter, and a restart needs no special case.
+
+Above a recovery point, a prepared block is also a lock, as in Tendermint (arXiv 1807.04938): see docs/adr/0012.
 """
 
 from collections.abc import Iterator
@@ -26,6 +28,7 @@ from node.consensus.peers import PeerTable
 from node.consensus.pool import StatementPool
 
 DOUBLINGS_MAX = 3  # the round timeout doubles up to this many times, so it stops at eight times the base
+LOCKS_WAIT_DIVISOR = 4  # a proposer waits for the others' locks for at most this part of the round's timeout
 EARLY_EMPTY_BLOCKS = 6  # so many empty blocks follow the last transaction, for clients that wait for confirmations
 EARLY_EMPTY_MS = 5_000  # the time between those
 
@@ -42,11 +45,15 @@ class CurrentRound:
     timer_ms: int | None = None  # when the round's timer started
     proposal: Message | None = None  # the accepted PROPOSAL
     block: Block | None = None  # the proposed block, with the body that matches its hash
-    # True if no quorum prepared the block in an earlier round. Only a fresh block's timestamp is checked.
-    fresh: bool = True
+    prepared_round: int | None = None  # the earlier round in which, as the PROPOSAL proves, a quorum prepared the block
     # While a block is being built: the ROUND-CHANGEs that will justify its PROPOSAL. Otherwise None.
     awaited: tuple[SignedStatement, ...] | None = None
     own: dict[MessageKind, Message] = field(default_factory=dict)  # this node's signed messages of this round
+
+    @property
+    def fresh(self) -> bool:
+        """Whether no quorum prepared the block in an earlier round. Only a fresh block's timestamp is checked."""
+        return self.prepared_round is None
 
     def keep_own(self, message: Message) -> None:
         """Keep one of this node's messages for resending. A stored message that has attachments is never replaced."""
@@ -71,6 +78,7 @@ class Agreement:
         self.committee = committee
         self.height = committee.height
         self._policy, self._signer, self._peers = policy, signer, peers
+        self._has_locks = committee.domain.is_above_recovery(self.height)
         self._began_ms = now_ms
         self._interval_ms = interval_ms(policy, committee.parent.gas_used)
         self._empty_interval_ms = empty_interval_ms(policy, idle_blocks)
@@ -221,7 +229,7 @@ class Agreement:
             self._begin_round(statement.round, now_ms)
         if self.round == 0 and sender != self._signer.address:
             self._peers.note_proposal(0 if self._now.timer_ms is None else now_ms - self._now.timer_ms)
-        self._now.proposal, self._now.block, self._now.fresh = message, block, justified.prepared_round is None
+        self._now.proposal, self._now.block, self._now.prepared_round = message, block, justified.prepared_round
         self._now.timer_ms = now_ms  # a proposal restarts the round's timer (Algorithm 2)
 
     def _receive_round_change(self, message: Message, sender: bytes, out: Ready) -> None:
@@ -330,7 +338,7 @@ class Agreement:
             return False
         valid = self._blocks.is_valid(self._now.block, out, fresh=self._now.fresh)
         statement = Statement(MessageKind.PREPARE, self.height, self.round, self._now.block.hash)
-        if not valid or not self.signing or self._is_promised(statement):
+        if not valid or not self.signing or self._is_promised(statement) or self._is_locked_against(self._now.block):
             return False
         return self._signer.sign(out, [Unsigned(statement)])
 
@@ -386,6 +394,16 @@ class Agreement:
     def _is_promised(self, statement: Statement) -> bool:
         """Whether the sign guard has recorded this statement. If so, the statement is signed, or about to be."""
         return self._signer.promised(statement.kind, self.height) == statement
+
+    def _is_locked_against(self, proposed: Block) -> bool:
+        """Whether this node has prepared another block, and no quorum has prepared the proposed one since.
+
+        In plain QBFT, a quorum of ROUND-CHANGEs proves that no other block can be final. Above a recovery point, they
+        prove nothing: they name neither a parent nor a time, so they may stem from the lost history.
+        """
+        if not self._has_locks or self.prepared is None or self.prepared.block.hash == proposed.hash:
+            return False
+        return self._now.prepared_round is None or self._now.prepared_round <= self.prepared.round
 
     def _justification(self) -> list[Message]:
         """The ROUND-CHANGEs known for the current round, in the order of their senders' addresses."""
@@ -462,7 +480,23 @@ class Agreement:
             return None
         if self.round == 0:
             return max(self._now.retry_ms, self._block_due_ms())
-        return self._now.retry_ms if len(self._justification()) >= self.committee.quorum else None
+        if len(self._justification()) < self.committee.quorum:
+            return None
+        if self._now.timer_ms is not None and self._may_miss_a_lock():
+            wait_ms = backoff_ms(self._policy, self.round) // LOCKS_WAIT_DIVISOR
+            return max(self._now.retry_ms, self._now.timer_ms + wait_ms)
+        return self._now.retry_ms
+
+    def _may_miss_a_lock(self) -> bool:
+        """Whether the ROUND-CHANGE of a responsive validator is still to come, and could carry the highest lock.
+
+        That validator would refuse any other block. A liar could then fail round after round: it would only have to
+        complete the quorum of ROUND-CHANGEs first, and withhold its PREPARE.
+        """
+        if not self._has_locks:
+            return False
+        heard = {sender for sender, message in self._round_changes.items() if message.statement.round >= self.round}
+        return any(each not in heard and not self._peers.is_unresponsive(each) for each in self.committee.validators)
 
     def _resend_due_ms(self) -> int | None:
         return self._now.sent_ms + backoff_ms(self._policy, self._now.sent_times) if self._now.own else None

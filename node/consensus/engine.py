@@ -4,6 +4,8 @@ Each step is deterministic: it takes events and the current time, and returns ac
 shell is the surrounding code that does the I/O (`node.runtime`).
 """
 
+from dataclasses import replace
+
 from chain import signing
 from chain.domain import Domain
 from chain.finality import ROUND_MAX, MessageKind, Recover, Statement
@@ -60,6 +62,8 @@ class Engine:
         self._has_work = False
         # The highest (height, round) of the statements that this node signed, but that are missing from its guard.
         self._forgotten = (0, 0)
+        # Above a recovery point: the highest such statement that each connected peer has echoed. See `_weigh_echo`.
+        self._echoes: dict[bytes, Statement] = {}
         self._head = head
         self._final_ms = {head.header.number: now_ms}  # for each recent height, when it became final on this node
         self._status_wait_until_ms: int | None = now_ms + policy.round_timeout_ms  # see `_enable_signing`
@@ -169,10 +173,20 @@ class Engine:
         is_stuck = len(present) - len(blocked) < self._agreement.committee.quorum <= len(present)
         return tuple(sorted(blocked)) if is_stuck and not is_behind else ()
 
+    def doubters(self) -> tuple[bytes, ...]:
+        """The connected peers that show a statement which the sign guard lacks, but are too few to be believed."""
+        guard = self._signer.guard
+        if guard is None or guard.lost:
+            return ()
+        return tuple(sorted(peer for peer, statement in self._echoes.items() if not guard.covers(statement)))
+
     def _handle(self, event: Event, now_ms: int, out: Ready) -> None:
         match event:
-            case MessageReceived(message, sender):
-                self._receive(message, sender, now_ms, out)
+            case MessageReceived(message, sender, echoed_by):
+                if echoed_by is not None and self._domain.is_above_recovery(message.statement.height):
+                    self._weigh_echo(message.statement, echoed_by)
+                else:
+                    self._receive(message, sender, now_ms, out)
             case Built(height, round_, block):
                 if height == self.height:
                     self._agreement.receive_built(round_, block, now_ms, out)
@@ -186,6 +200,7 @@ class Engine:
                 self._connect(address, out)
             case PeerGone(address):
                 self._peers.disconnect(address)
+                self._echoes.pop(address, None)
             case PeerStatus():
                 self._peers.note_status(event)
                 if event.peer in self._head.validators:
@@ -253,10 +268,29 @@ class Engine:
         guard = self._signer.guard
         if guard is None or guard.covers(message.statement):
             return True
-        self._forgotten = max(self._forgotten, (message.statement.height, message.statement.round))
+        self._note_forgotten(guard, message.statement)
+        return False
+
+    def _weigh_echo(self, statement: Statement, peer: bytes) -> None:
+        """Take a statement of ours from above a recovery point, which a peer has sent back.
+
+        It has no time, so it may stem from the lost history. It never counts as a vote, and it shows that the guard is
+        out of date only if more than f connected validators have such a statement: one of them is honest.
+        """
+        guard = self._signer.guard
+        if guard is None or guard.covers(statement) or not self._peers.is_connected(peer):
+            return
+        self._echoes[peer] = max(statement, self._echoes.get(peer, statement), key=_position_of)
+        echoed = [self._echoes[each] for each in self._head.validators if each in self._echoes]
+        unknown = sorted((each for each in echoed if not guard.covers(each)), key=_position_of, reverse=True)
+        liars = self._agreement.committee.tolerance
+        if len(unknown) > liars:
+            self._note_forgotten(guard, unknown[liars])
+
+    def _note_forgotten(self, guard: GuardState, statement: Statement) -> None:
+        self._forgotten = max(self._forgotten, _position_of(statement))
         if not guard.needs_floor:
             guard.note_lost()
-        return False
 
     def _help_lagging_peer(self, message: Message, sender: bytes, now_ms: int, out: Ready) -> None:
         """If a peer is still working on a decided height, send it that block and its certificate.
@@ -348,6 +382,8 @@ class Engine:
         reports = self._peers.reports(others)
         if self.is_new and self._peers.all_started_at_genesis(others):
             guard.note_floor(0, asked)
+        elif any(guard.resumption == Resumption(above=point.height) for point in self._domain.recoveries):
+            self._resume_at_recovery(guard, reports, out)
         elif any(each.height > head.header.number for each in reports):
             return
         elif sum(each.may_sign for each in reports) >= self._agreement.committee.quorum:
@@ -355,6 +391,20 @@ class Engine:
                 guard.note_floor(head.header.number + 2, asked)
         elif guard.resumption is not None:
             self._resume_guard(guard, reports, out)
+
+    def _resume_at_recovery(self, guard: GuardState, reports: list[PeerStatus], out: Ready) -> None:
+        """Resume a guard above the height of a recovery point, whatever f validators report.
+
+        The operator has declared that all which this validator signed above that height is lost. So a liar must not
+        hold it back: neither by a higher head, nor by a far round, nor by an offer to make blocks without it.
+        """
+        head, liars = self._head.header.number, self._agreement.committee.tolerance
+        if sum(each.height > head for each in reports) > liars:
+            return
+        rounds = sorted((each.round for each in reports if each.height == head), reverse=True)
+        credible_round = rounds[liars] if len(rounds) > liars else 0
+        believed = [replace(each, round=min(each.round, credible_round)) for each in reports if each.height <= head]
+        self._resume_guard(guard, believed, out)
 
     def _resume_guard(self, guard: GuardState, reports: list[PeerStatus], out: Ready) -> None:
         """With an operator's permission, sign the very next block. No head in `reports` is above this node's head.
@@ -381,3 +431,7 @@ class Engine:
             rounds.append(self._forgotten[1])
         guard.note_floor(head, None, min(max(rounds) + 1, ROUND_MAX))
         self._agreement.resume(out)
+
+
+def _position_of(statement: Statement) -> tuple[int, int]:
+    return statement.height, statement.round

@@ -51,10 +51,14 @@ class Head:
 
 @dataclass(frozen=True, slots=True)
 class MessageReceived:
-    """A message and its sender, as recovered by `authenticate`. This node's own messages also arrive this way."""
+    """A message and its sender, as recovered by `authenticate`. This node's own messages also arrive this way.
+
+    `echoed_by` is set if this node is the sender, but the message came from that peer.
+    """
 
     message: Message
     sender: bytes
+    echoed_by: bytes | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -158,7 +158,7 @@ def check_proposal(message: Message, committee: Committee) -> Justified:
 
 
 def check_block(block: Block, block_hash: bytes | None, round_: int, committee: Committee) -> None:
-    """Raise InvalidMessage unless `block` has this hash, extends the head and has a valid miner.
+    """Raise InvalidMessage unless `block` has this hash, extends the head, is not lost, and has a valid miner.
 
     The miner must be the proposer of `round_` or of an earlier round. These checks need no execution. `check_body`
     checks that the transactions match the header.
@@ -168,6 +168,8 @@ def check_block(block: Block, block_hash: bytes | None, round_: int, committee: 
         raise InvalidMessage(f"block 0x{header.hash.hex()} is attached to a statement about another block")
     if header.number != committee.height or header.parent_hash != committee.parent.hash:
         raise InvalidMessage(f"block {header.number} (parent 0x{header.parent_hash.hex()}) does not extend the head")
+    if point := committee.domain.lost_by(header.number, header.timestamp):  # even if a quorum has prepared it
+        raise InvalidMessage(f"block {header.number} was lost in a recovery ({point})")
     if not proposed_by_round(committee.validators, header.miner, committee.height, round_):
         raise InvalidMessage(f"miner 0x{header.miner.hex()} was not the proposer of any round up to {round_}")
     # Under an override, the only valid block is an empty one that installs the new validators. This rules out any block

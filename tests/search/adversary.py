@@ -2,15 +2,18 @@
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import cache
 from itertools import combinations, product
 from typing import TypeAlias
 
+from chain.block import Block
 from chain.finality import MessageKind as Kind
 from chain.finality import Statement, proposer
 from node.consensus.events import MessageReceived, PeerStatus
 from node.consensus.messages import NOTHING_ATTACHED, Attachments, Message, SignedStatement
 from tests.search.validator import Said, build, sign
-from tests.support.engines import Signers
+from tests.support.engines import RECOVER, Signers
 
 Topic: TypeAlias = tuple[Kind | None, int, bytes | None]  # a kind (None for STATUS), a round, and a block's hash
 
@@ -56,8 +59,29 @@ def batches(kind: Kind | None, messages: Mapping[int, Said], quorum: int) -> Ite
             yield (proposal, *batch), False
 
 
+@cache
+def lost_block(signers: Signers) -> Block:
+    """The block of round 0 in a history that was lost before timestamp 1."""
+    return Block(replace(signers.block().header, timestamp=0))
+
+
+@cache
+def lost_statements(signers: Signers, liar: int, last_round: int) -> tuple[Message, ...]:
+    """What the others may have signed in a lost history: in each round, its PREPAREs and either ROUND-CHANGE."""
+    height, block_hash = signers.height, lost_block(signers).hash
+    statements = [Statement(Kind.PREPARE, height, round_, block_hash) for round_ in range(last_round + 1)]
+    for round_ in range(1, last_round + 1):
+        statements.append(Statement(Kind.ROUND_CHANGE, height, round_, None))
+        statements.append(Statement(Kind.ROUND_CHANGE, height, round_, block_hash, round_ - 1))
+    others = [index for index in range(len(signers.validators)) if index != liar]
+    return tuple(Message(sign(signers, index, statement)) for statement in statements for index in others)
+
+
 class Liar:
-    """A Byzantine validator. It builds two blocks in each of its rounds, and forges no signature."""
+    """A Byzantine validator. It builds two blocks in each of its rounds, and forges no signature.
+
+    After a recovery, it also quotes the lost history. It cannot send another's statement alone: nodes refuse relays.
+    """
 
     def __init__(self, signers: Signers, index: int, last_round: int) -> None:
         self._signers, self._index, self._rounds = signers, index, range(last_round + 1)
@@ -72,6 +96,9 @@ class Liar:
         others = self._signers.quorum - 1
         known = [build(self._signers, round_, variant) for round_ in self._turns for variant in (0, 1)]
         known += [each.attachments.block for each in honest if each.attachments.block]
+        if self._signers.domain.recoveries:
+            known.append(lost_block(self._signers))
+            honest += lost_statements(self._signers, self._index, self._rounds[-1])
         blocks = {block.hash: block for block in known}
         proofs: list[tuple[int, bytes, tuple[SignedStatement, ...]]] = []
         for round_, block_hash in product(self._rounds, blocks):
@@ -93,10 +120,14 @@ class Liar:
             if round_ not in self._turns:
                 continue
             theirs = [m.signed for m in honest if (m.statement.kind, m.statement.round) == (Kind.ROUND_CHANGE, round_)]
-            for some, own, block in product([(), *combinations(theirs, others)], changes, blocks.values()):
+            quorums = [some for some in combinations(theirs, others) if self._are_of_different_signers(some)]
+            for some, own, block in product([(), *quorums], changes, blocks.values()):
                 for prepares in [(), *(proof[2] for proof in earlier if proof[1] == block.hash)]:
                     attached = Attachments(block, (*some, own.message.signed), prepares)
                     yield self._say(Kind.PROPOSAL, round_, block.hash, attached)
+
+    def _are_of_different_signers(self, statements: Sequence[SignedStatement]) -> bool:
+        return len({each.signer(self._signers.domain, RECOVER) for each in statements}) == len(statements)
 
     def _say(
         self,

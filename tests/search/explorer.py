@@ -3,7 +3,8 @@
 The network is the set of all messages that were ever sent: each may arrive at any time, again, or never. Similar
 validators and messages are merged, so the real engine runs only once for each pair of a validator and a batch. A batch
 after which a validator has made no progress is undone. Because of this merging and batching, **the search is no
-proof.** Nor does it cover liveness, malformed messages, catching up, or the runtime: the simulator does.
+proof.** Nor does it cover malformed messages, catching up, or the runtime: the simulator does. It judges progress only
+after a recovery, where validators have locks.
 """
 
 import io
@@ -17,6 +18,7 @@ from typing import NamedTuple, TypeAlias
 
 from chain.finality import MessageKind as Kind
 from tests.search.adversary import Topic, batches, gist, sender_of, topic_of
+from tests.search.progress import STALL, settles
 from tests.search.scenario import Delivery, Loss, Restart, Scenario, Step, finals_of
 from tests.search.validator import Said, Validator
 from tests.support.engines import Signers
@@ -84,6 +86,7 @@ class Explorer:
         self._of_sender = defaultdict[bytes, int](int)
         self._numbers: dict[Hashable, int] = {}
         self._messages: list[Said] = []
+        self._settled: set[Hashable] = set()  # the validators' rounds and locks from which progress was seen
         self._copier = cache(_Copier)
         for name in ("_judge", "_start", "_start_after_loss", "_deliveries", "_try_topic", "_deliver", "_lies"):
             setattr(self, name, cache(getattr(self, name)))  # these caches end with the search
@@ -99,13 +102,14 @@ class Explorer:
                 if state in came_from:
                     continue
                 finals = finals_of(state.validators)
-                if broken := self._judge(state.sent, finals, state.before_loss):
+                if broken := self._judge(state.sent, finals, state.before_loss) or self._judge_progress(state):
                     trace = [step]
                     while (link := came_from[before]) is not None:
                         before = link[0]
                         trace.insert(0, link[1])
                     lines = tuple(map(self._scenario.describe, trace))
-                    assert self._scenario.replay(trace) == broken, f"the search merges too much; no replay of {lines}"
+                    is_replayed = broken == STALL or self._scenario.replay(trace) == broken
+                    assert is_replayed, f"the search merges too much; no replay of {lines}"
                     return Outcome(len(came_from), decided, broken, lines)
                 if self._has_decided(before, state):
                     decided += 1
@@ -142,6 +146,19 @@ class Explorer:
 
     def _judge(self, sent: int, finals: frozenset[bytes], before_loss: frozenset[bytes] | None) -> str:
         return self._scenario.judge(self._unpack(sent).values(), finals, before_loss or frozenset())
+
+    def _judge_progress(self, state: State) -> str:
+        scenario = self._scenario
+        if not scenario.recovered or scenario.liar is None or finals_of(state.validators):
+            return ""
+        position = tuple((each.round, each.lock) for each in state.validators)
+        if position in self._settled:
+            return ""
+        self._settled.add(position)
+        copies = [self._copier(each).copy() for each in state.validators]
+        return (
+            "" if settles(scenario.signers, scenario.liar, copies, list(self._unpack(state.sent).values())) else STALL
+        )
 
     def _start(self, index: int, before: Validator | None) -> tuple[Validator, int]:
         return self._merge(*self._scenario.start(index, before))

@@ -2,19 +2,21 @@
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TypeAlias
 
+from chain.domain import RecoveryPoint
 from chain.finality import MessageKind
 from node.consensus.codec import decode_message, encode_message
 from node.consensus.events import MessageReceived, PeerStatus
 from node.consensus.messages import authenticate
-from tests.search.adversary import Liar, gist
+from tests.search.adversary import Liar, gist, lost_block
 from tests.search.validator import Disk, Said, Validator, empty_disk
 from tests.support.engines import GENESIS, Signers, make_header
 
 FORK = "fork: two blocks are certified"
+REVIVED = "an honest validator signs for a lost block"
 EQUIVOCATION = "an honest validator signs two statements at one step"
 UNSEALED = "a block is final without a quorum of COMMITs"
 
@@ -47,6 +49,7 @@ class Scenario:
 
     At any moments, there are up to `restarts` restarts, and one `Loss` with `lost` victims. If these are `resumed`, a
     block that was final is still on another disk, as the manual demands. `liar` is a Byzantine validator's index.
+    If the network is `recovered`, `head` is the height of a recovery point, and the liar has the lost statements.
     """
 
     validators: int = 3
@@ -56,13 +59,18 @@ class Scenario:
     lost: int = 0
     resumed: bool = False
     liar: int | None = None
+    recovered: bool = False
 
     @cached_property
     def signers(self) -> Signers:
         parent = GENESIS
         for _ in range(self.head):
             parent = make_header(parent, bytes(20))
-        return Signers(self.validators, parent)
+        if not self.recovered:
+            return Signers(self.validators, parent)
+        signers = Signers(self.validators, replace(parent, timestamp=1))  # new blocks inherit this time
+        signers.domain = replace(signers.domain, recoveries=(RecoveryPoint(self.head, 1),))
+        return signers
 
     @property
     def honest(self) -> list[int]:
@@ -93,6 +101,8 @@ class Scenario:
         }
         if len(certified) > 1:
             return FORK
+        if self.recovered and any(each.block_hash == lost_block(self.signers).hash for _, each in signed):
+            return REVIVED
         if len({(sender, each.kind, each.round) for sender, each in signed}) < len(signed):
             return EQUIVOCATION
         return "" if finals <= certified else UNSEALED

@@ -5,11 +5,22 @@ import pytest
 from tests.laboratory.sim.mutants import MUTANTS
 from tests.laboratory.sim.mutation import Change
 from tests.search.explorer import Explorer
+from tests.search.progress import STALL
 from tests.search.run import SHORT
-from tests.search.scenario import FORK, UNSEALED, Scenario
+from tests.search.scenario import FORK, REVIVED, UNSEALED, Scenario
 
 BUGS = MUTANTS | {
     "every peer at height 0 is new": (Change("node.consensus.peers:PeerTable.note_status", "status.is_new", "True"),),
+    "no lock": (Change("node.consensus.agreement:Agreement._is_locked_against", "not self._has_locks", "True"),),
+    "no wait for locks": (
+        Change("node.consensus.agreement:Agreement._may_miss_a_lock", "not self._has_locks", "True"),
+    ),
+    "a lock is never released": (
+        Change("node.consensus.agreement:Agreement._is_locked_against", "self._now.prepared_round is None", "True"),
+    ),
+    "a lost block may be proposed": (
+        Change("node.consensus.justification:check_block", "committee.domain.lost_by(", "(lambda *_: None)("),
+    ),
 }
 
 
@@ -27,6 +38,10 @@ def plant(monkeypatch: pytest.MonkeyPatch, bug: str) -> None:
         ("a guard that is lost signs on without a floor", "a lost guard", FORK),
         ("the prepared lock is forgotten at a restart", "a restart", FORK),
         ("a COMMIT is counted from anyone, twice", "a restart", UNSEALED),
+        ("no lock", "a liar quotes a lost history, and proposes second", FORK),
+        ("a lost block may be proposed", "a liar quotes a lost history, and proposes second", REVIVED),
+        ("no wait for locks", "a liar quotes a lost history, and proposes second", STALL),
+        ("a lock is never released", "a liar quotes a lost history, and proposes second", STALL),
     ],
 )
 def test_the_search_finds_a_planted_bug(monkeypatch: pytest.MonkeyPatch, bug: str, scenario: str, broken: str) -> None:

@@ -125,13 +125,33 @@ class Validator:
         reached = (status.round, status.step, status.prepared_round, status.signs)
         return self.index, self.life, self.final or (promised, reached)
 
-    def take(self, heard: Sequence[Said], *, waits: bool) -> list[Said]:
+    @property
+    def round(self) -> int:
+        return self._engine.status().round
+
+    @property
+    def lock(self) -> tuple[int, bytes] | None:
+        """The round and the hash of the block that it has prepared last."""
+        prepared = self._guard.prepared
+        return None if prepared is None else (prepared.round, prepared.block.hash)
+
+    @property
+    def due_in_ms(self) -> int:
+        """The time until its next timer ends."""
+        deadline_ms = self._engine.status().deadline_ms
+        return LONG_MS if deadline_ms is None else max(0, deadline_ms - self._now_ms)
+
+    def wait(self, duration_ms: int) -> list[Said]:
+        """Let time pass. Returns what it signs then."""
+        self._now_ms += duration_ms
+        return self._run([Tick()])
+
+    def take(self, heard: Sequence[Event], *, waits: bool) -> list[Said]:
         """Deliver messages at once. If it `waits`, time then passes until it signs. Returns what it has signed."""
         said = self._run(list(heard))
         for _ in range(TIMERS_MAX if waits else 0):
             if not said:
-                self._now_ms += LONG_MS
-                said = self._run([Tick()])
+                said = self.wait(LONG_MS)
         return said
 
     def _run(self, events: list[Event]) -> list[Said]:

@@ -72,7 +72,7 @@ def make_header(parent: Header | None, miner: bytes, *, salt: int = 0) -> Header
         number=parent.number + 1 if parent else 0,
         gas_limit=1,
         gas_used=Policy().block_gas_full,
-        timestamp=0,
+        timestamp=parent.timestamp if parent else 0,
         extra_data=bytes(32),
     )
 
