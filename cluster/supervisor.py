@@ -14,6 +14,7 @@ from rich.text import Text
 
 from chain.errors import CommandError, describe
 from chain.finality import quorum
+from chain.genesis import domain_of
 from cluster import view, welcome
 from cluster.control import State
 from cluster.network import CONFIG_FILES, NetworkLayout, Process
@@ -289,7 +290,8 @@ class Supervisor:
         gateway = self.network.gateway
         if gateway is not None and gateway.name in pids:
             if load_config(self.table.folder(gateway) / CONFIG_FILES["gateway"]).pages.enabled:
-                welcome.show_pages(self.console, self.network, gateway)
+                domain = domain_of(load_genesis(self.table.folder(gateway) / "genesis.json"))
+                welcome.show_pages(self.console, domain, gateway)
             if self.admin_key:
                 welcome.show_lan(self.console, gateway, self.admin_key)
             else:

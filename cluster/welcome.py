@@ -36,16 +36,16 @@ def endpoints_table(network: NetworkLayout, pids: Mapping[str, int]) -> Table:
     return table
 
 
-def checker_hash(network: NetworkLayout) -> str:
+def checker_hash(domain: Domain) -> str:
     """The SHA-256 of this network's receipt checker page. Users can verify a saved copy against this hash."""
-    page, _ = checker(Domain(network.chain_id, bytes.fromhex(network.genesis_hash[2:])))
+    page, _ = checker(domain)
     return hashlib.sha256(page).hexdigest()
 
 
-def show_pages(console: Console, network: NetworkLayout, gateway: Process) -> None:
+def show_pages(console: Console, domain: Domain, gateway: Process) -> None:
     """Print the address of the pages, and the hash of the receipt checker."""
     print_copyable(console, "open in a browser", f"{gateway.url}/")
-    checker_line = f"the receipt checker {gateway.url}/check.html has the SHA-256 {checker_hash(network)}"
+    checker_line = f"the receipt checker {gateway.url}/check.html has the SHA-256 {checker_hash(domain)}"
     console.print(checker_line, soft_wrap=True)
 
 

@@ -20,11 +20,13 @@ def read_sources() -> dict[str, bytes]:
 def checker(domain: Domain) -> tuple[bytes, str]:
     """Build the receipt checker as a single HTML file. Returns the file and its Content-Security-Policy.
 
-    All gateways of a network serve the same bytes.
+    All gateways of a network that have the same recovery points serve the same bytes.
     """
     sources = {name: body.decode() for name, body in read_sources().items()}
     title, _, content = sources["pages/check.html"].partition("\n")
     content = re.sub(r'\n<p id="offline">.*</p>', "", content)
     facts = {"genesis": "0x" + domain.genesis_hash.hex()}
+    if domain.recoveries:
+        facts["recoveries"] = " ".join(f"{point.height}:{point.timestamp}" for point in domain.recoveries)
     page, policy = bundle_page(title, content, sources["lib/base.css"], bundle_script("pages/check", sources), facts)
     return page.encode(), policy

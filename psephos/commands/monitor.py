@@ -5,12 +5,13 @@ import json
 import re
 import sys
 import time
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
 import httpx
 
-from chain.domain import Domain
+from chain.domain import Domain, RecoveryPoint
 from chain.errors import CommandError, describe
 from light.checking.identifiers import parse_hash
 from light.checking.product import parse_any
@@ -38,7 +39,7 @@ class Unavailable(RuntimeError):
 
 @dataclass(frozen=True, slots=True)
 class SeenHead:
-    """A verified head of a log; hashes are in hex."""
+    """A verified head of a log; hashes are in hex. `recoveries` are the points known then: (height, timestamp)."""
 
     chain_id: int
     genesis_hash: str
@@ -47,6 +48,11 @@ class SeenHead:
     root: str
     block_number: int
     block_hash: str
+    recoveries: Sequence[Sequence[int]] = ()
+
+    def document(self) -> Document:
+        """Its fields. `recoveries` is left out while there are none, so that older releases can read the file."""
+        return {name: value for name, value in asdict(self).items() if name != "recoveries" or value}
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -86,11 +92,11 @@ def _check_log(client: httpx.Client, url: str, state: Path, options: argparse.Na
         head = parse_any(_get(client, f"{url}/head"))
         if not isinstance(head, LogHead):
             raise InvalidReceipt("the head", "the server returned a document that is not a log head")
-        trusted = trusted_domain(options, head.chain_id) or _network_of(last)
+        trusted = _trusted_network(options, head, last)
         if trusted is None:
             raise CommandError("the network is unknown: give --genesis FILE or --genesis-hash HASH, from a safe source")
         verify_head(head, trusted, overrides=load_overrides(options.override, trusted.genesis_hash))
-        seen = _to_seen_head(head)
+        seen = _to_seen_head(head, trusted)
         if seen.log != url.rpartition("/")[2]:
             raise InvalidReceipt("the head", f"it belongs to the log {seen.log}")
         if last is not None:
@@ -106,7 +112,7 @@ def _check_log(client: httpx.Client, url: str, state: Path, options: argparse.Na
     _save(state, seen)
     before = "first check:" if last is None else f"grew from {last.size} to"
     print(f"✓ {before} {seen.size} entries as of block {seen.block_number}, root {seen.root}", flush=True)
-    document |= {"valid": True, "fault": None, "head": asdict(seen)}
+    document |= {"valid": True, "fault": None, "head": seen.document()}
     return HONEST
 
 
@@ -164,7 +170,7 @@ def _get(client: httpx.Client, url: str, *, optional: bool = False) -> bytes:
     return content
 
 
-def _to_seen_head(head: LogHead) -> SeenHead:
+def _to_seen_head(head: LogHead, trusted: Domain) -> SeenHead:
     return SeenHead(
         head.chain_id,
         head.genesis_hash.hex(),
@@ -173,11 +179,18 @@ def _to_seen_head(head: LogHead) -> SeenHead:
         head.root.hex(),
         head.header.number,
         head.header.hash.hex(),
+        trusted.recoveries,
     )
 
 
-def _network_of(last: SeenHead | None) -> Domain | None:
-    return None if last is None else Domain(last.chain_id, bytes.fromhex(last.genesis_hash))
+def _trusted_network(options: argparse.Namespace, head: LogHead, last: SeenHead | None) -> Domain | None:
+    """The network that the options name, or else the last run's. Only a genesis file replaces that run's points."""
+    named = trusted_domain(options, head.chain_id)
+    if last is None or options.genesis is not None:
+        return named
+    points = tuple(RecoveryPoint(*point) for point in last.recoveries)
+    remembered = Domain(last.chain_id, bytes.fromhex(last.genesis_hash), points)
+    return remembered if named in (None, remembered) else named
 
 
 def _load(state: Path) -> SeenHead | None:
@@ -195,6 +208,6 @@ def _load(state: Path) -> SeenHead | None:
 
 def _save(state: Path, seen: SeenHead) -> None:
     try:
-        write_atomically(state, json.dumps(asdict(seen), indent=1))
+        write_atomically(state, json.dumps(seen.document(), indent=1))
     except OSError as error:
         raise CommandError(f"{state} cannot be written: {error.strerror or error}") from None

@@ -15,6 +15,8 @@ from typing import Any
 
 import pytest
 
+from chain.domain import RecoveryPoint
+
 ROOT = Path(__file__).resolve().parents[2]
 FOLDER = ROOT / "docs" / "verify"
 PAGES = ROOT / "portal" / "static" / "lib"
@@ -56,7 +58,7 @@ for (const [file, genesis, checkpoint] of JSON.parse(readFileSync(0, 'utf8'))) {
   try {
     const files = checkpoint?.endsWith('.json') ? [file, checkpoint] : [file]
     const documents = files.map((one) => readDocument(readFileSync(one)))
-    answers.push([true, [...allSteps(documents, genesis)].join('\\n')])
+    answers.push([true, [...allSteps(documents, genesis, JSON.parse(process.argv[2]))].join('\\n')])
   } catch (error) {
     answers.push([false, String(error.message)])
   }
@@ -65,12 +67,13 @@ console.log(JSON.stringify(answers))
 """
 
 
-def ask_pages(cases: Iterable[Case]) -> dict[Case, Verdict]:
+def ask_pages(cases: Iterable[Case], recoveries: Iterable[RecoveryPoint] = ()) -> dict[Case, Verdict]:
     """Return the verdict of the web page /check for each case. Skips the test if Node.js is missing."""
     node, asked = shutil.which("node"), list(cases)
     if node is None:
         pytest.skip("there is no Node.js here")
-    command = [node, "--input-type=module", "-e", PAGES_DRIVER, str(PAGES)]
+    points = json.dumps([point._asdict() for point in recoveries])
+    command = [node, "--input-type=module", "-e", PAGES_DRIVER, str(PAGES), points]
     done = subprocess.run(command, input=json.dumps(asked), capture_output=True, text=True, timeout=480, check=True)
     return {case: (holds, said) for case, (holds, said) in zip(asked, json.loads(done.stdout), strict=True)}
 

@@ -7,6 +7,9 @@
 // that you must trust. Get it from the network's operators, not from the receipt. A ballot's receipt names its
 // tracker: compare that with the one that you saw when you voted.
 //
+// This script knows no recovery points, so it accepts the receipt of a block that a recovery has lost. If the network's
+// genesis.json lists `recoveries`, use `psephos verify --genesis` as well.
+//
 // One risk remains: a quorum of former validators could sign a forged chain. To guard against this, get a recent block
 // hash from another source, and pass it as the checkpoint. Blocks up to the checkpoint then cannot be forged.
 

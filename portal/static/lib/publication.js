@@ -82,11 +82,12 @@ function* publicSteps(publication, receipt) {
 /** Verify a receipt and its optional publication. Yields and throws in the same way as `steps`.
  * @param {any[]} documents as `readDocument` gives them
  * @param {string} genesisHash the trusted hash of block 0
+ * @param {import('./receipt.js').RecoveryPoint[]} recoveries the network's recovery points
  * @returns {Generator<string>} */
-export function* allSteps(documents, genesisHash) {
+export function* allSteps(documents, genesisHash, recoveries) {
   const receipts = documents.filter(({ format }) => format !== 'psephos-publication')
   const publications = documents.filter(({ format }) => format === 'psephos-publication')
   must(receipts.length === 1 && publications.length <= 1, 'choose one receipt, and with it at most one publication')
-  yield* steps(receipts[0], genesisHash)
+  yield* steps(receipts[0], genesisHash, recoveries)
   for (const one of publications) yield* publicSteps(one, receipts[0])
 }

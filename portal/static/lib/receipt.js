@@ -315,11 +315,26 @@ export function checkTracker(documents, tracker) {
   return 'The tracker is the one that you entered.'
 }
 
+/** @typedef {{ height: number, timestamp: number }} RecoveryPoint */
+
+/** Check that no recovery point rules out a block on which the receipt rests.
+ * @param {any} receipt @param {RecoveryPoint[]} recoveries */
+function checkNotLost(receipt, recoveries) {
+  for (const { header } of [...receipt.validatorSets, receipt.block]) {
+    const { number, time } = headerOf(header)
+    must(
+      !recoveries.some(({ height, timestamp }) => number > height && time < timestamp),
+      `block ${number} was lost in a recovery; fetch the receipt again`,
+    )
+  }
+}
+
 /** Verify a document, and yield a description of each step that passes. Throws an Error at the first failure.
  * @param {any} document as `readDocument` gives it
  * @param {string} genesisHash the trusted hash of block 0
+ * @param {RecoveryPoint[]} recoveries the network's recovery points
  * @returns {Generator<string>} */
-export function* steps(document, genesisHash) {
+export function* steps(document, genesisHash, recoveries) {
   if (document.format === 'psephos-tree-proof') {
     checkProduct(document)
     yield `The product is number ${document.index + 1} of a batch of ${document.tree_size}.`
@@ -332,8 +347,8 @@ export function* steps(document, genesisHash) {
       anchor.format === 'psephos-receipt' && anchor.log.of === 'anchors' && anchor.record !== null,
       'it has no receipt of an anchor',
     )
-    yield* steps(proof, genesisHash)
-    yield* steps(anchor, genesisHash)
+    yield* steps(proof, genesisHash, recoveries)
+    yield* steps(anchor, genesisHash, recoveries)
     const { merkleRoot, leafCount, algorithm } = anchor.record
     must(
       merkleRoot === `0x${proof.root}` && leafCount === String(proof.tree_size),
@@ -345,6 +360,7 @@ export function* steps(document, genesisHash) {
   }
   must(document.genesisHash === genesisHash, 'it belongs to another network')
   yield `It belongs to this network, chain ${document.chainId}.`
+  checkNotLost(document, recoveries)
   const block = headerOf(document.block.header)
   const validators = validatorsOf(document, block)
   const seals = checkSeals(block, document.block.certificate, validators, document)

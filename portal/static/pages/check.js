@@ -5,16 +5,27 @@ import { BYTES_MAX, readDocument } from '../lib/form.js'
 import { allSteps } from '../lib/publication.js'
 import { checkTracker } from '../lib/receipt.js'
 
-/** The trusted hash of the network's block 0: from the saved file, or else from this gateway. */
+/** @typedef {{ hash: string, recoveries: import('../lib/receipt.js').RecoveryPoint[] }} Genesis */
+
+/** A fact that the saved file holds. @param {string} name */
+function written(name) {
+  return document.querySelector(`meta[name=${name}]`)?.getAttribute('content')
+}
+
+/** The trusted hash of block 0, and the recovery points: from the saved file, or else from this gateway.
+ * @returns {Promise<Genesis>} */
 async function trusted() {
-  const written = document.querySelector('meta[name=genesis]')?.getAttribute('content')
-  if (written) return written
-  const answer = await fetch('/api/network')
-  return /** @type {string} */ ((await answer.json()).genesis_hash)
+  const hash = written('genesis')
+  if (hash) {
+    const pairs = (written('recoveries')?.split(' ') ?? []).map((pair) => pair.split(':').map(Number))
+    return { hash, recoveries: pairs.map(([height, timestamp]) => ({ height, timestamp })) }
+  }
+  const network = await (await fetch('/api/network')).json()
+  return { hash: network.genesis_hash, recoveries: network.recoveries ?? [] }
 }
 
 /** @param {FileList} files - A receipt and, optionally, the publication of its block.
- * @param {Promise<string>} genesis */
+ * @param {Promise<Genesis>} genesis */
 async function check(files, genesis) {
   /** @type {HTMLLIElement[]} */
   const lines = []
@@ -26,7 +37,8 @@ async function check(files, genesis) {
       if (file.size > BYTES_MAX) throw new Error('the file is too large: a receipt has at most 16 MiB')
       documents.push(readDocument(new Uint8Array(await file.arrayBuffer())))
     }
-    for (const words of allSteps(documents, await genesis)) lines.push(h('li', {}, words))
+    const { hash, recoveries } = await genesis
+    for (const words of allSteps(documents, hash, recoveries)) lines.push(h('li', {}, words))
     const tracker = /** @type {HTMLInputElement} */ (byId('tracker')).value.trim()
     if (tracker) lines.push(h('li', {}, checkTracker(documents, tracker)))
   } catch (error) {
@@ -80,7 +92,7 @@ function askForReceipt(tracker) {
 function start() {
   const genesis = trusted()
   genesis.then(
-    (hash) => say('genesis', hash),
+    ({ hash }) => say('genesis', hash),
     () =>
       show(
         'verdict',
