@@ -3,7 +3,7 @@
 {app.kubernetes.io/part-of: psephos, app.kubernetes.io/component: {{ . }}}
 {{- end }}
 
-{{- /* Pod annotations. The checksum triggers a rolling restart when the configuration changes. */ -}}
+{{- /* Pod annotations. The checksum triggers a rolling restart when the configuration or genesis changes. */ -}}
 {{- define "annotations" -}}
 configuration: {{ . | sha256sum }}
 prometheus.io/scrape: "true"

@@ -7,7 +7,7 @@ spec:
   template:
     metadata:
       labels: {{ include "labels" "bootnode" }}
-      annotations: {{- include "annotations" .Values.bootnodeConfig | nindent 8 }}
+      annotations: {{- include "annotations" (print .Values.bootnodeConfig .Values.genesis) | nindent 8 }}
     spec:
       {{- include "pod" . | nindent 6 }}
       containers:

@@ -27,7 +27,7 @@ spec:
   template:
     metadata:
       labels: {{ include "labels" "gateway" }}
-      annotations: {{- include "annotations" $.Values.gatewayConfig | nindent 8 }}
+      annotations: {{- include "annotations" (print $.Values.gatewayConfig $.Values.genesis) | nindent 8 }}
     spec:
       {{- include "pod" $ | nindent 6 }}
       topologySpreadConstraints:

@@ -29,7 +29,7 @@ spec:
   template:
     metadata:
       labels: {{ include "labels" "node" }}
-      annotations: {{- include "annotations" $.Values.nodeConfig | nindent 8 }}
+      annotations: {{- include "annotations" (print $.Values.nodeConfig $.Values.genesis) | nindent 8 }}
     spec:
       {{- include "pod" $ | nindent 6 }}
       topologySpreadConstraints:
