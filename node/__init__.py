@@ -11,6 +11,7 @@ it (`building`). `blockchecks` and `ballotchecks` do slow checks beside the loop
 `membership` says who may connect, and `upgrade` whether a quorum is ready for new rules. A node that holds a share of
 the key for secret elections also runs `trustee/`. `histories` finds out whether a peer's chain has forked from ours.
 `trace` keeps what consensus did, for people to look at, and `lognames` names the validators in the log.
+`recoveries` refuses a chain or a guard with a lost block.
 
 Begin with `runtime`, then read `service`.
 """

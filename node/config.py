@@ -35,6 +35,8 @@ from serving.settings import (
     load_settings,
 )
 
+CLOCK_DRIFT_MAX_S = 5
+
 
 def override_text(override: Override) -> str:
     """The text of an override file."""
@@ -122,7 +124,7 @@ class ConsensusConfig(Table):
         default=1000, ge=50, description="Round 0's longest timeout, once a block is due; doubles each round, up to 8x."
     )
     clock_drift_max_s: int = Field(
-        default=5,
+        default=CLOCK_DRIFT_MAX_S,
         ge=1,
         description="Seconds that a new block may be ahead of this node's clock; plus its round's timeout, behind it.",
     )

@@ -13,6 +13,7 @@ import uvloop
 from chain.address import parse_address
 from chain.contracts.members import is_gateway
 from chain.contracts.trustees import is_trustee
+from chain.domain import Domain
 from chain.errors import InvalidTransaction, OperatorError, PeerError
 from chain.finality import Certificate
 from chain.outcome import Executed
@@ -35,6 +36,7 @@ from node.p2p.connection import monotonic_ms
 from node.p2p.events import FrameReceived, PeerEvent, PeerInfo
 from node.p2p.kinds import FrameKind
 from node.p2p.network import PeerNetwork
+from node.recoveries import refuse_lost_chain, refuse_lost_guard
 from node.rpc.pacing import Pace
 from node.rpc.ports import Syncing, Watcher, count_reachable
 from node.rpc.server import Operators, RpcServer
@@ -49,7 +51,15 @@ from node.trace import Trace
 from node.trustee.concerns import LACKS
 from node.trustee.role import AbsentTrustee, Trustee
 from node.upgrade import RulesLogger, describe_upgrade
-from node.warnings import Warnings, describe_failed_round, describe_guards, describe_side, fork_advice, list_warnings
+from node.warnings import (
+    Warnings,
+    describe_doubters,
+    describe_failed_round,
+    describe_guards,
+    describe_side,
+    fork_advice,
+    list_warnings,
+)
 from serving.connections import fit_connections
 from serving.endpoint import Endpoint, parse_bind
 from serving.fallbacks import check_libraries
@@ -98,6 +108,16 @@ def _open_database(data: Path) -> LevelDB:
     return LevelDB(data)
 
 
+def _open_guard(path: Path, domain: Domain, address: bytes) -> GuardFile:
+    guard = GuardFile(path, domain, address)
+    try:
+        refuse_lost_guard(guard.state, path)
+    except OperatorError:
+        guard.close()
+        raise
+    return guard
+
+
 class Service:
     """Creates and connects the node's components. Implements `node.rpc.ports.NodePort` for the JSON-RPC server."""
 
@@ -116,8 +136,9 @@ class Service:
         database = _open_database(config.data)
         try:
             self.chain = Ledger(database, genesis, overrides)
+            refuse_lost_chain(self.chain, config.data, config.genesis)
             self.chain.oldest_state = prune(database, self.chain, config.chain.keep_states)
-            guard = GuardFile(config.guard, self.chain.domain, key.address) if config.sign else None
+            guard = _open_guard(config.guard, self.chain.domain, key.address) if config.sign else None
         except Exception:
             database.close()
             raise
@@ -383,6 +404,8 @@ class Service:
             sentences["rules"] = describe_upgrade(upgrade)
         if self._runtime.engine.blocking():
             sentences["guards"] = self._describe_guards()
+        if doubters := self._runtime.doubters():
+            sentences["echoes"] = describe_doubters(doubters)
         self._warnings.update(sentences)
         return [*self._describe_forks(), *sentences.values(), *self._trustee.concerns]
 
@@ -418,8 +441,9 @@ class Service:
         self._metrics.equivocations += 1
         statement = evidence.first.statement
         log.warning(
-            "0x%s signed two different %s messages at height %d round %d",
+            "0x%s signed two different %s messages at height %d round %d%s",
             evidence.validator.hex(), statement.kind.name, statement.height, statement.round,
+            "; this may stem from the recovery" if self.chain.domain.is_above_recovery(statement.height) else "",
         )  # fmt: skip
         self._disk.queue_evidence_write(self.chain.keep_evidence, evidence)
 
@@ -486,6 +510,8 @@ class Service:
         total = len(self.chain.next_validators)
         if count < needed:
             return False, f"only {count} of {total} validators are reachable, but a quorum needs {needed}"
+        if (point := self._runtime.awaited_recovery) is not None:
+            return False, f"no block is built until the clock reaches the recovery point ({point})"
         status = self.consensus()
         if status.blocking:
             return False, self._describe_guards()

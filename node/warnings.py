@@ -9,6 +9,7 @@ from pathlib import Path
 
 from chain.finality import quorum
 from node.consensus.events import EngineStatus
+from node.recoveries import MANUAL
 from serving.shell import shell_word
 
 log = logging.getLogger(__name__)
@@ -55,7 +56,7 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
     if status.guard_height > status.height:
         advice = (
             f"This validator has signed at height {status.guard_height}, but no peer has a block above "
-            f"{status.height - 1}. Restore the newest copy of chain/"
+            f"{status.height - 1}. If a copy of chain/ has the later blocks, restore that one"
         )
     elif status.is_resuming and status.guard_floor >= status.height:
         advice = f"This validator was resumed above height {status.guard_floor}, but no peer has that block"
@@ -71,7 +72,20 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
             f"`psephos guard resume {shell_word(folder if own in status.blocking else 'FOLDER')} --yes` on each one "
             "that lost its guard, and start them all again"
         )
-    return f"{problem}. {advice} (docs/OPERATIONS.md, Restoring a whole network)"
+    return (
+        f"{problem}. {advice} (docs/OPERATIONS.md, Restoring a whole network). If no copy has the newest blocks, as "
+        f"after restoring an older backup everywhere, see {MANUAL}"
+    )
+
+
+def describe_doubters(peers: Sequence[bytes]) -> str:
+    """Name the peers that show a statement of this validator which its sign guard lacks, and are not believed."""
+    names = ", ".join(f"0x{each.hex()}" for each in peers)
+    return (
+        f"a statement that this validator signed, and that its sign guard lacks, was sent back by {names}. It may stem "
+        "from the blocks that a recovery has lost, so this validator goes on signing. If its guard was restored from a "
+        "copy, stop it and delete the guard. Otherwise, examine those peers"
+    )
 
 
 def fork_advice(folder: Path) -> str:

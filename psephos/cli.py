@@ -74,6 +74,7 @@ SECTIONS = {
     "Recover from a loss": {
         "backup": "copy the chain of a running node",
         "restore": "check a backup, and make it the chain of a stopped node",
+        "recovery": "declare in genesis files that the blocks which a recovery has lost are not final",
         "guard": "show a stopped validator's sign guard, or let a validator that lost its guard sign again",
         "override": "replace the validators after a quorum of them is permanently lost",
         "rewind": "accept the validators' history after a fork, and deliver the records of lost blocks again",

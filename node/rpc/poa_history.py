@@ -43,7 +43,14 @@ _STATEMENT = record(
     "statement", blockHash=nullable(HASH), preparedRound=nullable(QUANTITY), digest=HASH, signature=DATA
 )
 _EVIDENCE = record(
-    "evidence", validator=ADDRESS, height=QUANTITY, round=QUANTITY, step=STRING, first=_STATEMENT, second=_STATEMENT
+    "evidence",
+    validator=ADDRESS,
+    height=QUANTITY,
+    round=QUANTITY,
+    step=STRING,
+    mayStemFromRecovery=BOOLEAN,
+    first=_STATEMENT,
+    second=_STATEMENT,
 )
 _INTEGER = JsonType({"type": "integer"})
 _CONSENSUS = record(
@@ -154,7 +161,10 @@ class HistoryMethods(MethodGroup):
 
     @rpc("poa_getEvidence", _FIRST, _LAST, result=list_of(_EVIDENCE))
     async def evidence(self, first_ref: BlockRef, last_ref: BlockRef) -> list[View]:
-        """Equivocations that this node has seen: two different statements that one validator signed at one step."""
+        """Equivocations that this node has seen: two different statements that one validator signed at one step.
+
+        `mayStemFromRecovery` is true above a recovery point: an honest validator may have signed one in lost blocks.
+        """
         span = self._blocks.span(first_ref, last_ref, self._limits.statistics_blocks_max, "statistics_blocks_max")
         # If the range ends at a tag such as `latest`, include the next height, which may already have equivocations.
         last = span.stop if last_ref.tag else span.stop - 1
@@ -215,6 +225,7 @@ def _evidence_view(evidence: Evidence, domain: Domain) -> View:
         "height": quantity(statement.height),
         "round": quantity(statement.round),
         "step": statement.kind.name,
+        "mayStemFromRecovery": domain.is_above_recovery(statement.height),
         "first": _statement_view(evidence.first, domain),
         "second": _statement_view(evidence.second, domain),
     }

@@ -11,6 +11,7 @@ from pathlib import Path
 from chain import hexes
 from chain.errors import CommandError
 from node.config import NodeConfig
+from node.recoveries import MANUAL
 from node.storage.restoring import beside, finish_restore, unused
 from psephos.helpers.backups import CHAIN, MANIFEST, Manifest, check_network, checksum, proven_head, read_manifest
 from psephos.helpers.options import config_file
@@ -18,6 +19,7 @@ from psephos.helpers.progress import progress
 from serving.files import make_folder, rename, writing
 from serving.settings import load_genesis, load_settings
 
+_IF_LOST = f"If there were newer blocks, and no node has them any more, do not start it yet: see {MANUAL}"
 EXAMPLES = ("psephos restore backups/monday --node data/validator-1",)
 
 
@@ -47,11 +49,11 @@ def run(options: argparse.Namespace) -> int:
         _stage(options.backup, manifest, config)
         if options.at_next_start:
             print(f"✓ checksums and head are right: at its next start, {config.name} has block {manifest.height}")
+            print(_IF_LOST)
             return 0
         replaced = finish_restore(data)
-    print(
-        f"✓ restored {data} up to block {manifest.height}. Start {config.name}: it fetches newer blocks from its peers"
-    )
+    print(f"✓ restored {data} up to block {manifest.height}")
+    print(f"If another node has newer blocks, start {config.name}: it fetches them. {_IF_LOST}")
     if replaced is not None:
         print(f"The earlier chain is now {replaced}. Delete it once the node has caught up")
     return 0

@@ -19,6 +19,7 @@ from chain.override import Override, OverrideError, override_after
 from light.checking.validator_sets import required_sealers
 from light.following.overrides import read_overrides
 from node.config import NodeConfig
+from node.recoveries import find_loss
 from node.storage.ledger import Ledger
 from node.storage.leveldb import DatabaseError, LevelDB
 from node.storage.store import Store
@@ -89,6 +90,8 @@ def proven_head(folder: Path, config: NodeConfig) -> Header:
         with closing(LevelDB(folder)) as database:
             check_network(Store(database).genesis_hash(), genesis, config)
             ledger = Ledger(database, genesis, overrides)
+            if (loss := find_loss(ledger)) is not None:
+                raise CommandError(f"the backup has {loss}. If that point is wrong, take it out of {config.genesis}")
             _check_finality(ledger, overrides)
             if ledger.header(ledger.head.number) != ledger.head:
                 raise LedgerError(f"its head is not its block {ledger.head.number}")

@@ -37,6 +37,7 @@ class Disaster:
         self.cluster, self.folder, self.api = cluster, folder, Organiser(cluster, OPEN)
         self.processes: dict[Line, subprocess.Popen[bytes]] = {}
         self.records: list[str] = []
+        self.numbers: dict[str, str] = {}  # what stands for the manual's examples
         in_process(None, "init", *cluster.up_arguments[1:], "--dev")
         for host in HOSTS:
             (folder / host).mkdir()
@@ -53,11 +54,18 @@ class Disaster:
         """Run commands of the manual, with this network's ports. Returns what each has printed."""
         printed = []
         for host, line in lines:
-            text = line.replace("127.0.0.1:8001", f"{host}:8001")
+            text = " ".join(self.numbers.get(word, word) for word in line.split(" "))
+            text = text.replace("127.0.0.1:8001", f"{host}:8001")
             text = re.sub(r"http://host-(\d):8001", lambda found: self.cluster.rpc_url(int(found[1])), text)
             with chdir(self.folder / host):
                 printed.append(self._run(host, text.replace("http://127.0.0.1:8000", self.cluster.gateway_url)))
         return printed
+
+    def choose_point(self, ask: Line) -> None:
+        """Take the height from the backup, and the timestamp from what the command `ask` prints."""
+        manifest = json.loads((self.folder / "host-1" / "backups" / "monday" / "backup.json").read_text())
+        self.numbers["1200"] = str(manifest["height"])
+        self.numbers["1767225600"] = self.run(ask)[0].split()[-2]
 
     def _run(self, host: str, line: str) -> str:
         match shlex.split(line):
@@ -163,15 +171,16 @@ def while_it_runs(disaster: Disaster) -> None:
 @pytest.mark.parametrize("in_time", [True, False], ids=["gateway stopped in time", "gateway left running"])
 def test_no_acknowledged_record_is_lost(disaster: Disaster, in_time: bool) -> None:
     page, cluster = commands("When the newest blocks are lost"), disaster.cluster
-    stop, restore, rewind, start, mirror = page[:2], page[2:4], page[4:7], page[7:10], page[10:]
-    whole = [line for line in commands("Restoring a whole network") if line[0] in HOSTS]
+    stop, stop_nodes, ask, restore, tell_readers = page[:2], page[2:5], page[5], page[6:10], page[10]
+    start_nodes, rewind, start, mirror = page[11:15], page[15:18], page[18:21], page[21:]
     disaster.run(("host-1", f"psephos bootnode --config {cluster.data_dir}/bootnode/bootnode.toml &"))
-    disaster.run(*whole[-4:], *start[:2], ("host-4", mirror[1][1].replace("votes-2", "votes")))
+    disaster.run(*start_nodes, *start[:2], ("host-4", mirror[1][1].replace("votes-2", "votes")))
     lost = before_the_loss(disaster, start[2])
 
-    disaster.run(*stop * in_time, *whole[:3])
+    disaster.run(*stop * in_time, *stop_nodes)
     decrypted = disaster.decrypted()
-    disaster.run(*((host, line) for host in HOSTS for _, line in restore), *whole[3:])
+    disaster.choose_point(ask)
+    disaster.run(*((host, line) for host in HOSTS for _, line in restore), tell_readers, *start_nodes)
     if not in_time:
         while_it_runs(disaster)
         disaster.run(*stop)
@@ -193,7 +202,7 @@ def test_no_acknowledged_record_is_lost(disaster: Disaster, in_time: bool) -> No
     until(lambda: disaster.mirrored("votes-2.db") == len(disaster.records), WITHIN_S, "the new mirror has all")
     ready = disaster.api.get("/ready").json()
     assert (ready["status"], ready["concerns"]) == ("ready", [])
-    disaster.run(whole[0], ("host-1", "psephos export --data-dir validator --format jsonl --out all.jsonl"))
+    disaster.run(stop_nodes[0], ("host-1", "psephos export --data-dir validator --format jsonl --out all.jsonl"))
     rows = map(json.loads, (disaster.folder / "host-1" / "all.jsonl").read_text().splitlines())
     logged = [row for row in rows if row["type"] in ("ballot", "anchor") and row["index"] is not None]
     ids = [row.get("record_id") or str(uuid.UUID(row["batch_id"][2:34])) for row in logged]

@@ -250,3 +250,13 @@ def test_gateways_are_rewound_only_on_request_and_on_their_own_volume(network: P
     assert rewind["args"] == ["rewind", str(Path(gateway["args"][-1]).parent), "--yes"]
     for field in ("image", "securityContext", "volumeMounts", "env"):
         assert rewind[field] == gateway[field]
+
+
+def test_a_recovery_point_restarts_every_pod(network: Path, tmp_path: Path) -> None:
+    recovered = shutil.copytree(network, tmp_path / "network")
+    assert main(["recovery", str(recovered / "genesis.json"), "--height=1", "--timestamp=1", "--yes"]) == 0
+    before, after = render(network), render(recovered)
+    workloads = [name for name in before if name[0] in ("StatefulSet", "Deployment")]
+    assert len(workloads) == 3
+    for name in workloads:
+        assert pod_of(before[name])["metadata"]["annotations"] != pod_of(after[name])["metadata"]["annotations"]

@@ -442,6 +442,20 @@ class TestMonitor:
         assert watch.look() == 1
         assert watch.state.read_bytes() == memory
 
+    def test_recovery_points_are_remembered(self, watch: Watch, site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+        site.show(lost := grown(3), 1)
+        assert watch.look() == 0
+        assert "recoveries" not in watch.state.read_text()
+        head = lost.head(1).header
+        point = f"--height={head.number}", f"--timestamp={head.timestamp + 100}"
+        assert main(["recovery", str(watch.genesis), *point, "--yes"]) == 0
+        assert watch.look() == 0
+        lost.block()
+        site.show(lost, 1)
+        for options in ((), ("--json",), ("--genesis-hash", lost.domain.genesis_hash.hex())):
+            assert watch.look(*options) == 1
+            assert "lost in a recovery" in capsys.readouterr().err
+
     def test_shrunken_log_is_reported_as_dishonest(self, watch: Watch, site: Site) -> None:
         site.show(grown(3), 1)
         assert watch.look() == 0

@@ -1,0 +1,145 @@
+"""After a real recovery, whoever has validator-4's key sends each other validator its own seal of a lost block."""
+
+import asyncio
+import json
+import shutil
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from chain.finality import MessageKind, Statement
+from chain.genesis import domain_of
+from node.consensus.codec import encode_message
+from node.consensus.messages import Message, SignedStatement
+from node.p2p.framing import encode_frame
+from node.p2p.kinds import FrameKind
+from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, encode_hello
+from node.p2p.tls import make_credentials
+from node.payloads import pack_status
+from serving.keyfiles import load_key
+from serving.settings import load_genesis
+from tests.support.organiser import in_process
+from tests.support.processes import Cluster, until
+
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
+
+WITHIN_S = 120
+HONEST = (1, 2, 3)
+
+
+def make_blocks(cluster: Cluster, count: int) -> None:
+    account = cluster.call(1, "eth_accounts")[0]
+    for _ in range(count):
+        sent = cluster.call(1, "eth_sendTransaction", {"from": account, "to": account})
+        until(lambda: bool(cluster.call(1, "eth_getTransactionReceipt", sent)), WITHIN_S, "a block")  # noqa: B023
+
+
+def ready(cluster: Cluster, number: int) -> Any:
+    return cluster.http.get(cluster.rpc_url(number) + "/ready").json()
+
+
+def seals_of(cluster: Cluster, height: int) -> dict[str, bytes]:
+    """Each sealer's COMMIT of a block, as it travels between nodes."""
+    certificate = cluster.call(1, "poa_getCertificate", hex(height))
+    commit = Statement(
+        MessageKind.COMMIT, height, int(certificate["round"], 16), bytes.fromhex(certificate["blockHash"][2:])
+    )
+    return {
+        seal["validator"]: encode_message(Message(SignedStatement(commit, bytes.fromhex(seal["signature"][2:]))))
+        for seal in certificate["seals"]
+    }
+
+
+def lose_blocks(cluster: Cluster, backup: Path) -> dict[str, bytes]:
+    """Recover from an older backup, and leave validator-4 stopped. Returns the seals of the last lost block."""
+    data = cluster.data_dir
+    cluster.up()
+    cluster.verb("kill", "gateway")
+    in_process(None, "backup", str(backup), "--node", str(data / "validator-1"))
+    make_blocks(cluster, 20)
+    cluster.verb("kill", "validator-4")
+    make_blocks(cluster, 2)
+    seals = seals_of(cluster, cluster.height(1))
+    for number in HONEST:
+        cluster.verb("kill", f"validator-{number}")
+    height = str(json.loads((backup / "backup.json").read_text())["height"])
+    point = "--height", height, "--timestamp", str(int(time.time()) + 1), "--yes"
+    in_process(None, "recovery", *map(str, data.rglob("genesis.json")), *point)
+    for number in HONEST:
+        folder = data / f"validator-{number}"
+        assert "When the newest blocks are lost" in in_process(None, "restore", str(backup), "--node", str(folder))
+        (folder / "guard").unlink()
+        in_process(None, "guard", "resume", str(folder), "--above", height, "--yes")
+        cluster.verb("start", folder.name)
+    make_blocks(cluster, 1)
+    return seals
+
+
+async def visit(cluster: Cluster, number: int, seals: dict[str, bytes]) -> asyncio.StreamWriter:
+    """Connect as validator-4, send the validator its seal if there is one, and claim its head."""
+    folder, status = cluster.data_dir / "validator-4", cluster.call(number, "poa_status")
+    key, domain = load_key(folder / "node.key", None), domain_of(load_genesis(folder / "genesis.json"))
+    tls = make_credentials(key, Ed25519PrivateKey.generate(), domain, now_s=int(time.time())).client
+    _, writer = await asyncio.open_connection("127.0.0.1", cluster.ports["p2p"] + number - 1, ssl=tls)
+    height = int(status["height"], 16)
+    hello = Hello(PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, height, "liar", "127.0.0.1:1", 1)
+    writer.write(encode_frame(FrameKind.HELLO, encode_hello(hello)))
+    if seals:
+        writer.write(encode_frame(FrameKind.CONSENSUS, seals[status["address"]]))
+    writer.write(encode_frame(FrameKind.STATUS, pack_status(height, bytes.fromhex(status["blockHash"][2:]))))
+    await writer.drain()
+    return writer
+
+
+async def visit_all(cluster: Cluster, seals: dict[str, bytes]) -> None:
+    """Each validator names the visitor if, and only if, it has brought a seal."""
+    liar = "0x" + load_key(cluster.data_dir / "validator-4" / "node.key", None).address.hex()
+    for number in HONEST:
+
+        def has_told_its_head(number: int = number) -> bool:
+            return any(one["address"] == liar and one["height"] for one in cluster.call(number, "poa_status")["peers"])
+
+        def is_named(number: int = number) -> bool:
+            return f"sent back by {liar}" in str(ready(cluster, number))
+
+        writer = await visit(cluster, number, seals)
+        try:
+            await asyncio.to_thread(until, is_named if seals else has_told_its_head, WITHIN_S, "the visit is noticed")
+            assert is_named() == bool(seals)
+        finally:
+            writer.transport.abort()
+
+
+def test_the_chain_goes_on_and_the_liar_is_named(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path / "data", validators=4)
+    try:
+        seals = lose_blocks(cluster, tmp_path / "backup")
+        for brought in ({}, seals):  # an honest visit is the control
+            asyncio.run(visit_all(cluster, brought))
+            make_blocks(cluster, 2)  # this needs all three
+        cluster.verb("kill", "validator-1")
+        cluster.verb("start", "validator-1")
+        make_blocks(cluster, 2)
+
+        lost = cluster.data_dir / "validator-4"
+        assert "this chain is the lost one" in in_process(cluster, "start", "validator-4", code=1)
+        shutil.rmtree(lost / "chain")
+        (lost / "guard").unlink()
+        cluster.verb("start", "validator-4")
+        until(lambda: ready(cluster, 4)["ready"], WITHIN_S, "validator-4 signs again")
+    finally:
+        cluster.destroy()
+
+
+def test_up_leads_from_an_older_backup_to_the_manual(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.up()
+    in_process(None, "backup", str(tmp_path / "backup"), "--node", str(cluster.data_dir / "validator-1"))
+    make_blocks(cluster, 4)
+    cluster.verb("down")
+    for number in HONEST:
+        in_process(None, "restore", str(tmp_path / "backup"), "--node", str(cluster.data_dir / f"validator-{number}"))
+    printed = cluster.psephos(*cluster.up_arguments, "--detach").stdout
+    assert "When the newest blocks are lost" in printed
