@@ -8,6 +8,7 @@ from chain.domain import RecoveryPoint
 from chain.errors import OperatorError
 from node.consensus.guard import GuardState
 from node.storage.ledger import Ledger
+from serving.shell import shell_word
 
 MANUAL = "docs/OPERATIONS.md, When the newest blocks are lost"
 
@@ -53,5 +54,5 @@ def refuse_lost_guard(guard: GuardState, path: Path) -> None:
     if (point := guard.domain.lost_by(header.number, header.timestamp)) is not None:
         raise OperatorError(
             f"the sign guard {path} holds {Loss(header, point)}. Nothing was changed. Delete the guard, and run "
-            f"`psephos guard resume {path.parent} --above {point.height} --yes` ({MANUAL})"
+            f"`psephos guard resume {shell_word(path.parent)} --above {point.height} --yes` ({MANUAL})"
         )

@@ -111,7 +111,7 @@ TABLE = [
 # These touch no process but their own. test_e2e_hangups.py sends signals to `mirror` and `publish`.
 OTHERS = """
 anchor api-key backup completion election export gateways genesis guard init inspect journal keys logs merkle mirror
-monitor override publish restore rewind rules status trace trustee trustees validators verify
+monitor override publish recovery restore rewind rules status trace trustee trustees validators verify
 """.split()  # noqa: SIM905
 TOUCHES_PROCESSES = re.compile(
     r"table\.(start|stop|signal|kill_all|set_link_faults)\(|stop_all|signal_process|os\.kill|import subprocess|"
