@@ -243,8 +243,8 @@ def test_the_roll_changes_only_as_the_rules_allow(ends: bool) -> None:
 
 @cannot("a gateway, with a roll", "hide a change of the roll")
 async def test_the_record_shows_every_change_of_the_roll(tmp_path: Path) -> None:
-    meeting = Meeting().create("open", FIVE, opens_at=1_800_000_000)
-    meeting.node.mine(1_800_000_000)
+    meeting = Meeting().create("open", FIVE, opens_at=1_710_000_000)
+    meeting.node.mine(1_710_000_000)
     assert meeting.change_roll([(4, 0), (99, 1)]).succeeded
     meeting.finish()
     record = await meeting.record()
@@ -261,7 +261,7 @@ def test_an_election_that_is_over_stays_so(kinds: str) -> None:
     meeting.vote(*[NO] * 5)
     meeting.close() if kinds == "secret" else meeting.do("close")
     assert not meeting.send("cancel", 1).succeeded
-    assert not meeting.send("extend", 1, 4_100_000_000).succeeded
+    assert not meeting.send("extend", 1, meeting.node.distant_end_s() + 1).succeeded
 
 
 @cannot("any gateway", "date a ballot far ahead, so that no later one replaces it")
@@ -423,7 +423,7 @@ def test_an_election_belongs_to_its_registrars(key: SigningKey) -> None:
     meeting = Meeting().create("open", FIVE)
     assert meeting.cast(meeting.ballot(0), key=key) == []
     assert not meeting.change_roll([(9, 1)], key=key).succeeded
-    for name, *arguments in (("close",), ("cancel",), ("extend", 4_100_000_000), ("create", b"{}")):
+    for name, *arguments in (("close",), ("cancel",), ("extend", meeting.node.distant_end_s() + 1), ("create", b"{}")):
         assert not meeting.send(str(name), 1, *arguments, key=key).succeeded
     meeting.do("close")
     assert not meeting.send("delivered", 1, meeting.stored.closes_at, key=key).succeeded

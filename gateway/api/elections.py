@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+import time
 
 from aiohttp import web
 from pydantic import Field
@@ -135,7 +136,7 @@ async def roll(request: web.Request) -> Json[answers.ElectionChanged]:
     ELECTION_PARAMETER,
     problems=(404, 409, 503),
     body=ExtendBody,
-    example={"closes_at": 1_800_086_400},
+    example={"closes_at": int(time.time()) + 365 * 86_400},  # a fixed time would be refused once it has passed
     waits=True,
 )
 async def extend(request: web.Request) -> Json[answers.ElectionChanged]:

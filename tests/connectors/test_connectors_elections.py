@@ -1,6 +1,7 @@
 """Tests that the mirror and the publisher know weights, rolls, second ballots and the count of a secret election."""
 
 import json
+import time
 
 import pytest
 
@@ -28,13 +29,13 @@ async def test_a_meeting_is_mirrored_across_a_restart(kind: str, database: Datab
     meeting = Meeting(node := LoneNode(), kind)
     meeting.hold()
     await mirror(node, database, node.chain.head.number - 2)  # before the roll changes, and voter 1 votes again
-    meeting.send(election_call("extend", 1, 2_000_000_001))
+    meeting.send(election_call("extend", 1, meeting.stored.closes_at + 1))
     await mirror(node, database, node.chain.head.number)
     assert await database.rows('SELECT "index", weight FROM ballots ORDER BY 1') == [(1, 5), (3, 3), (4, 5)]
     assert await database.rows('SELECT "index", replaced_by FROM replaced_ballots ORDER BY 1') == [(0, 2), (2, 3)]
     assert await database.rows("SELECT voter FROM roll WHERE revoked_in IS NOT NULL") == [(meeting.key(4),)]
     ((*turnout, end),) = await database.rows("SELECT voters, weight, roll_weight, quorum_met, closes_at FROM elections")
-    assert (turnout, str(end)[:4]) == ([3, 13, 20, True], "2033")
+    assert (turnout, str(end)[:4]) == ([3, 13, 20, True], str(time.gmtime(meeting.stored.closes_at).tm_year))
     answers = await database.rows('SELECT choice, answers FROM ballots ORDER BY "index"')
     if kind != "secret":
         assert answers == [(None, "[[0, 1], []]"), (0, "[[0], [0]]"), (None, "[[0, 2], [1]]")]

@@ -63,7 +63,8 @@ def foreground(cluster: Cluster) -> Iterator[Callable[..., subprocess.Popen[str]
 def public_url() -> Iterator[str]:
     """The JSON-RPC of a public chain with the id 137, on which each transaction is final at once."""
     loop, node = asyncio.new_event_loop(), LoneNode(chain_id=137)
-    node.mines_at_once, server = True, RpcServer(node, ("127.0.0.1", 0))
+    node.mines_at_once = node.is_read_today = True
+    server = RpcServer(node, ("127.0.0.1", 0))
     host, port = loop.run_until_complete(server.start())
     (thread := threading.Thread(target=loop.run_forever)).start()
     yield f"http://{host}:{port}"

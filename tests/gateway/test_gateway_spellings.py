@@ -1,5 +1,6 @@
 """Different spellings of the same value get the same answer, and ambiguous ones are refused."""
 
+import time
 import uuid
 from typing import Any
 
@@ -157,12 +158,10 @@ async def test_unexpected_request_body_is_refused(network: Network) -> None:
 async def test_election_that_has_already_ended_is_not_created(network: Network) -> None:
     async with network.gateway() as (_, api):
         election = {"election_id": 1, "title": "Board", "options": ["Ada", "Grace"]}
+        tomorrow = int(time.time()) + 86_400
         for times, words in (
             ({"closes_at": 1_700_000_000}, "closes_at: expected a time in the future"),
-            (
-                {"closes_at": 1_800_000_000, "opens_at": 1_800_000_000},
-                "'closes_at' (1800000000) is not after",
-            ),
+            ({"closes_at": tomorrow, "opens_at": tomorrow}, f"'closes_at' ({tomorrow}) is not after"),
         ):
             refused = await api.post("/api/elections", election | times, Prefer="wait=0")
             assert refused.status_code == 422

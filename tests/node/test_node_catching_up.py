@@ -162,7 +162,9 @@ def test_a_start_reads_no_election(monkeypatch: pytest.MonkeyPatch) -> None:
         for id_ in range(2, elections + 1):
             grow(
                 node.ledger,
-                ABI.encode_call("create", id_, document(node.ledger.domain, id_, closes_at=2 * 10**9 + id_)),
+                ABI.encode_call(
+                    "create", id_, document(node.ledger.domain, id_, closes_at=node.ledger.head.timestamp + 10**8 + id_)
+                ),
             )
         keys: list[bytes] = []
         monkeypatch.setattr(

@@ -13,9 +13,10 @@ async def test_changes_of_roll_and_end_and_deferred_ballots_are_described() -> N
     meeting.change_roll([(1, 3), (2, 5)])
     meeting.change_roll([(1, 3), (2, 5)])
     meeting.change_roll([(2, 0)], freeze=True)
-    meeting.do("extend", 2_000_000_001)
+    end = meeting.stored.closes_at
+    meeting.do("extend", end + 1)
     ballots = [meeting.ballot(voter) for voter in (1, 2, 1)]
-    meeting.cast(*ballots[:2], ballots[2]._replace(cast_at=1000 * 2_000_000_000))
+    meeting.cast(*ballots[:2], ballots[2]._replace(cast_at=1000 * end))
 
     async def get(_: int) -> SimpleNamespace:
         return SimpleNamespace(definition=meeting.paper.definition)

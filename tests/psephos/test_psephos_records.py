@@ -4,6 +4,7 @@ import base64
 import io
 import re
 import tarfile
+import time
 from pathlib import Path
 from typing import Any
 
@@ -87,14 +88,16 @@ async def test_belenios_tool_accepts_our_archives(kind: str, rules: int) -> None
 @pytest.mark.parametrize(("rules", "late"), [(1, None), (2, 1)])
 async def test_the_checker_tells_how_an_election_ended(rules: int, late: int | None, tmp_path: Path) -> None:
     meeting = Meeting(LoneNode(rules=rules)).create("open")
+    planned = meeting.stored.closes_at
     meeting.vote(YES)
     meeting.do("close")
     end = meeting.stored.closes_at
     assert meeting.cast(meeting.ballot(1)._replace(cast_at=1000 * (end + 58 * 60))) == [Outcome.ACCEPTED]
     verdict = verify(tmp_path, await meeting.record())
     told = [verdict[name] for name in ("planned_closes_at", "closes_at", "closed_by_hand", "delivered_after_end")]
-    assert told == [2_000_000_000, end, True, late]
-    assert "planned end was 2033-05-18 03:33:20 UTC. Voting was closed by hand at" in " ".join(verdict["shown"])
+    assert told == [planned, end, True, late]
+    date = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(planned))
+    assert f"planned end was {date}. Voting was closed by hand at" in " ".join(verdict["shown"])
     assert "dated after the end: 1." in " ".join(verdict["notes"])
 
 
@@ -152,7 +155,7 @@ async def test_no_stage_before_the_count_is_valid_and_none_is_false(tmp_path: Pa
     meeting.do("cancel")
     await expect("cancelled")
     meeting.id = 4
-    meeting.create("open", opens_at=1_999_999_999)
+    meeting.create("open", opens_at=meeting.node.distant_end_s() - 1)
     await expect("the election is scheduled")
 
 

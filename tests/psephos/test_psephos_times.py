@@ -18,18 +18,18 @@ def _in_berlin() -> Iterator[None]:
     time.tzset()
 
 
-@pytest.mark.parametrize("text", ["2027-03-01T18:00", "2027-03-01 17:00:00Z", "2027-03-01T12:00-05:00", "90m"])
+@pytest.mark.parametrize("text", ["2021-03-01T18:00", "2021-03-01 17:00:00Z", "2021-03-01T12:00-05:00", "90m"])
 def test_a_moment_is_read(text: str) -> None:
-    assert parse_time("--closes", text, 1_803_915_000) == 1_803_920_400
+    assert parse_time("--closes", text, 1_614_612_600) == 1_614_618_000
 
 
-@pytest.mark.parametrize("text", ["2027-03-01", "20270301", "2027-W09", "2027-03-01+01:00", "2027-03-01 18.30", "7"])
+@pytest.mark.parametrize("text", ["2021-03-01", "20210301", "2021-W09", "2021-03-01+01:00", "2021-03-01 18.30", "7"])
 def test_the_time_of_day_is_not_guessed(text: str) -> None:
     with pytest.raises(CommandError, match=r"--opens .* time of day"):
         parse_time("--opens", text, 0)
 
 
-@pytest.mark.parametrize("text", ["2027-03-28T02:30", "2027-10-31T02:30"])
+@pytest.mark.parametrize("text", ["2021-03-28T02:30", "2021-10-31T02:30"])
 def test_a_time_at_which_the_clocks_change_needs_its_zone(text: str) -> None:
     with pytest.raises(CommandError, match="clocks change"):
         parse_time("--closes", text, 0)

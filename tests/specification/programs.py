@@ -81,7 +81,7 @@ def draw_case(seed: int) -> dict[str, Any]:
             "currentCoinbase": _hex(MINER),
             "currentGasLimit": hex(10**8),
             "currentNumber": hex(300),
-            "currentTimestamp": hex(1_800_000_000),
+            "currentTimestamp": hex(1_700_000_000),
             "currentRandom": _hex(random.randbytes(32)),
             "currentBaseFee": hex(7),
         },

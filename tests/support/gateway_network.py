@@ -193,6 +193,7 @@ class Network:
         gateways: Sequence[SigningKey] = (GATEWAY_KEY,),
     ) -> None:
         self.node = LoneNode(evm=evm, rules=rules, gateways=gateways)
+        self.node.is_read_today = True
         self.client = client
         self.folder = folder
         self.proxies: list[ValidatorProxy] = []

@@ -51,7 +51,7 @@ class Meeting:
         self._trustees, self._serial = ServedChain(node), itertools.count(1)
         fields: dict[str, Any] = {"questions": QUESTIONS, "roll": True, "revote": True, "quorum": "1/2"}
         fields |= {"kinds": "secret", "ballots_min": 5} if kind == "secret" else {"kinds": "open"}
-        fields |= {"credentials": "derived" if kind == "open" else "codes", "closes_at": 2_000_000_000}
+        fields |= {"credentials": "derived" if kind == "open" else "codes", "closes_at": node.distant_end_s()}
         self.send(create_call(id_, definition(node.chain.domain, id_, title="Meeting", **fields)))
 
     def make_key(self) -> None:

@@ -101,6 +101,8 @@ class LoneNode:
         self.chain = Ledger(self.database, genesis)
         self.mempool = Mempool(MempoolLimits(), chain_id=chain_id, gas_max=genesis.gas_limit, runs_code=evm is not None)
         self.mines_at_once = False
+        self.is_read_today = False  # whether its readers compare its times with the real clock, as a gateway does
+        self._earliest_s = 0  # the least timestamp of a new block
         self.submissions: list[list[bytes]] = []  # one entry for each submission by JSON-RPC
         self.progress: Syncing | None = None
         self.readiness = (True, "alone")
@@ -124,7 +126,7 @@ class LoneNode:
         self.submissions.append(list(transactions))
         outcomes = await self._intake.submit(transactions, from_client=True)
         if self.mines_at_once:
-            self.mine()
+            self.mine(int(time.time()) if self.is_read_today else 0)
         return outcomes
 
     def peers(self) -> list[PeerInfo]:
@@ -198,10 +200,16 @@ class LoneNode:
         )
         return self._finalise(list(chosen), timestamp)
 
+    def distant_end_s(self) -> int:
+        """An end for a new election, nine years away. If the chain `is_read_today`, its next block is dated today."""
+        if self.is_read_today:
+            self._earliest_s = int(time.time())
+        return max(self.chain.head.timestamp, self._earliest_s) + 300_000_000
+
     def _finalise(self, transactions: Sequence[Transaction], timestamp: int = 0) -> Executed:
         height = self.chain.head.number + 1
         miner = proposer(self.chain.next_validators, height, 0)
-        executed = self.chain.build(transactions, miner=miner, timestamp=timestamp).executed
+        executed = self.chain.build(transactions, miner=miner, timestamp=max(timestamp, self._earliest_s)).executed
         digest = seal_digest(self.chain.domain, height, 0, executed.block.hash)
         seals = tuple(key.sign(digest) for key in self._keys[: quorum(len(self._keys))])
         certificate = Certificate(height, 0, executed.block.hash, seals)

@@ -96,7 +96,9 @@ class Meeting:
         """Create the election. With `weights` it has a roll of voters 0, 1, …, by default with codes."""
         if kinds == "secret" and keyed and not self.shares:
             self.make_key()
-        values: dict[str, Any] = {"questions": (BOARD, MOTION), "closes_at": 2_000_000_000, "roll": bool(weights)}
+        values: dict[str, Any] = {"questions": (BOARD, MOTION), "roll": bool(weights)}
+        if "closes_at" not in fields:
+            values["closes_at"] = self.node.distant_end_s()
         values |= {"credentials": "codes" if weights else "derived", "ballots_min": 5 * (kinds == "secret")}
         uuid = uuid_of(self.node.chain.domain, self.id)
         self.do("create", write_definition(Definition(uuid, "General meeting", kinds=kinds, **values | fields)))

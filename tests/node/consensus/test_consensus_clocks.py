@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from node.consensus.clocks import Clocks
 
 TOLERANCE_S = 5
-START_S = 1_800_000_000
+START_S = 1_700_000_000
 ERRORS_S = st.one_of(st.integers(-TOLERANCE_S, TOLERANCE_S), st.integers(-(10**6), 10**6))
 
 

@@ -25,8 +25,8 @@ from node.p2p.tls import make_credentials
 from tests.support.peers import DOMAIN, key_of
 
 SESSION_KEY = Ed25519PrivateKey.from_private_bytes(b"\x07" * 32)
-NOT_AFTER = b"330518033320Z"  # when LEAF expires, in the format of certificates
-LEAF = issue_leaf(key_of(1), SESSION_KEY.public_key(), DOMAIN, not_before_s=1_000, not_after_s=2_000_000_000)
+NOT_AFTER = b"231114221320Z"  # when LEAF expires, in the format of certificates
+LEAF = issue_leaf(key_of(1), SESSION_KEY.public_key(), DOMAIN, not_before_s=1_000, not_after_s=1_700_000_000)
 
 
 def test_a_leaf_proves_its_node_and_its_process() -> None:

@@ -23,7 +23,7 @@ from serving.keyfiles import SecretError, read_or_make_secret
 from tests.support.gateway_network import until
 from tests.support.lone_node import SECRET, Caller, LoneNode, RpcFailure, make_token
 
-NOW_S = 1_800_000_000
+NOW_S = 1_700_000_000
 WITHIN_S = 30
 OPERATORS_METHODS = ["txpool_status", "txpool_content", "debug_getRawHeader", "admin_nodeInfo", "admin_peers"]
 
