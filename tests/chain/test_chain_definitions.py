@@ -162,7 +162,7 @@ for start in (b"", b'["\\\\\\\\",', b'["\\\\"",'):
 def vectors() -> dict[str, str]:
     """The lines `name: value` under "Test vectors" in the protocol's document."""
     text = (ROOT / "docs" / "PROTOCOL.md").read_text(encoding="utf-8")
-    block = text.split("#### Test vectors")[1].split("```")[1]
+    block = text.split("#### Test vectors")[1].split("```")[1].removeprefix("text")
     return dict(re.findall(r"^(\S[^:]*): +(.*)$", block, re.MULTILINE))
 
 

@@ -78,9 +78,9 @@ def ask_pages(cases: Iterable[Case], recoveries: Iterable[RecoveryPoint] = ()) -
     return {case: (holds, said) for case, (holds, said) in zip(asked, json.loads(done.stdout), strict=True)}
 
 
-def ask_javascript(cases: Iterable[Case]) -> dict[Case, Verdict]:
-    """Run docs/verify/javascript on each case, installing its packages if needed. Skips if Node.js is missing."""
-    folder, asked = FOLDER / "javascript", list(cases)
+def install_javascript() -> str:
+    """Install the packages of docs/verify/javascript if needed, and return Node.js's path. Skips if that is missing."""
+    folder = FOLDER / "javascript"
     node, npm = shutil.which("node"), shutil.which("npm")
     if node is None or npm is None:
         pytest.skip("there is no Node.js here")
@@ -91,10 +91,16 @@ def ask_javascript(cases: Iterable[Case]) -> dict[Case, Verdict]:
             installed = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=240, check=False)
             if installed.returncode:
                 pytest.skip(f"npm cannot install the packages: {installed.stderr[-200:]}")
+    return node
+
+
+def ask_javascript(cases: Iterable[Case]) -> dict[Case, Verdict]:
+    """Run docs/verify/javascript on each case. Skips if Node.js is missing."""
+    asked = list(cases)
     done = subprocess.run(
-        [node, "--input-type=module", "-e", DRIVER],
+        [install_javascript(), "--input-type=module", "-e", DRIVER],
         input=json.dumps(asked),
-        cwd=folder,
+        cwd=FOLDER / "javascript",
         capture_output=True,
         text=True,
         timeout=480,

@@ -197,7 +197,7 @@ def section(method: Method, params: list[Any], result: Any) -> str:
             name = f"`{param.name}`" + ("" if param.required else " (optional)")
             lines.append(f"| {name} | {kind_text(param.kind.schema)} | {param.description} |")
         lines.append("")
-    lines += [f"Result type: {kind_text(method.result.schema)}.", "", "```"]
+    lines += [f"Result type: {kind_text(method.result.schema)}.", "", "```text"]
     lines.append("> " + json.dumps({"method": method.name, "params": shortened(params)}, ensure_ascii=False))
     shown = json.dumps(shortened(result), ensure_ascii=False)
     if len(shown) > 110:
