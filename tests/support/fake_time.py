@@ -11,7 +11,7 @@ from serving.tasks import supervise
 
 T = TypeVar("T")
 
-EPOCH_S = 1_800_000_000  # the Unix time at which each run begins
+EPOCH_S = 1_750_000_000  # the Unix time at which each run begins
 
 
 class _JumpingSelector(selectors.SelectSelector):

@@ -30,7 +30,7 @@ from node.rpc.api import Api
 from node.rpc.dispatch import Dispatcher
 from node.rpc.limits import Limits
 from serving.tasks import cancel_and_wait, spawn
-from tests.support.fake_time import run_on_fake_time
+from tests.support.fake_time import EPOCH_S, run_on_fake_time
 from tests.support.lone_node import ALICE, GATEWAY_KEY, LoneNode
 
 T = TypeVar("T")
@@ -39,7 +39,7 @@ KEYS = sorted((SigningKey(bytes([7] * 31 + [n])) for n in (1, 2, 3, 4)), key=lam
 SECRET = bytes([5] * 32)
 PUBLIC_URL = "http://public"  # a public chain with the id 137, on which each transaction is final at once
 HONEST_S, LIAR_S, LATE_S = 0.004, 0.001, 0.9  # how long an answer takes
-INVENTED = RecoveryPoint(0, 4_000_000_000)
+INVENTED = RecoveryPoint(0, EPOCH_S + 10**9)
 LIES = ("true", "lost", "another height", "one block", "refused", "late", "late and lost", "never", "nonsense")
 BY_HEIGHT = ("poa_getBlocks", "poa_getCertificate", "poa_getValidators")
 
