@@ -97,6 +97,8 @@ def _course(record: RunRecord) -> Iterator[str]:
 
     yield f'<h2>What happened</h2><div class="wide" tabindex="0">{timeline.draw(record)}</div>'
     dots = timeline.dots(record)
+    if dots:
+        yield '<p class="aside">A dot stands where its request was sent; its answer came so much later.</p>'
     for name, explanation in (("pending", _PENDING), ("repeated", _REPEATED)):
         if name in dots:
             yield f'<p class="aside">{_words(explanation)}</p>'

@@ -146,10 +146,13 @@ class Chaos:
                 await asyncio.sleep(record.plan.duration_s - load.now_s())
                 load.stopping.set()
                 await work
-                record.settled_s = await self._await_recovery("last", sampler, record)
-                if load.revote and record.settled_s is not None:
-                    record.replayed = await injector.replay_journals()
-                    await self._await_recovery("after the replay", sampler, record)
+                # `disturb` also waits for restarted processes to answer, which is a part of the recovery.
+                undone_s = max((one.ended_s or 0 for one in record.injected), default=load.now_s())
+                if await self._await_recovery("last", sampler, record):
+                    record.settled_s = load.now_s() - max(undone_s, record.plan.duration_s)
+                    if load.revote:
+                        record.replayed = await injector.replay_journals()
+                        await self._await_recovery("after the replay", sampler, record)
                 for watcher in watchers:
                     watcher.cancel()
         except* CommandError as errors:
@@ -166,7 +169,7 @@ class Chaos:
                 await injector.await_answers()
             if late := await self._await_ready():
                 status = self.table.command_line("status")
-                record.notes.append(f"{READY_S:.0f} s after the run, {', '.join(late)} were not ready: see {status}.")
+                record.notes.append(f"After the run, {', '.join(late)} did not get ready: see {status}.")
             else:
                 self.print_progress("the network is healed, and ready")
         finally:
@@ -182,7 +185,8 @@ class Chaos:
             while True:
                 healths = await asyncio.to_thread(prober.ask, self.network)
                 late = [name for name, health in healths.items() if not health.ready or health.level not in (None, 1)]
-                if not late or time.monotonic() > deadline:
+                has_died = any(self.table.state(name) == "stopped" for name in late)
+                if not late or has_died or time.monotonic() > deadline:
                     return late
                 await asyncio.sleep(READY_POLL_S)
 
@@ -195,6 +199,7 @@ class Chaos:
         document = {"election_id": id_, "title": "Chaos", "options": list(OPTIONS), "kinds": "open", "revote": revote}
         deadline = time.monotonic() + CREATE_TIMEOUT_S
         told = "no answer"
+        self.print_progress(f"creating an election, which takes a quorum; waiting up to {CREATE_TIMEOUT_S:.0f} s …")
         async with httpx.AsyncClient(
             base_url=self._gateway.url, headers=self._headers, timeout=30, trust_env=False
         ) as client:
@@ -219,11 +224,11 @@ class Chaos:
             secret = read_secret(file, "master secret")
         return ElectionKey(election_key(secret, domain_of(self.genesis), election), election)
 
-    async def _await_recovery(self, name: str, sampler: NetworkSampler, record: ChaosRecord) -> float | None:
-        """Wait for the network to recover, and return how many seconds that took. `name` names the test ballot.
+    async def _await_recovery(self, name: str, sampler: NetworkSampler, record: ChaosRecord) -> bool:
+        """Wait for the network to recover, and return whether it has. `name` names the test ballot.
 
         The network has recovered once a new ballot is final on every validator, and no gateway has pending records.
-        If that takes longer than SETTLE_S, record a violation, and return None.
+        If that takes longer than SETTLE_S, record a violation.
         """
         load = record.load
         began_s, gateways = load.now_s(), range(len(load.gateway_urls))
@@ -231,6 +236,7 @@ class Chaos:
         validators = self.network.of_kind("validator")
         lacking = "no state was read"
         confirmed = False
+        self.print_progress(f"{began_s:6.1f} s  waiting up to {SETTLE_S:.0f} s for the network to recover …")
         while load.now_s() - began_s < SETTLE_S:
             confirmed = confirmed or {await load.submit(votes[one], 5, one) for one in gateways} == {"ok"}
             needed = max(
@@ -244,12 +250,12 @@ class Chaos:
                 if height is None or height < needed
             ]
             if confirmed and set(waiting) == {0} and not behind:
-                return load.now_s() - began_s
+                return True
             lacking = f"test ballot confirmed: {confirmed}; pending records: {waiting}; "
             lacking += f"validators below height {needed}: {behind}"
             await asyncio.sleep(0.2)
         record.violations.append(Violation(RECOVERS, f"after {SETTLE_S:.0f} s: {lacking}"))
-        return None
+        return False
 
     async def _read_disks(self, election: int, record: ChaosRecord) -> None:
         for validator in self.network.of_kind("validator"):

@@ -31,8 +31,6 @@ class ChaosRecord(RunRecord):
         self.violations += [Violation("no process ends by itself", death) for death in deaths]
         self.violations += [one for one in found if not (self.is_interrupted and one.detail == NO_DISK)]
         self.counted = sorted((tally.ended_s, sum(tally.counts)) for tally in load.tallies)
-        for one in self.injected:  # those of an interrupted run last until it has healed the network
-            self.ended_s = max(self.ended_s, one.ended_s or 0, one.back_s or 0)
         measure_quorum(self)
         ending = (
             "At the end all processes were killed at once, and every answer was compared with every validator's disk."
@@ -91,7 +89,7 @@ def measure_quorum(record: RunRecord) -> None:
     spans = [_Span(one, name, one.over_s(name, record.ended_s)) for one in record.injected for name in one.fault.nodes]
     moments = {moment for span in spans for moment in (span.cause.began_s, span.cause.end_asked_s, span.over_s)}
     periods = record.without_quorum
-    for from_s, to_s in pairwise(sorted(moment for moment in moments if moment is not None)):
+    for from_s, to_s in pairwise(sorted({min(moment, record.ended_s) for moment in moments if moment is not None})):
         active = [span for span in spans if span.cause.began_s <= from_s < span.over_s]
         if _has_quorum(record.validators, active):
             continue
