@@ -81,6 +81,11 @@ def anchor_in(known: Entry[Anchor] | ChainRecord) -> Anchor:
     return known.record
 
 
+def _stands_in(entry: Entry[Anchor]) -> bool:
+    """Whether an entry does not show by itself that the chain has an anchor for its batch."""
+    return entry.proven is None and not has_lost(entry)
+
+
 def _error_of(entry: Entry[Anchor]) -> str | None:
     return entry.failed if entry.refusal is None else str(entry.refusal)
 
@@ -137,11 +142,15 @@ class AnchorService:
         Returns None if a quorum of validators denies it, too. Raises NoValidator, but not for an anchor that waits.
         """
         entry = self.entry(batch_id)
-        if entry is None or not entry.is_durable or entry.proven is not None:
+        if entry is None or not entry.is_durable:
             return await self._chain.anchor(batch_id, by_quorum=True)
-        if has_lost(entry):
-            return await self._chain.anchor(batch_id, by_quorum=True) or entry  # that block may be lost
-        return (await self._overtaken([entry])).get(batch_id, entry)
+        if _stands_in(entry):
+            if (on_chain := (await self._overtaken([entry])).get(batch_id)) is not None:
+                return on_chain
+            if _stands_in(entry):  # its outcome may have come meanwhile
+                return entry
+        on_chain = await self._chain.anchor(batch_id, by_quorum=True)
+        return entry if on_chain is None and has_lost(entry) else on_chain  # the winner's block may be lost
 
     async def _overtaken(self, entries: Sequence[Entry[Anchor]]) -> dict[bytes, ChainRecord]:
         """The chain's anchors of these batches, by batch id: another gateway may have sent them.
@@ -388,7 +397,7 @@ class AnchorService:
             if waiting_below is not None:
                 waiting = [entry for entry in waiting if anchor_order(entry) < waiting_below]
             overtaken = await self._overtaken(waiting)  # these are listed among the final ones
-            waiting = [entry for entry in waiting if entry.key not in overtaken]
+            waiting = [entry for entry in waiting if entry.key not in overtaken and _stands_in(entry)]
             shown = [self.view(one) for one in waiting[:limit]]
             if len(waiting) > limit:
                 received_ms, batch_id = anchor_order(waiting[limit - 1])
@@ -412,7 +421,7 @@ class AnchorService:
         off_chain = self.kind.off_chain()
         overtaken = await self._overtaken(off_chain)
         for entry in off_chain:
-            if entry.key not in overtaken:
+            if entry.key not in overtaken and _stands_in(entry):
                 counts[status_of(entry)] += 1
         waiting = counts["pending"] + counts["processing"] + counts["failed"]
         stale = False

@@ -90,6 +90,24 @@ async def test_anchor_is_refused_if_another_product_count_was_anchored_first(net
         assert (checked["valid"], checked["product_count"], checked["refused"]) == (True, 20, shown["refused"])
 
 
+async def test_anchor_that_becomes_final_during_a_read_is_shown_with_its_block(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with network.gateway() as (gateway, api):
+        network.mining = False
+        assert (await api.post("/v1/anchor", body("ab" * 32))).status_code == 202
+
+        async def deny_too_late(*_: object) -> set[bytes]:
+            network.mining = True
+            await until(lambda: gateway.outbox.pending_count == 0, "it is final", 30)
+            return set()
+
+        monkeypatch.setattr(anchors, "OVERTAKEN_S", 60)
+        monkeypatch.setattr(gateway.anchors.lookups, "find_anchored", deny_too_late)
+        shown = (await api.get(f"/v1/anchor/{BATCH}")).json()
+        assert (shown["status"], shown["block_number"] is None) == ("completed", False)
+
+
 async def test_unknown_algorithm_is_refused_with_a_list_of_known_ones(network: Network) -> None:
     async with network.gateway() as (_, api):
         for name in ("sha256", "SHA256", "RFC6962-SHA256", ""):
