@@ -7,6 +7,9 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
+from chain.domain import Domain, RecoveryPoint
+from chain.genesis import RECOVERY_TIMESTAMP_MAX
+from portal.sources import checker
 from tests.support.browser import OpenPage
 from tests.support.overflow import OverflowWatch
 from tests.support.processes import Cluster
@@ -80,6 +83,17 @@ def test_saved_checker_works_offline(
     page = open_page(saved.as_uri(), offline=True)
     expect(page.get_by_text(receipt["genesisHash"])).to_be_visible()
     check_all(page, receipt)
+
+
+def test_saved_checker_refuses_the_receipt_of_a_lost_block(
+    open_page: OpenPage, receipt: dict[str, Any], tmp_path: Path
+) -> None:
+    points = RecoveryPoint(0, 1), RecoveryPoint(0, RECOVERY_TIMESTAMP_MAX)
+    saved = tmp_path / "check.html"
+    saved.write_bytes(checker(Domain(receipt["chainId"], bytes.fromhex(receipt["genesisHash"][2:]), points))[0])
+    page = open_page(saved.as_uri(), offline=True)
+    assert verdict_on(page, json.dumps(receipt).encode()) == "Not valid"
+    expect(page.locator("#verdict")).to_contain_text("lost in a recovery; fetch the receipt again")
 
 
 def test_a_tracker_that_does_not_wrap_would_be_noticed(
