@@ -196,7 +196,11 @@ class Supervisor:
         for process in missing:
             if interrupts.stop:
                 return
-            self.table.start(process)
+            try:
+                self.table.start(process)
+            except (CommandError, BrokenPipeError):
+                if not interrupts.stop:  # else the signal has also ended the child, before that had its own session
+                    raise
 
     def _await_ready(self, interrupts: Interrupts) -> list[str]:
         """Wait up to `ready_timeout_s` for all running processes to become ready. Returns the `_faults` that remain."""

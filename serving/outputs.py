@@ -36,19 +36,19 @@ def outlive_outputs() -> None:
 
 
 def drop_refused_output() -> None:
-    """Drop what the two outputs refuse. For a signal handler: the streams stay the same objects, which others hold."""
+    """From now on, drop in silence what a closed pipe or terminal refuses. The streams stay the same objects."""
     for stream in (sys.__stdout__, sys.__stderr__):
-        if stream is not None and not stream.closed:
+        if stream is not None and not stream.closed and not _is_file(stream.fileno()):
             file: Any = getattr(stream.buffer, "raw", stream.buffer)  # `python -u` has no buffer in between
-            file.write = _Output(file.fileno()).write
+            file.write = _Output(file.fileno(), hangs_up=False).write
 
 
 class _Output(io.FileIO):
-    """An output that takes everything, even if it has to drop it."""
+    """An output that takes everything, even if it has to drop it. With `hangs_up`, its end raises SIGHUP once."""
 
-    def __init__(self, descriptor: int) -> None:
+    def __init__(self, descriptor: int, *, hangs_up: bool = True) -> None:
         super().__init__(descriptor, "w", closefd=False)
-        self._has_hung_up = False
+        self._hangs_up = hangs_up
 
     def write(self, data: Any) -> int:
         try:
@@ -57,8 +57,8 @@ class _Output(io.FileIO):
             select.select([], [self], [])
             return 0
         except OSError as error:
-            if error.errno in (errno.EPIPE, errno.EIO) and not self._has_hung_up:
-                self._has_hung_up = True
+            if error.errno in (errno.EPIPE, errno.EIO) and self._hangs_up:
+                self._hangs_up = False
                 signal.raise_signal(signal.SIGHUP)
             return len(data)
 
@@ -105,8 +105,12 @@ class _QueuedOutput(_Output):
                     del line[: super().write(line)]
 
 
+def _is_file(descriptor: int) -> bool:
+    return stat.S_ISREG(os.fstat(descriptor).st_mode)
+
+
 def _open(descriptor: int) -> _Output:
-    return _Output(descriptor) if stat.S_ISREG(os.fstat(descriptor).st_mode) else _QueuedOutput(descriptor)
+    return _Output(descriptor) if _is_file(descriptor) else _QueuedOutput(descriptor)
 
 
 def _as_text(output: _Output, former: TextIO | None) -> TextIO:

@@ -40,6 +40,7 @@ from psephos.helpers.output import add_json
 from psephos.helpers.target import add_target, open_target
 from serving.interrupts import ECHO_S, end_at_next_signal
 from serving.keyfiles import load_key
+from serving.outputs import drop_refused_output
 
 DURATION_S, EVERY_S = 120.0, 4.0
 CLIENTS = 8
@@ -168,6 +169,7 @@ def _replay(options: argparse.Namespace, plan: Plan, out: Path) -> str:
 
 async def _heal_if_cancelled(chaos: Chaos, work: Coroutine[None, None, ChaosRecord]) -> None:
     """Await a run. The first signal cancels it, so that it heals the network; the second ends this process."""
+    drop_refused_output()  # the end of a `| head`, or of a `| tee` by Ctrl-C, must not leave the faults in force
     task = asyncio.create_task(work)
     try:
         await asyncio.shield(task)

@@ -253,3 +253,19 @@ def test_a_signal_leaves_nothing_behind(
         until(lambda: not offspring(results), 60, "no process is left")
     assert not list(results.glob("psephos-bench-*"))
     assert (cluster and condition_of(cluster)) == before
+
+
+@pytest.mark.e2e
+def test_chaos_heals_although_ctrl_c_has_also_ended_the_reader_of_its_output(original: Cluster, results: Path) -> None:
+    (row,) = [row for row in TABLE if row.line.startswith("chaos")]
+    before, words = condition_of(original), command(*row.words(original.data_dir, results))
+    with subprocess.Popen(words, env=ENVIRONMENT, stdout=subprocess.PIPE) as chaos:
+        try:
+            assert chaos.stdout is not None
+            until(lambda: has_paused_and_cut(Run(chaos, results, original.data_dir)), 180, "the faults are in force")
+            chaos.send_signal(SIGINT)
+            chaos.stdout.close()
+            assert chaos.wait(180) == 130
+        finally:
+            chaos.kill()
+    assert condition_of(original) == before
