@@ -247,3 +247,5 @@ def _run_attacks(chaos: Chaos, options: argparse.Namespace, plan: Plan, names: S
         finally:
             if chaos.record is not None:
                 chaos.record.judge_attacks(runner.phases)
+                if runner.under_way:
+                    chaos.record.notes.append(f"The attack `{runner.under_way}` was cut short, and is not judged.")

@@ -69,6 +69,7 @@ class AttackRunner:
     duration_s: float
     print_progress: Callable[[str], None]
     phases: list[AttackPhase] = field(default_factory=list)
+    under_way: str = ""  # the name of the phase that has begun, and is not among `phases` yet
 
     async def run(self, load: Load) -> None:
         """Run a control phase without attacks, then the attacks. The honest clients of `load` send throughout."""
@@ -87,6 +88,7 @@ class AttackRunner:
     async def _run_phase(self, title: str, names: Sequence[str], seconds: float, load: Load) -> None:
         seconds = max(SECONDS_MIN, seconds)
         self.print_progress(f"{load.now_s():6.1f} s  {title}, for {seconds:.1f} s")
+        self.under_way = title
         begun_s: list[float] = []
         sent: Counter[str] = Counter()
         attacks = (self.attackers.attack(name, seconds, lambda: begun_s.append(load.now_s())) for name in names)
@@ -95,6 +97,7 @@ class AttackRunner:
         ended_s = load.now_s()
         began_s = min(begun_s, default=ended_s)
         self.phases.append(AttackPhase(title, began_s, ended_s, await self._await_recovery(load, ended_s), dict(sent)))
+        self.under_way = ""
 
     async def _await_recovery(self, load: Load, ended_s: float) -> float | None:
         """Wait until service has been normal for STABLE_S seconds. Return the recovery time, or None on a timeout."""
