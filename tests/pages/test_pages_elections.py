@@ -411,3 +411,6 @@ def test_words_without_a_break_fit_every_page(network: Cluster, open_page: OpenP
     for path in ("/elections", "/blocks"):
         page.goto(network.gateway_url + path)
         expect(page.get_by_text(title).first).to_be_visible()
+    page.get_by_role("row").filter(has_text=title).first.get_by_role("link").click()
+    page.locator("main a[href^='/tx/']").first.click()
+    expect(page.locator("h1")).not_to_have_text("Transaction")
