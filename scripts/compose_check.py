@@ -5,6 +5,7 @@ All requests use the published ports, as a backend on the host would. tests/test
 
 import json
 import os
+import re
 import shutil
 import subprocess  # nosec B404 # it runs psephos
 import tempfile
@@ -301,6 +302,20 @@ def check_lost_volume(project: Project) -> None:
     assert "but 4 validators and 2 gateways were asked for" in compose_fails(*FOUR, "run", "--rm", "init")
 
 
+def check_recovery(project: Project) -> None:
+    """The manual's recovery from an older backup brings back a vote of the lost blocks."""
+    follow_guide("A backup of the chain")
+    project.vote()
+    height = json.loads(Path("backups/monday/backup.json").read_text())["height"]
+    manual = compose_guide.blocks("sh", ROOT / "docs/OPERATIONS.md")["On one machine, under compose, and with Helm"]
+    stop, ask, rest = manual.replace("1200", str(height)).split("\n", 2)
+    (timestamp,) = re.findall(r"--timestamp (\d+)", compose_guide.run_script(f"{stop}\n{ask}"))
+    compose_guide.run_script(rest.replace("1767225600", timestamp))
+    assert project.get("/genesis.json")["recoveries"] == [{"height": height, "timestamp": int(timestamp)}]
+    until(lambda: project.get("/ready")["journal_depth"] == 0, "the lost vote is delivered again")
+    project.vote()
+
+
 def check_other_projects(_: Project) -> None:
     """The guide's API key, second cluster, four validators and CI job work."""
     follow_guide("Settings")
@@ -343,8 +358,8 @@ def remove_projects() -> None:
 def main() -> None:
     """Run all checks, and remove the projects. A failed check raises."""
     checks: list[Callable[[Project], None]] = [check_like_make_up, check_hardening, check_secrets, check_profiles]
-    checks += [check_crash, check_by_hand, check_down_and_up, check_tools, check_lost_volume, check_plan]
-    checks += [check_large_record, check_other_projects]
+    checks += [check_crash, check_by_hand, check_down_and_up, check_tools, check_lost_volume, check_recovery]
+    checks += [check_plan, check_large_record, check_other_projects]
     began_s = time.monotonic()
     with tempfile.TemporaryDirectory() as folder:
         prepare(Path(folder, "psephos"))

@@ -24,16 +24,26 @@ EXPECTED = {
         "reports/dead-proposer/report.html",
     ),
     "A lost volume": (f"{PROJECT}_validator-2",),
+    "A backup of the chain": ("backed up validator-1",),
 }
 
 
-def blocks(language: str) -> dict[str, str]:
-    """The guide's code in this language, by the title of its section."""
+def blocks(language: str, document: Path = GUIDE) -> dict[str, str]:
+    """A document's code in this language, by the title of its section."""
     found = {}
-    for section in GUIDE.read_text().split("\n## "):
+    for section in re.split(r"\n##+ ", document.read_text()):
         if code := re.findall(rf"^```{language}\n(.*?)^```$", section, re.MULTILINE | re.DOTALL):
             found[section.partition("\n")[0]] = "".join(code)
     return found
+
+
+def run_script(script: str, folder: Path = Path()) -> str:
+    """Run commands in one shell, in `folder`, and return their output. Raises AssertionError if one fails."""
+    done = subprocess.run(  # nosec B603, B607 # the commands of our own documents
+        ["bash", "-ec", script], cwd=folder, input="", capture_output=True, text=True, timeout=900, check=False
+    )
+    assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
+    return done.stdout
 
 
 def run_section(title: str, folder: Path, first_port: int) -> None:
@@ -46,9 +56,6 @@ def run_section(title: str, folder: Path, first_port: int) -> None:
     script = re.sub(r"\b900(\d)\b", lambda port: str(first_port + SECOND_PORTS + int(port[1])), script)
     script = script.replace("COMPOSE_PROJECT_NAME=", f"COMPOSE_PROJECT_NAME={PROJECT}-")
     script = script.replace(" psephos_", f" {PROJECT}_")
-    done = subprocess.run(  # nosec B603, B607 # the commands of our own document
-        ["bash", "-ec", script], cwd=folder, input="", capture_output=True, text=True, timeout=900, check=False
-    )
-    assert done.returncode == 0, f"{title}: {done.stdout}{done.stderr}"
+    output = run_script(script, folder)
     for pattern in EXPECTED[title]:
-        assert re.search(pattern, done.stdout), f"{title} does not print {pattern}: {done.stdout}"
+        assert re.search(pattern, output), f"{title} does not print {pattern}: {output}"
