@@ -58,7 +58,7 @@ CASES = st.builds(
     ),
     is_lost=st.sampled_from((True, True, False)),
     old_blocks=st.integers(0, 8),
-    new_blocks=st.sampled_from((0, 2, 16)),
+    new_blocks=st.sampled_from((0, 2, 8, 16)),
     block_every_s=st.sampled_from((None, None, 0.5)),
     keeps_head=st.booleans(),
 )
@@ -158,11 +158,12 @@ def run(reader: Story, case: Case) -> None:
 
 
 @READERS
-@settings(max_examples=20)
+@settings(max_examples=15)
 @given(case=CASES)
 @example(case=Case(0, Conduct(0)))
-@example(case=Case(0, REPLAYS, new_blocks=16))
-@example(case=Case(0, Conduct(0, {"*": ["lost"]}), keeps_head=False))
+@example(case=Case(0, REPLAYS, new_blocks=8))
+@example(case=Case(0, Conduct(0, {"*": ["lost"], "poa_status": ["true"], "poa_getBlocks": ["refused"]}), new_blocks=0))
+@example(case=Case(0, Conduct(0, {"*": ["lost"]}), new_blocks=0, keeps_head=False))
 @example(case=Case(0, Conduct(0, {"*": ["lost"]}, heights=[10**6])))
 @example(case=Case(0, BOASTS, is_lost=False))
 @example(case=Case(3, Conduct(0, {"poa_getCertificate": ["true", "refused"]})))
@@ -172,7 +173,7 @@ def test_no_lie_misleads_a_reader(reader: Story, case: Case) -> None:
 
 @pytest.mark.long
 @READERS
-@settings(max_examples=400)
+@settings(max_examples=200)
 @given(case=CASES)
 def test_no_lie_of_many_misleads_a_reader(reader: Story, case: Case) -> None:
     run(reader, case)

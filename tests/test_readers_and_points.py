@@ -195,6 +195,15 @@ async def test_rewind_needs_no_further_word_of_a_liar_who_had_the_newest_block(w
 
 
 @story
+async def test_a_claimed_address_replaces_nobody_in_a_rewind(world: TwoHistories) -> None:
+    await lose_records(world, Case(3, Conduct(0), new_blocks=16))
+    world.liars[4] = Conduct(1)
+    async with world.source().agreed() as chain:
+        world.liars |= {3: Conduct(0, STALE), 4: Conduct(1, STALE)}
+        assert world.is_true(6, await chain.hash_at(6))
+
+
+@story
 async def test_a_claimed_height_does_not_vouch_for_remembered_blocks(world: TwoHistories) -> None:
     """The liar first admits that it lacks them. Then it claims a great height, and is too busy to show anything."""
     shared = await lose_records(world, Case(0, Conduct(0), new_blocks=0))
