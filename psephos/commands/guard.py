@@ -33,6 +33,8 @@ signs. Resuming is safe if all of this is true:
 The resumed validator signs only when all other validators have reported their heads, and it has caught up with them.
 It waits for an absent validator however long that takes. Only with --above HEIGHT does it go on without one: then any
 block that only an absent validator has is lost, and the chain forks at that block.
+
+If the newest blocks are gone everywhere, first run `psephos recovery`, and then give its height as --above.
 """
 EXAMPLES = ("psephos guard show data/validator-2", "psephos guard resume data/validator-2")
 

@@ -156,6 +156,7 @@ def test_the_manuals_steps_for_compose_reach_every_copy(tmp_path: Path) -> None:
     """Runs the script that the manual gives to the service `init`, on the folders that this service makes."""
     network, backup = tmp_path / "network", tmp_path / "backup"
     in_process(None, "init", f"--data-dir={network}", "--dev", "--containers", "--observer")
+    (network / "validator-4").mkdir()  # the image has this mount point, also for a network of three
     with closing(LevelDB(backup / "chain")) as database:
         head = Ledger(database, load_genesis(network / "genesis.json")).head
     sums = {}
@@ -170,6 +171,6 @@ def test_the_manuals_steps_for_compose_reach_every_copy(tmp_path: Path) -> None:
     script = script.replace("psephos ", shlex.join(command()) + " ")
     subprocess.run(["sh", "-ec", script], env=ENVIRONMENT, check=True, timeout=600)
     assert {load_genesis(path).recoveries for path in network.rglob("genesis.json")} == {(RecoveryPoint(1200, 99),)}
-    for folder in network.glob("validator-*"):
+    for folder in network.glob("validator-[123]"):
         guard = json.loads(in_process(None, "guard", "show", str(folder), "--json"))
         assert (guard["resumed"], guard["floor"]) == (True, 1200)
