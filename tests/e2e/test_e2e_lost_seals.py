@@ -143,3 +143,24 @@ def test_up_leads_from_an_older_backup_to_the_manual(cluster: Cluster, tmp_path:
         in_process(None, "restore", str(tmp_path / "backup"), "--node", str(cluster.data_dir / f"validator-{number}"))
     printed = cluster.psephos(*cluster.up_arguments, "--detach").stdout
     assert "When the newest blocks are lost" in printed
+
+
+def test_status_names_a_point_whose_time_has_not_come_and_which_the_gateway_lacks(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path / "data", validators=1)
+    try:
+        cluster.up()
+        cluster.verb("kill", "validator-1")
+        folder = cluster.data_dir / "validator-1"
+        head = json.loads(in_process(None, "guard", "show", str(folder), "--json"))["height"]
+        point = "--height", str(head), "--timestamp", str(int(time.time()) + 3_000), "--yes"
+        in_process(None, "recovery", str(folder / "genesis.json"), *point)
+        cluster.verb("start", "validator-1")
+
+        def both_are_told() -> bool:
+            printed = cluster.psephos("status", "--json", "--data-dir", str(cluster.data_dir), check=False).stdout
+            health = {row["name"]: row["health"] for row in json.loads(printed)["processes"]}
+            return "until the clock reaches" in health["validator-1"] and "recovery point" in health["gateway"]
+
+        until(both_are_told, WITHIN_S, "status tells both")
+    finally:
+        cluster.destroy()
