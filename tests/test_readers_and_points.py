@@ -1,4 +1,4 @@
-"""What gateways, clients, mirrors, publishers and `rewind` do with a recovery point, or without it; on fake time."""
+"""Gateways, clients, mirrors, publishers and `rewind` with a recovery point, or without it; on fake time."""
 
 import asyncio
 import contextlib
