@@ -1,7 +1,8 @@
-"""Upgrades a running network of the real release 1.0.0 under load. It also goes back, in time and too late."""
+"""Upgrades a running network of each real release under load. It also goes back, in time and too late."""
 
 import json
 import re
+import shutil
 import sqlite3
 import sys
 import threading
@@ -22,11 +23,10 @@ from tests.support.processes import ROOT, Cluster, until
 from tests.support.publishing import KEY
 from tests.support.releases import CHECKOUT, WITHIN_S, Release, Services, install_release
 
-pytestmark = [
-    pytest.mark.upgrade,
-    pytest.mark.timeout(1200),
-    pytest.mark.skipif(sys.version_info >= (3, 14), reason="NOT RUN: release 1.0.0 needs Python 3.11 to 3.13"),
-]
+pytestmark = [pytest.mark.upgrade, pytest.mark.timeout(1200)]
+NEEDS_OLDER_PYTHON = pytest.mark.skipif(
+    sys.version_info >= (3, 14), reason="NOT RUN: release 1.0.0 needs Python 3.11 to 3.13"
+)
 
 LOAD, BACKEND, RANKED, EARLIER, LATER = range(11, 16)
 VALIDATORS = ("validator-1", "validator-2", "validator-3")
@@ -60,6 +60,7 @@ class Upgrade:
         self.cluster, self.folder, self.old, self.data = cluster, folder, old, cluster.data_dir
         self.services, self.api = Services(self.data / "logs"), Organiser(cluster, LOAD)
         self.votes = self.anchors = self.rankings = 0
+        self.first_rules = 1 if old.name == "1.0.0" else 2  # the version in its genesis
         self._has_inherited: set[Release] = set()  # the releases that have taken over a journal with pending records
         self.documents: list[tuple[str, ...]] = []  # the commands that verify them
         self.nodes = dict(zip(VALIDATORS, cluster.rpc_urls, strict=True)) | {"trustee": cluster.rpc_url(16)}
@@ -160,7 +161,7 @@ class Upgrade:
         if name in self.nodes:
             wait(f"{name} is ready", lambda: http.get(f"{self.nodes[name]}/ready").is_success)
             status = http.post(self.nodes[name], json={"jsonrpc": "2.0", "id": 1, "method": "poa_status"}).json()
-            assert (status["result"]["rules"]["newest"] == "0x1") == (release is self.old)
+            assert ("recoveries" in status["result"]) == (release is CHECKOUT)
         elif name == "gateway":
             votes = self.votes
             wait("the gateway delivers", lambda: self.api.results().get("total", 0) > votes)
@@ -257,7 +258,7 @@ class Upgrade:
             election = Organiser(self.cluster, id_)
             result = election.final()
             assert (result["total"], result["verified"]) == (total, True), result
-            assert election.show()["rules_version"] == (2 if id_ == LATER else 1)
+            assert election.show()["rules_version"] == (2 if id_ == LATER else self.first_rules)
             self.keep(f"{election.path}/record", "election", "verify")
         assert [row["count"] for row in self.api.results()["results"]] == [self.votes // 3] * 3
         (question,) = Organiser(self.cluster, RANKED).results()["questions"]
@@ -269,8 +270,11 @@ class Upgrade:
         say(f"{sum(totals.values())} ballots and {self.anchors} anchors count once")
 
 
-def test_a_running_network_is_upgraded_and_loses_nothing(cluster: Cluster, tmp_path: Path, public_url: str) -> None:
-    old = install_release("1.0.0")
+@pytest.mark.parametrize("version", [pytest.param("1.0.0", marks=NEEDS_OLDER_PYTHON), "1.1.0"])
+def test_a_running_network_is_upgraded_and_loses_nothing(
+    cluster: Cluster, tmp_path: Path, public_url: str, version: str
+) -> None:
+    old = install_release(version)
     network = Upgrade(cluster, tmp_path, old)
     say(f"starting a network of {old.name}; its logs are in {cluster.data_dir / 'logs'}")
     with closing(network.services):
@@ -286,15 +290,88 @@ def test_a_running_network_is_upgraded_and_loses_nothing(cluster: Cluster, tmp_p
             network.replace(old, "validator-1", "gateway", "mirror", "publisher")  # one can still go back
             network.replace(CHECKOUT, "gateway", "mirror", "publisher", "validator-1")
 
-            network.change_rules()
-            network.refuse("validator-1", "run a newer psephos", network.node_state)
-            network.refuse("gateway", "run the newer one", lambda: contents(network.data / "gateway"))
-            network.refuse("mirror", "the tables have version 4", network.tables)
-            network.replace(old, "publisher")  # no rule concerns it
-            network.replace(CHECKOUT, "publisher")
+            if network.first_rules == 1:
+                network.change_rules()
+                network.refuse("validator-1", "run a newer psephos", network.node_state)
+                network.refuse("gateway", "run the newer one", lambda: contents(network.data / "gateway"))
+                network.refuse("mirror", "the tables have version 4", network.tables)
+                network.replace(old, "publisher")  # no rule concerns it
+                network.replace(CHECKOUT, "publisher")
             network.hold(LATER)
         network.check_counts()
         network.keep_receipts()
         assert [name for name, one in network.services.running.items() if one.poll() is not None] == ["backend"]
     for command in network.documents:
         in_process(None, *command)
+
+
+def confirm(api: Organiser, voter: str) -> None:
+    assert done(api.vote(voter_id=voter, transaction_id=voter, choice=1))["status"] == "confirmed"
+
+
+def save_receipt(api: Organiser, voter: str, file: Path) -> str:
+    path = f"/api/votes/receipt?election_id={api.id}&transaction_id={voter}&choice=1"
+    wait(f"{voter} gets a receipt", lambda: api.get(path).status_code == 200)
+    file.write_bytes(api.get(path).content)
+    return str(file)
+
+
+def timestamp_of(cluster: Cluster, height: int) -> int:
+    return int(cluster.call(1, "eth_getBlockByNumber", hex(height), False)["timestamp"], 16)
+
+
+def lose_blocks(cluster: Cluster, old: Release, api: Organiser, folder: Path) -> int:
+    """Lose Bo's ballot, and recover as the manual of 1.1.0 says. Returns a time between the two histories."""
+    data, where = cluster.data_dir, ("--data-dir", cluster.data_dir)
+    old.run(*cluster.up_arguments, "--detach")
+    wait("the gateway is ready", lambda: api.get("/ready?max_level=1").is_success)
+    done(api.post("/api/elections", election_id=api.id, **CHOOSE), 201)
+    confirm(api, "ada")
+    old.run("backup", folder / "backup", "--node", data / "validator-1")
+    confirm(api, "bo")
+    save_receipt(api, "bo", folder / "lost.json")
+    old.run("down", *where)
+    stopped_s = int(time.time())  # no lost block is later
+    for name in VALIDATORS:
+        shutil.rmtree(data / name / "chain")
+        old.run("restore", folder / "backup", "--node", data / name)
+        (data / name / "guard").unlink()
+        old.run("guard", "resume", data / name, "--yes")
+    wait("the clock has left the lost blocks behind", lambda: time.time() > stopped_s + 1)
+    old.run(*cluster.up_arguments, "--detach")
+    wait("the validators sign", lambda: all(cluster.http.get(f"{url}/ready").is_success for url in cluster.rpc_urls))
+    old.run("kill", "gateway", *where)
+    old.run("rewind", data / "gateway", "--yes")
+    old.run("start", "gateway", *where)
+    wait("the lost ballot is delivered again", lambda: api.results().get("total") == 2)
+    return stopped_s
+
+
+def test_a_loss_under_1_1_0_gets_its_recovery_point_after_the_upgrade(cluster: Cluster, tmp_path: Path) -> None:
+    api, data = Organiser(cluster, LOAD), cluster.data_dir
+    lost_until = lose_blocks(cluster, install_release("1.1.0"), api, tmp_path)
+    lost, genesis = str(tmp_path / "lost.json"), ("--genesis", str(data / "genesis.json"))
+    in_process(None, "verify", lost, *genesis)  # without a point, nothing tells it from a true receipt
+    first_new = next(height for height in range(cluster.height(1) + 1) if timestamp_of(cluster, height) > lost_until)
+    point = "--height", str(first_new - 1), "--timestamp", str(timestamp_of(cluster, first_new))
+
+    say("this checkout takes over the folder, while the processes of 1.1.0 still run")
+    assert {process["state"] for process in cluster.status().values()} == {"running"}
+    cluster.verb("down")
+    assert [cluster.height(number) for number in (1, 2, 3)] == [-1, -1, -1]
+    cluster.up()
+    confirm(api, "cy")
+
+    say("the point is declared; the gateway gets it first, and then the validators, one by one")
+    in_process(None, "recovery", *map(str, (data / "genesis.json", *data.glob("*/genesis.json"))), *point, "--yes")
+    for name in ("gateway", *VALIDATORS):
+        cluster.verb("kill", name)
+        cluster.verb("start", name)
+        wait("the gateway reaches all validators", lambda: api.get("/ready?max_level=1").is_success)
+        confirm(api, f"after {name}")
+    assert "lost in a recovery" in in_process(None, "verify", lost, *genesis, code=1)
+    for voter in ("ada", "bo", "cy"):
+        in_process(None, "verify", save_receipt(api, voter, tmp_path / "true.json"), *genesis)
+    result = api.final()
+    assert (result["total"], result["verified"]) == (7, True)
+    wait("the gateway has no concern", lambda: api.get("/ready").json()["concerns"] == [])

@@ -11,7 +11,7 @@ import pytest
 from tests.support.environments import BUILD, install
 from tests.support.processes import ENVIRONMENT, ROOT
 
-COMMITS = {"1.0.0": "ea1944b77f0014f80d57e5d11bff03f96807aab3"}
+COMMITS = {"1.0.0": "ea1944b77f0014f80d57e5d11bff03f96807aab3", "1.1.0": "2c5e5a0841c2e5915642ed4f73b231ce2d1cad5f"}
 WITHIN_S = 180
 
 
@@ -48,7 +48,10 @@ def install_release(version: str) -> Release:
         archive = subprocess.run([*git, "archive", commit], stdout=subprocess.PIPE, check=True).stdout
         subprocess.run(["tar", "-x", "-f", "-", "-C", unpacked], input=archive, check=True)
         unpacked.rename(source)
-    return Release(version, install(source / "requirements.lock", f"release-{version}"), source)
+    lock = source / "requirements.lock"
+    if lock.read_bytes() == (ROOT / "requirements.lock").read_bytes():
+        return Release(version, CHECKOUT.python, source)  # these very packages are installed already
+    return Release(version, install(lock, f"release-{version}"), source)
 
 
 class Services:
