@@ -102,6 +102,7 @@ services:
     mem_limit: 2g
     pids_limit: 256
     healthcheck: {disable: true}
+    dns_opt: ["timeout:1", "attempts:1"]  # offline, the name of a stopped service would take 10 s to fail
     working_dir: /tools  # where `data` is a link to /network
     # Docker makes a missing ./reports as root. So this starts as root, gives that folder to the owner of the checkout,
     # and runs `sim` as that user, and the other commands as the image's. Neither keeps a capability.

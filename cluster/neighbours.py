@@ -30,11 +30,12 @@ class Neighbours(Control):
         self._network = network
         self._answering: set[str] = set()
         self._asked_s = float("-inf")
+        wanted = (one for one in network if one.kind != "observer" or self.state(one.name) == "running")
+        self._network = replace(network, processes=tuple(wanted))
 
     def network(self) -> NetworkLayout:
-        """The network. Its observer is optional, and counts only if it answers."""
-        wanted = (one for one in self._network if one.kind != "observer" or self.state(one.name) == "running")
-        return replace(self._network, processes=tuple(wanted))
+        """The network. Its observer is optional, and counts only if it answered at first."""
+        return self._network
 
     def state(self, name: str) -> State:
         if time.monotonic() - self._asked_s > FRESH_S:
