@@ -5,7 +5,7 @@
 # dev      the same, and the tools of `make check` and `make test` (requirements-dev.lock, a superset)
 #
 # The script does nothing if .venv already matches the lock file. The variable PYTHON selects the interpreter.
-# PSEPHOS_ALLOW_BUILD=1 lets pip compile packages that have no wheel for this platform (docs/adr/0002).
+# PSEPHOS_ALLOW_BUILD=1 lets the installer compile packages that have no wheel for this platform (docs/adr/0002).
 set -eu
 
 kind=${1:-runtime}
@@ -79,7 +79,8 @@ if ! "$venv/bin/python" -c "$supported" 2>/dev/null || ! "$venv/bin/python" -m p
     is_another_python ||
     { [ -n "$stamp" ] && [ "${stamp#"$root"/}" = "$stamp" ]; }; then
     printf 'psephos: making .venv with %s (%s)\n' "$python" "$("$python" -c "$version")"
-    "$python" -m venv --clear "$venv" || fail "$python could not make $venv: see the message above."
+    # install_lock.py adds pip, in less time.
+    "$python" -m venv --clear --without-pip "$venv" || fail "$python could not make $venv: see the message above."
 fi
 printf '%s/ is not done\n' "$root" > "$venv/.psephos"
 
@@ -87,34 +88,12 @@ only_binary='--only-binary=:all:'
 # safe-pysha3 has no wheel for macOS. It needs only the C compiler, which Apple installs together with `make`.
 [ "${system%% *}" = Darwin ] && only_binary="$only_binary --no-binary=safe-pysha3"
 [ "${PSEPHOS_ALLOW_BUILD:-}" = 1 ] && only_binary=''
-total=$(grep -c '^[A-Za-z0-9._-]*==' "$lock" || true)
 log=$venv/install.log
-# Copies pip's output to stdout, and reports progress on stderr.
-show() {
-    count=0
-    while IFS= read -r line; do
-        printf '%s\n' "$line"
-        case $line in
-            "Collecting "* | "Requirement already satisfied: "*)
-                count=$((count + 1))
-                name=${line#Collecting } name=${name#Requirement already satisfied: }
-                if [ -t 2 ]; then
-                    printf '\r\033[Kpsephos: packages %d/%d  %s' "$count" "$total" "${name%%==*}" >&2
-                elif [ $((count % 20)) -eq 0 ]; then
-                    printf 'psephos: packages %d/%d\n' "$count" "$total" >&2
-                fi ;;
-            "Installing collected packages"*)
-                if [ -t 2 ]; then printf '\r\033[K' >&2; fi
-                printf 'psephos: installing %d packages\n' "$count" >&2 ;;
-        esac
-    done
-    if [ -t 2 ]; then printf '\r\033[K' >&2; fi
-}
+printf 'psephos: installing the packages of %s\n' "${lock##*/}" >&2
 # shellcheck disable=SC2086  # $only_binary is unquoted, so that an empty value adds no argument
 {
-    "$venv/bin/python" -m pip install --disable-pip-version-check --no-input --require-hashes $only_binary \
-        -r "$lock" 2>&1 && : > "$venv/.installed"
-} | show > "$log"
+    "$venv/bin/python" "$root/scripts/install_lock.py" "$lock" $only_binary 2>&1 && : > "$venv/.installed"
+} | tee "$log" | grep '^psephos: ' >&2 || true
 if ! rm "$venv/.installed" 2>/dev/null; then
     grep -m 3 '^ERROR' "$log" >&2 || tail -n 3 "$log" >&2
     fail "installing the locked packages failed (full log: $log)." \
@@ -134,5 +113,9 @@ printf '[pytest11]\npsephos = psephos.pytest_plugin\n' > "$info/entry_points.txt
     printf "exec '%s' -P -m psephos \"\$@\"\n" "$(printf %s "$venv/bin/python" | sed "s/'/'\\\\''/g")"
 } > "$venv/bin/psephos"
 chmod +x "$venv/bin/psephos"
+# Compile only what the commands import, and only once: else each process of the first network would do so, and one that
+# may not write here at every start. If an import fails, the command that needs it will say why.
+PYTHONDONTWRITEBYTECODE='' "$venv/bin/python" -P -c \
+    'import portal.mount, psephos.cli; psephos.cli.build_parser()' >> "$log" 2>&1 || true
 printf '%s\n' "$wanted" > "$venv/.psephos"
 printf 'psephos: .venv is ready\n'

@@ -64,6 +64,7 @@ for version in "$@"; do
     psephos=$clone/.venv/bin/psephos
     make -s -C "$clone" up PYTHON="$python" ARGS="--detach $(ports)" > "$work/up.log" 2>&1 ||
         { cat "$work/up.log"; exit 1; }
+    if grep 'pip takes over' "$work/up.log"; then cat "$clone/.venv/install.log"; exit 1; fi
     "$psephos" sim --plan liar-among-four --out "$clone/report" > /dev/null
     vote
     echo "install-check: Python $version installs, starts a network and confirms a vote"

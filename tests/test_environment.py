@@ -16,10 +16,11 @@ from cluster.processes import ROOT
 
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
-    """A minimal checkout for environment.sh to run in. The folder's name contains a space and a quote."""
+    """A minimal checkout, whose name contains a space and a quote. It has no lock for uv, so pip takes over."""
     folder = tmp_path / "it's a clone"
     (folder / "scripts").mkdir(parents=True)
-    shutil.copy(ROOT / "scripts" / "environment.sh", folder / "scripts")
+    for name in ("environment.sh", "install_lock.py"):
+        shutil.copy(ROOT / "scripts" / name, folder / "scripts")
     (folder / "requirements.lock").write_text("")
     (folder / "requirements-dev.lock").write_text("# dev\n")
     return folder
