@@ -21,6 +21,7 @@ from connectors.publish.state import PublisherState, load_state
 from gateway.blockchain_client import ClientError
 from gateway.rewind import rewind_gateway
 from light.checking.proofs import NotProven
+from light.checking.records import ELECTIONS_ABI, Refusal
 from light.following.pool import NoValidator
 from light.source import Source
 from portal.explorer.live import network_view
@@ -220,6 +221,50 @@ async def test_a_liar_that_serves_one_block_a_second_holds_nobody_back(world: Tw
     world.liars[0] = Conduct(0, {"poa_getBlocks": ["one block"]}, heights=[1_500])
     async with world.gateway() as gateway:
         await reaches_head(world, gateway.follower)
+
+
+@pytest.mark.parametrize("hosts", [(3, 4), (4, 5)])
+def test_two_hosts_that_boast_and_refuse_hold_nobody_back(tmp_path: Path, hosts: tuple[int, int]) -> None:
+    async def main(world: TwoHistories) -> None:
+        world.go_on(5)
+        world.liars = {host: Conduct(host % 4, {"poa_getBlocks": ["refused"]}, heights=[10**6]) for host in hosts}
+        async with world.gateway() as gateway:
+            assert_confirmed(world, await vote(gateway, "new"))
+        await copy_to_head(world)
+
+    play(tmp_path, main)
+
+
+@story
+async def test_a_liar_that_only_refuses_is_not_preferred_for_its_clean_record(world: TwoHistories) -> None:
+    world.liars[0] = Conduct(0, {"poa_getBlocks": ["refused"]})
+    async with world.gateway() as gateway:
+        for honest in gateway.pool.validators[1:]:
+            honest.faults = 1  # each was once too slow with a block
+        await asyncio.sleep(BOUND_S)
+        assert_confirmed(world, await vote(gateway, "new"))
+
+
+@story
+async def test_one_voice_does_not_say_why_a_transaction_failed(world: TwoHistories) -> None:
+    """The reason decides whether ballots are sent again or rejected. Election 2 exists only in the lost history."""
+    await lose_records(world, Case(0, Conduct(0, {"eth_call": ["lost"]}), new_blocks=8))
+    call = ELECTIONS_ABI.encode_call("definition", 2)
+    async with world.source().newest() as chain:
+        told = await chain.revert_data(bytes(20), ELECTIONS_ABI.address, call, world.height)
+        assert Refusal.of_revert(told or b"").name == "UnknownElection"
+        world.down = {2, 3}
+        with pytest.raises(NoValidator, match="too few"):
+            await chain.revert_data(bytes(20), ELECTIONS_ABI.address, call, world.height)
+
+
+@story
+async def test_a_claimed_quorum_does_not_make_a_rewind_keep_a_lost_block(world: TwoHistories) -> None:
+    await lose_records(world, Case(0, Conduct(0), new_blocks=16))
+    world.liars |= {4: Conduct(1), 5: Conduct(2)}
+    async with world.source().agreed() as chain:
+        world.liars = {host: conduct._replace(lies=STALE) for host, conduct in world.liars.items()}
+        assert world.is_true(6, await chain.hash_at(6))
 
 
 @story

@@ -1,5 +1,6 @@
 """Finds the history that a quorum of validators has now, from block 0 and without any memory. `rewind` accepts it."""
 
+import contextlib
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import NamedTuple
@@ -50,7 +51,8 @@ class AgreedChain:
     async def hash_at(self, height: int) -> bytes:
         """The hash of a block up to the head. One certificate would not do, since a lost block has one, too.
 
-        The holders are a quorum, so those of them who do not lie are enough, and are the most.
+        The holders are a quorum, so those of them who do not lie are enough, and are the most. But addresses are only
+        claimed. So if two hashes have enough voices, one that nobody shows as a final block is left out.
         """
         if height == 0:
             return self.follower.first_header.hash
@@ -59,11 +61,23 @@ class AgreedChain:
         for holder, hash_ in zip(self.holders, told, strict=True):
             if isinstance(hash_, bytes) and hash_:
                 named.setdefault(hash_, []).append(holder)
-        voices = {hash_: _voices(holders) for hash_, holders in named.items()}
         size = len(self.head.validators)
-        if max(voices.values(), default=0) < quorum(size) - tolerance(size):
+        backed = [hash_ for hash_, holders in named.items() if _voices(holders) >= quorum(size) - tolerance(size)]
+        if len(backed) > 1:
+            backed = [hash_ for hash_ in backed if await self._is_shown_final((height, hash_), named[hash_])]
+        if not backed:
             raise NoValidator(f"no quorum of validators names the same block {height}")
-        return max(voices, key=voices.__getitem__)
+        return max(backed, key=lambda hash_: _voices(named[hash_]))
+
+    async def _is_shown_final(self, block: BlockId, nodes: Iterable[Validator]) -> bool:
+        """Whether one of these nodes serves the block with a valid certificate, and no recovery point rules it out."""
+        height, hash_ = block
+        for node in nodes:
+            with contextlib.suppress(RpcFailure, ValidatorRefusal, PeerError):
+                shown, _ = await self.follower.certified(node, height)
+                if shown.header.hash == hash_:
+                    return True
+        return False
 
     async def has(self, block: BlockId) -> bool:
         """Whether a block is part of this chain."""

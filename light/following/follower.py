@@ -9,7 +9,7 @@ from typing import Any
 from chain.block import Header, decode_header
 from chain.domain import Domain
 from chain.errors import PeerError
-from chain.finality import Certificate, verify_certificate
+from chain.finality import Certificate, quorum, verify_certificate
 from chain.genesis import validators_hash
 from chain.override import override_after
 from light.checking.proofs import FinalBlock, NotProven, VerifiedHead, check_final, check_next
@@ -77,8 +77,8 @@ class Follower:
         self.watchers: list[Callable[[FinalBlock], None]] = []  # called with each new block, maybe without its contents
         # The validators' Unix time minus time.monotonic(). None until a block has arrived as soon as it was made.
         self._offset_s: float | None = None
-        # The validator that most recently failed, was too slow or was behind. `_choose` prefers the other validators.
-        self._avoided: Validator | None = None
+        # The validators that most recently failed, were too slow or were behind. `_choose` prefers the others.
+        self._avoided: list[Validator] = []
         pool.note_head(self.head.header.number, self.head.validators)
 
     async def start(self) -> None:
@@ -194,10 +194,11 @@ class Follower:
                 advanced = await self._step(validator)
             except (RpcFailure, ValidatorRefusal) as error:
                 log.debug("%s: %s", validator.node.node_id, error)
-                self._avoided = validator
+                self._avoid(validator)
             except PeerError as error:
                 # The validator lies or is broken: from now on, ask others first, and trust its reported height less.
                 validator.faults += 1
+                self._avoid(validator)
                 if not isinstance(error, BlockWithheld):
                     log.warning("⚠ %s serves wrong data: %s", validator.node.node_id, error)
                 elif validator.faults == 1:
@@ -205,21 +206,31 @@ class Follower:
             except Exception:
                 # Go on after any error: without the follower, no record would be confirmed.
                 validator.faults += 1
+                self._avoid(validator)
                 log.exception("processing the blocks of %s failed", validator.node.node_id)
             else:
                 self.caught_up = self.head.header.number >= self._pool.best_height()
                 if advanced or self.caught_up:
                     continue
-                self._avoided = validator  # another validator claims a newer block, so poll a different one
+                self._avoid(validator)  # another validator claims a newer block, so poll a different one
             await asyncio.sleep(PAUSE_S)
 
+    def _avoid(self, validator: Validator) -> None:
+        """Poll others first. As many are avoided as a quorum can spare, so that liars cannot take turns."""
+        spare = max(len(self._pool.validators) - quorum(self._pool.set_size), 1)
+        others = [one for one in self._avoided if one is not validator]
+        self._avoided = [*others, validator][-spare:]
+
     def _choose(self) -> Validator | None:
-        """Choose the validator to poll. Prefer active validators, then the fewest faults, then the greatest height."""
+        """Choose the validator to poll: an active one that is not avoided, with the fewest faults, and far ahead.
+
+        A refusal is no fault. So faults must not come first, or a liar that only refuses would always be chosen.
+        """
         mine, avoided = self.head.header.number, self._avoided
 
-        def rank(one: Validator) -> tuple[bool, bool, int, bool, int]:
+        def rank(one: Validator) -> tuple[bool, bool, bool, int, int]:
             ahead = max(one.height - mine, 0) // BLOCKS_MAX
-            return not one.reachable, one.inactive_reason is not None, one.faults, one is avoided, -ahead
+            return not one.reachable, one.inactive_reason is not None, one in avoided, one.faults, -ahead
 
         return min(self._pool.ordered(), key=rank, default=None)  # among equals, the first in the pool's order
 
@@ -239,7 +250,7 @@ class Follower:
         if not items and claimed > height:
             raise BlockWithheld(f"says that it has block {claimed}, but does not serve block {height + 1}")
         if len(items) < min(best - height, BLOCKS_MAX):
-            self._avoided = validator  # else a liar could serve one block a second, and always be asked again
+            self._avoid(validator)  # else a liar could serve one block a second, and always be asked again
         for item in items:
             wanted = self._wants_blocks()
             block = _block(item, self.head.header.number + 1, contents=wanted)
@@ -301,7 +312,7 @@ class Follower:
                 if validator.inactive_reason is not None and self._pool.taking_part():
                     raise RpcFailure(validator.inactive_reason)
                 if loop.time() > switch_at_s and self._wants_blocks():
-                    self._avoided = validator
+                    self._avoid(validator)
                     return None
                 if ahead_since_s and loop.time() - ahead_since_s > WITHHOLD_S_MAX:
                     if validator.height >= height:

@@ -233,7 +233,8 @@ class Pool:
         """The height to catch up with, or -1 if no validator answers. No liar can raise it, unless it answers alone.
 
         If the set tolerates f liars, it is the (f+1)-th highest claim, or the lowest of fewer claims; but at least the
-        verified height. A set that tolerates none believes the validators with the fewest faults.
+        verified height. A set that tolerates none believes the validators with the fewest faults. Hosts beyond the
+        set's size may lie, too. So a claim more is passed over for each, but never a quorum of claims.
         """
         asked = [validator for validator in self.validators if validator.reachable and not validator.is_forked]
         if not asked:
@@ -242,6 +243,9 @@ class Pool:
         if liars == 0:
             least = min(validator.faults for validator in asked)
             asked = [validator for validator in asked if validator.faults == least]
+        else:
+            further_hosts = max(len(asked) - self.set_size, 0)
+            liars = min(liars + further_hosts, quorum(self.set_size) - 1)
         highest = sorted([validator.height for validator in asked], reverse=True)[: liars + 1]
         verified = self._heads[-1][1] if self._heads else 0
         return max(highest[-1], verified)

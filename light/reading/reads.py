@@ -23,7 +23,7 @@ from chain.contracts.elections.views import ROLL_PAGE_MAX
 from chain.contracts.layout import data_slot
 from chain.contracts.trustees import document_parts, group_of, read_ceremony
 from chain.election.state import ElectionState
-from chain.finality import quorum
+from chain.finality import quorum, tolerance
 from chain.receipt import decode_receipt
 from chain.rules import NEWEST, VERSION_SLOT, UnknownRules
 from chain.secret.ballot import BallotForm, Ciphertext
@@ -71,14 +71,6 @@ ROLL_ENTRIES_KEPT = 2_000_000  # of all rolls together, at about 200 bytes each
 _BY_NULLIFIER = "ballotByNullifier"
 _BY_RECORD = "ballotByRecordId"
 HEAD_WAIT_S = 3.0  # how long our head may take to reach a block that a validator already has
-
-
-class Reverted(RuntimeError):
-    """The contract refused a call. `data` is the ABI-encoded error."""
-
-    def __init__(self, data: bytes) -> None:
-        super().__init__("the contract refused the call")
-        self.data = data
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,9 +176,12 @@ class ChainReader:
 
     async def _is_election_reported(self, id_: int) -> bool:
         """Ask a validator whether the election exists. The answer is not proven."""
+        call = _call(ELECTIONS, ELECTIONS_ABI.encode_call("election", id_))
         try:
-            result = await self._view(ELECTIONS, ELECTIONS_ABI.encode_call("election", id_))
-        except Reverted:
+            result = await self._pool.ask("eth_call", (call, "latest"), read=hex_bytes)
+        except ValidatorRefusal as error:
+            if error.code != REVERTED:
+                raise NoValidator(f"a validator refuses the call: {error}") from None
             return False
         return not _denies_election(hexes.data(result))
 
@@ -486,12 +481,22 @@ class ChainReader:
         return voters
 
     async def revert_data(self, sender: bytes, to: bytes, data: bytes, height: int) -> bytes | None:
-        """Repeat a call on a block's state. Returns the unproven revert data, or None if the call succeeds."""
-        try:
-            await self._view(to, data, sender=sender, block=hex(height))
-        except Reverted as reverted:
-            return reverted.data
-        return None
+        """Repeat a call on a block's state. Returns the revert data, or None if the call succeeds.
+
+        Nothing proves that, and records are rejected on it. So more validators must agree than may lie.
+        """
+        call = _call(to, data) | {"from": hexes.data(sender)}
+        told: Counter[bytes | None] = Counter()
+        for answer in await self._pool.ask_all("eth_call", (call, hex(height))):
+            if not isinstance(answer, ValidatorRefusal):
+                told[None] += 1
+            elif answer.code == REVERTED:
+                with contextlib.suppress(RpcFailure):
+                    told[hex_bytes(answer.data)] += 1
+        needed = min(tolerance(self._pool.set_size) + 1, len(self._pool.validators))
+        if max(told.values(), default=0) < needed:
+            raise NoValidator(f"too few validators agree on why a call fails in block {height}: {needed} are needed")
+        return max(told, key=told.__getitem__)
 
     async def blocks(self, first: int, last: int) -> list[FinalBlock]:
         """The checked blocks from `first` to `last`, in order. `last` is at most the verified head's height."""
@@ -514,22 +519,6 @@ class ChainReader:
         """Call a contract's view function at one validator. Returns the decoded, unproven results."""
         call = _call(abi.address, abi.encode_call(name, *arguments))
         return _decoded(abi, name, hex_bytes(await self._pool.call(validator, "eth_call", (call, "latest"))))
-
-    async def _view(self, to: bytes, data: bytes, *, sender: bytes = b"", block: str = "latest") -> bytes:
-        call = _call(to, data)
-        if sender:
-            call["from"] = hexes.data(sender)
-        try:
-            return await self._pool.ask("eth_call", (call, block), read=hex_bytes)
-        except ValidatorRefusal as error:
-            if error.code != REVERTED:
-                raise NoValidator(f"a validator refuses the call: {error}") from None
-            refused = error.data
-        try:
-            data = hex_bytes(refused)
-        except RpcFailure as failure:
-            raise NoValidator(f"a validator reports a revert, but the revert data is unreadable: {failure}") from None
-        raise Reverted(data)
 
     async def _look_up(self, abi: Abi, name: str, data: bytes, find: _Find, by_quorum: bool) -> ChainRecord | None:
         """Look up a record with a contract's view function. Returns None if there is no such record.

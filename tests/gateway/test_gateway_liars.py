@@ -50,7 +50,7 @@ async def test_false_head_is_found_out_even_if_its_validator_was_slow_before(net
     async with network.gateway() as (gateway, _):
         liar = gateway.pool.validators[0]
         await until(lambda: gateway.follower.caught_up and gateway.pool.reachable_count() == 3, "the gateway is idle")
-        gateway.follower._avoided = liar  # as after one slow answer
+        gateway.follower._avoid(liar)  # as after one slow answer
         network.proxies[0].tamper = claim_false_head(500)
         await until(lambda: liar.faults > 0, "the false head is found out")
         await until(lambda: gateway.follower.caught_up, "the gateway no longer waits for the false head")

@@ -136,14 +136,14 @@ async def test_a_rate_limit_is_not_taken_for_the_answer_that_there_is_none() -> 
 class Refusing:
     """A fake validator that reports every call as reverted, and sends unreadable revert data."""
 
-    async def ask(self, *_: object, **__: object) -> str:
-        raise ValidatorRefusal(REVERTED, "reverted", 7)
+    set_size, validators = 1, ("itself",)
+
+    async def ask_all(self, *_: object) -> list[ValidatorRefusal]:
+        return [ValidatorRefusal(REVERTED, "reverted", 7)]
 
 
 async def test_unreadable_revert_data_counts_as_no_answer() -> None:
     """The gateway treats unreadable revert data like a missing answer, so that it asks the validators again."""
     chain = ChainReader(cast(Pool, cast(Any, Refusing())), cast(Any, None))
-    with pytest.raises(NoValidator, match="is not hex data"):
+    with pytest.raises(NoValidator, match="too few validators agree"):
         await chain.revert_data(bytes(20), bytes(20), b"", 1)
-    with pytest.raises(NoValidator, match="is not hex data"):
-        await chain._is_election_reported(1)
