@@ -104,6 +104,7 @@ class Syncer:
         self._grace_until_ms: int | None = None  # when to fetch the next block if consensus has not delivered it
         self._retry_at_ms: int | None = None  # when to ask another peer for the next block
         self._faults: dict[bytes, int] = {}  # bad, late or empty answers per peer; survives a disconnect
+        self._misfits: set[bytes] = set()  # peers that have sent a block with another parent; survives a disconnect
         self._drops: list[Drop] = []
 
     @property
@@ -167,6 +168,8 @@ class Syncer:
         peer, block, certificate = held
         if block.header.parent_hash != head.header.hash:
             self._discard(peer)
+            if len(self._misfits) < self._policy.peers_max:
+                self._misfits.add(peer)
             return None
         try:
             verify_certificate(certificate, block.header, head.validators, self._domain, self._recover)
@@ -201,6 +204,8 @@ class Syncer:
                 self._strike(peer, known, "has none of the blocks that it reported")
                 return
             known.strikes = 0
+        elif peer in self._misfits:
+            return  # else it could fill the window again and again, and true blocks would find no room
         first = items[0][0].number if items else 0
         room = asked.count if asked and solicited else self._policy.range_blocks_max
         for offset, (block, certificate) in enumerate(items):

@@ -1,6 +1,7 @@
 """Tests how the `Syncer` catches up, using a simple model of honest and dishonest peers."""
 
 import random
+from dataclasses import replace
 
 import pytest
 
@@ -255,3 +256,21 @@ def test_a_good_block_cancels_one_fault_and_a_forged_block_none(excess: int, goo
     follower.step(PeerStatus(good, 99))
     follower.step(PeerStatus(bad, 99))
     assert (bad in {fetch.peer for fetch in follower.asked}) is (good_blocks >= excess)
+
+
+def test_blocks_of_another_history_that_nobody_asked_for_do_not_crowd_out_the_true_ones() -> None:
+    """The liar pushes them before each answer. It spares the next height, where `node.histories` would notice it."""
+    signers, length = Signers(4), 40
+    follower, true = Follower(signers, POLICY), make_chain(signers, length)
+    liar, honest = signers.validators[1:3]
+    other = [(Block(replace(block.header, parent_hash=bytes(32))), certificate) for block, certificate in true]
+    follower.step(PeerStatus(honest, length))
+    answers = 0
+    while (height := follower.head.header.number) < length:
+        follower.step(Fetched(liar, other[height + 1 :][: POLICY.range_blocks_max]))
+        fetch = follower.asked.pop(0)
+        follower.step(Fetched(honest, true[fetch.from_height - 1 :][: fetch.count]))
+        follower.apply()
+        follower.step(Tick())
+        answers += 1
+    assert answers <= length // POLICY.range_blocks_max + 3
