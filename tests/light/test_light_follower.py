@@ -16,6 +16,8 @@ from tests.support.receipt_world import World, make_anchor
 class OneValidator:
     """A fake pool with a single validator. It serves block 1, which contains an anchor."""
 
+    set_size, validators = 1, ("itself",)
+
     reachable = True
     inactive_reason = None
 

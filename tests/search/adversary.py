@@ -67,7 +67,7 @@ def lost_block(signers: Signers) -> Block:
 
 @cache
 def lost_statements(signers: Signers, liar: int, last_round: int) -> tuple[Message, ...]:
-    """What the others may have signed in a lost history: in each round, its PREPAREs and either ROUND-CHANGE."""
+    """The statements of the others in a lost history: in each round, its PREPAREs and either ROUND-CHANGE."""
     height, block_hash = signers.height, lost_block(signers).hash
     statements = [Statement(Kind.PREPARE, height, round_, block_hash) for round_ in range(last_round + 1)]
     for round_ in range(1, last_round + 1):
