@@ -23,6 +23,7 @@ from cluster.compose import ComposeProject, docker
 from cluster.ports import free_ports
 from psephos.testing import command
 from scripts import compose_guide
+from tests.support.witness import witness
 
 ROOT = Path(__file__).resolve().parent.parent
 VALIDATORS = ("validator-1", "validator-2", "validator-3")
@@ -361,7 +362,7 @@ def main() -> None:
     checks += [check_crash, check_by_hand, check_down_and_up, check_tools, check_lost_volume, check_recovery]
     checks += [check_plan, check_large_record, check_other_projects]
     began_s = time.monotonic()
-    with tempfile.TemporaryDirectory() as folder:
+    with witness("scripts/compose_check.py"), tempfile.TemporaryDirectory() as folder:
         prepare(Path(folder, "psephos"))
         remove_projects()  # what a killed run has left
         try:

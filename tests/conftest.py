@@ -12,7 +12,7 @@ from hypothesis.internal.constants_ast import Constants
 
 from tests.support.next_rules import NEXT, knowing_rules
 
-pytest_plugins = ["tests.support.leaks", "tests.support.tiers"]
+pytest_plugins = ["tests.support.leaks", "tests.support.tiers", "tests.support.witness"]
 
 
 @pytest.hookimpl(tryfirst=True)

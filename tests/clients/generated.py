@@ -9,12 +9,12 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from pathlib import Path
-
-import httpx
 
 from tests.support.environments import install
 from tests.support.processes import ROOT
+from tests.support.witness import witness
 
 FOLDER = Path(__file__).resolve().parent
 BACKENDS = FOLDER / "backends"
@@ -83,17 +83,17 @@ def _go(folder: Path, url: str) -> None:
 
 def test(url: str) -> None:
     """Run the three backends against the gateway at `url`. Raises AssertionError with the output of one that fails."""
-    document = httpx.get(url + "/openapi.json", timeout=60, trust_env=False).raise_for_status().content
+    has_go = shutil.which("go") is not None
 
     def run(language: str, backend: Callable[[Path, str], None]) -> str:
-        if backend is _go and shutil.which("go") is None:
+        if backend is _go and not has_go:
             return "test-clients: NOT RUN: the client that is generated for Go needs `go`\n"
         with tempfile.TemporaryDirectory() as folder:
             shutil.copytree(BACKENDS, folder, dirs_exist_ok=True)
-            Path(folder, "openapi.json").write_bytes(document)
+            _shell(_documented("curl -O").replace("http://127.0.0.1:8000", url), Path(folder))
             backend(Path(folder), url)
         return f"✔ the client that is generated for {language} holds an election and anchors a batch\n"
 
-    with ThreadPoolExecutor() as threads:
+    with witness("tests/clients/generated.py") if has_go else nullcontext(), ThreadPoolExecutor() as threads:
         sys.stdout.writelines(threads.map(run, ("TypeScript", "Python", "Go"), (_typescript, _python, _go)))
     sys.stdout.flush()

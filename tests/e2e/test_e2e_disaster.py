@@ -12,12 +12,11 @@ from contextlib import chdir, closing, suppress
 from pathlib import Path
 from typing import Any
 
-import httpx
 import pytest
 
 from tests.support.manual import commands
 from tests.support.organiser import Organiser, in_process
-from tests.support.processes import ENVIRONMENT, Cluster, command, until
+from tests.support.processes import ENVIRONMENT, Cluster, command, until, until_it_succeeds
 from tests.support.publishing import KEY
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
@@ -79,16 +78,11 @@ class Disaster:
                 name = unit.removeprefix("psephos-")
                 self.processes[host, UNITS.get(name, name)].terminate()
                 assert self.processes[host, UNITS.get(name, name)].wait(WITHIN_S) == 0
-            case ["curl", "-fsS", url]:
-                until(lambda: self._succeeds(url), WITHIN_S, line)
+            case ["curl", *_] as words:
+                until_it_succeeds(words, WITHIN_S)
             case words:
                 subprocess.run(words, check=True)
         return ""
-
-    def _succeeds(self, url: str) -> bool:
-        with suppress(httpx.HTTPError):
-            return self.cluster.http.get(url).is_success
-        return False
 
     def logs(self, verb: str, pattern: str) -> None:
         file = self.folder / "host-4" / f"{verb}.log"

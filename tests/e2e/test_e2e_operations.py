@@ -12,8 +12,8 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.support.manual import TEXT, commands
-from tests.support.processes import ENVIRONMENT, command, free_ports, until
+from tests.support.manual import commands
+from tests.support.processes import ENVIRONMENT, command, free_ports, until, until_it_succeeds
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(280)]
 
@@ -69,7 +69,7 @@ class Hosts:
         if words[0] == "git":
             return "there is nothing newer"
         if words[0] == "curl":
-            self._until_it_succeeds(self.for_host(words[-1], host))
+            until_it_succeeds(shlex.split(self.for_host(line, host)), 60)
             return ""
         assert words[0] in ("psephos", "mkdir", "cp", "mv"), f"a command that no test knows: {line}"
         line = self.for_host(line, host)
@@ -132,15 +132,6 @@ class Hosts:
     def log(self, host: str, verb: str = "node") -> str:
         """The output of a process."""
         return (self.folder_of(host) / f"{verb}.log").read_text()
-
-    def _until_it_succeeds(self, url: str) -> None:
-        def succeeds() -> bool:
-            try:
-                return self.http.get(url).is_success
-            except httpx.HTTPError:
-                return False
-
-        until(succeeds, 60, f"{url} succeeds")
 
     def call(self, host: str, method: str, *parameters: object) -> Any:
         """The result of one JSON-RPC call."""
@@ -297,15 +288,3 @@ def says_too_few_sign(hosts: Hosts, host: str, *, is_lost: bool) -> None:
     assert hosts.http.get(url).status_code == 503
     metrics = re.findall(r"metrics on (\S+)", hosts.log(host))[-1]
     assert f"psephos_guard_lost {int(is_lost)}" in hosts.http.get(metrics).text
-
-
-def test_every_section_with_commands_is_covered_by_a_test() -> None:
-    """Every section of OPERATIONS.md that has shell prompts must be covered by the tests above."""
-    titles = re.findall(r"^## (.*)$", TEXT, re.MULTILINE)
-    prompted = {title for title in titles[:-1] if title != "Compose" and commands(title)}
-    assert prompted == {
-        "Restoring a gateway",  # in test_e2e_files.py
-        "Several hosts", "Backup and restore", "Backing up the chain", "Restoring a whole network", "Rotating a key",
-        "Upgrading without losing the quorum",
-        "When the newest blocks are lost",  # in test_e2e_disaster.py
-    }  # fmt: skip

@@ -7,6 +7,7 @@ import httpx
 import pytest
 
 from tests.support.processes import ENVIRONMENT, ROOT, Cluster, until
+from tests.support.shell_blocks import blocks_under, run_block
 from tests.support.voters import ELECTION, Voters, restart
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
@@ -52,6 +53,8 @@ def test_a_network_changes_its_rules_and_loses_no_vote(cluster: Cluster, monkeyp
         assert "takes effect at height 1000000" in cluster.verb("rules")
         assert "decided" in cluster.verb("rules", "withdraw")
         assert "nothing has been proposed" in cluster.verb("gateways", "votes")
+        (block,) = blocks_under("Changing the rules of a network")
+        assert "1 of 2 votes" in run_block(block.replace("validator/", "validator-1/"), cluster, cluster.data_dir)
         assert "decided" in cluster.verb("rules", "propose", "--rules-version", "3")
         shown = cluster.verb("rules")  # on a slow machine, the new rules may take effect before this command runs
         assert "version 3 is decided" in shown or "version 3 of the rules is in force" in shown

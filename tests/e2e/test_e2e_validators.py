@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.organiser import in_process
 from tests.support.processes import ENVIRONMENT, Cluster, command, until
 from tests.support.recount import ballots_in_log
 from tests.support.voters import ELECTION, Voters, create_election, restart
@@ -102,7 +103,7 @@ def start_with_candidate(cluster: Cluster) -> tuple[Path, str]:
 def admit(cluster: Cluster, address: str, run_candidate: Callable[[], object]) -> None:
     """Cast one vote for the candidate, start it, let it sync as an observer, and then cast the deciding vote."""
     key = str(cluster.data_dir / "validator-1" / "node.key")
-    early = cluster.verb("validators", "propose", "add", address, "--key", key)
+    early = cluster.verb("validators", "propose", "add", address, "--rpc", cluster.rpc_url(1), "--key", key)
     assert "after: 4 validators, quorum 3: tolerates 1 crashed and 1 Byzantine" in early
     assert f"warning: {address} is not connected" in early
     assert "1 of 2 votes needed" in early
@@ -227,6 +228,7 @@ def test_override_resumes_the_chain_after_permanent_quorum_loss(cluster: Cluster
     assert "lacks the signature" in log_of(cluster, "validator-1")
     signed = cluster.psephos("override", "sign", str(file), "--key", str(folder / "node.key")).stdout
     assert "complete. A node applies the override" in signed
+    assert first in in_process(None, "override", "show", str(file))
     cluster.verb("start", "validator-1")
     until(lambda: cluster.height(1) > height + 1, 60, "one validator goes on alone")
     assert cluster.call(1, "poa_getValidators", hex(height + 1))["validators"] == [first]

@@ -17,11 +17,13 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 
 from serving.version import VERSION
 from tests.kubernetes.votes import RATE, Voting
+from tests.support.witness import witness
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs" / "KUBERNETES.md"
@@ -37,7 +39,7 @@ kubectl rollout status statefulset/$kind --timeout=5m
 """
 NEWER_RULES = """
 for n in 1 2; do
-    kubectl exec validator-$n -- psephos rules propose --key validator/node.key --rpc http://127.0.0.1:8001
+    kubectl exec validator-$n -- psephos rules propose --rpc http://127.0.0.1:8001 --key validator/node.key
 done
 until kubectl exec validator-3 -- psephos rules --rpc http://127.0.0.1:8001 | grep 'version 3 .* in force'; do
     sleep 1
@@ -225,7 +227,9 @@ def main(arguments: list[str]) -> int:
                 say("test-kubernetes: the cluster holds a network already, which is left alone")
                 return 1
             try:
-                asyncio.run(run_steps(harness))
+                # Without an engine, no host can be lost, so that section of the page is not run.
+                with witness("tests/kubernetes/run.py") if engine else nullcontext():
+                    asyncio.run(run_steps(harness))
             finally:
                 harness.shell(LEFT_BEHIND)
     finally:

@@ -78,6 +78,15 @@ def with_cluster_ports(cluster: Cluster, text: str) -> str:
     return text
 
 
+def until_it_succeeds(arguments: list[str], within_s: float) -> None:
+    """Repeat a command until its exit code is 0, as a person would who waits for a process to be ready."""
+
+    def succeeds() -> bool:
+        return subprocess.run(arguments, capture_output=True, timeout=within_s, check=False).returncode == 0
+
+    until(succeeds, within_s, f"{arguments} succeeds")
+
+
 def run(arguments: list[str], folder: Path, within_s: float = 120) -> str:
     """Run a command, which must succeed; return its output."""
     done = subprocess.run(
