@@ -9,7 +9,7 @@ A transaction arrives by `rpc/` or by `gossip`. `intake` checks it, and it waits
 it (`building`). `blockchecks` and `ballotchecks` do slow checks beside the loop.
 
 `membership` says who may connect, and `upgrade` whether a quorum is ready for new rules. A node that holds a share of
-the key for secret elections also runs `trustee/`. `histories` finds out whether a peer's chain has forked from ours.
+the key for secret elections also runs `trustee/`. `peerchains` finds out whether a peer's chain has forked from ours.
 `trace` keeps what consensus did, for people to look at, and `lognames` names the validators in the log.
 `recoveries` refuses a chain or a guard with a lost block.
 

@@ -36,12 +36,12 @@ from node.consensus.guard import GuardState
 from node.consensus.messages import Message, SignedStatement, authenticate
 from node.consensus.sync import Fetched, FetchFailed, Syncer, SyncEvent, SyncPolicy
 from node.gossip import Offers, TransactionFetches
-from node.histories import Histories
 from node.inbox import InboxEvent, Woken
 from node.intake import CheckBallots, Intake, RecoverSenders, check_no_ballots
 from node.mempool import Mempool, MempoolLimits
 from node.p2p.events import Connected, Disconnected, FrameReceived
 from node.p2p.kinds import FrameKind
+from node.peerchains import PeerChains
 from node.ports import DurableDisk, Peers
 from node.signer_cache import SignerCache
 from node.storage.ledger import Ledger, Run
@@ -108,7 +108,7 @@ class Runtime:
         on_progress: Callable[[int, int, str], None] = lambda _height, _round, _step: None,
         trace: Trace | None = None,
     ) -> None:
-        self._ledger, self.histories = ledger, Histories(ledger)
+        self._ledger, self.peer_chains = ledger, PeerChains(ledger)
         self.mempool = _new_mempool(mempool_limits, ledger.genesis)
         recover = recover_submitted or recover_senders
         self.intake = Intake(ledger, self.mempool, recover, self._on_added, check_ballots)
@@ -172,14 +172,14 @@ class Runtime:
             case Woken():
                 await self._handle_wakeup()
             case Connected(peer=peer, info=info):
-                await self._step(*self.histories.forget(peer))
+                await self._step(*self.peer_chains.forget(peer))
                 self._newest_rules[peer] = info.newest_rules
                 await self._step(consensus.PeerConnected(peer), *self._work_changes())
                 self._greeted[peer] = None  # send STATUS only after `_step` has sent the peer its own newest statement
                 self._peers.send(peer, FrameKind.STATUS, self._status())
                 self._announce_mempool(peer)
             case Disconnected(peer=peer):
-                await self._step(*self.histories.forget(peer))
+                await self._step(*self.peer_chains.forget(peer))
                 self._greeted.pop(peer, None)
                 self._newest_rules.pop(peer, None)  # the peer may come back with other software
                 self._awaited.pop(peer, None)
@@ -204,7 +204,7 @@ class Runtime:
                 await self._receive_status(peer, payload)
             case FrameKind.GET_BLOCKS:
                 from_height, count = payloads.unpack_get_blocks(payload)
-                if self.histories.may_serve(peer, from_height):
+                if self.peer_chains.may_serve(peer, from_height):
                     self._serve_blocks(peer, from_height, count)
             case FrameKind.BLOCKS:
                 await self._receive_blocks(peer, payload)
@@ -221,15 +221,15 @@ class Runtime:
         height, block_hash, may_sign, round_, time_s, awaited = payloads.unpack_status(payload)
         if time_s and peer in self._ledger.next_validators:
             self._clocks.observe(peer, time_s, now_ms=self._now_ms())
-        self.histories.note_head(peer, height, block_hash)
+        self.peer_chains.note_head(peer, height, block_hash)
         self._awaited[peer] = awaited
         status = consensus.PeerStatus(peer, height, may_sign, round_, payloads.says_new(may_sign, awaited))
-        await self._step(*self.histories.release(peer, status), *(self._work_changes() if awaited else ()))
+        await self._step(*self.peer_chains.release(peer, status), *(self._work_changes() if awaited else ()))
         await self._compare_or_sync(status)
 
     async def _receive_blocks(self, peer: bytes, payload: bytes) -> None:
         pairs = payloads.unpack_blocks(payload, self.intake.known.decode)
-        if (parting := self.histories.note_blocks(peer, pairs)) is not None:
+        if (parting := self.peer_chains.note_blocks(peer, pairs)) is not None:
             self._serve_blocks(peer, parting.height, 1)  # so that the peer has the proof, too
             if parting.fork is not None:
                 self._on_fork(parting.fork)
@@ -238,18 +238,18 @@ class Runtime:
                     "ignoring peer 0x%s: it has another block %d, without a valid certificate. It lies, has blocks "
                     "that a recovery has lost, or follows an override that this node lacks", peer.hex(), parting.height,
                 )  # fmt: skip
-        await self._step(*self.histories.release(peer))
+        await self._step(*self.peer_chains.release(peer))
         await self._compare_or_sync(Fetched(peer, pairs))
 
     async def _compare_or_sync(self, event: consensus.PeerStatus | Fetched) -> None:
         """Go on comparing a peer's chain with ours, if needed. The syncer knows only peers that may have ours."""
-        if (height := self.histories.next_request(event.peer, now_ms=self._now_ms())) is not None:
+        if (height := self.peer_chains.next_request(event.peer, now_ms=self._now_ms())) is not None:
             self._peers.send(event.peer, FrameKind.GET_BLOCKS, payloads.pack_get_blocks(height, 1))
-        await self._sync(consensus.PeerGone(event.peer) if self.histories.is_apart(event.peer) else event)
+        await self._sync(consensus.PeerGone(event.peer) if self.peer_chains.is_apart(event.peer) else event)
 
     def _statements_of(self, event: FrameReceived) -> Iterator[consensus.MessageReceived]:
         """Decode and authenticate a message. Yields nothing if it is outdated or of another chain. Raises PeerError."""
-        if not self.histories.is_heard(event.peer):
+        if not self.peer_chains.is_heard(event.peer):
             return
         message = decode_message(event.payload, self.intake.known.decode)
         if self.engine.can_skip_verification(message.statement, event.peer, now_ms=self._now_ms()):
@@ -266,7 +266,7 @@ class Runtime:
         if guard is None or guard.needs_floor or guard.covers(message.statement):
             yield echo
         else:
-            self.histories.hold(event.peer, echo)
+            self.peer_chains.hold(event.peer, echo)
 
     def _queued_statements(self) -> Iterator[consensus.MessageReceived]:
         """Yield up to QUEUED_MAX consensus messages that are already in the queue."""
@@ -387,7 +387,7 @@ class Runtime:
     def doubters(self) -> list[bytes]:
         """The peers that show, from above a recovery point, a statement of this validator which its guard lacks."""
         peers = set(self.engine.doubters())
-        for echo in self.histories.held_echoes():
+        for echo in self.peer_chains.held_echoes():
             if echo.echoed_by is not None and self._ledger.domain.is_above_recovery(echo.message.statement.height):
                 peers.add(echo.echoed_by)
         return sorted(peers)
@@ -405,7 +405,7 @@ class Runtime:
 
     def _report(self, ready: consensus.Ready) -> None:
         for lagging in ready.lagging:
-            if self.histories.is_with_us(lagging.peer):
+            if self.peer_chains.is_with_us(lagging.peer):
                 self._serve_blocks(lagging.peer, lagging.height, 1)
         for evidence in ready.evidence:
             self._on_evidence(evidence)

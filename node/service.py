@@ -411,7 +411,7 @@ class Service:
 
     def _describe_forks(self) -> list[str]:
         sentences, validators = list(map(self._forks.describe, self._forks.open)), self.chain.next_validators
-        if sentences and (apart_count := sum(map(self._runtime.histories.is_apart, validators))):
+        if sentences and (apart_count := sum(map(self._runtime.peer_chains.is_apart, validators))):
             sentences.append(describe_side(apart_count, len(validators)))
         return sentences
 

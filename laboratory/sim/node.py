@@ -374,7 +374,7 @@ class SimProcess:
 
     def _note_early(self, event: FrameReceived) -> None:
         """Record a statement that an honest peer sent for a future height, so that `_check_early` can look for it."""
-        if not self.runtime.histories.is_heard(event.peer):
+        if not self.runtime.peer_chains.is_heard(event.peer):
             return
         ahead = read_height(event.payload) - self.runtime.engine.height
         if 0 < ahead <= self.machine.policy.future_heights_max and event.peer not in self._world.referee.faulty:

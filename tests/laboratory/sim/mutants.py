@@ -280,7 +280,7 @@ ROLLBACK: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a ru
     ),
     "a fork is not named": (Change(f"{RUNTIME}._receive_blocks", "self._on_fork(parting.fork)", "pass"),),
     "a fork is named with a block that nobody sealed": (
-        Change("node.histories:Histories._prove", "theirs.hash,", "theirs.state_root,"),
+        Change("node.peerchains:PeerChains._prove", "theirs.hash,", "theirs.state_root,"),
     ),
 }
 MUTANTS |= SECRET | MEETING | ROLLBACK

@@ -47,7 +47,7 @@ class Parting:
     fork: Fork | None
 
 
-class Histories:
+class PeerChains:
     """The chains of the connected peers, as far as they can be compared with the ledger's."""
 
     def __init__(self, ledger: Ledger) -> None:
