@@ -22,7 +22,7 @@ key = "node.key"              # the node's private key, 0x-hex or a keystore V3,
 guard = "guard"               # records what the node signed, so that it signs nothing twice; keep it out of backups
 data = "chain"                # the LevelDB folder, which only one process can open
 sign = {sign}                 # false: follow the chain and sign nothing
-# override = "override.json"  # only to replace a permanently lost quorum: docs/OPERATIONS.md
+# override = "override.json"  # only to replace a permanently lost quorum: docs/RECOVERY.md
 {drain}
 [p2p]
 bind = {p2p_bind}             # the address on which to listen for peers

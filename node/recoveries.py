@@ -10,7 +10,7 @@ from node.consensus.guard import GuardState
 from node.storage.ledger import Ledger
 from serving.shell import shell_word
 
-MANUAL = "docs/OPERATIONS.md, When the newest blocks are lost"
+MANUAL = "docs/RECOVERY.md, When the newest blocks are lost"
 
 
 class Loss(NamedTuple):

@@ -73,7 +73,7 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
             "that lost its guard, and start them all again"
         )
     return (
-        f"{problem}. {advice} (docs/OPERATIONS.md, Restoring a whole network). If no copy has the newest blocks, as "
+        f"{problem}. {advice} (docs/RECOVERY.md, Restoring a whole network). If no copy has the newest blocks, as "
         f"after restoring an older backup everywhere, see {MANUAL}"
     )
 

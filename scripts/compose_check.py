@@ -308,7 +308,7 @@ def check_recovery(project: Project) -> None:
     follow_guide("A backup of the chain")
     project.vote()
     height = json.loads(Path("backups/monday/backup.json").read_text())["height"]
-    manual = compose_guide.blocks("sh", ROOT / "docs/OPERATIONS.md")["On one machine, under compose, and with Helm"]
+    manual = compose_guide.blocks("sh", ROOT / "docs/RECOVERY.md")["On one machine, under compose, and with Helm"]
     stop, ask, rest = manual.replace("1200", str(height)).split("\n", 2)
     (timestamp,) = re.findall(r"--timestamp (\d+)", compose_guide.run_script(f"{stop}\n{ask}"))
     compose_guide.run_script(rest.replace("1767225600", timestamp))

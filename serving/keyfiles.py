@@ -91,7 +91,7 @@ def read_master_secret(path: Path) -> bytes:
     what = "the master secret"
     hint = (
         ": restore it from a backup, or copy it from another gateway of this network. With a new one, no ballot can be "
-        "cast in existing elections (docs/OPERATIONS.md, Restoring a gateway)"
+        "cast in existing elections (docs/RECOVERY.md, Restoring a gateway)"
     )
     return _parse_secret(read_private(path, what, hint), path, what)
 

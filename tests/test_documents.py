@@ -1,6 +1,7 @@
 """The index names every document, and every link between documents leads somewhere."""
 
 import re
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -39,3 +40,26 @@ def test_links_lead_to_a_file_and_its_heading(document: Path) -> None:
     for target, anchor in links(document):
         assert target.exists(), f"{target} does not exist"
         assert not anchor or anchor in anchors(target), f"{target.name} has no heading #{anchor}"
+
+
+def texts_outside_documents() -> Iterator[tuple[str, str]]:
+    """The path and text of each file of the product or its deployment. Python's adjacent strings are joined."""
+    rooms = [path.parent for path in ROOT.glob("*/__init__.py")]
+    for path in (path for room in rooms for path in room.rglob("*.py")):
+        yield str(path.relative_to(ROOT)), re.sub(r'"\n\s*f?"', "", path.read_text())
+    for path in (*ROOT.glob("deploy/**/*"), *ROOT.glob("portal/static/*/*.js"), ROOT / "docker-compose.yml"):
+        if path.is_file():
+            yield str(path.relative_to(ROOT)), path.read_text()
+
+
+def test_messages_and_alerts_name_sections_that_exist() -> None:
+    """They cite a page as `docs/PAGE.md`, and a section as `docs/PAGE.md, Heading`, with or without quotes."""
+    sections = 0
+    for where, text in texts_outside_documents():
+        for page, cited in re.findall(r"""(docs/\w+\.md)(?:, \\?["']?([A-Z][a-z][^\n]*))?""", text):
+            assert (ROOT / page).is_file(), f"{where} names {page}"
+            if cited:
+                sections += 1
+                headings = re.findall(r"(?m)^#+ (.*)", prose(ROOT / page))
+                assert cited.startswith(tuple(headings)), f"{where}: {page} has no section {cited!r}"
+    assert sections >= 15, "the pattern no longer finds the citations"

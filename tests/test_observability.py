@@ -1,4 +1,4 @@
-"""Checks that the metrics, the files in deploy/observability and the runbook in docs/OPERATIONS.md match each other."""
+"""Checks that the metrics, the files in deploy/observability and the runbook in docs/MONITORING.md match each other."""
 
 import re
 from typing import Any
@@ -61,7 +61,7 @@ def test_each_alert_is_well_formed_and_has_a_line_in_the_runbook(rule: dict[str,
     assert rule["annotations"]["summary"]
     assert re.fullmatch(r"\d+[smh]", rule.get("for", "0s"))
     lines = [line for line in PATH.read_text().splitlines() if line.startswith(f"| `{rule['alert']}` |")]
-    assert len(lines) == 1, f"docs/OPERATIONS.md says nothing of {rule['alert']}, or says it twice"
+    assert len(lines) == 1, f"docs/MONITORING.md says nothing of {rule['alert']}, or says it twice"
     assert all(len(cell.strip()) > 10 for cell in lines[0].strip("|").split("|")[1:])
 
 

@@ -105,7 +105,7 @@ class LossWatch:
         found = [self.forks.describe(fork) for fork in self.forks.open]
         verdict = self._pool.verdict
         if verdict.status == "ahead":
-            advice = "If it is lost for good, run `psephos rewind` (docs/OPERATIONS.md, Forks)"
+            advice = "If it is lost for good, run `psephos rewind` (docs/RECOVERY.md, Forks)"
             found.append(f"ahead: {verdict.doubt}. {advice}")
         elif verdict.missing_point or self._ruled_out:
             found.append(verdict.doubt)

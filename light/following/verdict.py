@@ -112,7 +112,7 @@ def judge(
     if point := _missing_point(evidence):
         doubt = (
             f"the validators name a recovery point ({point}) that this process's genesis.json lacks. It needs the new "
-            "file: get that from the network's operators, and start it again (docs/OPERATIONS.md, Forks)"
+            "file: get that from the network's operators, and start it again (docs/RECOVERY.md, Forks)"
         )
         return FinalityVerdict("forked", NO_BLOCK, doubt, False, lost_fork, since_s, missing_point=point)
     doubt = evidence.ruled_out or (describe(lost_fork) if lost_fork else "")

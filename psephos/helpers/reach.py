@@ -11,7 +11,7 @@ from psephos.helpers.nodeclient import NodeClient
 SYNCED_S = 3.0  # a validator counts as active if it reaches the queried node's height within this time
 REMEDY = (
     "To bring the chain back, start or resume the missing validators. If they are permanently lost, see "
-    "`psephos override` and 'A permanently lost quorum' in docs/OPERATIONS.md"
+    "`psephos override` (docs/RECOVERY.md, A permanently lost quorum)"
 )
 
 

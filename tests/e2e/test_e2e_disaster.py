@@ -1,4 +1,4 @@
-"""A network in full use loses its newest blocks everywhere, and recovers by the commands of OPERATIONS.md."""
+"""A network in full use loses its newest blocks everywhere, and recovers by the commands of RECOVERY.md."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""OPERATIONS.md's table has every file that a process keeps, and its steps to restore copy those that matter."""
+"""RECOVERY.md's table has every file that a process keeps, and its steps to restore copy those that matter."""
 
 import re
 from fnmatch import fnmatch
@@ -29,7 +29,7 @@ def advice(process: str, name: str) -> str:
         is_named = any(fnmatch(name, one.rstrip("/")) for one in re.findall("`(.*?)`", names))
         if is_named and {process, "any"} & set(processes.replace("`", "").split(", ")):
             return str(what)
-    pytest.fail(f"docs/OPERATIONS.md, Files that matter, lacks the file {name} of a {process}")
+    pytest.fail(f"docs/RECOVERY.md, Files that matter, lacks the file {name} of a {process}")
 
 
 def default_files(settings: type[BaseModel]) -> list[str]:
