@@ -167,7 +167,7 @@ class Recovered:
 
 def lose_disk(gateway: Path) -> None:
     shutil.rmtree(gateway / "journal")
-    (gateway / "verified.json").unlink()
+    (gateway / "verified.json").unlink(missing_ok=True)  # a gateway that was killed early has not saved it yet
 
 
 @contextlib.contextmanager
