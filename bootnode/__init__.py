@@ -7,5 +7,7 @@ network's members, so that strangers cannot push them out.
 The bootnode vouches for nobody: nodes verify each record, and authenticate each peer themselves. They also remember
 their peers, so a running network does not need the bootnode. The nodes' side is `node.p2p.discovery`.
 
+`config` reads its settings, and `endpoint` parses what peers announce.
+
 Begin with `records`, then read `table`.
 """

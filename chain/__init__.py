@@ -13,5 +13,7 @@ and the time are arguments, and the result says what to write.
 - **Storage and change.** `keyspace` and `stored` lay out the database. `rules` lists the versions of the rules, and
   `formats` numbers the format of stored data.
 
+`election/` is the model of an election, and `errors` has the error types.
+
 Begin with `finality`, then read `execution`. docs/PROTOCOL.md describes the same rules byte for byte.
 """

@@ -13,5 +13,9 @@ the key for secret elections also runs `trustee/`. `peerchains` finds out whethe
 `trace` keeps what consensus did, for people to look at, and `lognames` names the validators in the log.
 `recoveries` refuses a chain or a guard with a lost block.
 
+`payloads` decodes what peers send besides consensus, `queued` bounds transactions that wait for a nonce, and
+`signer_cache` saves recoveries of signatures. `warnings` and `metrics` are for the operator, and `memory` returns what
+is freed to the system.
+
 Begin with `runtime`, then read `service`.
 """

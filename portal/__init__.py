@@ -10,5 +10,7 @@ difference.
 - `diagram` draws a height of consensus, for the pages and for the reports of experiments.
 - `explorer/` has the routes that only the pages need: blocks, transactions, addresses, search and live updates.
 
+`sources` reads the files of `static/`.
+
 Begin with `mount`, then read `site` and `static/pages/vote.js`.
 """

@@ -15,5 +15,7 @@ A process uses it in this order:
 - **Stopping.** `stopping` turns a signal into a server's orderly end, and `interrupts` into a command's. `outputs`
   keeps a closed terminal from causing one.
 
+The small parts are `batcher` (many callers, one call), `cors`, `endpoint` (parses `host:port`) and `version`.
+
 Nothing here knows ballots, anchors or consensus. Begin with `http_server` and `connections`.
 """

@@ -14,5 +14,7 @@ values, or raises `Revert`; `refusals` puts such errors into words.
 Storage follows Solidity's layout (`layout`), so `eth_getProof` can prove any value. Ballots and anchors are too many
 for that: `flatlog` keeps them in Merkle logs, and the storage holds only each log's size and root.
 
+`addresses` has the contracts' fixed addresses.
+
 Begin with `anchors`, the simplest contract with a log, then read `elections`.
 """

@@ -11,6 +11,8 @@ Three rules keep it from wasting money:
 - A fact is what more than half of the endpoints say (`endpoints.py`).
 - A missing answer is never taken for a no. Only a final public block ends the wait for a transaction.
 
+`rewind.py` makes a stopped publisher accept the validators' chain after a loss.
+
 Begin with `Publisher.step` in `publisher.py`; `service.py` is the loop around it. `fees.py` chooses the price.
 `evidence.py` builds the proof that `psephos verify` checks offline, and `delivery.py` gives it to the gateways.
 `preflight.py` is `psephos publish --check`.

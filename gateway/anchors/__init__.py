@@ -6,5 +6,7 @@
 - `callbacks` tells a backend that its anchor has completed or failed.
 - `publications` stores the proofs that a public chain holds one of our block hashes.
 
+`callback_files` keeps each callback across a restart.
+
 Errors are the subclasses of `gateway.problems.Problem`. Begin with `service.AnchorService.submit`.
 """

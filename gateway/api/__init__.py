@@ -8,5 +8,9 @@ request, and turns every error into a problem document.
 `fast_records` is the fast lane: it answers ordinary votes and anchors without aiohttp's router. It calls the same
 functions as the routes, and hands every unusual request over to them.
 
+The other routes are in `elections`, `ballots`, `records`, `logs`, `merkle`, `verification`, `publications`, `genesis`,
+`health` and `admin`. `callers` says who has sent a request, `csrf` refuses those of other sites, and `unreadable`
+answers malformed ones.
+
 Begin with `votes.submit`, then read `common`.
 """

@@ -12,5 +12,8 @@
 - `record_files` writes the records of elections to files, and keeps them within a set size.
 - `endings` tells the chain when this gateway has delivered all its ballots of an election.
 
+`prerequisites` holds rewound records back until their election exists again, `overdue` names late trustees, and `demos`
+has the elections of a development network.
+
 Errors are the subclasses of `gateway.problems.Problem`; nothing here knows HTTP. Begin with `casting.cast_vote`.
 """

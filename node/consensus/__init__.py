@@ -15,5 +15,7 @@ sends a new signature. That keeps a validator from contradicting itself after a 
 changes count. `messages` and `codec` are the formats, and `evidence` keeps equivocations. `sync` fetches the blocks
 that a node has missed.
 
+`pool` holds a height's statements. Across heights, `peers` knows who is silent, and `clocks` our clock's error.
+
 Begin with `events`, then read `agreement`.
 """

@@ -13,5 +13,7 @@ A connection comes about in this order:
 
 On a development network, the `switch` cuts and delays links as a file says (`serving.links`).
 
+`outbox` is a peer's send queue, and `policy` has the deadlines and limits.
+
 Begin with `session`, which does no I/O, then read `network`.
 """

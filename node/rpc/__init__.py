@@ -22,4 +22,8 @@ Methods run on the event loop that consensus needs too, and any stranger may cal
 (`limits`), long reads take turns (`pacing`), and work that cannot pause runs in a thread within a share of the
 processor (`blocks.Blocks.read_in_thread` and `run_code`). While ballots wait, all strangers share one budget
 (`strangers`).
+
+Further methods are in `node_methods`, `poa_history`, `poa_logs`, `logs`, `subscriptions` and, for development networks,
+`signing` (with `dev_accounts` and `typed_data`). `snapshot` serves a backup, and `statuspage` a browser. `stepping`
+measures how long a call computes.
 """

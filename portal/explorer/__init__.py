@@ -1,5 +1,7 @@
 """The block explorer's routes. They show only blocks whose certificates the gateway has checked.
 
+`addresses` shows an account, and `elections` an election's trustees, board and roll.
+
 `lookups` serves blocks, transactions and search, and charges each lookup to its caller. `network` serves the network's
 state, and streams its changes over a WebSocket. `blocks`, `search` and `live` make what these routes show, and
 `answers` declares its shapes. `traces` shows what the validators say of consensus, which cannot be checked.
