@@ -113,6 +113,8 @@ class AnchorService:
         self._completed: int | None = None
         self._tasks = BackgroundTasks()
         self.lookups = AnchorLookups(pool)
+        # Anybody may read. In the same queue, readers would use up the time in which a new anchor hears of a conflict.
+        self.reader_lookups = AnchorLookups(pool)
         self.kind = outbox.register(AnchorKind(chain, config, self._on_outcome))
 
     async def start(self) -> None:
@@ -131,6 +133,7 @@ class AnchorService:
     async def stop(self) -> None:
         await self._tasks.stop()
         await self.lookups.stop()
+        await self.reader_lookups.stop()
 
     def entry(self, batch_id: bytes) -> Entry[Anchor] | None:
         """The batch's entry in the outbox, if it is pending or recent."""
@@ -163,7 +166,7 @@ class AnchorService:
         with contextlib.suppress(NoValidator, TimeoutError):
             async with asyncio.timeout(OVERTAKEN_S):
                 batch_ids = [entry.key for entry in entries[:LOOKUPS_MAX]]
-                for batch_id in await self.lookups.find_anchored(batch_ids, OVERTAKEN_S):
+                for batch_id in await self.reader_lookups.find_anchored(batch_ids, OVERTAKEN_S):
                     if (on_chain := await self._chain.anchor(batch_id)) is not None:
                         found[batch_id] = on_chain
         return found

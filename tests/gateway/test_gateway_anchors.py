@@ -103,9 +103,27 @@ async def test_anchor_that_becomes_final_during_a_read_is_shown_with_its_block(
             return set()
 
         monkeypatch.setattr(anchors, "OVERTAKEN_S", 60)
-        monkeypatch.setattr(gateway.anchors.lookups, "find_anchored", deny_too_late)
+        monkeypatch.setattr(gateway.anchors.reader_lookups, "find_anchored", deny_too_late)
         shown = (await api.get(f"/v1/anchor/{BATCH}")).json()
         assert (shown["status"], shown["block_number"] is None) == ("completed", False)
+
+
+async def test_readers_do_not_keep_a_new_anchor_from_hearing_of_its_conflict(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    other = anchor_call(Anchor(BATCH.bytes + bytes(16), bytes.fromhex("ab" * 32), 3, ""))
+    network.node.include(network.node.sign(GATEWAY_KEY, ADDRESSES["Anchors"], other))
+    network.mining = False
+    monkeypatch.setattr("gateway.api.anchors.LOOK_UP_S", 10)
+    async with network.gateway() as (_, api):
+        for _number in range(2):
+            waiting = body("ab" * 32) | {"batch_id": str(uuid.uuid4())}
+            assert (await api.post("/v1/anchor", waiting)).status_code == 202
+        monkeypatch.setattr(anchors, "OVERTAKEN_S", 60)
+        for pause in ("LOOKUP_PAUSE_S", "LOOKUP_PAUSE_S_MAX"):  # after a lookup of several batches
+            monkeypatch.setattr(f"gateway.anchors.lookups.{pause}", 3_600)
+        assert (await api.get("/v1/anchors/stats")).json()["total"] == 3
+        assert (await api.post("/v1/anchor", body("cd" * 32))).status_code == 409
 
 
 async def test_unknown_algorithm_is_refused_with_a_list_of_known_ones(network: Network) -> None:
