@@ -8,6 +8,7 @@ import re
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator
 from itertools import islice
+from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
@@ -41,12 +42,15 @@ class Publications:
         self._heights: dict[int, list[int]] = {}  # of the published blocks, in order, by public chain
         self._checked: dict[tuple[int, int], Published | None] = {}  # by public chain and height; None if invalid
         self._by_transaction: dict[bytes, Published] = {}  # the valid ones among these
+        self._unsearched: list[tuple[int, int]] = []  # those of the start that no search has come to, the newest last
 
     def load(self) -> None:
         """List the stored publications."""
         names = (_NAME.fullmatch(path.name) for path in self._folder.glob("*.json"))
         for network, height in sorted((int(name[1]), int(name[2])) for name in names if name):
             self._heights.setdefault(network, []).append(height)
+            self._unsearched.append((network, height))
+        self._unsearched.sort(key=itemgetter(1))
 
     def covering(self, height: int) -> Published | None:
         """Return the publication of the lowest published block at or above `height`, or None."""
@@ -56,13 +60,11 @@ class Publications:
         """The publication by this transaction of a public chain, if it names a block of ours. Raises NoValidator.
 
         After a start, this checks the files that were not used yet, the newest first, until it has found the hash.
+        All callers share that search, so together they take one step for each file.
         """
-        if len(self._checked) < sum(map(len, self._heights.values())):
-            for network, heights in list(self._heights.items()):
-                for _ in self._valid(network, heights[::-1]):
-                    if transaction_hash in self._by_transaction:
-                        break
-                    await asyncio.sleep(0)  # let other requests run
+        while self._unsearched and transaction_hash not in self._by_transaction:
+            self._check(*self._unsearched.pop())
+            await asyncio.sleep(0)  # let other requests run
         found = self._by_transaction.get(transaction_hash)
         if found is None or (await chain.block(found.named.height)).header.hash != found.named.block_hash:
             return None
@@ -128,10 +130,13 @@ class Publications:
 
     def _valid(self, network: int, heights: Iterable[int]) -> Iterator[Published]:
         for height in heights:
-            if (network, height) not in self._checked:
-                self._checked[network, height] = self._load(network, height)
-            if (found := self._checked[network, height]) is not None:
+            if (found := self._check(network, height)) is not None:
                 yield found
+
+    def _check(self, network: int, height: int) -> Published | None:
+        if (network, height) not in self._checked:
+            self._checked[network, height] = self._load(network, height)
+        return self._checked[network, height]
 
     def _path(self, network: int, height: int) -> Path:
         return self._folder / f"{network}-{height:012}.json"

@@ -5,6 +5,7 @@ import json
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -16,6 +17,7 @@ from connectors.publish.delivery import Deliveries
 from connectors.publish.preflight import check_endpoints
 from connectors.publish.rewind import rewind_publisher
 from connectors.publish.service import last_block
+from gateway.anchors.publications import Publications
 from gateway.config import AnchorsConfig
 from light.checking.publication import NETWORKS, Publication, check_publication, parse_publication, publication_document
 from light.checking.receipt import InvalidReceipt
@@ -195,6 +197,19 @@ async def test_an_anchor_is_completed_once_it_is_published(
     async with network.gateway() as (_, call):  # it has read none of its publications yet
         assert (await call.get(verify)).json() | {"confirmations": 0} == verdict | {"confirmations": 0}
         assert not (await call.get(f"/v1/verify/transaction/0x{'00' * 32}")).json()["valid"]
+
+
+async def test_callers_with_unknown_hashes_share_one_search_through_the_publications(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for network, height in ((1, 1), (137, 2), (1, 3), (137, 4)):
+        (tmp_path / f"{network}-{height:012}.json").touch()
+    publications, check = Publications(tmp_path, DOMAIN), Mock()
+    publications.load()
+    monkeypatch.setattr(publications, "_check", check)
+    searches = (publications.by_transaction(bytes([number]) * 32, Mock()) for number in range(3))
+    assert await asyncio.gather(*searches) == [None] * 3
+    assert [call.args for call in check.call_args_list] == [(137, 4), (1, 3), (137, 2), (1, 1)]
 
 
 @pytest.mark.slow
