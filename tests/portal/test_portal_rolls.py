@@ -37,7 +37,8 @@ WARNED = {
     "Name;Email\nAnn;a@b.c\nBo;\nCy;\nDi;A@B.c": (5, "'a@b.c' is in line 2 too"),
     "Name;Mail;Second\nAnn;a@b.c;a@b.c\nBo;b@b.c;Bo <a@b.c>": (3, "'a@b.c' is in line 2 too"),
 }
-SHARES = ("900", "0042", "1,500", "1.500,50", "1\xa0500", "12.5 %", "125/1000", "$50", "")
+GAPS = ("", "-", "–", "?", "n/a", "#N/A", "#REF!")  # such a cell does not hide a column of numbers
+SHARES = ("900", "0042", "1,500", "1.500,50", "1\xa0500", "12.5 %", "125/1000", "$50", *GAPS)
 TOTALS = ("Total", "TOTAL:", "Grand total", "Total (2 members)", "Sum", "Summe", "Gesamt", "Suma", "Totaux", "Σ")
 NO_WEIGHTS = ("1,500", "2.500", "0042", "0", "-1", "+2", "1e3", "1 500", "1,5", "٣", "two", "10000000001", "a@b.c")
 REFUSED = {

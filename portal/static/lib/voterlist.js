@@ -18,6 +18,7 @@ const COLUMNS = new Map(OUR_COLUMNS.map((name) => [name, `voter_${name}`]))
 const NAME_COLUMNS = 'Name the columns in a first line, like: name, votes, email'
 // As spreadsheets show numbers: 900, 1,500.5, 1 500, 12.5 %, $50 or 125/1000. A date or a phone number is none.
 const NUMBER = /^[-$€£]? ?(\d{1,3}([ .,'’]\d{3})+|\d+)([.,/]\d+)? ?[%‰$€£]?$/
+const NO_VALUE = /^([-–—?]*|n\/?a|#.*[!?]|#n\/a)$/ // as spreadsheets show a zero, a gap, or a formula that has failed
 const TOTAL =
   /^((grand|sub)?tota(ls?|le|les|al|ux)|sum|sum(a|me)|somm[ae]|soma|(ins)?gesamt|(gesamt|zwischen)summe|σ|∑)$/
 const BETWEEN_WORDS = /[- .,:=()*_]+/
@@ -106,7 +107,7 @@ function voterOf(line, columns, cells, needsWeight) {
  * @param {{ line: number, cells: string[] }} head @param {string[]} columns @param {Voter[]} voters */
 function refuseUnreadNumbers(head, columns, voters) {
   for (const [at, column] of columns.entries()) {
-    const cells = voters.map((one) => one.more?.[column] ?? '').filter(Boolean)
+    const cells = voters.map((one) => one.more?.[column] ?? '').filter((cell) => !NO_VALUE.test(nameKey(cell)))
     if (cells.length && cells.every((cell) => NUMBER.test(nameKey(cell))))
       throw fault(
         head.line,

@@ -22,6 +22,7 @@ _COLUMNS = {"votes": "weight", "e-mail": "email"} | {
 _NAME_COLUMNS = "Name the columns in a first line, like: name, votes, email"
 # As spreadsheets show numbers: 900, 1,500.5, 1 500, 12.5 %, $50 or 125/1000. A date or a phone number is none.
 _NUMBER = re.compile("[-$€£]? ?([0-9]{1,3}([ .,'’][0-9]{3})+|[0-9]+)([.,/][0-9]+)? ?[%‰$€£]?")
+_NO_VALUE = re.compile("[-–—?]*|n/?a|#.*[!?]|#n/a")  # as spreadsheets show a zero, a gap, or a formula that has failed
 _TOTAL = re.compile(
     "(grand|sub)?tota(ls?|le|les|al|ux)|sum|sum(a|me)|somm[ae]|soma|(ins)?gesamt|(gesamt|zwischen)summe|σ|∑"
 )
@@ -91,7 +92,7 @@ def _refuse_unread_numbers(line: int, head: Sequence[str], columns: Sequence[str
     for heading, column in zip(head, columns, strict=True):
         if column in ("", "name"):
             continue
-        cells = [name_key(voter[column]) for voter in voters if voter[column]]
+        cells = [name_key(voter[column]) for voter in voters if not _NO_VALUE.fullmatch(name_key(voter[column]))]
         if cells and all(map(_NUMBER.fullmatch, cells)):
             raise ValueError(
                 f"line {line}: the column '{heading}' holds only numbers, and no column gives weights. If these are "
