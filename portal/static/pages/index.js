@@ -54,7 +54,8 @@ async function latest() {
 /** A shell command that casts a ballot in the demonstration election, as a new voter each time. */
 function voteCommand() {
   const key = apiKey() ? ' -H "authorization: Bearer $API_KEY"' : ''
-  const ballot = `'{"voter_id": "voter-'$(date +%s%N)$RANDOM'", "election_id": 1, "choice": 0}'`
+  const fresh = "'$(date +%s%N)$RANDOM'"
+  const ballot = `'{"voter_id": "voter-${fresh}", "transaction_id": "vote-${fresh}", "election_id": 1, "choice": 0}'`
   return `curl -s ${location.origin}/api/votes/submit${key} -H 'content-type: application/json' -d ${ballot}`
 }
 
