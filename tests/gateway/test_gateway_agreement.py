@@ -39,6 +39,10 @@ OWN_ROUTES = {
     "/api/live": "a stream of what happens from now on",
     "/health": "its own health",
 }
+NEVER_FOUND = {  # routes of which only the refusals are compared
+    "/api/elections/{election_id}/voters/{credential}": "these elections have no roll",
+    "/api/elections/{election_id}/ballots": "none of them ranks or scores",
+}
 OWN_FIELDS = {
     "request_id": "each request has another",
     "refused": "only the gateway that accepted an attempt knows of it",
@@ -46,6 +50,10 @@ OWN_FIELDS = {
     "checks.merkle_root": "without `?merkle_root`, it compares with the root that this gateway was given, if any",
     **dict.fromkeys(("seconds_to_final", "completed_per_minute"), "they measure its own deliveries"),
     "/v1/anchors/stats.timestamp": "the time of the request",
+    **{
+        f"/api/votes/verify-blockchain.{name}": "a job runs at the gateway that began it"
+        for name in ("job_id", "progress_url", "started_at", "validators", "whole_chain")
+    },
     "/api/network.validators": "its own links to the validators",
 }
 
@@ -294,16 +302,23 @@ def shared_part(value: Any, parent: str) -> Any:
     return {name: shared_part(value[name], name) for name in shared}
 
 
-async def same_answer(sites: tuple[Site, Site], path: str, **query: Any) -> Any:
-    """Ask both gateways, and return what they share."""
+async def compare(sites: tuple[Site, Site], method: str, path: str, fields: dict[str, Any]) -> tuple[int, Any]:
+    """Ask both gateways, with `fields` as the query or the body. Returns the status, and what the answers share."""
     answers = []
     for site in sites:
-        answer = await site.api.get(path, **query)
-        assert answer.status_code < 500, (site.name, path, query, answer.text)
+        if method == "GET":
+            answer = await site.api.get(path, **fields)
+        else:
+            answer = await site.api.post(path, fields, Prefer="wait=30")
+        assert answer.status_code < 500, (site.name, path, fields, answer.text)
         is_json = "json" in answer.headers["content-type"]
         answers.append((answer.status_code, shared_part(answer.json(), path) if is_json else answer.content))
-    assert answers[0] == answers[1], (path, query)
-    return answers[0][1]
+    assert answers[0] == answers[1], (path, fields)
+    return answers[0]
+
+
+async def same_answer(sites: tuple[Site, Site], path: str, **query: Any) -> Any:
+    return (await compare(sites, "GET", path, query))[1]
 
 
 async def check_all_routes(sites: tuple[Site, Site], backend: Backend, blocks: Blocks) -> None:
@@ -311,6 +326,7 @@ async def check_all_routes(sites: tuple[Site, Site], backend: Backend, blocks: B
     batches, transactions = sorted({one.batch_id for one in backend.anchors}), blocks.transactions[-4:]
     values: dict[str, list[Any]] = {
         "election_id": [*ELECTIONS],
+        "record_id": [log[0].place["record_id"] for log in blocks.logs.values() if log],
         "batch_id": batches,
         "merkle_root": [*ROOTS],
         "status": ["pending", "processing", "completed", "failed"],
@@ -322,12 +338,24 @@ async def check_all_routes(sites: tuple[Site, Site], backend: Backend, blocks: B
         **{name: [blocks.height] for name in ("height", "block")},
         **{name: [0] for name in ("index", "from")},
     }
-    reads = [one for one in OPERATIONS if one.method == "GET"]
+    bodies: dict[str, list[dict[str, Any]]] = {
+        "/api/votes/verify-blockchain": [{"election_id": id_} for id_ in ELECTIONS],
+        "/v1/verify/proof": [
+            {"batch_id": batch, "leaf_hash": root, "index": 0, "tree_size": 1, "proof": []}
+            for batch, root in itertools.product(batches, ROOTS)
+        ],
+    }
+    reads = [one for one in OPERATIONS if one.method == "GET" or one.need == "read"]
     assert OWN_ROUTES.keys() <= {one.path for one in reads}
-    for operation in reads:
-        if operation.path not in OWN_ROUTES:
-            for path, query in urls_of(operation, values):
-                await same_answer(sites, path, **query)
+    never_found = set()
+    for operation in (one for one in reads if one.path not in OWN_ROUTES):
+        if operation.method == "GET":
+            requests = list(urls_of(operation, values))
+        else:
+            requests = [(operation.path, body) for body in bodies[operation.path]]
+        if 200 not in [(await compare(sites, operation.method, *request))[0] for request in requests]:
+            never_found.add(operation.path)
+    assert never_found <= NEVER_FOUND.keys(), "two equal refusals say little of a route"
 
 
 # -- 2. the answers agree with the blocks, and these with the model
