@@ -13,6 +13,7 @@ from bench import age, catchup, growth, ranked
 from chain.contracts.elections.lifecycle import BALLOTS_MIN
 from chain.errors import CommandError, OperatorError, describe
 from chain.evm.settings import EvmSettings
+from cluster.console import make_console
 from laboratory.bench import report
 from laboratory.bench.run import reserve_files
 from laboratory.bench.testbed import Testbed, fresh_network
@@ -98,7 +99,7 @@ def _ranked(options: argparse.Namespace, _console: Console) -> Benchmark:
 
 def run(options: argparse.Namespace) -> int:
     """Run the benchmark and show its figures. Returns exit code 1 if a run fails its checks. Raises CommandError."""
-    console = Console(highlight=False, stderr=options.json)
+    console = make_console(stderr=options.json)
     benchmark: Benchmark = options.prepare(options, console)
     benchmarks.check_common_options(options)
     reserve_files(ranked.OTHER_CLIENTS)  # no other of these benchmarks opens more connections

@@ -16,6 +16,7 @@ from laboratory.chaos.chaos import Chaos
 from laboratory.plan import Plan
 from laboratory.record import RunRecord
 from laboratory.sim.run import record_plan
+from serving.interrupts import run_interruptibly
 
 DOCUMENT = Path(__file__).resolve().parent.parent / "docs" / "LABORATORY.md"
 SIZES, DELAYS_MS = (4, 7, 16, 31), (1, 50, 150)
@@ -39,6 +40,8 @@ async def _play(chaos: Chaos, plan: Plan) -> RunRecord:
 
 
 def _row(name: str, records: list[RunRecord]) -> str:
+    if any(record.is_interrupted for record in records):
+        raise KeyboardInterrupt  # the simulator has put it off; half a run must not get into the table
     if violations := [one for record in records for one in record.violations]:
         raise SystemExit(f"{name}: {violations[0]}")
     reports = [report.make(record) for record in records]
@@ -52,7 +55,8 @@ def _write(row: str) -> None:
     DOCUMENT.write_text(re.sub(rf"(?m)^{beginning} .*", row, DOCUMENT.read_text()))
 
 
-if __name__ == "__main__":
+def main() -> int:
+    """Measure the rows that the command line names, or all."""
     parts = set(sys.argv[1:]) or {"sim", "real"}
     if parts - {"sim", "real"}:
         raise SystemExit(__doc__)
@@ -60,3 +64,8 @@ if __name__ == "__main__":
         _write(simulated_row(size))
     if "real" in parts:
         _write(uvloop.run(real_row()))
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(run_interruptibly(main))

@@ -31,6 +31,7 @@ from laboratory.bench.wire import RpcFailed
 from node.rpc.dev_accounts import COUNT as ACCOUNTS
 from node.rpc.dev_accounts import MNEMONIC
 from psephos.helpers.output import add_json, result
+from serving.interrupts import run_interruptibly
 
 ROOT = Path(__file__).resolve().parents[1]
 FOLDER = ROOT / "bench" / "peers"
@@ -235,4 +236,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(run_interruptibly(main))

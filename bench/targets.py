@@ -22,6 +22,7 @@ from typing import Any
 from bench import tables
 from bench.speed import Speed, SpeedProbe
 from laboratory.bench.report import OTHER_LOAD_CORES_MAX
+from serving.interrupts import run_interruptibly
 
 ROOT = Path(__file__).resolve().parents[1]
 OUT = ROOT / "build" / "targets"
@@ -447,7 +448,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if options.runs < 1 or not SHARE_MIN <= options.share <= 1:
         parser.error(f"--runs must be at least 1, and --share from {SHARE_MIN:g} to 1")
     OUT.mkdir(parents=True, exist_ok=True)
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # background jobs start with SIGINT ignored; undo that
     every = ROWS if options.share == 1 else tuple(scaled(row, options.share) for row in ROWS)
     rows = [row for row in every if not options.only or row.name in options.only]
     where, before = tables.machine_line(), earlier_lines(REPORT) if options.write else {}
@@ -470,4 +470,4 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(run_interruptibly(main))

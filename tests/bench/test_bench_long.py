@@ -69,3 +69,10 @@ def test_an_old_network_has_every_figure() -> None:
     assert old["blocks"] >= new["blocks"] + 2_000 >= NEW_BLOCKS + 2_000
     assert old["idle_gb_a_year"] <= 0.5  # these two figures are counts, and do not depend on the machine
     assert old["blocks_a_sync"] >= 50
+
+
+def test_every_program_cleans_up_after_sigterm_and_sighup_as_after_ctrl_c() -> None:
+    texts = {path.name: path.read_text() for path in (ROOT / "bench").glob("*.py")}
+    endings = {name: text.splitlines()[-1].strip() for name, text in texts.items() if '== "__main__"' in text}
+    assert "releases.py" in endings
+    assert endings == dict.fromkeys(endings, "sys.exit(run_interruptibly(main))")
