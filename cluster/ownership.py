@@ -37,7 +37,8 @@ class Home:
         return self.is_at(folder) if is_on_same_disk else not self.is_at(Path(self.path))
 
 
-# Releases up to 1.1.0 recorded no Home. The functions below ask the processes of those releases instead.
+# Releases up to 1.1.0 recorded no Home, and a Home does not know where `mv` has taken it. The functions below ask the
+# processes instead.
 
 
 def works_in(pid: int, folder: Path) -> bool | None:

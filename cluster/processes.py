@@ -230,7 +230,9 @@ class ProcessTable(Control):
     def _is_own(self, name: str, found: RunFile) -> bool:
         """Whether a run file was written for this directory, and has not come with a copy."""
         if found.home is not None:
-            return found.home.lives_on_in(self.data_dir)
+            if found.home.is_at(self.data_dir):
+                return True
+            return found.home.lives_on_in(self.data_dir) and not self._is_original_elsewhere()
         if state_of(found.identity) == "stopped":
             return True
         if name == SUPERVISOR:
@@ -239,6 +241,16 @@ class ProcessTable(Control):
         if is_here is None:
             return was_started_for(ask_ps(found.identity.pid, "command"), self._run_file(name))
         return is_here
+
+    def _is_original_elsewhere(self) -> bool:
+        """Whether a recorded process works in another folder that still exists, as far as /proc tells."""
+        for file in (self.data_dir / "run").glob("*.json"):
+            found = self._read_run_file(file.stem)
+            if found is None or file.stem == SUPERVISOR or state_of(found.identity) == "stopped":
+                continue
+            if works_in(found.identity.pid, self.data_dir / file.stem) is False:
+                return True
+        return False
 
     def _own_run_file(self, name: str) -> RunFile | None:
         if not self._has_lost_folder():

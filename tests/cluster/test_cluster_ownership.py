@@ -72,15 +72,28 @@ def test_a_copy_does_not_inherit_by_taking_the_place_of_the_original(data: Path,
     assert not owns(data)
 
 
-def test_a_folder_that_was_moved_to_another_disk_owns_its_processes(data: Path) -> None:
-    other_disk = Path("/dev/shm")
-    if not os.access(other_disk, os.W_OK) or other_disk.stat().st_dev == data.stat().st_dev:
+@pytest.fixture
+def other_disk(tmp_path: Path) -> Iterator[Path]:
+    memory = Path("/dev/shm")
+    if not os.access(memory, os.W_OK) or memory.stat().st_dev == tmp_path.stat().st_dev:
         pytest.skip("this machine has no second file system")
-    with tempfile.TemporaryDirectory(dir=other_disk) as folder:
-        moved = shutil.copytree(data, Path(folder) / "moved")
-        assert not owns(moved)
-        shutil.rmtree(data)
-        assert owns(moved)
+    with tempfile.TemporaryDirectory(dir=memory) as folder:
+        yield Path(folder)
+
+
+def test_a_folder_that_was_moved_to_another_disk_owns_its_processes(data: Path, other_disk: Path) -> None:
+    moved = shutil.copytree(data, other_disk / "moved")
+    assert not owns(moved)
+    shutil.rmtree(data)
+    assert owns(moved)
+
+
+@pytest.mark.parametrize("data", ["now", "1.1.0"], indirect=True)
+def test_a_copy_on_another_disk_does_not_inherit_when_the_original_is_renamed(data: Path, other_disk: Path) -> None:
+    with sole_supervisor(ProcessTable(data)):
+        copy = shutil.copytree(data, other_disk / "copy")
+        moved = data.rename(data.with_name("moved"))
+        assert (owns(moved), owns(copy), ProcessTable(copy).alive(SUPERVISOR)) == (True, False, None)
 
 
 def test_a_supervisor_of_release_1_1_belongs_to_the_folder_that_it_has_locked(tmp_path: Path) -> None:

@@ -1,5 +1,7 @@
 """Free ports for networks that start at the same time."""
 
+import os
+import shutil
 import socket
 
 import pytest
@@ -25,3 +27,13 @@ def test_largest_network_fits_into_its_ports() -> None:
     with ports.reserved_ports() as mine:
         network = local_network(VALIDATORS_MAX, mine, chain_id=1, dev=True, block_interval_ms=1, gateways=GATEWAYS_MAX)
     assert {port - mine.gateway for process in network for port in process.ports} <= set(range(ports.BLOCK))
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(shutil.which("lsof") is None, reason="this machine has no lsof")
+def test_without_proc_lsof_names_the_listener(monkeypatch: pytest.MonkeyPatch) -> None:
+    with socket.create_server((LOCAL, 0)) as server:
+        port = server.getsockname()[1]
+        assert ports._listeners_by_lsof(port) == ports.listeners(port) == [os.getpid()]
+        monkeypatch.setenv("PATH", "")
+        assert ports._listeners_by_lsof(port) == []
