@@ -93,6 +93,9 @@ class Control(ABC):
     def check_original(self, network: NetworkLayout) -> None:  # noqa: B027 - only a folder can be a copy
         """Raise CommandError if this is a stopped copy of a running network, whose ports lead to the original."""
 
+    def keep_settings(self, network: NetworkLayout) -> None:  # noqa: B027 - a container keeps them by itself
+        """Let `start` give each process the variables with settings that it has now, where the system reveals them."""
+
     def link_faults(self) -> list[LinkFault]:
         """The partitions and delays that are in force. Raises CommandError."""
         return [] if (text := self._read_links()) is None else parse_faults(text)

@@ -134,6 +134,15 @@ def setting_variables(process: Process) -> list[str]:
     return sorted(name for name in names if not name[len(prefix) :].startswith(("PORT", "URL")))  # not settings
 
 
+def _variables_of(pid: int, names: Collection[str]) -> dict[str, str]:
+    """These environment variables of a process; empty if /proc does not tell."""
+    try:
+        entries = os.fsdecode(Path(f"/proc/{pid}/environ").read_bytes()).split("\0")
+    except OSError:
+        return {}
+    return {name: value for name, _, value in (entry.partition("=") for entry in entries) if name in names}
+
+
 class ProcessTable(Control):
     """The processes of one data directory."""
 
@@ -145,6 +154,7 @@ class ProcessTable(Control):
         self._starter = os.environ.get(STARTER_VARIABLE, "")
         self._locked_home: Home | None = None
         self._seen: dict[str, RunFile | None] = {}
+        self._kept_settings: dict[str, dict[str, str]] = {}  # by process; never written down, since they may be secret
 
     @contextlib.contextmanager
     def locked(self, name: str, refusal: str) -> Iterator[None]:
@@ -282,6 +292,11 @@ class ProcessTable(Control):
                     f"{process.name} has the pid {found.identity.pid}. Give the original's folder as --data-dir"
                 )
 
+    def keep_settings(self, network: NetworkLayout) -> None:
+        for process in network:
+            if self.alive(process.name) and (found := self._own_run_file(process.name)):
+                self._kept_settings[process.name] = _variables_of(found.identity.pid, found.variables)
+
     def alive(self, name: str) -> ProcessIdentity | None:
         """The live process with this name, even if it is paused; None if there is none."""
         identity = self.recorded(name)
@@ -361,7 +376,8 @@ class ProcessTable(Control):
         if not config.is_file():
             raise CommandError(f"{config} is missing: restore it, or make another network with another --data-dir")
         self.check_ports(process)
-        variables, former = setting_variables(process), self._own_run_file(process.name)
+        kept, former = self._kept_settings.get(process.name, {}), self._own_run_file(process.name)
+        variables = sorted({*setting_variables(process), *kept})
         if former and (missing := [name for name in former.variables if name not in variables]):
             log.warning("%s last ran with %s; this start goes without", process.name, ", ".join(missing))
         log_file = self.log_file(process.name)
@@ -380,7 +396,7 @@ class ProcessTable(Control):
                 stdout=output,
                 stderr=subprocess.STDOUT,
                 cwd=self.folder(process),
-                env={**os.environ, **ours, **environment(self.folder(process)), **self.environment},
+                env={**os.environ, **kept, **ours, **environment(self.folder(process)), **self.environment},
                 start_new_session=True,
             )
         self._children[child.pid] = child

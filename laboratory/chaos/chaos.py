@@ -61,6 +61,7 @@ class Chaos:
             raise CommandError(f"chaos needs every process, but {'; '.join(advice)}")
         if left := table.link_faults():
             raise CommandError(f"chaos needs whole links, but {left[0]}: {table.command_line('heal')} ends that")
+        table.keep_settings(network)  # or a gateway would come back from a kill without its API keys
         self.network, self.table = network, table
         self._console, self._gateway = console, gateway
         self._headers = {} if api_key is None else {"X-API-Key": api_key}

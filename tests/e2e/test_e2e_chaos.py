@@ -126,8 +126,10 @@ def test_a_run_with_a_key_is_interrupted_heals_and_is_played_again(cluster: Clus
         {"name": name, "sha256": hashlib.sha256(secret.encode()).hexdigest(), "scopes": scopes}
         for name, secret, scopes in (("lab", key, ["vote", "anchor", "read"]), ("weak", f"{key}w", ["vote", "read"]))
     ]
-    cluster.environment = {**cluster.environment, "PSEPHOS_GATEWAY_API_KEYS": json.dumps(keys)}
+    plain = cluster.environment
+    cluster.environment = {**plain, "PSEPHOS_GATEWAY_API_KEYS": json.dumps(keys)}
     cluster.up()
+    cluster.environment = plain  # as in another terminal
     faults = [Fault("pause", ("validator-1", "validator-2"), 0), Fault("kill", ("validator-3",), 7, 0.5)]
     (tmp_path / "plan.toml").write_text(dump_plan(Plan(duration_s=8, faults=faults)))
     words = ["chaos", "--data-dir", str(cluster.data_dir), "--plan", str(tmp_path / "plan.toml"), "--out", str(out)]
@@ -172,6 +174,8 @@ def test_a_run_with_a_key_is_interrupted_heals_and_is_played_again(cluster: Clus
     assert {"--revote", "--clients", "--api-key-file"} <= {*replay}
     cluster.psephos(*replay, timeout_s=280)
     assert vote("second") == "confirmed"
+    if Path("/proc/self/environ").exists():
+        assert cluster.http.post(f"{cluster.gateway_url}/api/votes/submit").status_code == 401, "the keys were dropped"
     again, _ = read_run(out)
     assert (again["seed"], again["replay"], again["verdict"]) == (report["seed"], report["replay"], "kept")
 
