@@ -94,6 +94,7 @@ class RunRecord:
     skipped: list[SkippedFault] = field(default_factory=list)
     without_quorum: list[Period] = field(default_factory=list)
     heights: list[HeightSample] = field(default_factory=list)
+    heights_until_s: float | None = None  # set if a very long run took no more samples of heights from then on
     counted: list[tuple[float, int]] = field(default_factory=list)
     evidence: list[Accusation] = field(default_factory=list)
     violations: list[Violation] = field(default_factory=list)

@@ -169,7 +169,7 @@ def _longest_wait(record: RunRecord) -> tuple[float, float]:
         if sample.height > highest:
             longest = max(longest, (sample.at_s - since, since))
             highest, since = sample.height, sample.at_s
-    return max(longest, (record.ended_s - since, since))
+    return max(longest, ((record.heights_until_s or record.ended_s) - since, since))
 
 
 def findings(report: ReportDocument) -> list[tuple[str, str]]:

@@ -126,6 +126,9 @@ class Chaos:
             await injector.power_off()
             await self._read_disks(key.election, record)
             record.is_interrupted = False
+        except CommandError as error:
+            record.notes.append(f"An error ended the run, not a signal: {error}")
+            raise
         finally:
             restoring = asyncio.create_task(self._restore(injector, sampler, record))
             try:

@@ -10,7 +10,7 @@ from chain.finality import quorum
 from laboratory.chaos.attacks import verdict
 from laboratory.chaos.attacks.runner import AttackPhase
 from laboratory.chaos.load import Load
-from laboratory.chaos.sampler import Usage
+from laboratory.chaos.sampler import SAMPLES_MAX, Usage
 from laboratory.history import NO_DISK, DiskContents, Violation, check
 from laboratory.record import InjectedFault, Period, RunRecord
 
@@ -32,6 +32,12 @@ class ChaosRecord(RunRecord):
         self.violations += [one for one in found if not (self.is_interrupted and one.detail == NO_DISK)]
         self.counted = sorted((tally.ended_s, sum(tally.counts)) for tally in load.tallies)
         measure_quorum(self)
+        if len(self.heights) >= SAMPLES_MAX:
+            self.heights_until_s = self.heights[-1].at_s
+            self.notes.append(
+                f"Heights were sampled until second {self.heights_until_s:.0f}. The chart of heights, and the figures "
+                "on blocks and consensus, say nothing about the time after that."
+            )
         ending = (
             "At the end all processes were killed at once, and every answer was compared with every validator's disk."
         )

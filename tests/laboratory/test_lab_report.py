@@ -2,16 +2,17 @@
 
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 import laboratory
 from laboratory import page, report
-from laboratory.chaos.record import measure_quorum
+from laboratory.chaos.record import ChaosRecord, measure_quorum
 from laboratory.heights import OPEN_MAX, TracedHeights
 from laboratory.history import BallotRequest, Violation
 from laboratory.plan import Fault, Plan, Runner
-from laboratory.record import InjectedFault, RunRecord
+from laboratory.record import HeightSample, InjectedFault, RunRecord
 from light.following.traces import Event, event_view
 
 ADDRESS = "0x" + "11" * 20
@@ -94,3 +95,14 @@ def test_the_slowest_height_outlasts_a_long_run_and_a_restart() -> None:
     assert (why, slowest.height, slowest.duration_ms) == ("the slowest", 5, 900)
     assert len(traces.figures()) == 10 * OPEN_MAX
     assert len(traces._events) <= 2 * OPEN_MAX
+
+
+def test_the_time_after_the_last_sample_of_a_long_run_is_no_wait_for_a_block(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("laboratory.chaos.record.SAMPLES_MAX", 5)
+    load = Mock(tallies=[], anchors=[])
+    record = ChaosRecord("chaos", Plan(), Plan().nodes, record_of("chaos").traces, ended_s=30, load=load, usages=[])
+    record.heights = [HeightSample(second, "validator-1", second) for second in range(5)]
+    record.conclude([])
+    made = report.make(record)
+    assert made["longest_wait_for_a_block_s"] == 1
+    assert "sampled until second 4" in made["notes"][0]

@@ -5,16 +5,21 @@ import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from matplotlib.colors import to_rgb
 from matplotlib.image import imread
+from rich.console import Console
 
 from chain import keyspace
 from chain.contracts.elections.storage import ABI
 from chain.errors import CommandError
+from cluster.creation import create
 from cluster.network import NetworkLayout, Ports, local_network
+from cluster.processes import ProcessTable
 from laboratory.bench.chart import Band, Curve, Panel, draw
+from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.disks import read_disk
 from laboratory.chaos.faults import DRAWS, draw_faults, parse_kinds
 from laboratory.history import LoggedBallot
@@ -144,3 +149,18 @@ def test_chaos_explains_a_missing_network_and_invalid_options(tmp_path: Path) ->
     assert "the network is not running: `psephos up --data-dir" in idle.stderr
     assert "--duration 1: must be at least 5" in psephos("chaos", "--duration", "1").stderr
     assert "--faults meteor: expected a comma-separated list" in psephos("chaos", "--faults", "meteor").stderr
+
+
+async def test_a_run_that_an_error_ends_says_so(
+    network: NetworkLayout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    table = ProcessTable(tmp_path / "data")
+    monkeypatch.setattr(table, "advice", lambda _: [])
+    monkeypatch.setattr(table, "state", lambda _: "running")
+    chaos = Chaos(create(table.data_dir, network), table, Console(quiet=True))
+    monkeypatch.setattr(chaos, "_create_election", AsyncMock(side_effect=CommandError("no election")))
+    monkeypatch.setattr(chaos, "_await_ready", AsyncMock(return_value=[]))
+    with pytest.raises(CommandError):
+        await chaos.run(AsyncMock(), Plan(), clients=1)
+    assert chaos.record is not None
+    assert chaos.record.notes[0] == "An error ended the run, not a signal: no election"
