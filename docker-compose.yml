@@ -104,6 +104,8 @@ services:
     healthcheck: {disable: true}
     dns_opt: ["timeout:1", "attempts:1"]  # offline, the name of a stopped service would take 10 s to fail
     working_dir: /tools  # where `data` is a link to /network
+    environment:
+      PSEPHOS_COMMAND: docker compose run --rm tools  # for the line that plays a run of `sim` again
     # Docker makes a missing ./reports as root. So this starts as root, gives that folder to the owner of the checkout,
     # and runs `sim` as that user, and the other commands as the image's. Neither keeps a capability.
     user: "0:0"

@@ -1,6 +1,7 @@
 """The folder of a run (`--out`): its plan, its history and its report."""
 
 import json
+import os
 import shlex
 import shutil
 import sys
@@ -56,10 +57,18 @@ def _write(folder: Path, record: RunRecord, replay: str) -> report.ReportDocumen
 
 def command_line(*words: object) -> str:
     """`psephos WORDS`, to be pasted into a shell. A Path among the words is made absolute."""
+    return f"{_program()} " + shlex.join(str(word.absolute() if isinstance(word, Path) else word) for word in words)
+
+
+def _program() -> str:
+    """The words that the user types to run `psephos`."""
+    if given := os.environ.get("PSEPHOS_COMMAND"):  # by the service `tools`, whose host may have no Python
+        return given
     program = Path(sys.argv[0])
-    is_off_path = program.name == "psephos" and shutil.which("psephos") is None  # as after `make up`
-    parts = (program if is_off_path else "psephos", *words)
-    return shlex.join(str(part.absolute() if isinstance(part, Path) else part) for part in parts)
+    if program.name != "psephos":  # as with `python -m psephos`
+        program = Path(sys.executable).with_name("psephos")
+    is_off_path = program.exists() and shutil.which("psephos") is None  # as after `make up`
+    return shlex.quote(str(program.absolute())) if is_off_path else "psephos"
 
 
 def _fault_line(one: InjectedFault | SkippedFault, event: str, at_s: float) -> dict[str, Any]:

@@ -10,7 +10,9 @@ import pytest
 import yaml  # type: ignore[import-untyped]
 
 from cluster.network import COMMANDS, CONFIG_FILES, FILE, load
+from laboratory.folder import command_line
 from psephos.cli import main
+from psephos.helpers.variables import warnings_about
 from scripts import compose_guide
 from serving.settings import load_genesis
 from serving.version import VERSION
@@ -184,3 +186,12 @@ def test_image_contains_every_package_and_nothing_else() -> None:
     assert allowed == rooms | {"LICENSE", "pyproject.toml", "requirements.lock"} | helpers
     for name in OURS.keys() - ONE_OFF | {"gateway-secrets", "gateway-2-secrets"}:
         assert re.search(rf"\b{name}\b", DOCKERFILE), f"/network/{name} is not made, so its volume would be root's"
+
+
+def test_a_run_in_tools_is_played_again_without_python_on_the_host(monkeypatch: pytest.MonkeyPatch) -> None:
+    environment = SERVICES["tools"]["environment"]
+    monkeypatch.setattr(os, "environ", environment)
+    assert (
+        command_line("sim", "--out", Path("/reports/a b")) == "docker compose run --rm tools sim --out '/reports/a b'"
+    )
+    assert warnings_about(environment) == []

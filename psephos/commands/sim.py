@@ -73,9 +73,13 @@ def run(options: argparse.Namespace) -> int:
         document = _play_seeds(range(first, first + count), options, console)
     if options.json:
         print(json.dumps(document))
+    _raise_if_interrupted(document)
+    return 1 if document["violations_count"] else 0
+
+
+def _raise_if_interrupted(document: report.ReportDocument) -> None:
     if "not checked" in document.get("promises", {}).values():
         raise KeyboardInterrupt  # it was put off until the report was written
-    return 1 if document["violations_count"] else 0
 
 
 def _finish(out: Path, record: RunRecord) -> report.ReportDocument:
@@ -135,6 +139,7 @@ def _play_seeds(seeds: range, options: argparse.Namespace, console: Console) -> 
     )
     failed.sort(key=lambda each: each.seed)
     for result in failed[:SHOWN_MAX]:
-        _play(draw_plan(result.seed, nodes=options.nodes, twins=options.twins), out / f"seed-{result.seed}", console)
+        plan = draw_plan(result.seed, nodes=options.nodes, twins=options.twins)
+        _raise_if_interrupted(_play(plan, out / f"seed-{result.seed}", console))
     violations = [{"seed": each.seed, "rule": each.invariant, "detail": each.detail} for each in failed]
     return {"seeds": len(seeds), "violations": violations, "violations_count": len(failed)}

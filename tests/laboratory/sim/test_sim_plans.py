@@ -10,6 +10,7 @@ from dataclasses import fields
 from pathlib import Path
 from statistics import median
 from typing import Any
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
@@ -18,7 +19,7 @@ from laboratory.plan import KINDS, LIES, Fault, Hardware, LinkQuality, Plan
 from laboratory.planfile import SHIPPED, dump_plan, parse_plan, read_plan
 from laboratory.report import make as report_of
 from laboratory.sim.clock import WALL_START_S
-from laboratory.sim.run import record_plan
+from laboratory.sim.run import SeedResult, record_plan
 from laboratory.sim.world import World
 from psephos.cli import main
 from tests.support.laboratory import TOUR, check_split, commands, read_run
@@ -181,6 +182,16 @@ def test_an_interrupted_run_leaves_its_evidence_and_a_command_that_plays_it_agai
     ]
     assert main(shlex.split(report["replay"])[1:]) == 0
     assert read_run(Path("my run"))[0]["faults"] == {"pause": 1, "kill": 1}
+
+
+def test_ctrl_c_while_a_failed_seed_is_played_again_ends_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
+    workers = MagicMock()
+    failed = [SeedResult(seed, 1, "agreement", "", 0, 0, 0) for seed in (0, 1)]
+    workers.return_value.__enter__.return_value.imap_unordered.return_value = failed
+    monkeypatch.setattr("psephos.commands.sim.workers", workers)
+    monkeypatch.setattr(World, "run", Mock(side_effect=KeyboardInterrupt))
+    assert main(["sim", "--seeds", "2", "--nodes", "1", "--out", "runs"]) == 130
+    assert [path.name for path in Path("runs").iterdir()] == ["seed-0"]
 
 
 @pytest.mark.parametrize(("for_s", "is_noted"), [(math.inf, True), (0.5, False)])
