@@ -81,7 +81,8 @@ could read it.
 
 Both listeners are protected against:
 
-- **DNS rebinding**: the Host header must hold an IP address, `localhost` or a name from the setting `hosts`. Any other
+- **DNS rebinding**: the Host header must hold an IP address, `localhost` or a name from the setting `hosts`, to which
+  `dev_accounts` adds `host.docker.internal`. Any other
   request gets status 403.
 - **Web pages of other sites**: a page may post `application/json` (CORS) or open a WebSocket only if its origin is
   listed in `[rpc] cors_origins`, which is empty by default. The operators' listener allows no page.
