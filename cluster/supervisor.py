@@ -221,7 +221,7 @@ class Supervisor:
                     unblocked_at = now
                 if not waiting or now - began > self.ready_timeout_s or now - unblocked_at > BLOCKED_S:
                     for name in waiting:
-                        why = f"{health[name].detail or 'not ready'} after {now - began:.0f} s"
+                        why = f"after {now - began:.0f} s, {health[name].detail or 'not ready'}"
                         self._say(WARNING, f"{name}: {why}; see {self.table.log_file(name)}")
                     return self._faults(health)
                 status.update(Text(f"waiting for {', '.join(waiting)} …"))
@@ -243,9 +243,9 @@ class Supervisor:
                 faults.append(f"{name} is not ready: {answer.detail or f'it is at level {answer.level}'}")
         cuts = self.table.link_faults()
         if not can_sign(self.network, health, cuts):
-            reasons = [str(cut) for cut in cuts] + [
-                health[one.name].detail for one in self.network.of_kind("validator")
-            ]
+            details = [health[one.name].detail for one in self.network.of_kind("validator")]
+            too_few = [detail for detail in details if detail.startswith(TOO_FEW_SIGN)]  # each tells the same story
+            reasons = [*map(str, cuts), *too_few[:1], *(detail for detail in details if detail not in too_few)]
             faults.append("; ".join(["no quorum of the validators can sign", *dict.fromkeys(filter(None, reasons))]))
         return faults
 

@@ -159,7 +159,7 @@ def while_it_runs(disaster: Disaster) -> None:
     disaster.take("meanwhile", OPEN, RANKED)
     for name in ("gateway", "publisher"):
         assert "is running" in in_process(None, "rewind", str(disaster.folder / "host-4" / name), "--yes", code=1)
-    disaster.logs("publish", "psephos rewind")
+    disaster.logs("publish", "It needs the new file")  # it has read genesis.json before the point was added
 
 
 @pytest.mark.parametrize("in_time", [True, False], ids=["gateway stopped in time", "gateway left running"])

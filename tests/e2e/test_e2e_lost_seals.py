@@ -141,8 +141,9 @@ def test_up_leads_from_an_older_backup_to_the_manual(cluster: Cluster, tmp_path:
     cluster.verb("down")
     for number in HONEST:
         in_process(None, "restore", str(tmp_path / "backup"), "--node", str(cluster.data_dir / f"validator-{number}"))
-    printed = cluster.psephos(*cluster.up_arguments, "--detach").stdout
-    assert "When the newest blocks are lost" in printed
+    done = cluster.psephos(*cluster.up_arguments, "--detach", check=False)
+    assert done.returncode == 1  # no quorum can sign
+    assert done.stderr.count("When the newest blocks are lost") == 1
 
 
 def test_status_names_a_point_whose_time_has_not_come_and_which_the_gateway_lacks(tmp_path: Path) -> None:
