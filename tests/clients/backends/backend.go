@@ -51,7 +51,7 @@ func main() {
 	ok(body.Choice.FromChoice0(1))
 	second := must(client.VotesSubmitWithResponse(ctx, nil, body))
 	conflict := second.ApplicationproblemJSON409
-	check(conflict != nil && *conflict.Standing.RecordId == *vote.JSON200.RecordId, second.Body)
+	check(conflict != nil && *conflict.Standing.RecordId == vote.JSON200.RecordId, second.Body)
 
 	must(client.ElectionsCloseWithResponse(ctx, vote.JSON200.ElectionId, nil))
 	query := psephos.VotesResultsParams{ElectionId: id, Final: &final, Prefer: &wait}
