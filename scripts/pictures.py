@@ -26,7 +26,7 @@ FOLDER = Path(__file__).resolve().parent.parent / "docs" / "pictures"
 BYTES_MAX = 60_000
 QUALITIES = (80, 70, 60)  # the first one that keeps a picture within BYTES_MAX is used
 WITHIN_MS = 60_000
-WIDE, SHEET, PHONE = (960, 590), (720, 500), (360, 640)
+WIDE, SHEET, PHONE = (960, 730), (720, 500), (360, 640)
 BOARD, MOTIONS = "Who shall sit on the board?", ("Shall the fee be raised?", "Shall the statutes be changed?")
 CANDIDATES = ("Ada", "Bo", "Cy", "Di", "Ed")
 RANKINGS = ["Ada Bo"] * 12 + ["Ada Cy"] * 6 + ["Bo Ada"] * 6 + ["Cy Di"] * 7 + ["Di Cy"] * 5 + ["Ed Di Cy"] * 3
@@ -111,6 +111,7 @@ def create_meeting(page: Page) -> list[str]:
     page.get_by_label("Voters may vote again").check()
     page.get_by_label("Names, one on each line").fill("\n".join(MEMBERS))
     page.get_by_label("Quorum").fill("1/2")
+    page.set_viewport_size({"width": SHEET[0], "height": 680})
     page.get_by_role("group", name="Item 3").evaluate("item => item.scrollIntoView()")
     save_screenshot(page, "meeting-form")
     page.get_by_role("button", name="Review").click()
