@@ -1,6 +1,7 @@
 """Tests the front page, which opens at the address printed by `psephos up`."""
 
 import json
+import re
 import shlex
 import subprocess
 from contextlib import suppress
@@ -34,7 +35,7 @@ def test_developers_get_commands_that_work_and_no_ceremony(network: Cluster, ope
     assert json.loads(cast.stdout)["status"] == "confirmed"
     assert shlex.split(kill)[1:] == ["kill", "validator-2", "--data-dir", str(network.data_dir)]
     expect(page.locator("#latest")).to_contain_text("1 ballot in “Demo”")
-    expect(page.locator("#latest")).not_to_contain_text("trustee")
+    expect(page.locator("#latest")).not_to_contain_text(re.compile("a key|key was confirmed"))
 
 
 @pytest.mark.parametrize(
