@@ -50,7 +50,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 def test_commands_that_need_no_network(run: Run) -> None:
     run("init --dev --observer --gateways 2 --data-dir new/data")
-    run("recovery new/data/genesis.json new/data/gateway-1/genesis.json --height 0 --timestamp 1 --yes")
+    run("recovery new/data/genesis.json new/data/gateway-2/genesis.json --height 0 --timestamp 1 --yes")
     run("init --containers --data-dir containers")
     validator = run("keys new --folder keys/validator --genesis new/data/genesis.json").strip()
     gateway = run("keys new --folder keys/gateway --kind gateway").strip()

@@ -92,9 +92,8 @@ def test_a_written_plan_gives_the_same_bytes_in_a_process_without_test_libraries
     subprocess.run([sys.executable, "-c", script, *again], env={**os.environ, "PYTHONHASHSEED": "12345"}, check=True)
     for name in ("plan.toml", "history.jsonl"):
         assert Path(first, name).read_bytes() == Path("again", name).read_bytes(), name
-    pages = [
-        re.sub("<code>psephos sim .*?</code>", "", Path(out, "report.html").read_text()) for out in (first, "again")
-    ]
+    replay = "<code>[^<]*psephos[^< ]* sim [^<]*</code>"  # off the PATH, the command has its folder
+    pages = [re.sub(replay, "", Path(out, "report.html").read_text()) for out in (first, "again")]
     assert pages[0] == pages[1], "only the command that plays it again names the folder"
 
 
