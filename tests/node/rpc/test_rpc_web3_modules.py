@@ -29,6 +29,7 @@ EVENTS = "expects no event in the newest block, where other tests leave some"
 FREE = "expects a suggested price above 0; it is 0 here, since the base fee stays 0"
 ENS = "web3.py 8.0 resolves names with a normaliser that fails on idna 3.20, before it sends anything"
 TYPED = "web3.py 8.0 (web3._utils.abi, async_map_if_collection) fails on any mapping, before it sends anything"
+MADE_UP = "gives web3.py a made-up notification, and fails if that of a real block comes first"
 OTHER_CLASS = "expects eth-tester's class of exception; the same refusal is tested in test_rpc_signing.py"
 
 # Maps each excluded test to the reason. Names omit the prefix `test_` or `test_async_`, so they match both variants.
@@ -59,6 +60,7 @@ EXCLUDED = {
         ENS,
     ),
     "eth_gas_price": FREE,
+    "extradata_poa_middleware_on_eth_subscription": MADE_UP,
     "eth_new_filter": EVENTS,
     "invalid_eth_sign_typed_data": OTHER_CLASS,
 }
