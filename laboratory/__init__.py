@@ -8,4 +8,5 @@ where a fault is injected. They share the files of this folder:
 - `record.py` is all that a runner saw. `history.py` has its requests, and the rules that compare them with the disks.
   `heights.py` keeps the traces of its slowest heights.
 - `report.py` judges the record. `page.py`, `timeline.py` and `page.css` show it, and `folder.py` writes the files.
+- `workers.py` spreads work over all cores.
 """

@@ -5,9 +5,7 @@ import base64
 import time
 from collections import Counter
 from collections.abc import Sequence
-from concurrent.futures import ProcessPoolExecutor
 from functools import partial
-from multiprocessing import get_context
 from typing import Any
 
 import httpx
@@ -18,6 +16,7 @@ from chain.secret.ballot import derive_credential, read_election
 from chain.secret.packed import encrypt_and_pack, packed_text
 from gateway.elections.keys import ElectionKeys
 from laboratory.bench.testbed import Testbed
+from laboratory.workers import CORES, workers
 from serving.authorities import HTTPS
 from serving.keyfiles import random_scalar, read_secret
 from serving.settings import load_genesis
@@ -69,9 +68,9 @@ class Encrypter:
 
     def ballots(self, voter_ids: Sequence[str], marks: Sequence[bytes]) -> list[str]:
         """Encrypt the marks of each voter."""
-        codes = map(self._key.voter_code, voter_ids)
-        with ProcessPoolExecutor(mp_context=get_context("spawn")) as processes:
-            return list(processes.map(partial(_encrypt, self._text, self._is_packed), codes, marks, chunksize=100))
+        choices = zip(map(self._key.voter_code, voter_ids), marks, strict=True)
+        with workers(CORES) as pool:
+            return pool.starmap(partial(_encrypt, self._text, self._is_packed), choices, chunksize=100)
 
 
 def _encrypt(text: str, is_packed: bool, code: str, marks: bytes) -> str:

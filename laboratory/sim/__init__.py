@@ -1,7 +1,7 @@
 """`psephos sim`: a whole network in one thread. The nodes run the real code on simulated clocks, links and disks.
 
 - A run: begin with `world.py`, which conducts it. `foundation.py` is the state in which it begins. `run.py` plays a
-  plan, and shrinks one that fails; `workers.py` does that on all cores.
+  plan, and shrinks one that fails.
 - A node: `node.py` wires it to `clock.py`, `network.py` and `disk.py`. `scheduler.py` is the time, and `tasks.py` runs
   coroutines without an event loop.
 - Faults: `faults.py` draws random plans, and `injector.py` causes their faults, as far as `budget.py` allows.

@@ -2,7 +2,6 @@
 
 import argparse
 import json
-import os
 import time
 from functools import partial
 from pathlib import Path
@@ -16,7 +15,7 @@ from laboratory.planfile import SHIPPED, PlanError, dump_plan, read_plan
 from laboratory.record import RunRecord
 from laboratory.sim.faults import draw_plan
 from laboratory.sim.run import SeedResult, record_plan, run_plan, shrink
-from laboratory.sim.workers import workers
+from laboratory.workers import CORES, workers
 from psephos.helpers.output import add_json
 from psephos.helpers.progress import progress
 from serving.files import write_atomically
@@ -121,9 +120,8 @@ def _play_seeds(seeds: range, options: argparse.Namespace, console: Console) -> 
     failed: list[SeedResult] = []
     heights = acknowledged = simulated_ms = 0
     began, out = time.monotonic(), options.out or OUT
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     play = partial(_play_seed, options.out, options.nodes, options.twins)
-    with workers(min(cores, len(seeds))) as pool, progress("seeds", len(seeds)) as update:
+    with workers(min(CORES, len(seeds))) as pool, progress("seeds", len(seeds)) as update:
         for done, result in enumerate(pool.imap_unordered(play, seeds), 1):
             if result.invariant:
                 failed.append(result)

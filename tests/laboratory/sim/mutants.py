@@ -1,7 +1,6 @@
 """The mutation gate: the simulator must catch each of these planted bugs within a limited number of seeds."""
 
 import argparse
-import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import count, islice
@@ -11,7 +10,7 @@ from rich.console import Console
 from laboratory.plan import Plan
 from laboratory.sim.faults import ISOLATED_PROPOSERS, draw_plan
 from laboratory.sim.run import SeedResult, run_plan
-from laboratory.sim.workers import workers
+from laboratory.workers import CORES, workers
 from tests.laboratory.sim.meeting import Meeting
 from tests.laboratory.sim.mutation import Change
 from tests.laboratory.sim.rollback import Rollback, draw_rollback
@@ -332,7 +331,7 @@ def main(names: Sequence[str] = (), seeds_max: int = SEEDS_MAX) -> int:
     console = Console()
     jobs = [(name, seeds_max) for name in MUTANTS if not names or any(each in name for each in names)]
     survivors = 0
-    with workers(len(os.sched_getaffinity(0)), tasks_each=1) as pool:
+    with workers(CORES, tasks_each=1) as pool:
         for verdict in pool.imap_unordered(_hunt_job, jobs, chunksize=1):
             caught = verdict.caught
             survivors += caught is None

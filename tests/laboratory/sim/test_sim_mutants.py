@@ -6,7 +6,7 @@ from types import FunctionType
 
 import pytest
 
-from laboratory.sim.workers import workers
+from laboratory.workers import workers
 from tests.laboratory.sim.mutants import MUTANTS, hunt
 from tests.laboratory.sim.mutation import Change, StaleMutant
 

@@ -1,6 +1,7 @@
 """The workers of the simulator and the mutation gate must exit when their parent dies, even from SIGKILL."""
 
 import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -41,10 +42,10 @@ def runs(pid: int) -> bool:
 
 # A very long task. Without its watcher thread, a worker would notice the parent's death only after finishing the task.
 LONG = """
-import os, time
-from laboratory.sim.workers import workers
-pool = workers(len(os.sched_getaffinity(0)))
-pool.map(time.sleep, [10_000] * 8, chunksize=1)
+import time
+from laboratory.workers import CORES, workers
+with workers(CORES) as pool:
+    pool.map(time.sleep, [10_000] * 8, chunksize=1)
 """
 
 
@@ -64,21 +65,34 @@ def test_workers_end_with_a_killed_parent(command: list[str], tmp_path: Path) ->
     until(lambda: not any(map(runs, started)), 60, "workers end with their parent")
 
 
-IDLE = """
-import os, signal, sys, time
-from laboratory.sim.workers import workers
+SIGNALLED = """
+import os, sys, time
+from laboratory.workers import workers
 from serving.interrupts import run_interruptibly
 
 def work():
     with workers(1) as pool:
-        assert pool.apply(os.getpgrp) != os.getpgrp()
-        os.killpg(0, signal.SIGTERM)
+        if sys.argv[2] == "idle":
+            assert pool.apply(os.getpgrp) != os.getpgrp()
+        else:
+            while not os.path.exists("importing"):
+                time.sleep(0.01)
+        os.killpg(0, int(sys.argv[1]))
         time.sleep(100)
 
-sys.exit(run_interruptibly(work))
+if __name__ == "__main__":
+    sys.exit(run_interruptibly(work))
+elif sys.argv[2] == "starting":
+    open("importing", "w").close()
+    time.sleep(100)
 """
 
 
 @pytest.mark.slow
-def test_a_signal_to_the_whole_group_ends_a_parent_with_idle_workers() -> None:
-    assert subprocess.run([sys.executable, "-c", IDLE], start_new_session=True, timeout=WITHIN_S).returncode == 143
+@pytest.mark.parametrize("state", ["starting", "idle"])
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP], ids=lambda number: number.name)
+def test_a_signal_to_the_whole_group_ends_all_without_a_word(number: int, state: str, tmp_path: Path) -> None:
+    (tmp_path / "program.py").write_text(SIGNALLED)
+    command = [sys.executable, "program.py", str(number), state]
+    done = subprocess.run(command, cwd=tmp_path, start_new_session=True, capture_output=True, timeout=WITHIN_S)
+    assert (done.returncode, done.stderr) == (128 + number, b"")
