@@ -101,4 +101,5 @@ def check_programs_that_missed_the_upgrade(cluster: Cluster) -> None:
     until(lambda: time.time() > end + 1, 30, "the newer election has ended")
     assert post(f"elections/{ELECTION}/close").is_success
     until(lambda: get(f"elections/{ELECTION}").json()["state"] == "closed", 30, "the older election is closed")
-    assert cluster.verb("logs", "gateway", "--lines", "1000").count("run a newer psephos") == 1
+    # The log may also tell of a saved copy of the election, if the newer gateway had time to write one.
+    assert cluster.verb("logs", "gateway", "--lines", "1000").count(f"election {newer} cannot be read") == 1
