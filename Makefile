@@ -87,7 +87,7 @@ test-kubernetes: environment-dev
 	.venv/bin/python -m tests.kubernetes.run $(ARGS)
 
 test-long: environment-dev
-	.venv/bin/pytest -m long tests/bench tests/e2e tests/laboratory/sim $(TESTS)
+	.venv/bin/pytest -n 2 --dist worksteal -m "long and not power" $(TESTS)
 
 sim: environment
 	.venv/bin/psephos sim --from $(strip $(shell od -An -N4 -tu4 /dev/urandom)) $(ARGS)

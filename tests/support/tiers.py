@@ -8,12 +8,12 @@ import pytest
 
 # A test is counted under the first of these marks that it has.
 _COMMANDS = {
-    "long": "make test-long",
     "pages": "make test-pages",
     "states": "make test-evm",
     "netns": "make test-netns",
     "power": "make test-power",
     "upgrade": "make test-upgrade",
+    "long": "make test-long",
     "slow": "make test-all",
 }
 _OTHERS = "test-clients, test-kubernetes, fuzz, search and mutants"
