@@ -5,9 +5,11 @@ its packages, and this checkout's load generator drives both. So only the proces
 """
 
 import argparse
+import contextlib
 import json
 import statistics
 import sys
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -35,34 +37,53 @@ class Load(NamedTuple):
     records: int
 
 
+# Each load takes several seconds, so that a single collection of garbage or compaction weighs little.
 LOADS = {
     "a vote, single": Load("votes", "single", 16_000),
     "a vote, in batches": Load("votes", "batch", 60_000),
-    "an anchor": Load("anchors", "single", 6_000),
-    "a transaction": Load("transactions", "single", 8_000),
+    "an anchor": Load("anchors", "single", 10_000),
+    "a transaction": Load("transactions", "single", 24_000),
 }
 
 
 async def cpu_us_a_record(bed: Testbed, load: Load) -> float:
-    """The CPU time that the network's processes take for one record, in microseconds. Raises CommandError."""
+    """The CPU time of the network for one record, in microseconds. Also prints the rate. Raises CommandError."""
     clients, _ = SIZES[load.kind, load.mode]
     reserve_files(clients)
     work = await workload_of(bed, load.kind, load.mode, count=load.records, clients=clients)
     run = await measure(bed, work, SendingPace(clients, in_flight_max=None if load.kind == "votes" else IN_FLIGHT_MAX))
     if run.problems:
         raise CommandError("; ".join(run.problems))
+    print(f"  {run.figures['per_second']:,.0f} a second", flush=True)
     return float(sum(usage["us_a_record"] for name, usage in run.figures["processes"].items() if name != "generator"))
 
 
-def run_once(source: Path) -> dict[str, float]:
-    """Start a new network with the code in `source`, and send it each load. Returns CPU microseconds by figure."""
-    with Network(environment={"PYTHONPATH": str(source)}) as network:
+@contextlib.contextmanager
+def started(source: Path) -> Iterator[tuple[Testbed, float]]:
+    """A new network that runs the code in `source`, and the CPU time of its start in microseconds."""
+    # Without cached bytecode, a release would compile its code at each start.
+    with Network(environment={"PYTHONPATH": str(source), "PYTHONDONTWRITEBYTECODE": ""}) as network:
         status = json.loads(network.psephos("status", "--json", "--data-dir", str(network.data_dir)).stdout)
         pids = {process["name"]: process["pid"] for process in status["processes"]}
         started_s = sum(usage.cpu_s for usage in machine.snapshot(pids).usage.values())
         urls = {f"validator-{number}": url for number, url in enumerate(network.rpc_urls, 1)}
-        bed = Testbed(network.gateway_url, urls, others=pids)
-        return {START: 1e6 * started_s} | {what: uvloop.run(cpu_us_a_record(bed, load)) for what, load in LOADS.items()}
+        yield Testbed(network.gateway_url, urls, others=pids), 1e6 * started_s
+
+
+def run_pair(sources: Sequence[Path]) -> dict[Path, dict[str, float]]:
+    """Start a network for each source, and send each load to one after the other. Returns CPU microseconds by figure.
+
+    A shared host changes its speed within seconds. So the two runs of a load follow each other at once, and the other
+    network idles meanwhile.
+    """
+    with contextlib.ExitStack() as stack:
+        networks = {source: stack.enter_context(started(source)) for source in sources}
+        figures = {source: {START: started_us} for source, (_, started_us) in networks.items()}
+        for what, load in LOADS.items():
+            for source, (bed, _) in networks.items():
+                print(f"{what}, {source}:", end="", flush=True)
+                figures[source][what] = uvloop.run(cpu_us_a_record(bed, load))
+    return figures
 
 
 def text_of(pairs: list[tuple[dict[str, float], dict[str, float]]]) -> str:
@@ -92,7 +113,7 @@ def main() -> int:
     pairs = []
     for number in range(1, options.pairs + 1):
         order = (other, ROOT) if number % 2 else (ROOT, other)  # a machine that grows slower must not favour one
-        figures = {source: run_once(source) for source in order}
+        figures = run_pair(order)
         pairs.append((figures[other], figures[ROOT]))
         print(f"\nAfter pair {number} of {options.pairs}:\n\n{text_of(pairs)}", flush=True)
     print(f"\n{tables.machine_line()}")
