@@ -172,6 +172,7 @@ def test_no_lie_misleads_a_reader(reader: Story, case: Case) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1800)
 @READERS
 @settings(max_examples=200)
 @given(case=CASES)

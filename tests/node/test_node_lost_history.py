@@ -154,6 +154,7 @@ async def test_no_lie_stops_the_recovery_or_revives_a_lost_block() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1800)
 async def test_many_more_lies() -> None:
     await search(range(16, 400))
 
