@@ -106,7 +106,11 @@ LOOP_LAG = Metric(
 )
 DISK_FREE = Metric("psephos_disk_free_bytes", "gauge", "Bytes left on the disk that this process writes to.", ("what",))
 COMMON = (INFO, LOOP_LAG, DISK_FREE)
-FORK_DETECTED = Metric("psephos_fork_detected", "gauge", "1 from the sight of a fork until an operator accepts it.")
+FORK_DETECTED = Metric(
+    "psephos_fork_detected",
+    "gauge",
+    "1 from the sight of a fork until an operator accepts it, and while a recovery point stops the process.",
+)
 
 
 def disk_free_bytes(folder: Path) -> int:

@@ -53,7 +53,7 @@ groups:
         expr: psephos_fork_detected == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has seen a fork: two certified blocks of one height"
+          summary: "{{ $labels.instance }} has seen a fork, or has stopped because of a recovery point"
       - alert: PsephosGuardLost
         expr: psephos_guard_lost == 1
         for: 1m
