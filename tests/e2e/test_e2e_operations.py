@@ -284,7 +284,11 @@ def says_too_few_sign(hosts: Hosts, host: str, *, is_lost: bool) -> None:
     """The log, /ready and the metric of a validator must show that lost guards block the chain."""
     until(lambda: "`psephos guard resume " in hosts.log(host), 60, f"{host} names the command")
     url = f"http://{_address(host)}:{hosts.port(8001)}/ready"
-    until(lambda: "too few validators can sign" in hosts.http.get(url).json()["reason"], 60, f"{url} says why")
-    assert hosts.http.get(url).status_code == 503
+
+    def refuses() -> bool:
+        answer = hosts.http.get(url)  # only one: the next may be 200, while another restored validator catches up
+        return answer.status_code == 503 and "too few validators can sign" in answer.json()["reason"]
+
+    until(refuses, 60, f"{url} is 503, and says why")
     metrics = re.findall(r"metrics on (\S+)", hosts.log(host))[-1]
     assert f"psephos_guard_lost {int(is_lost)}" in hosts.http.get(metrics).text
