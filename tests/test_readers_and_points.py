@@ -23,7 +23,7 @@ from gateway.rewind import rewind_gateway
 from light.checking.proofs import NotProven
 from light.checking.records import ELECTIONS_ABI, Refusal
 from light.following.pool import NoValidator
-from light.source import Source
+from light.source import TIMEOUT_S, Source
 from portal.explorer.live import network_view
 from serving.tasks import cancel_and_wait, spawn
 from tests.support.lost_records import (
@@ -265,6 +265,32 @@ async def test_a_claimed_quorum_does_not_make_a_rewind_keep_a_lost_block(world: 
     async with world.source().agreed() as chain:
         world.liars = {host: conduct._replace(lies=STALE) for host, conduct in world.liars.items()}
         assert world.is_true(6, await chain.hash_at(6))
+
+
+@pytest.mark.parametrize("way", ["newest", "agreed"])
+@pytest.mark.parametrize("stall_s", [1.5, 8.0])
+def test_a_tool_outlasts_a_stall_that_is_longer_than_a_probe(tmp_path: Path, way: str, stall_s: float) -> None:
+    """A gateway probes again and again, but a command has only one start."""
+
+    async def main(world: TwoHistories) -> None:
+        world.go_on(5)
+        world.stalled_until_s = time.monotonic() + stall_s
+        source = world.source()
+        async with getattr(source, way)() as chain:
+            assert (chain if way == "agreed" else source.follower).head.header.number == 5
+
+    play(tmp_path, main)
+
+
+@pytest.mark.parametrize("way", ["newest", "agreed"])
+def test_a_tool_waits_no_longer_for_a_silent_validator_once_a_quorum_has_answered(tmp_path: Path, way: str) -> None:
+    async def main(world: TwoHistories) -> None:
+        world.go_on(5)
+        world.liars[0] = Conduct(0, {"*": ["never"]})
+        async with asyncio.timeout(TIMEOUT_S / 2), getattr(world.source(), way)():  # on fake time
+            pass
+
+    play(tmp_path, main)
 
 
 @story

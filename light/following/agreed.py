@@ -137,7 +137,7 @@ async def find_agreed(pool: Pool, follower: Follower) -> AgreedChain:
 
     `follower` stands at block 0, and is not started.
     """
-    await pool.probe_all()
+    await pool.probe_for_quorum()
     present = [one for one in pool.validators if one.reachable]
     faults = [f"{one.node.node_id}: {one.last_error}" for one in pool.validators if not one.reachable]
     found: list[AgreedChain] = []

@@ -124,7 +124,7 @@ class LossWatch:
 
     async def meet(self) -> None:
         """Probe all validators, before the follower starts. If they differ among themselves, it will join the most."""
-        await self._pool.probe_all()
+        await self._pool.probe_for_quorum()
         present = [one for one in self._pool.validators if one.reachable and not one.is_forked]
         height = min((one.height for one in present), default=0)
         if height <= self.newest or len(present) <= 2:

@@ -371,11 +371,18 @@ class Pool:
         """Probe every validator now."""
         await asyncio.gather(*(self.probe(validator) for validator in self.validators))
 
-    async def probe(self, validator: Validator) -> None:
+    async def probe_for_quorum(self) -> None:
+        """Probe every validator. If no quorum answers, probe the others again, and give them the timeout of a call."""
+        await self.probe_all()
+        if self.reachable_count() < quorum(self.set_size):
+            await asyncio.gather(*(self.probe(one, is_patient=True) for one in self.validators if not one.reachable))
+
+    async def probe(self, validator: Validator, *, is_patient: bool = False) -> None:
         """Ask one validator for its status, and update what the pool knows of it."""
+        timeout_s = self._timeout_s if is_patient else min(self._timeout_s, PROBE_S_MAX)
         begin, due, newest = time.monotonic(), self._required_height(), self.witness.newest if self.witness else 0
         try:
-            status = await self._rpc.call(validator.node.rpc_url, "poa_status", (), min(self._timeout_s, PROBE_S_MAX))
+            status = await self._rpc.call(validator.node.rpc_url, "poa_status", (), timeout_s)
             if not isinstance(status, dict) or "height" not in status:
                 raise RpcFailure("answered poa_status with something other than a status")
             genesis_hash = hex_bytes(status.get("genesisHash"))

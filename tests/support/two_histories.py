@@ -81,6 +81,7 @@ class TwoHistories:
         self.genesis: Genesis = self.node.chain.genesis  # that of the readers
         self.liars: dict[int, Conduct] = {}
         self.down: set[int] = set()
+        self.stalled_until_s = 0.0  # no host answers before this time.monotonic()
         self.block_every_s: float | None = None  # if set, the chain grows also without transactions
         self._turns: Counter[tuple[int, str]] = Counter()
 
@@ -149,7 +150,8 @@ class TwoHistories:
     async def _answer(self, host: int, call: dict[str, Any]) -> Any:
         conduct, method = self.liars.get(host, Conduct(host)), call["method"]
         lie = self._next(host, method, conduct.lies.get(method) or conduct.lies.get("*") or ["true"])
-        await asyncio.sleep(LIAR_S if host in self.liars else HONEST_S)
+        stall_s = max(self.stalled_until_s - time.monotonic(), 0)
+        await asyncio.sleep(stall_s + (LIAR_S if host in self.liars else HONEST_S))
         if host in self.down:
             raise RpcFailure("cannot connect")
         if lie == "never":
