@@ -2,8 +2,9 @@
 
 import gc
 import logging
+import signal
 import socket
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -39,6 +40,22 @@ def pytest_collection_finish() -> None:
     """Spare each later collection of garbage the modules and the thousands of tests that are loaded by now."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, object, object]:
+    """Spare it also what each file of tests leaves alive. Else a collection stops a later test for over a second."""
+    outcome = yield
+    if nextitem is not None and nextitem.path != item.path:
+        gc.collect()
+        gc.freeze()
+    return outcome
+
+
+def pytest_sessionstart() -> None:
+    """Under `nohup`, the tests' processes would ignore SIGHUP too. Unlike that, a handler is not inherited."""
+    if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, lambda *_: None)
 
 
 @pytest.fixture(autouse=True)
