@@ -46,6 +46,7 @@ NEVER_FOUND = {  # routes of which only the refusals are compared
 OWN_FIELDS = {
     "request_id": "each request has another",
     "refused": "only the gateway that accepted an attempt knows of it",
+    "waiting_for": "each gateway counts a trustee's time from what it has seen itself",
     **dict.fromkeys(("created_at", "updated_at", "retry_count"), "only the gateway that delivered an anchor knows"),
     "checks.merkle_root": "without `?merkle_root`, it compares with the root that this gateway was given, if any",
     **dict.fromkeys(("seconds_to_final", "completed_per_minute"), "they measure its own deliveries"),
