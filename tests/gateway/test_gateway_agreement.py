@@ -46,7 +46,6 @@ NEVER_FOUND = {  # routes of which only the refusals are compared
 OWN_FIELDS = {
     "request_id": "each request has another",
     "refused": "only the gateway that accepted an attempt knows of it",
-    "waiting_for": "each gateway counts a trustee's time from what it has seen itself",
     **dict.fromkeys(("created_at", "updated_at", "retry_count"), "only the gateway that delivered an anchor knows"),
     "checks.merkle_root": "without `?merkle_root`, it compares with the root that this gateway was given, if any",
     **dict.fromkeys(("seconds_to_final", "completed_per_minute"), "they measure its own deliveries"),
@@ -498,6 +497,12 @@ async def deliver_all(network: Network, sites: tuple[Site, Site], backend: Backe
     network.mining = False
     for site in sites:
         assert await site.gateway.follower.wait_for(chain.head.number, WITHIN_S)
+
+
+@pytest.fixture(autouse=True)
+def _overdue_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each gateway times the trustees by itself. Without that wait, `waiting_for` depends on the chain alone."""
+    monkeypatch.setattr("gateway.elections.overdue.OVERDUE_S", float("-inf"))
 
 
 async def play(folder: Path, seed: int, steps: int) -> None:
