@@ -36,19 +36,21 @@ def pytest_configure(config: pytest.Config) -> None:
         config.add_cleanup(patch.undo)
 
 
-def pytest_collection_finish() -> None:
-    """Spare each later collection of garbage the modules and the thousands of tests that are loaded by now."""
+def _freeze_heap() -> None:
+    """Spare later collections of garbage all that is alive now. Else one may stop a test for over a second."""
     gc.collect()
     gc.freeze()
 
 
+def pytest_collection_finish() -> None:
+    _freeze_heap()
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, object, object]:
-    """Spare it also what each file of tests leaves alive. Else a collection stops a later test for over a second."""
     outcome = yield
     if nextitem is not None and nextitem.path != item.path:
-        gc.collect()
-        gc.freeze()
+        _freeze_heap()
     return outcome
 
 
