@@ -63,18 +63,18 @@ test-all: environment-dev
 	PYTHONHASHSEED=0 .venv/bin/pytest -n 2 --dist worksteal $(TESTS)
 
 test-clients: environment-dev
-	.venv/bin/python -m tests.clients.run
-	.venv/bin/pytest tests/clients/test_clients_guide.py tests/connectors/test_connectors_anvil.py
+	.venv/bin/python -m tests.clients.run $(if $(SHORT),--short)
+	.venv/bin/pytest tests/clients/test_clients_guide.py tests/connectors/test_connectors_anvil.py $(TESTS)
 
 test-pages: environment-dev
 	.venv/bin/pytest -m pages tests/pages $(TESTS)
 
 test-evm: environment-dev
 	.venv/bin/pytest -m states tests/chain/evm
-	.venv/bin/python -m tests.specification.run
+	.venv/bin/python -m tests.specification.run $(ARGS)
 
 test-netns: environment-dev
-	.venv/bin/pytest -m netns tests/netns
+	.venv/bin/pytest -m netns tests/netns $(TESTS)
 
 test-power: environment-dev
 	.venv/bin/python -m tests.power.disk

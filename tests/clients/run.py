@@ -61,7 +61,7 @@ def test(script: str, *options: str) -> int:
                 "PSEPHOS_JWT_SECRET": (node / "jwt.hex").read_text().strip(),
                 "PSEPHOS_TRANSACTIONS_MIN": "20",
             }
-            command = ["npm", "run", script, "--silent", *sys.argv[1:]]
+            command = ["npm", "run", script, "--silent"]
             done = subprocess.run(command, cwd=FOLDER, env=environment, check=False, timeout=TESTS_WITHIN_S)
             if done.returncode:
                 say(cluster.logs())
@@ -73,14 +73,14 @@ def test(script: str, *options: str) -> int:
 
 
 def main() -> int:
-    """Run the clients' tests, and return the exit code."""
+    """Run the clients' tests, and return the exit code. `--short` leaves out the Solidity tools."""
     major = node_major()
     if major < NODE_MAJOR_MIN:
         found = f"version {major}" if major else "none"
         say(f"test-clients: NOT RUN: they need Node.js {NODE_MAJOR_MIN} or newer with npm, and found {found}")
         return 0
     install()
-    return types() or test("test") or test("contracts", "--evm")
+    return types() or test("test") or (0 if "--short" in sys.argv else test("contracts", "--evm"))
 
 
 if __name__ == "__main__":

@@ -71,7 +71,7 @@ def ask_pages(cases: Iterable[Case], recoveries: Iterable[RecoveryPoint] = ()) -
     """Return the verdict of the web page /check for each case. Skips the test if Node.js is missing."""
     node, asked = shutil.which("node"), list(cases)
     if node is None:
-        pytest.skip("there is no Node.js here")
+        pytest.skip("NOT RUN: Node.js is not installed")
     points = json.dumps([point._asdict() for point in recoveries])
     command = [node, "--input-type=module", "-e", PAGES_DRIVER, str(PAGES), points]
     done = subprocess.run(command, input=json.dumps(asked), capture_output=True, text=True, timeout=480, check=True)
@@ -83,7 +83,7 @@ def install_javascript() -> str:
     folder = FOLDER / "javascript"
     node, npm = shutil.which("node"), shutil.which("npm")
     if node is None or npm is None:
-        pytest.skip("there is no Node.js here")
+        pytest.skip("NOT RUN: Node.js is not installed")
     with open(folder / "package-lock.json", "rb") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # only one test process may install the packages
         if not (folder / "node_modules" / ".package-lock.json").exists():

@@ -1,28 +1,16 @@
-"""Leaves the slow tests out under `--quick`, as in `make test`, and names all that a run has left out."""
+"""Chooses the quick tests, the slow ones or a sample, and says in a few lines what a run has left out."""
 
+import hashlib
+import math
 from collections import Counter
-from collections.abc import Sequence
-from typing import Any
 
 import pytest
 
-# A test is counted under the first of these marks that it has.
-_COMMANDS = {
-    "pages": "make test-pages",
-    "states": "make test-evm",
-    "netns": "make test-netns",
-    "power": "make test-power",
-    "upgrade": "make test-upgrade",
-    "long": "make test-long",
-    "slow": "make test-all",
-}
-_OTHERS = "test-clients, test-kubernetes, fuzz, search and mutants"
-_left_out = Counter[tuple[str, str]]()  # by command and room
-
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--quick", action="store_true", help="leave out the slow tests, and name what was left out")
+    parser.addoption("--quick", action="store_true", help="leave out the slow tests")
     parser.addoption("--slow", action="store_true", help="run only the tests that --quick leaves out")
+    parser.addoption("--sample", type=int, default=1, metavar="N", help="run one test function in N, always the same")
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -31,36 +19,34 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    if config.option.sample < 1:
+        raise pytest.UsageError(f"--sample is {config.option.sample}, expected 1 or more")
     for option, wanted in (("quick", "not slow"), ("slow", "slow")):
         if config.getoption(option):
             config.option.markexpr = f"({config.option.markexpr or wanted}) and {wanted}"
 
 
-def pytest_deselected(items: Sequence[pytest.Item]) -> None:
-    for item in items:
-        room = item.path.relative_to(item.config.rootpath / "tests").parts[0].removeprefix("test_").removesuffix(".py")
-        if command := next((command for mark, command in _COMMANDS.items() if item.get_closest_marker(mark)), None):
-            _left_out[command, room] += 1
+def _rank(item: pytest.Item) -> bytes:
+    """The hash of a test function's name. So a sample hardly changes when tests are added or moved."""
+    return hashlib.sha256(item.name.partition("[")[0].encode()).digest()
 
 
-def pytest_collection_finish(session: pytest.Session) -> None:
-    getattr(session.config, "workeroutput", {})["left_out"] = dict(_left_out)
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Take the sample from the tests that the other options have left."""
+    ranks = sorted(set(map(_rank, items)))
+    chosen = set(ranks[: math.ceil(len(ranks) / config.option.sample)])
+    config.hook.pytest_deselected(items=[item for item in items if _rank(item) not in chosen])
+    items[:] = [item for item in items if _rank(item) in chosen]
 
 
-@pytest.hookimpl(optionalhook=True)
-def pytest_testnodedown(node: Any) -> None:
-    """With several workers, only they collect tests, and each leaves out the same."""
-    dict.update(_left_out, getattr(node, "workeroutput", {}).get("left_out", {}))
-
-
-def pytest_unconfigure(config: pytest.Config) -> None:
-    if not config.getoption("quick") or hasattr(config, "workeroutput"):
-        return
-    out = config.get_terminal_writer()
-    out.line("\nLeft out, to be quick:")
-    for command in reversed(_COMMANDS.values()):
-        rooms = {room: count for (its, room), count in _left_out.most_common() if its == command}
-        if rooms:
-            named = ", ".join(f"{room} {count}" for room, count in rooms.items())
-            out.line(f"  {command:<18}{sum(rooms.values()):>5} cases: {named}")
-    out.line(f"  and the targets {_OTHERS}: see `make help`")
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+    """Write one line for each reason to skip. pytest then ends with the failures and the result."""
+    skips = terminalreporter.stats.get("skipped", [])
+    reasons = Counter(skip.longrepr[2].removeprefix("Skipped: ").removeprefix("NOT RUN: ") for skip in skips)
+    for reason, count in sorted(reasons.items()):
+        terminalreporter.write_line(f"NOT RUN ({count}): {reason}", yellow=True)
+    if config.option.quick:
+        terminalreporter.write_line("These were the quick tests. `make test-all` also runs the slow ones.")
+    if config.option.sample > 1:
+        terminalreporter.write_line(f"This was a sample: one test function in {config.option.sample}.")
