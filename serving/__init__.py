@@ -11,7 +11,7 @@ A process uses it in this order:
   `histogram` and `metrics` measure. `forks` names and remembers forks. `links` describes cuts for experiments.
   `cells` keeps formulas out of CSV files, and `shell` quotes values in suggested commands.
 - **Asking others.** `fetching` bounds the size of another server's answer, and `documents` the work of parsing JSON.
-  `authorities` says whose certificates HTTPS clients trust.
+  `authorities` says whose certificates HTTPS clients trust. `link_estimate` fits time limits and sizes to a link.
 - **Stopping.** `stopping` turns a signal into a server's orderly end, and `interrupts` into a command's. `outputs`
   keeps a closed terminal from causing one.
 

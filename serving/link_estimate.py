@@ -1,0 +1,84 @@
+"""Estimates a link's round trip and rate, from which time limits and sizes follow. Pure: the caller measures."""
+
+# On links that are at least this good, everything is slower and nothing stops.
+PROMISED_ROUND_TRIP_S = 2.0
+PROMISED_BYTES_PER_S = 125_000  # 1 Mbit/s
+LEAST_BYTES_PER_S = PROMISED_BYTES_PER_S // 32  # a slower transfer may be given up; many of them can share one link
+
+SAMPLE_BYTES_MIN = 16 << 10  # less fits into TCP's first window, so its time says nothing about the rate
+SAMPLE_S_MIN = 0.05  # a shorter transfer may have been a burst, or have gone into a buffer
+
+
+class RoundTrips:
+    """A link's smoothed round trip, and how long to wait for a sign of life on it (RFC 6298, sections 2 and 5.5).
+
+    All times are seconds. `smoothed_s` is None until the first sample. `limit_s` stays between the floor and the
+    ceiling. Before the first sample, it is what a first sample of the promised round trip would make it.
+    """
+
+    def __init__(self, *, floor_s: float, ceiling_s: float) -> None:
+        """Raises ValueError unless 0 < `floor_s` <= `ceiling_s`."""
+        if not 0 < floor_s <= ceiling_s:
+            raise ValueError(f"floor_s is {floor_s}, expected more than 0 and at most ceiling_s ({ceiling_s})")
+        self._floor_s, self._ceiling_s = floor_s, ceiling_s
+        self._variation_s = 0.0
+        self.smoothed_s: float | None = None
+        self.limit_s = self._bounded(3 * PROMISED_ROUND_TRIP_S)
+
+    def note(self, sample_s: float) -> None:
+        """Take the time from a small request to its answer. This ends a back-off."""
+        sample_s = min(max(sample_s, 0.0), self._ceiling_s)
+        if self.smoothed_s is None:
+            self.smoothed_s, self._variation_s = sample_s, sample_s / 2
+        else:
+            self._variation_s += (abs(self.smoothed_s - sample_s) - self._variation_s) / 4
+            self.smoothed_s += (sample_s - self.smoothed_s) / 8
+        # On a steady link the variation vanishes. So the floor is also the least margin, as in Linux's TCP.
+        self.limit_s = self._bounded(self.smoothed_s + max(4 * self._variation_s, self._floor_s))
+
+    def back_off(self) -> None:
+        """Double the limit after it has run out. Otherwise a link that has become slow would never be measured."""
+        self.limit_s = self._bounded(2 * self.limit_s)
+
+    def _bounded(self, limit_s: float) -> float:
+        return min(max(limit_s, self._floor_s), self._ceiling_s)
+
+
+class Rate:
+    """The bytes per second that transfers in one direction of a link have lately achieved.
+
+    `bytes_per_s` is never below LEAST_BYTES_PER_S. `is_measured` says that the latest transfer which changed it was
+    long enough to show the link's rate. Otherwise it is only an assumption or a lower bound.
+    """
+
+    def __init__(self, bytes_per_s: float = PROMISED_BYTES_PER_S) -> None:
+        """`bytes_per_s` is assumed until a transfer shows something else."""
+        self.bytes_per_s = max(bytes_per_s, LEAST_BYTES_PER_S)
+        self.is_measured = False
+
+    def note(self, size_bytes: int, took_s: float) -> None:
+        """Take a transfer, or the part of one that has arrived. `took_s` leaves out the round trip and any wait.
+
+        A short transfer can only raise the estimate, like an application-limited sample in BBR (Cardwell et al., 2016).
+        A long one lowers it at once, and raises it by half of the difference.
+        """
+        if size_bytes < SAMPLE_BYTES_MIN:
+            return
+        achieved = max(size_bytes / max(took_s, SAMPLE_S_MIN), LEAST_BYTES_PER_S)
+        if took_s >= SAMPLE_S_MIN:
+            self.bytes_per_s = min(achieved, (achieved + self.bytes_per_s) / 2) if self.is_measured else achieved
+            self.is_measured = True
+        elif achieved > self.bytes_per_s:
+            self.bytes_per_s, self.is_measured = achieved, False
+
+    def back_off(self) -> None:
+        """Halve the estimate after a transfer has failed, so that its repeat is smaller."""
+        self.bytes_per_s, self.is_measured = max(self.bytes_per_s / 2, LEAST_BYTES_PER_S), False
+
+    def bytes_in(self, duration_s: float, bytes_max: int) -> int:
+        """The size of a transfer that should take `duration_s`: at most `bytes_max`, else enough to be measured."""
+        return min(max(int(self.bytes_per_s * duration_s), 2 * SAMPLE_BYTES_MIN), bytes_max)
+
+    def seconds_for(self, size_bytes: int) -> float:
+        """How long a transfer of this size should take, without the round trip."""
+        return size_bytes / self.bytes_per_s
