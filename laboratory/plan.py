@@ -56,6 +56,9 @@ KINDS: Mapping[str, FaultKind] = {
         "messages from and to these nodes take `ms` longer, each way; in `sim`, 5,000 ms or more cut their links",
         fields=(*_TIMED, "ms"),
     ),
+    "throttle": FaultKind(
+        "each link of these nodes carries `mbit_s` at most, each way", "sim", fields=(*_TIMED, "mbit_s")
+    ),
     "blackout": FaultKind(
         "all validators end at once; in `sim` so do the observers, and all lose what is not synced",
         fields=("for_s", "staggered"),
@@ -127,7 +130,7 @@ ANY_PROCESS = ("kill", "pause", "restart")  # all other kinds act only on valida
 class Fault:
     """A fault of the processes `nodes`. It is ordered at `at_s`, and lasts for `for_s`, or to the end of its plan.
 
-    The fields after `amount` pick a variant of the kinds that take them. docs/LABORATORY.md explains each.
+    The fields after `mbit_s` pick a variant of the kinds that take them. docs/LABORATORY.md explains each.
     """
 
     kind: str
@@ -136,6 +139,7 @@ class Fault:
     for_s: Seconds = math.inf
     ms: Milliseconds = 0
     amount: Annotated[int, _whole(1, 1_000)] = 1
+    mbit_s: Annotated[float, _number(0.01, 100_000)] = math.inf
     after_signing: Switch = False
     restart_others: Switch = False
     wipe: Switch = False
@@ -144,8 +148,15 @@ class Fault:
     slow_one: Switch = False
     liar: Switch = False
 
+    @property
+    def strength(self) -> str:
+        """The figure of a delay or a throttle, with its unit. Empty for other kinds."""
+        if self.mbit_s < math.inf:
+            return f"{self.mbit_s:g} Mbit/s"
+        return f"{self.ms:g} ms" if self.ms else ""
+
     def __str__(self) -> str:
-        by = f" by {self.ms:g} ms" if self.ms else ""
+        by = f" {'by' if self.ms else 'to'} {self.strength}" if self.strength else ""
         lasts = f"for {self.for_s:g} s" if self.for_s < math.inf else "until the end"
         named = f"{self.kind} {', '.join(self.nodes)}".rstrip() + by
         return f"{named}, {lasts}" if "for_s" in KINDS[self.kind].fields else named

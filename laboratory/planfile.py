@@ -99,7 +99,7 @@ def _fault(value: object, where: str, plan: Plan, runner: Runner) -> Fault:
     if "staggered" in table and runner == "chaos":
         raise PlanError(f"{where}only `psephos sim` plays `staggered`; expected a fault without it")
     fault = _validated(Fault, table, where, taken)
-    for name in ("nodes", "ms"):
+    for name in ("nodes", "ms", "mbit_s"):
         if name in taken and name not in table:
             raise PlanError(f"{where}`{name}` is missing; {kind} takes {', '.join(taken)}")
     found = f"{where}nodes is {list(fault.nodes)!r:.80}"

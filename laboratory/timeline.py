@@ -114,12 +114,12 @@ class _Chart:
             for one in rows[name, depth]:
                 kind, ended_s = one.fault.kind, self._end_s if one.ended_s is None else one.ended_s
                 colour = "kill" if one.kind.stops else "other"
-                if kind in ("pause", "partition", "delay", LIE):
+                if kind in ("pause", "partition", "delay", "throttle", LIE):
                     colour = kind
                 yield self._box(
                     one.began_s, one.over_s(name, self._end_s), y, ROW - 4, f"bar pale {colour}", "not yet back"
                 )
-                label = f"{kind} {one.fault.ms:g} ms" if one.fault.ms else kind
+                label = f"{kind} {one.fault.strength}".rstrip()
                 yield self._bar(one.began_s, ended_s, label, y, colour)
             y += ROW
 

@@ -86,6 +86,9 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
         plan.faults.append(
             replace(_draw_fault(far, SimDraw("delay", 200, 8_000, "some"), plan), ms=far.randint(20, 800))
         )
+    if count >= 2 and (thin := Random(f"throttle {seed}")).random() < 0.1:
+        throttle = _draw_fault(thin, SimDraw("throttle", 200, 8_000, "some"), plan)
+        plan.faults.append(replace(throttle, mbit_s=thin.choice((0.1, 1, 10))))
     plan.faults = [one for one in plan.faults if one.kind != "partition" or len(one.nodes) < len(plan.nodes)]
     plan.faults.sort(key=lambda fault: fault.at_s)
     return plan

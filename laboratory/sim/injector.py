@@ -81,6 +81,7 @@ class SimInjector:
             "clock-jump": self._jump,
             "partition": self._partition,
             "delay": lambda order: self._delay(order, order.fault.nodes, order.fault.ms, order.fault.for_s),
+            "throttle": self._throttle,
             "shatter": self._shatter,
             "one-way-cut": self._one_way,
             ISOLATED_PROPOSERS: self._isolate_proposers,
@@ -126,7 +127,7 @@ class SimInjector:
         """Note that these processes undergo `kind`, or else the order's, from now for `for_s`; None is for ever."""
         if not names:
             return
-        fault = Fault(kind or order.fault.kind, tuple(names), ms=ms)
+        fault = Fault(kind or order.fault.kind, tuple(names), ms=ms, mbit_s=order.fault.mbit_s)
         part_of = "" if fault.kind == order.fault.kind else order.fault.kind
         injected = InjectedFault(fault, self._now_s(), asked_at_s=order.at_s, number=order.number, part_of=part_of)
         self._record.injected.append(injected)
@@ -395,6 +396,13 @@ class SimInjector:
         else:
             network.delays.append((far, added_us))
             self._until(for_s, lambda: network.delays.remove((far, added_us)))
+
+    def _throttle(self, order: Order) -> None:
+        if self._has_links(order):
+            network, fault = self._world.network, order.fault
+            network.throttle(throttle := (set(self._indexes(fault.nodes)), fault.mbit_s))
+            self._until(fault.for_s, partial(network.unthrottle, throttle))
+            self._note(order, fault.nodes, fault.for_s)
 
     def _cut(self, links: list[Link], for_s: float) -> None:
         self._world.network.cut(links)

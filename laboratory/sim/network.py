@@ -1,15 +1,18 @@
-"""Simulates the sessions between processes, and delays, drops, duplicates or holds back their messages.
+"""Simulates the sessions between processes, and delays, throttles, drops, duplicates or holds back their messages.
 
 This network is less reliable than TCP: even within a session, messages may be lost, repeated and reordered.
 """
 
+import math
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from random import Random
 from typing import Protocol
 
 from chain.rules import NEWEST
 from laboratory.plan import LinkQuality
+from laboratory.sim.pipe import Pipe
 from laboratory.sim.scheduler import Scheduler
 from node.p2p.events import Connected, Disconnected, FrameReceived, PeerEvent, PeerInfo
 from node.p2p.kinds import URGENT_KINDS, FrameKind
@@ -18,6 +21,7 @@ DEAD_PEER_US = 5_000_000  # a silent session ends after this time
 REDIAL_US = (5_000, 1_000_000)  # the time until two processes connect (again)
 HELD_MAX = 2_000
 Link = tuple[int, int]  # (index of the sending machine, index of the receiving machine)
+Throttle = tuple[set[int], float]  # machines, and the Mbit/s of each link of any of them, in each direction
 
 
 class SimEndpoint(Protocol):
@@ -34,6 +38,7 @@ class SimEndpoint(Protocol):
 @dataclass(eq=False)
 class _Side:
     process: SimEndpoint
+    pipe: Pipe  # of the messages to this side
     is_open: bool = False  # True from the `Connected` event until the `Disconnected` event
     # The arrival time of the last message to this side, for the urgent lane (True) and the other lane (False).
     last_us: dict[bool, int] = field(default_factory=dict)
@@ -44,8 +49,8 @@ class _Side:
 class SimSession:
     """One connection between two processes. The two sides learn of its beginning and its end at different times."""
 
-    def __init__(self, first: SimEndpoint, second: SimEndpoint) -> None:
-        self.sides = (_Side(first), _Side(second))
+    def __init__(self, first: _Side, second: _Side) -> None:
+        self.sides = (first, second)
         self.is_over = False
 
     def side_of(self, process: SimEndpoint) -> _Side:
@@ -66,6 +71,7 @@ class SimNetwork:
         self._sessions: list[SimSession] = []
         self._cuts: dict[Link, int] = {}  # link → the number of active faults on that link
         self.delays: list[tuple[set[int], int]] = []  # machines, and the µs added once to each link of any of them
+        self.throttles: list[Throttle] = []  # changed by `throttle` and `unthrottle`
         self.is_lost: Callable[[bytes, bytes, bytes], bool] | None = None  # (sender, receiver, payload) → is lost
         self.delivered_count = 0
 
@@ -126,6 +132,26 @@ class SimNetwork:
                     for kind, payload in held:
                         self._transmit(session, side, kind, payload)
 
+    def throttle(self, throttle: Throttle) -> None:
+        """Limit the bandwidth of some links, also for the messages that are under way."""
+        self.throttles.append(throttle)
+        self._set_bandwidths()
+
+    def unthrottle(self, throttle: Throttle) -> None:
+        """Undo one `throttle`."""
+        self.throttles.remove(throttle)
+        self._set_bandwidths()
+
+    def mbit_s(self, first: int, second: int) -> float:
+        """The bandwidth between the machines with these indexes: that of their lowest throttle, or infinity."""
+        return min((mbit_s for machines, mbit_s in self.throttles if machines & {first, second}), default=math.inf)
+
+    def _set_bandwidths(self) -> None:
+        for session in self._sessions:
+            mbit_s = self.mbit_s(*(side.process.machine_index for side in session.sides))
+            for side in session.sides:
+                side.pipe.set_bandwidth(mbit_s)
+
     def reset(self) -> None:
         """End every session, so that processes stop waiting for lost messages."""
         for session in list(self._sessions):
@@ -170,7 +196,8 @@ class SimNetwork:
             return
         for process, peer in ((first, second), (second, first)):  # end each side's older session first
             self._forget_old(process, peer.address)
-        session = SimSession(first, second)
+        mbit_s = self.mbit_s(first_index, second_index)
+        session = SimSession(*(_Side(process, Pipe(self._scheduler, mbit_s)) for process in (first, second)))
         self._sessions.append(session)
         for side in session.sides:
             self._processes[side.process].append(session)
@@ -239,10 +266,8 @@ class SimNetwork:
             side = session.other(sender)
             if session.side_of(sender).is_open and to in (None, side.process.address):
                 found = True
-                if self._cuts.get((sender.machine_index, side.process.machine_index)):
-                    self._hold(side, kind, payload)
-                else:
-                    self._transmit(session, side, kind, payload)
+                on_sent = partial(self._transmit, session, side, kind, payload)
+                side.pipe.send(len(payload), on_sent, urgent=kind in URGENT_KINDS)
         return found
 
     def drop(self, process: SimEndpoint, peer: bytes) -> None:
@@ -256,6 +281,10 @@ class SimNetwork:
             side.held.append((kind, payload))
 
     def _transmit(self, session: SimSession, side: _Side, kind: FrameKind, payload: bytes) -> None:
+        """Carry a message that has left its pipe to `side`."""
+        if self._cuts.get((session.other(side.process).process.machine_index, side.process.machine_index)):
+            self._hold(side, kind, payload)
+            return
         random, link_quality = self._random, self.link_quality
         loss = link_quality.loss
         if kind is FrameKind.CONSENSUS:  # the payload is msgpack [[step, …], …], so byte 2 is the step

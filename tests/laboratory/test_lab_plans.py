@@ -30,6 +30,8 @@ KILL = '[[faults]]\nkind = "kill"\nnodes = ["validator-1"]\n'
         ("chaos", '[liars]\nvalidator-1 = "twin"', "only `psephos sim` plays `liars`"),
         ("sim", KILL + KILL + "ms = 5", "fault 2: unknown field 'ms'; expected one of kind, at_s, nodes, for_s"),
         ("sim", KILL.replace("kill", "delay"), "`ms` is missing"),
+        ("sim", KILL.replace("kill", "throttle"), "`mbit_s` is missing"),
+        ("sim", KILL.replace("kill", "throttle") + "mbit_s = 0", "mbit_s is 0; expected a number from 0.01"),
         ("sim", KILL + "at_s = 31", "at_s is 31; expected at most duration_s"),
         ("sim", KILL + "for_s = -1", "for_s is -1"),
         ("sim", KILL.replace("-1", "-5"), "'validator-5'; expected one of validator-1, .*validator-4, gateway$"),

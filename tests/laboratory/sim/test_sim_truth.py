@@ -41,6 +41,7 @@ MEANINGS = {
     **dict.fromkeys(("kill", "power-loss", "blackout"), Meaning("down")),
     **dict.fromkeys(("crash-at-disk-operation", "failing-sync", "restart-storm"), Meaning("down", ("ends",))),
     **dict.fromkeys(("partition", "shatter", "one-way-cut", "delay"), Meaning()),  # see `_claims_of_links`
+    "throttle": Meaning("throttled"),
     "pause": Meaning("paused"),
     "lonely-proposers": Meaning("loses votes"),
     "slow": Meaning("slow"),
@@ -127,6 +128,7 @@ class WitnessedWorld(World):
         rest = (
             dict(network._cuts),
             list(network.delays),
+            list(network.throttles),
             network.is_lost,
             [(one.is_dead, one.is_frozen) for one in self.clients],
         )
@@ -160,6 +162,7 @@ class WitnessedWorld(World):
                 "down": machine.process is None,
                 "paused": machine.process is not None and machine.process.is_paused,
                 "slow": machine.cost_us > 1_000,
+                "throttled": any(machine.index in indexes for indexes, _ in self.network.throttles),
                 "full": machine.storage.is_full,
                 "loses votes": self.network.is_lost is not None,
             }
@@ -280,7 +283,7 @@ def play(plan: Plan) -> RunRecord:
 def plan_of(kind: str, **variant: Any) -> Plan:
     taken = KINDS[kind].fields
     nodes = ("validator-1", "validator-2") if kind in ("one-way-cut", "lose-several-guards") else ("validator-1",)
-    values: dict[str, Any] = {"nodes": nodes, "for_s": 1, "ms": 50, "amount": 3}
+    values: dict[str, Any] = {"nodes": nodes, "for_s": 1, "ms": 50, "amount": 3, "mbit_s": 1}
     fault = Fault(kind, at_s=1, **{name: values[name] for name in values if name in taken} | variant)
     if kind == "quorum-lost":
         return Plan(7, duration_s=6, rate=2, faults=[fault])
@@ -297,7 +300,16 @@ def _cases() -> Iterator[tuple[str, dict[str, Any]]]:
 
 def test_no_kind_and_no_variant_is_left_out() -> None:
     assert MEANINGS.keys() == {*PLAYED, LIE}
-    assert {one.name for one in fields(Fault)} == {"kind", "nodes", "at_s", "for_s", "ms", "amount", *VARIANTS}
+    assert {one.name for one in fields(Fault)} == {
+        "kind",
+        "nodes",
+        "at_s",
+        "for_s",
+        "ms",
+        "amount",
+        "mbit_s",
+        *VARIANTS,
+    }
 
 
 def test_drawn_plans_reach_every_kind_with_and_without_each_variant() -> None:
