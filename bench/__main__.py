@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 import uvloop
 from rich.console import Console
 
-from bench import age, catchup, growth, ranked
+from bench import age, catchup, growth, links, ranked
 from chain.contracts.elections.lifecycle import BALLOTS_MIN
 from chain.errors import CommandError, OperatorError, describe
 from chain.evm.settings import EvmSettings
@@ -33,9 +33,9 @@ class Benchmark(NamedTuple):
 
 
 def build_parser() -> Parser:
-    """The parser of the command line. Each benchmark sets `prepare`, which checks its options."""
+    """The parser of the command line. A benchmark sets `prepare`, which checks its options, or its own `run`."""
     parser = Parser(prog="python -m bench", description="The long benchmarks. `psephos bench` has the others.")
-    parser.set_defaults(evm=False)
+    parser.set_defaults(evm=False, run=run)
     names = parser.add_subparsers(dest="benchmark", required=True, metavar="NAME")
 
     of_age = names.add_parser("age", help="measure a network when it is new, and again when it is old")
@@ -65,6 +65,10 @@ def build_parser() -> Parser:
     )
     of_ranked.set_defaults(prepare=_ranked)
     add_common_options(of_ranked)
+
+    of_links = names.add_parser("links", help="measure time and bytes on slow links, behind toxiproxy")
+    of_links.set_defaults(run=links.run)
+    links.add_options(of_links)
     return parser
 
 
@@ -121,7 +125,8 @@ def run(options: argparse.Namespace) -> int:
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run one benchmark and return its exit code."""
     try:
-        return run(build_parser().parse_args(arguments))
+        options = build_parser().parse_args(arguments)
+        return int(options.run(options))
     except OperatorError as error:
         print(f"bench: {describe(error)}", file=sys.stderr)
         return 1

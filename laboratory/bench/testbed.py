@@ -5,7 +5,7 @@ import contextlib
 import os
 import tempfile
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -110,10 +110,12 @@ async def fresh_network(
     first_port: int | None = None,
     has_gateway: bool = True,
     evm: EvmSettings | None = None,
+    configure: Callable[[NetworkLayout, Path], Awaitable[None]] | None = None,
 ) -> AsyncIterator[Testbed]:
     """Run a new development network during the `with` block.
 
     The network's files go into a temporary directory, which is created inside `folder` and deleted afterwards.
+    `configure` gets the network and its data directory before any process starts.
     """
     first = free_ports() if first_port is None else first_port
     ports = Ports(gateway=first, rpc=first + 1, p2p=first + 8, bootnode=first + 15)
@@ -121,6 +123,8 @@ async def fresh_network(
     with tempfile.TemporaryDirectory(prefix="psephos-bench-", dir=folder, ignore_cleanup_errors=True) as place:
         data_dir = Path(place) / "data"
         network, table = create(data_dir, planned, evm=evm), ProcessTable(data_dir)
+        if configure is not None:
+            await configure(network, data_dir)
         started = network.processes if has_gateway else network.of_kind("bootnode", "validator")
         try:
             for process in started:
