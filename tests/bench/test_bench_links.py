@@ -13,7 +13,8 @@ from bench.toxiproxy import PROGRAM, Link
 
 def test_a_cell_is_bold_if_it_misses_a_goal_that_binds() -> None:
     near, far = (with_goals("batch", Link(10, round_trip_ms), 2) for round_trip_ms in (100, 300))
-    assert (near.goal_s, near.goal_bytes) == (pytest.approx(2 + 4 * 2 * 6.52 + 30), 3 * 4 * 8_150_000 + 10**6)
+    assert near.goal_s == pytest.approx(2 + 4 * 2 * 6.52 + 30)
+    assert near.goal_bytes == 3 * 4 * 8_150_000 + 10**6
     cells = [replace(cell, seconds=101, moved_bytes=49_400_000) for cell in (near, far)]
     cells.append(replace(with_goals("vote", Link(10, 300), 0), seconds=6.8))
     assert table(cells).splitlines()[2:] == [
