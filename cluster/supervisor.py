@@ -22,7 +22,7 @@ from cluster.probe import Health, Prober, can_sign
 from cluster.processes import SUPERVISOR, SUPERVISOR_LOCK, ProcessTable, identify, setting_variables, stop_all
 from gateway.config import load_config
 from gateway.elections.demos import DEMO_ELECTION, SECRET_ELECTION, demo_elections
-from node.warnings import TOO_FEW_SIGN
+from node.monitoring.warnings import TOO_FEW_SIGN
 from serving.authorities import HTTPS
 from serving.interrupts import hangups_are_ignored
 from serving.settings import load_genesis

@@ -13,7 +13,7 @@ from pydantic_settings import SettingsConfigDict
 
 from chain.override import Override, override_document
 from node.consensus.events import Policy
-from node.mempool import MempoolLimits
+from node.mempool.pool import MempoolLimits
 from node.rpc.limits import Limits
 from node.storage.guardfile import check_guard_format
 from node.storage.leveldb import check_database_format

@@ -21,37 +21,16 @@ from chain.rules import NEWEST
 from chain.signing import SigningKey
 from chain.transaction import Transaction
 from light.following.overrides import read_overrides
-from node import memory, payloads
-from node.ballotchecks import BallotChecks
 from node.config import NodeConfig, load_config
 from node.consensus import events as consensus
 from node.consensus.evidence import Evidence
-from node.gossip import Gossip
-from node.inbox import GossipInbox, Inbox, InboxFull
-from node.intake import Recovery
-from node.lognames import NameAccounts
-from node.membership import AdmittedPeers
-from node.metrics import METRICS, SHARE_MISSING, NodeMetrics
-from node.p2p.connection import monotonic_ms
-from node.p2p.events import FrameReceived, PeerEvent, PeerInfo
-from node.p2p.kinds import FrameKind
-from node.p2p.network import PeerNetwork
-from node.recoveries import refuse_lost_chain, refuse_lost_guard
-from node.rpc.pacing import Pace
-from node.rpc.ports import Syncing, Watcher, count_reachable
-from node.rpc.server import Operators, RpcServer
-from node.runtime import Runtime
-from node.storage.filedisk import FileDisk
-from node.storage.guardfile import GuardFile
-from node.storage.ledger import Ledger
-from node.storage.leveldb import LevelDB, watch_database
-from node.storage.pruning import prune
-from node.storage.restoring import finish_restore
-from node.trace import Trace
-from node.trustee.concerns import LACKS
-from node.trustee.role import AbsentTrustee, Trustee
-from node.upgrade import RulesLogger, describe_upgrade
-from node.warnings import (
+from node.mempool.ballot_checks import BallotChecks
+from node.mempool.gossip import Gossip
+from node.mempool.intake import Recovery
+from node.monitoring.log_names import NameAccounts
+from node.monitoring.metrics import METRICS, SHARE_MISSING, NodeMetrics
+from node.monitoring.trace import Trace
+from node.monitoring.warnings import (
     Warnings,
     describe_doubters,
     describe_failed_round,
@@ -60,6 +39,28 @@ from node.warnings import (
     fork_advice,
     list_warnings,
 )
+from node.p2p import payloads
+from node.p2p.connection import monotonic_ms
+from node.p2p.events import FrameReceived, PeerEvent, PeerInfo
+from node.p2p.kinds import FrameKind
+from node.p2p.membership import AdmittedPeers
+from node.p2p.network import PeerNetwork
+from node.rpc.pacing import Pace
+from node.rpc.ports import Syncing, Watcher, count_reachable
+from node.rpc.server import Operators, RpcServer
+from node.runtime.inbox import GossipInbox, Inbox, InboxFull
+from node.runtime.loop import Runtime
+from node.runtime.rules_upgrade import RulesLogger, describe_upgrade
+from node.storage.filedisk import FileDisk
+from node.storage.guardfile import GuardFile
+from node.storage.ledger import Ledger
+from node.storage.leveldb import LevelDB, watch_database
+from node.storage.pruning import prune
+from node.storage.recovery_checks import refuse_lost_chain, refuse_lost_guard
+from node.storage.restoring import finish_restore
+from node.trustee.concerns import LACKS
+from node.trustee.role import AbsentTrustee, Trustee
+from serving import memory
 from serving.connections import fit_connections
 from serving.endpoint import Endpoint, parse_bind
 from serving.fallbacks import check_libraries

@@ -14,11 +14,11 @@ from chain.finality import MessageKind as Step
 from chain.signing import SigningKey
 from laboratory.sim.node import SimProcess, Stage
 from laboratory.sim.override import OLD_PREPARES_LIE, Prepares
-from node import payloads
 from node.consensus.codec import decode_message, encode_message
 from node.consensus.messages import NOTHING_ATTACHED, Attachments, Message, SignedStatement, Unsigned
+from node.p2p import payloads
 from node.p2p.kinds import FrameKind
-from node.ports import Peers
+from node.runtime.interfaces import Peers
 
 REPLAY_US = 60_000
 

@@ -27,20 +27,20 @@ from laboratory.sim.recorder import Recorder
 from laboratory.sim.referee import BrokenInvariant, Referee
 from laboratory.sim.scheduler import Scheduler, Timer
 from laboratory.sim.tasks import Resume, Suspension, Task
-from node import payloads
 from node.consensus import events as consensus
 from node.consensus.codec import decode_message
 from node.consensus.evidence import Evidence
 from node.consensus.guard import GuardCorrupt, GuardState, create_records, replay
 from node.consensus.messages import Message, SignedStatement, authenticate
-from node.gossip import Gossip
-from node.inbox import WOKEN, Inbox, InboxFull
-from node.intake import GarbledTransaction
-from node.mempool import MempoolLimits
+from node.mempool.gossip import Gossip
+from node.mempool.intake import GarbledTransaction
+from node.mempool.pool import MempoolLimits
+from node.p2p import payloads
 from node.p2p.events import FrameReceived, PeerEvent
 from node.p2p.kinds import FrameKind
-from node.ports import Peers
-from node.runtime import Runtime
+from node.runtime.inbox import WOKEN, Inbox, InboxFull
+from node.runtime.interfaces import Peers
+from node.runtime.loop import Runtime
 from node.storage.ledger import Ledger
 
 CLOCK_DRIFT_MAX_S = 15

@@ -11,8 +11,8 @@ from laboratory.sim.foundation import ELECTION
 from laboratory.sim.referee import Referee
 from laboratory.sim.scheduler import Scheduler
 from node.consensus.evidence import Evidence
+from node.monitoring.trace import Trace
 from node.storage.ledger import Ledger
-from node.trace import Trace
 
 WARM_UP_US = 1_500_000  # by then all nodes have started, and are connected
 LATE_HEIGHTS = 16  # a height's trace is taken this many heights later, so that it has the late messages

@@ -25,10 +25,10 @@ from laboratory.sim.override import QuorumLoss
 from laboratory.sim.referee import BrokenInvariant
 from merkle import patricia, trienode
 from merkle.trienode import Node
-from node import signer_cache
 from node.consensus.guard import create_records
 from node.consensus.messages import Message
-from node.ports import Peers
+from node.runtime import signer_cache
+from node.runtime.interfaces import Peers
 
 RECOVERY_US = 60_000_000  # once the faults end, all heads must be equal and advancing within this time
 QUORUM_BACK_US = 8_000_000 + 3_500_000  # deadline for a block after reconnection: the longest timeout plus one round

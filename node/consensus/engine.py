@@ -1,7 +1,7 @@
 """The consensus engine, which does no I/O.
 
 Each step is deterministic: it takes events and the current time, and returns actions for the shell to perform. The
-shell is the surrounding code that does the I/O (`node.runtime`).
+shell is the surrounding code that does the I/O (`node.runtime.loop`).
 """
 
 from dataclasses import replace

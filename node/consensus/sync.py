@@ -159,7 +159,7 @@ class Syncer:
 
         The certificate is verified against the validators of that height. If the block is bad, the peer is dropped,
         all blocks from that peer are discarded, and the result is None. A block with another parent may be evidence of
-        a fork, so its peer stays connected: see `node.peerchains`.
+        a fork, so its peer stays connected: see `node.runtime.fork_detection`.
         """
         height = head.header.number + 1
         held = self._held.get(height)

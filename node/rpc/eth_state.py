@@ -22,7 +22,7 @@ from chain.hexes import data, quantity
 from chain.rules import NEWEST
 from chain.state import State, prove_account
 from chain.transaction import TRANSACTION_GAS, usable_gas
-from node.mempool import insufficient_funds
+from node.mempool.pool import insufficient_funds
 from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import REVERTED, SERVER_ERROR, RpcError, invalid_params, setting
 from node.rpc.methods import JsonType, Param, optional, rpc

@@ -7,10 +7,10 @@ from typing import Protocol
 from chain.errors import InvalidTransaction
 from chain.transaction import Transaction
 from node.consensus.events import EngineStatus
-from node.mempool import Mempool
+from node.mempool.pool import Mempool
+from node.monitoring.trace import Trace
 from node.p2p.events import PeerInfo
 from node.storage.ledger import Ledger
-from node.trace import Trace
 
 
 @dataclass(frozen=True, slots=True)

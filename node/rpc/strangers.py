@@ -7,7 +7,7 @@ consensus would then wait for a long pass of the event loop.
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
-from node.mempool import Mempool
+from node.mempool.pool import Mempool
 from node.rpc.stepping import Started
 from serving.fairness import CLIENT, Budget
 

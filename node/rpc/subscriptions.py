@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from chain.finality import HEIGHT_MAX
 from chain.hexes import data, quantity
 from chain.transaction import Transaction
+from node.monitoring.trace import RECENT_MAX, Trace
 from node.rpc.blocks import Blocks
 from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, RpcError, invalid_params, setting
@@ -22,7 +23,6 @@ from node.rpc.methods import BadValue, JsonType, Param, optional, rpc, short_rep
 from node.rpc.params import BOOLEAN, LATEST, LOG_FILTER, QUANTITY, BlockRef, LogQuery
 from node.rpc.ports import NodePort
 from node.rpc.views import header_view, syncing_view, transaction_view
-from node.trace import RECENT_MAX, Trace
 
 SendResult = Callable[[object], Awaitable[None]]
 Notify = Callable[[str, object], Awaitable[int]]  # takes a subscription's id and one result; returns the bytes sent

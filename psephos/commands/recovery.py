@@ -13,7 +13,7 @@ from chain.errors import CommandError, OperatorError
 from chain.finality import HEIGHT_MAX
 from chain.genesis import RECOVERIES_MAX, RECOVERY_TIMESTAMP_MAX, Genesis, domain_of
 from node.config import CLOCK_DRIFT_MAX_S
-from node.recoveries import MANUAL
+from node.storage.recovery_checks import MANUAL
 from psephos.helpers.output import add_json, result
 from serving.files import write_atomically
 from serving.settings import load_genesis

@@ -11,7 +11,7 @@ from pathlib import Path
 from chain import hexes
 from chain.errors import CommandError
 from node.config import NodeConfig
-from node.recoveries import MANUAL
+from node.storage.recovery_checks import MANUAL
 from node.storage.restoring import beside, finish_restore, unused
 from psephos.helpers.backups import CHAIN, MANIFEST, Manifest, check_network, checksum, proven_head, read_manifest
 from psephos.helpers.options import config_file

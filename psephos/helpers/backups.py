@@ -19,9 +19,9 @@ from chain.override import Override, OverrideError, override_after
 from light.checking.validator_sets import required_sealers
 from light.following.overrides import read_overrides
 from node.config import NodeConfig
-from node.recoveries import find_loss
 from node.storage.ledger import Ledger
 from node.storage.leveldb import DatabaseError, LevelDB
+from node.storage.recovery_checks import find_loss
 from node.storage.store import Store
 from serving.settings import load_genesis
 

@@ -12,7 +12,7 @@ from chain.contracts.proposals import NOBODY, ProposalKind
 from chain.errors import InvalidBlock, InvalidTransaction
 from chain.genesis import GenesisError, build_genesis, genesis_document, parse_genesis
 from chain.signing import SigningKey
-from node.mempool import Mempool, MempoolLimits
+from node.mempool.pool import Mempool, MempoolLimits
 from tests.support.chain import (
     GATEWAY,
     GENESIS,

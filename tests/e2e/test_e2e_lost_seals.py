@@ -16,9 +16,9 @@ from node.consensus.codec import encode_message
 from node.consensus.messages import Message, SignedStatement
 from node.p2p.framing import encode_frame
 from node.p2p.kinds import FrameKind
+from node.p2p.payloads import pack_status
 from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, encode_hello
 from node.p2p.tls import make_credentials
-from node.payloads import pack_status
 from serving.keyfiles import load_key
 from serving.settings import load_genesis
 from tests.support.organiser import in_process

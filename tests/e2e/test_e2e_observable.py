@@ -17,7 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from bootnode.server import METRICS as BOOTNODE
 from connectors.metrics import AFFORDABLE, MIRRORED
 from gateway.metrics import METRICS as GATEWAY
-from node.metrics import METRICS as NODE
+from node.monitoring.metrics import METRICS as NODE
 from tests.support.processes import ENVIRONMENT, Cluster, until
 from tests.support.promql import metrics_in_use
 

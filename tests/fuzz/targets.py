@@ -26,10 +26,10 @@ from light.checking.strictjson import Malformed, loads
 from merkle import rlp
 from merkle.keccak import keccak256
 from merkle.patricia import ordered_root
-from node import payloads
 from node.consensus.codec import decode_message, encode_message
 from node.consensus.guard import GuardCorrupt, create_records, replay
 from node.consensus.messages import Attachments, InvalidMessage, Message, SignedStatement
+from node.p2p import payloads
 from node.p2p.framing import FrameDecoder, MalformedFrame, encode_frame
 from node.p2p.identity import InvalidIdentity, issue_leaf, read_leaf
 from node.p2p.kinds import FrameKind as Frame

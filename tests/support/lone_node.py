@@ -22,13 +22,13 @@ from chain.rules import NEWEST
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from node.consensus.events import EngineStatus
-from node.intake import Intake
-from node.mempool import Mempool, MempoolLimits
+from node.mempool.intake import Intake
+from node.mempool.pool import Mempool, MempoolLimits
+from node.monitoring.trace import Trace
 from node.p2p.events import PeerInfo
 from node.rpc.dev_accounts import MNEMONIC, derive
 from node.rpc.ports import Syncing, Watcher
 from node.storage.ledger import Ledger
-from node.trace import Trace
 from tests.support.elections import document
 
 CHAIN_ID = 7770

@@ -4,7 +4,7 @@ from typing import Any
 
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
-from node.mempool import Mempool, MempoolLimits
+from node.mempool.pool import Mempool, MempoolLimits
 from tests.support.chain import KEYS, POOR, RICH
 
 GAS_MAX = 10**9

@@ -11,7 +11,7 @@ from pathlib import Path
 from bootnode.server import METRICS as BOOTNODE
 from connectors.metrics import AFFORDABLE, MIRRORED
 from gateway.metrics import METRICS as GATEWAY
-from node.metrics import METRICS as NODE
+from node.monitoring.metrics import METRICS as NODE
 from serving.metrics import COMMON, FORK_DETECTED, Metric
 
 PATH = Path(__file__).resolve().parents[2] / "docs" / "MONITORING.md"

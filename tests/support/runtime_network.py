@@ -15,15 +15,15 @@ from chain.override import Override
 from chain.rules import NEWEST
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
-from node import payloads
 from node.consensus.codec import decode_message
 from node.consensus.events import Policy
 from node.consensus.guard import create_records, replay
-from node.inbox import WOKEN, InboxEvent
-from node.mempool import MempoolLimits
+from node.mempool.pool import MempoolLimits
+from node.p2p import payloads
 from node.p2p.events import Connected, Disconnected, FrameReceived, PeerInfo
 from node.p2p.kinds import FrameKind
-from node.runtime import Runtime
+from node.runtime.inbox import WOKEN, InboxEvent
+from node.runtime.loop import Runtime
 from node.storage.ledger import Ledger
 
 POLICY = Policy(block_interval_empty_ms=500, round_timeout_ms=200, dead_proposer_timeout_ms=50)

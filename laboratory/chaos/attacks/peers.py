@@ -11,9 +11,7 @@ from laboratory.chaos.attacks.target import AttackTarget
 from laboratory.chaos.attacks.transactions import from_new_account
 from node.p2p.framing import encode_frame
 from node.p2p.kinds import FrameKind
-from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, encode_hello
-from node.p2p.tls import make_credentials
-from node.payloads import (
+from node.p2p.payloads import (
     BLOCKS_MAX,
     GOSSIP_BATCH,
     HASHES_MAX,
@@ -22,6 +20,8 @@ from node.payloads import (
     pack_status,
     pack_transactions,
 )
+from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, encode_hello
+from node.p2p.tls import make_credentials
 
 AHEAD = 1_000_000  # the height that the observer claims to have
 

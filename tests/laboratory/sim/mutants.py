@@ -25,7 +25,7 @@ GUARD = "node.consensus.guard"
 INDEX = "node.storage.recordindex:RecordIndex"
 JUSTIFICATION = "node.consensus.justification"
 ROLL = "chain.contracts.elections.roll"
-RUNTIME = "node.runtime:Runtime"
+RUNTIME = "node.runtime.loop:Runtime"
 _COMMIT = "await self._disk.commit(run.prepare_writes())"
 _ANY_ROUND_CHANGE = Change(
     f"{GUARD}:_carries", "if prepared is None:", "if True:\n        return True\n    if prepared is None:"
@@ -131,13 +131,13 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         ),
     ),
     "work is forgotten after a block": (
-        Change("node.mempool:Mempool.has_work", "return any(", "return False and any("),
+        Change("node.mempool.pool:Mempool.has_work", "return any(", "return False and any("),
     ),
     "a nullifier may be used twice": (Change(f"{BOX}.put", "stored = new.get(key) or record(key)", "stored = None"),),
     "a nonce may be used twice": (
         Change("chain.processing:run_transaction", "if transaction.nonce != nonce:", "if transaction.nonce > nonce:"),
-        Change("node.mempool:Mempool._advance", "if sender is None or nonce <= sender.nonce:", "if True:"),
-        Change("node.mempool:_take_turns", "if next_nonce(address) == sender.nonce", "if True"),
+        Change("node.mempool.pool:Mempool._advance", "if sender is None or nonce <= sender.nonce:", "if True:"),
+        Change("node.mempool.pool:_take_turns", "if next_nonce(address) == sender.nonce", "if True"),
     ),
     "the index is not told of new ballots": (
         Change("node.storage.ledger:Ledger.advance", "self._index.add(block.number)", "pass"),
@@ -279,7 +279,7 @@ ROLLBACK: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a ru
     ),
     "a fork is not named": (Change(f"{RUNTIME}._receive_blocks", "self._on_fork(parting.fork)", "pass"),),
     "a fork is named with a block that nobody sealed": (
-        Change("node.peerchains:PeerChains._prove", "theirs.hash,", "theirs.state_root,"),
+        Change("node.runtime.fork_detection:PeerChains._prove", "theirs.hash,", "theirs.state_root,"),
     ),
 }
 MUTANTS |= SECRET | MEETING | ROLLBACK

@@ -36,7 +36,10 @@ def test_mutation_reaches_every_module_that_imported_the_function() -> None:
 
 def _quorum_after_change() -> list[int]:
     change = Change("chain.finality:quorum", "return -(-2 * count // 3)", "return 99")
-    known = [importlib.import_module(name) for name in ("chain.finality", "node.storage.ledger", "node.upgrade")]
+    known = [
+        importlib.import_module(name)
+        for name in ("chain.finality", "node.storage.ledger", "node.runtime.rules_upgrade")
+    ]
     change.apply()
     return [module.quorum(4) for module in known]
 

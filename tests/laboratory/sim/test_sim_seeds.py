@@ -72,7 +72,7 @@ def _check_seed(seed: int) -> None:
 
 
 def test_a_failure_is_shrunk_to_the_faults_that_it_needs(monkeypatch: pytest.MonkeyPatch) -> None:
-    from node.runtime import Runtime
+    from node.runtime.loop import Runtime
 
     plan = next(plan for plan in map(draw_plan, range(100)) if len(plan.faults) >= 8 and plan.validators >= 3)
     monkeypatch.setattr(Runtime, "_status", lambda self: _false_status(self))
@@ -85,6 +85,6 @@ def test_a_failure_is_shrunk_to_the_faults_that_it_needs(monkeypatch: pytest.Mon
 
 
 def _false_status(runtime: object) -> bytes:
-    from node import payloads
+    from node.p2p import payloads
 
     return payloads.pack_status(1_000_000, bytes(32))

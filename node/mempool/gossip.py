@@ -1,0 +1,161 @@
+"""Plans the gossip of transactions: when to announce them to peers, and which ones to request."""
+
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterable
+from typing import Protocol
+
+from chain.transaction import Transaction
+from node.p2p import payloads
+from node.p2p.kinds import FrameKind
+
+# New transactions are batched for this long before they are sent.
+# Shortening this delay to 5 ms would cost 4 µs more CPU per transaction.
+GOSSIP_AFTER_S = 0.02
+# Delay before a gateway's transactions are announced. By then, most have reached every validator, and many are final.
+ANNOUNCE_AFTER_S = 0.05
+# Maximum number of hashes in one announcement of gateway transactions. Only a busy gateway has more to announce.
+# Announcing its oldest transactions is enough for a peer to keep making blocks. Its newest transactions are usually on
+# their way to that peer already.
+ANNOUNCE_MAX = 32
+OFFER_EVERY_MS = 500
+# Maximum number of hashes in one offer. With 20 nodes and full mempools, each node receives 1.3 MB of offers a second.
+OFFER_MAX = 1_024
+_LEVELS = 8  # backoff steps: the interval between a transaction's offers doubles from 0.5 s up to 64 s
+ASK_AGAIN_MS = 1_000  # the delay before a transaction is requested again; it doubles each time, up to 64 s
+ASKED_MAX = 65_536  # how many requested hashes the node remembers
+
+
+class MempoolView(Protocol):
+    """The part of the mempool that gossip uses."""
+
+    def __contains__(self, transaction_hash: object) -> bool: ...
+
+    def should_announce(self, transaction_hash: bytes) -> bool:
+        """Whether this transaction is in the mempool and should be announced to peers."""
+
+
+class Gossip:
+    """Queues new transactions until they are forwarded or announced to peers.
+
+    A client's transaction is forwarded after GOSSIP_AFTER_S. A gateway's transaction is not forwarded, because the
+    gateway sends it to every validator itself. If it is still pending after ANNOUNCE_AFTER_S, only its hash is
+    announced. This saves each validator from receiving the same bytes from all the others.
+
+    All gateways share one queue of announcements, and each announcement has at most ANNOUNCE_MAX hashes. So one
+    gateway's backlog can delay another gateway's announcements. `Offers` still announces those after half a second.
+
+    Args:
+        is_gateway: says whether an address belongs to a gateway.
+        broadcast: sends a message to all peers.
+        call_later: calls a function after a delay in seconds.
+    """
+
+    def __init__(
+        self,
+        mempool: MempoolView,
+        is_gateway: Callable[[bytes], bool],
+        broadcast: Callable[[FrameKind, bytes], object],
+        call_later: Callable[[float, Callable[[], None]], object],
+    ) -> None:
+        self._mempool, self._is_gateway = mempool, is_gateway
+        self._broadcast, self._call_later = broadcast, call_later
+        # Each of these queues has a running timer whenever it is not empty.
+        self._to_send: list[Transaction] = []
+        self._to_announce: deque[bytes] = deque()
+
+    def put(self, transactions: Iterable[Transaction]) -> None:
+        """Queue transactions that a client or a gateway has submitted to this node."""
+        for transaction in transactions:
+            if self._is_gateway(transaction.sender):
+                if not self._to_announce:
+                    self._call_later(ANNOUNCE_AFTER_S, self._announce)
+                self._to_announce.append(transaction.hash)
+            else:
+                if not self._to_send:
+                    self._call_later(GOSSIP_AFTER_S, self._send)
+                self._to_send.append(transaction)
+
+    def _send(self) -> None:
+        pending = [each for each in self._to_send if self._mempool.should_announce(each.hash)]
+        self._to_send = []
+        for kind, payload in payloads.pack_gossip(pending):
+            self._broadcast(kind, payload)
+
+    def _announce(self) -> None:
+        hashes: list[bytes] = []
+        while self._to_announce and len(hashes) < ANNOUNCE_MAX:
+            if self._mempool.should_announce(digest := self._to_announce.popleft()):
+                hashes.append(digest)
+        if self._to_announce:
+            self._call_later(ANNOUNCE_AFTER_S, self._announce)
+        for kind, payload in payloads.announcement(hashes):
+            self._broadcast(kind, payload)
+
+
+class Offers:
+    """Periodically announces the hashes of all pending transactions to peers.
+
+    A transaction's first broadcast may be lost, or may reach the validators only through other peers. Repeated
+    announcements ("offers") carry it over any number of hops. Most transactions are final before their first offer. The
+    others are offered at growing intervals.
+    """
+
+    def __init__(self, mempool: MempoolView) -> None:
+        self._mempool = mempool
+        self._levels: list[list[bytes]] = [[] for _ in range(_LEVELS)]  # hashes, by how often they were offered
+        self._ticks = 0
+        self._due_ms = 0
+
+    def put(self, transactions: Iterable[Transaction], *, now_ms: int) -> None:
+        """Schedule offers for transactions that have entered the mempool. `now_ms` is a monotonic time."""
+        if self.deadline_ms() is None:
+            self._due_ms = now_ms + OFFER_EVERY_MS
+        self._levels[0] += [transaction.hash for transaction in transactions]
+
+    def restart(self) -> None:
+        """Offer all transactions as if they were new, since a new peer may lack them."""
+        self._levels = [[digest for level in self._levels for digest in level], *([] for _ in range(_LEVELS - 1))]
+
+    def deadline_ms(self) -> int | None:
+        """When `tick` is due."""
+        return self._due_ms if any(self._levels) else None
+
+    def tick(self, *, now_ms: int) -> payloads.Messages:
+        """Return the offers that are due now. The caller sends each message to all peers."""
+        if now_ms < self._due_ms:
+            return iter(())
+        self._due_ms = now_ms + OFFER_EVERY_MS
+        self._ticks += 1
+        offered: list[bytes] = []
+        for level in reversed(range(_LEVELS)):
+            if self._ticks % (1 << level):
+                continue
+            hashes, self._levels[level] = self._levels[level], []
+            for digest in hashes:
+                if len(offered) < OFFER_MAX and self._mempool.should_announce(digest):
+                    offered.append(digest)
+                    self._levels[min(level + 1, _LEVELS - 1)].append(digest)
+                elif digest in self._mempool:  # retry later: OFFER_MAX is reached, or an earlier nonce is missing
+                    self._levels[0].append(digest)
+        return payloads.announcement(offered)
+
+
+class TransactionFetches:
+    """Limits repeated requests for a transaction. Many peers may offer it, even after this node has refused it."""
+
+    def __init__(self) -> None:
+        # Maps a transaction's hash to the number of requests so far and the earliest time for a retry.
+        self._asked: OrderedDict[bytes, tuple[int, int]] = OrderedDict()
+
+    def choose(self, hashes: Iterable[bytes], *, now_ms: int) -> list[bytes]:
+        """Select the `hashes` to request now. Hashes that were requested recently are skipped."""
+        chosen = []
+        for digest in hashes:
+            times, again_ms = self._asked.get(digest, (0, now_ms))
+            if now_ms >= again_ms:
+                self._asked[digest] = min(times + 1, 6), now_ms + (ASK_AGAIN_MS << times)
+                self._asked.move_to_end(digest)
+                chosen.append(digest)
+        while len(self._asked) > ASKED_MAX:
+            self._asked.popitem(last=False)
+        return chosen

@@ -1,0 +1,130 @@
+"""Tracks problems that a node's operator should know about. Each is logged when it begins and when it ends.
+
+GET /ready shows the current problems.
+"""
+
+import logging
+from collections.abc import Sequence
+from pathlib import Path
+
+from chain.finality import quorum
+from node.consensus.events import EngineStatus
+from node.storage.recovery_checks import MANUAL
+from serving.shell import shell_word
+
+log = logging.getLogger(__name__)
+
+TOO_FEW_SIGN = "too few validators can sign"
+
+
+def list_warnings(clock_error_s: int, own: bytes, twins: Sequence[bytes], head_ahead_s: int = 0) -> dict[str, str]:
+    """Describe the current warnings. Returns a dictionary from each warning's subject to its message.
+
+    Args:
+        clock_error_s: seconds by which this machine's clock is ahead of most validators' (negative: behind).
+        own: this node's address.
+        twins: the addresses of keys that are in use by two processes at once.
+        head_ahead_s: seconds by which the head's timestamp is in the future; 0 if that is within the tolerance. This
+            shows a slow clock even if no majority of validators is in reach.
+    """
+    warnings = {}
+    if clock_error_s:
+        side = "ahead of" if clock_error_s > 0 else "behind"
+        warnings["clock"] = (
+            f"this machine's clock is about {abs(clock_error_s)} s {side} those of most validators: correct it"
+        )
+    elif head_ahead_s:
+        warnings["clock"] = (
+            f"this machine's clock is about {head_ahead_s} s behind the newest block's timestamp: "
+            "correct it, unless it is the other validators' clocks that are or were ahead"
+        )
+    for address in twins:
+        whose = "this node's key" if address == own else f"the key of 0x{address.hex()}"
+        warnings[f"key 0x{address.hex()}"] = f"two processes use {whose}, which can fork the chain: stop one of them"
+    return warnings
+
+
+def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
+    """Explain that sign guards keep the chain from advancing (`status.blocking`), and what to do about it.
+
+    `own` is this node's address, and `folder` its folder.
+    """
+    count = len(status.validators)
+    names = ", ".join("this validator" if each == own else f"0x{each.hex()}" for each in status.blocking)
+    problem = f"{TOO_FEW_SIGN} (a quorum is {quorum(count)} of {count}): sign guards hold back {names}"
+    absent = ", ".join(f"0x{each.hex()}" for each in status.validators if each != own and each not in status.heads)
+    if status.guard_height > status.height:
+        advice = (
+            f"This validator has signed at height {status.guard_height}, but no peer has a block above "
+            f"{status.height - 1}. If a copy of chain/ has the later blocks, restore that one"
+        )
+    elif status.is_resuming and status.guard_floor >= status.height:
+        advice = f"This validator was resumed above height {status.guard_floor}, but no peer has that block"
+    elif status.is_resuming and absent:
+        advice = (
+            f"This validator was resumed, and waits for {absent}, which may have newer blocks. If that is gone for "
+            f"good, stop this validator, and run `psephos guard resume {shell_word(folder)} "
+            f"--above {status.height - 1} --yes`"
+        )
+    else:
+        advice = (
+            f"{f'Start {absent}. If that does not help, stop' if absent else 'Stop'} all validators, run "
+            f"`psephos guard resume {shell_word(folder if own in status.blocking else 'FOLDER')} --yes` on each one "
+            "that lost its guard, and start them all again"
+        )
+    return (
+        f"{problem}. {advice} (docs/RECOVERY.md, Restoring a whole network). If no copy has the newest blocks, as "
+        f"after restoring an older backup everywhere, see {MANUAL}"
+    )
+
+
+def describe_doubters(peers: Sequence[bytes]) -> str:
+    """Name the peers that show a statement of this validator which its sign guard lacks, and are not believed."""
+    names = ", ".join(f"0x{each.hex()}" for each in peers)
+    return (
+        f"a statement that this validator signed, and that its sign guard lacks, was sent back by {names}. It may stem "
+        "from the blocks that a recovery has lost, so this validator goes on signing. If its guard was restored from a "
+        "copy, stop it and delete the guard. Otherwise, examine those peers"
+    )
+
+
+def fork_advice(folder: Path) -> str:
+    """Say what to do about a fork that the node in `folder` has seen."""
+    return (
+        f"This node keeps its chain. Stop it, and acknowledge the fork with "
+        f"`psephos rewind {shell_word(folder)} --yes`. If a quorum has the other block, first save this chain with "
+        f"`psephos export --data-dir {shell_word(folder)} --out lost.jsonl`, and then move chain/ and the guard away"
+    )
+
+
+def describe_side(apart_count: int, count: int) -> str:
+    """Say where a node stands in a fork, if `apart_count` of the `count` validators tell of another chain."""
+    side = ", so this node is on the losing side" if count - apart_count < quorum(count) else ""
+    return f"{apart_count} of {count} validators are connected with another chain{side}"
+
+
+def describe_failed_round(step: str, round_: int, proposer: bytes) -> str:
+    """Explain why round `round_` produced no block. `step` is the last step that the round reached."""
+    who = f"0x{proposer.hex()}"
+    if step == "waiting":
+        return f"{who} proposed no block in round {round_}"
+    if step == "proposed":
+        return f"the block that {who} proposed in round {round_} did not get a quorum of PREPAREs"
+    return f"the block that {who} proposed in round {round_} did not get a quorum of COMMITs"
+
+
+class Warnings:
+    """The current warnings."""
+
+    def __init__(self) -> None:
+        self._sentences: dict[str, str] = {}
+
+    def update(self, sentences: dict[str, str]) -> None:
+        """Replace the current warnings, and log each one that begins or ends."""
+        for about, sentence in sentences.items():
+            if about not in self._sentences:
+                log.warning("%s", sentence)
+        for about in self._sentences:
+            if about not in sentences:
+                log.info("no longer a concern: %s", about)
+        self._sentences = sentences

@@ -1,0 +1,121 @@
+"""Executes other validators' blocks beside the runtime's loop, so that timers and messages need not wait for them."""
+
+import asyncio
+import logging
+from collections.abc import Callable, Coroutine
+
+from chain.block import Block
+from chain.errors import PeerError
+from chain.outcome import Executed
+from node.consensus.events import Validated
+from node.mempool.intake import CheckBallots, RecoverSenders
+from node.runtime.block_building import CodeThrottle
+from node.storage.ledger import Ledger, Run
+
+log = logging.getLogger(__name__)
+
+SLICE_MS = 20  # execution yields to the event loop this often, between transactions; most blocks need less time
+
+Cancel = Callable[[], object]
+Spawn = Callable[[Coroutine[object, None, None]], Cancel]
+"""Starts a coroutine that raises nothing, and returns a function that cancels it."""
+
+
+def spawn_task(work: Coroutine[object, None, None]) -> Cancel:
+    """A `Spawn` for asyncio. The task lives as long as the caller keeps the result."""
+    return asyncio.create_task(work).cancel
+
+
+class BlockChecks:
+    """The checks of the blocks that are proposed for the next height.
+
+    An abandoned check loses only its execution. Recovered senders and checked proofs stay with their transactions, so
+    a later block with the same transactions takes less time.
+
+    Args:
+        now_ms: monotonic milliseconds.
+        wake: called when `take_verdicts` has something new.
+    """
+
+    def __init__(
+        self,
+        ledger: Ledger,
+        throttle: CodeThrottle,
+        *,
+        now_ms: Callable[[], int],
+        recover_senders: RecoverSenders,
+        check_ballots: CheckBallots,
+        spawn: Spawn,
+        wake: Callable[[], None],
+    ) -> None:
+        self._ledger, self._throttle, self._now_ms = ledger, throttle, now_ms
+        self._recover_senders, self._check_ballots = recover_senders, check_ballots
+        self._spawn, self._wake = spawn, wake
+        self._running: dict[bytes, Cancel] = {}  # by the block's hash
+        self._verdicts: list[Validated] = []
+        self._failure: Exception | None = None
+
+    def begin(self, block: Block) -> None:
+        """Begin to check a block whose parent is the head."""
+        self.abandon(block.hash)
+        self._running[block.hash] = self._spawn(self._judge(block))
+
+    def abandon(self, block_hash: bytes) -> None:
+        """Stop the check of this block, if there is one."""
+        if (cancel := self._running.pop(block_hash, None)) is not None:
+            cancel()
+
+    def abandon_all(self) -> None:
+        """Stop every check. Call this before the database changes, because the checks read from it."""
+        for block_hash in list(self._running):
+            self.abandon(block_hash)
+
+    def take_verdicts(self) -> list[Validated]:
+        """The verdicts since the last call. Raises the error of a check that failed through no fault of its block."""
+        if self._failure is not None:
+            raise self._failure
+        verdicts, self._verdicts = self._verdicts, []
+        for verdict in verdicts:
+            self._running.pop(verdict.block_hash, None)
+        return verdicts
+
+    async def _judge(self, block: Block) -> None:
+        try:
+            await self.execute(block)
+        except PeerError as error:
+            self._verdicts.append(refuse(block, str(error)))
+        except Exception as error:  # a bad disk or a bug: the runtime's loop raises it, which ends the process
+            self._failure = error
+        else:
+            self._verdicts.append(Validated(block.hash, valid=True))
+        self._wake()
+
+    async def execute(self, block: Block, run: Run | None = None) -> Executed:
+        """Execute the block after the head, or after `run`, unless its result is known. Raises PeerError if invalid."""
+        if (executed := self._ledger.executed(block.hash)) is not None:
+            return executed
+        await self._recover_senders(block.transactions)
+        steps = (run or self._ledger).execute_in_steps(block)
+        spent_ms, yield_at_ms = 0, SLICE_MS
+        while True:
+            began_ms = self._now_ms()
+            try:
+                ballots = next(steps)
+            except StopIteration as end:
+                result: Executed = end.value
+                break
+            finally:
+                spent_ms += self._now_ms() - began_ms
+            if ballots is not None:
+                await self._check_ballots(ballots, None)
+            elif spent_ms >= yield_at_ms:
+                yield_at_ms = spent_ms + SLICE_MS
+                await asyncio.sleep(0)
+        self._throttle.note_executed(block.transactions, self._ledger.state(), spent_ms)
+        return result
+
+
+def refuse(block: Block, reason: str) -> Validated:
+    """Log why a proposed block is not valid, and return that verdict."""
+    log.warning("proposed block %d 0x%s is not valid: %s", block.number, block.hash.hex(), reason)
+    return Validated(block.hash, valid=False)

@@ -1,0 +1,39 @@
+"""Large transactions from unknown accounts: blocks stay small, and each transaction gets its turn."""
+
+from node.mempool.pool import LARGE_BYTES, LARGE_BYTES_SHARE
+from tests.support.chain import GATEWAY, RICH
+from tests.support.mempools import GAS_MAX, NEWCOMER, Accounts, make, pool, select, strangers
+
+
+def test_large_non_member_transactions_are_rationed_but_all_get_selected() -> None:
+    accounts, mempool = Accounts(), pool()
+    mempool.set_members({GATEWAY.address})
+    size = 4 * LARGE_BYTES_SHARE
+    flood = [make(key, data=bytes(size), gas_limit=GAS_MAX // 4) for key in strangers(5, accounts)]
+    small = [make(key) for key in (RICH, NEWCOMER)]
+    for transaction in (*flood, *small):
+        mempool.add(transaction, state=accounts)
+    sizes = []
+    for nonce in range(21):
+        vote = make(GATEWAY, nonce, data=bytes(2 * LARGE_BYTES), gas_limit=GAS_MAX // 4)
+        mempool.add(vote, state=accounts)
+        chosen = select(mempool, accounts)
+        assert chosen[0] == vote
+        assert nonce or set(chosen) >= set(small)
+        sizes.append(sum(len(transaction.raw) for transaction in set(chosen).intersection(flood)))
+        accounts.nonces |= {transaction.sender: transaction.nonce + 1 for transaction in chosen}
+        mempool.remove_finalised(chosen, accounts.nonce)
+    assert len(mempool) == 0
+    assert max(sizes) < size + LARGE_BYTES
+    assert all(sum(sizes[end - 4 : end]) < size + LARGE_BYTES for end in range(4, len(sizes)))
+
+
+def test_a_block_is_never_empty_because_all_that_waits_is_large() -> None:
+    accounts, mempool = Accounts(), pool()
+    flood = [make(key, data=bytes(1 << 19), gas_limit=GAS_MAX // 4) for key in strangers(3, accounts)]
+    for transaction in flood:
+        mempool.add(transaction, state=accounts)
+    for transaction in flood:
+        assert select(mempool, accounts) == [transaction]
+        accounts.nonces[transaction.sender] = 1
+        mempool.remove_finalised([transaction], accounts.nonce)
