@@ -22,7 +22,7 @@ from chain.transaction import Transaction, sign_transaction
 from cluster.creation import KEY_FILES
 from laboratory.bench.testbed import Testbed
 from light.checking.records import cast_batch
-from node.rpc.dev_accounts import MNEMONIC, derive
+from node.rpc.methods.common.dev_accounts import MNEMONIC, derive
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
 from serving.keyfiles import load_key, random_scalar

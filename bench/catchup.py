@@ -16,7 +16,7 @@ from laboratory.bench.follower import FinalityWatcher, log_reader
 from laboratory.bench.run import make_final
 from laboratory.bench.testbed import Testbed
 from laboratory.bench.wire import RpcCaller, RpcFailed
-from node.rpc.dev_accounts import COUNT as SENDERS
+from node.rpc.methods.common.dev_accounts import COUNT as SENDERS
 
 COUNTS = {"ballots": 200_000, "transactions": 60_000}
 CHUNK = 50_000

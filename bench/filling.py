@@ -22,7 +22,7 @@ from laboratory.bench.run import make_final
 from laboratory.bench.testbed import Testbed
 from laboratory.bench.votes import OPTIONS
 from laboratory.bench.wire import HttpTarget, RpcCaller
-from node.rpc.dev_accounts import MNEMONIC, derive
+from node.rpc.methods.common.dev_accounts import MNEMONIC, derive
 
 REGISTRARS = 12
 BALLOTS_A_TRANSACTION = 500

@@ -28,8 +28,8 @@ from laboratory.bench import testbed, transactions
 from laboratory.bench.run import SendingPace, measure
 from laboratory.bench.testbed import Testbed
 from laboratory.bench.wire import RpcFailed
-from node.rpc.dev_accounts import COUNT as ACCOUNTS
-from node.rpc.dev_accounts import MNEMONIC
+from node.rpc.methods.common.dev_accounts import COUNT as ACCOUNTS
+from node.rpc.methods.common.dev_accounts import MNEMONIC
 from psephos.helpers.output import add_json, result
 from serving.interrupts import run_interruptibly
 

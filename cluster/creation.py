@@ -20,7 +20,7 @@ from cluster.configs import render, render_client, secrets_folder
 from cluster.network import CONFIG_FILES, FILE, NetworkLayout, Process, ProcessKind, dump
 from gateway import config as gateway_config
 from node import config as node_config
-from node.rpc.dev_accounts import COUNT, MNEMONIC, derive
+from node.rpc.methods.common.dev_accounts import COUNT, MNEMONIC, derive
 from node.storage.guardfile import create as create_guard
 from node.storage.leveldb import DatabaseError
 from serving.files import SHARED, delete, make_folder, rename, write_atomically

@@ -13,7 +13,7 @@ from chain.domain import Domain
 from chain.genesis import Genesis
 from cluster.lan import address, qr_text
 from cluster.network import NetworkLayout, Process
-from node.rpc.dev_accounts import MNEMONIC, dev_accounts
+from node.rpc.methods.common.dev_accounts import MNEMONIC, dev_accounts
 from portal.sources import checker
 
 ACCOUNTS_SHOWN = 3

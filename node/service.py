@@ -27,6 +27,7 @@ from node.consensus.evidence import Evidence
 from node.mempool.ballot_checks import BallotChecks
 from node.mempool.gossip import Gossip
 from node.mempool.intake import Recovery
+from node.monitoring.interfaces import Syncing, Watcher, count_reachable
 from node.monitoring.log_names import NameAccounts
 from node.monitoring.metrics import METRICS, SHARE_MISSING, NodeMetrics
 from node.monitoring.trace import Trace
@@ -45,8 +46,6 @@ from node.p2p.events import FrameReceived, PeerEvent, PeerInfo
 from node.p2p.kinds import FrameKind
 from node.p2p.membership import AdmittedPeers
 from node.p2p.network import PeerNetwork
-from node.rpc.pacing import Pace
-from node.rpc.ports import Syncing, Watcher, count_reachable
 from node.rpc.server import Operators, RpcServer
 from node.runtime.inbox import GossipInbox, Inbox, InboxFull
 from node.runtime.loop import Runtime
@@ -69,6 +68,7 @@ from serving.interpreter import collect_garbage_on_growth, tune_interpreter
 from serving.keyfiles import load_key, read_or_make_secret
 from serving.logs import Format, configure, fields
 from serving.metrics import FORK_DETECTED, MetricsServer, Page
+from serving.pacing import Pace
 from serving.settings import load_genesis, make_folders, with_sources
 from serving.stopping import StopSignal
 from serving.tasks import BackgroundTasks, call_later, supervise
@@ -120,7 +120,7 @@ def _open_guard(path: Path, domain: Domain, address: bytes) -> GuardFile:
 
 
 class Service:
-    """Creates and connects the node's components. Implements `node.rpc.ports.NodePort` for the JSON-RPC server."""
+    """Creates and connects the node's components. Implements `node.monitoring.interfaces.NodePort` for the JSON-RPC server."""
 
     client_version = f"psephos/{VERSION}/python{sys.version_info.major}.{sys.version_info.minor}"
     _position = (0, 0, "")

@@ -18,8 +18,8 @@ from laboratory.bench.testbed import Testbed
 from laboratory.bench.wire import HttpTarget, RpcCaller, RpcFailed
 from light.following.rpc_client import rpc_call
 from merkle.keccak import keccak256
-from node.rpc.dev_accounts import COUNT as SENDERS
-from node.rpc.dev_accounts import MNEMONIC, derive
+from node.rpc.methods.common.dev_accounts import COUNT as SENDERS
+from node.rpc.methods.common.dev_accounts import MNEMONIC, derive
 
 SINKS = tuple(keccak256(b"psephos benchmark %d" % number)[12:] for number in range(16))
 BATCH = 50  # the default number of transfers in a batch

@@ -11,9 +11,9 @@ from chain.errors import InvalidTransaction, NotAdmitted, PeerError
 from chain.state import State
 from chain.transaction import Transaction, decode_transaction, usable_gas
 from node.mempool.pool import Mempool
-from node.rpc.pacing import SMALL_BATCH_MAX, Pace, Turn, Turns
 from node.storage.ledger import Ledger
 from serving.fairness import Budget, FairQueue
+from serving.pacing import SMALL_BATCH_MAX, Pace, Turn, Turns
 from serving.tasks import call_later
 
 SMALL_SLICE_S = 0.0001  # time budget for small batches per event loop pass; kept low so consensus is not delayed

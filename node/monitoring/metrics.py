@@ -10,8 +10,8 @@ from chain.contracts.elections.records import Outcome, read_cast_event
 from chain.finality import Certificate
 from chain.outcome import Executed
 from chain.receipt import EMPTY_BLOOM, TransactionReceipt
-from node.rpc.poa import count_anchors
-from node.rpc.ports import NodePort, count_reachable
+from node.monitoring.interfaces import NodePort, count_reachable
+from node.rpc.methods.poa import count_anchors
 from node.storage.leveldb import LevelDB
 from node.storage.store import KEY_CLASSES
 from serving.histogram import Calls, Histogram, Histograms

@@ -4,23 +4,23 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from node.rpc.blocks import Blocks
-from node.rpc.dev_accounts import DevAccounts
-from node.rpc.eth_blocks import BlockMethods, RawMethods
-from node.rpc.eth_state import StateMethods
-from node.rpc.filters import LogMethods
+from node.monitoring.interfaces import NodePort
+from node.rpc.definitions import JsonType, Method, Param, methods_of, registry, rpc
 from node.rpc.jsonrpc import METHOD_NOT_FOUND, RpcError
 from node.rpc.limits import Limits
-from node.rpc.methods import JsonType, Method, Param, methods_of, registry, rpc
-from node.rpc.node_methods import AdminMethods, MempoolMethods, NodeMethods
-from node.rpc.poa import PoaMethods
-from node.rpc.poa_history import HistoryMethods
-from node.rpc.poa_logs import ProofMethods
-from node.rpc.ports import NodePort
-from node.rpc.results import STRING, map_of
-from node.rpc.signing import SigningMethods, TransactionMethods
-from node.rpc.subscriptions import Subscriptions
-from node.rpc.traces import TraceMethods
+from node.rpc.methods.admin_net_txpool_web3 import AdminMethods, MempoolMethods, NodeMethods
+from node.rpc.methods.common.blocks import Blocks
+from node.rpc.methods.common.dev_accounts import DevAccounts
+from node.rpc.methods.common.results import STRING, map_of
+from node.rpc.methods.debug import TraceMethods
+from node.rpc.methods.eth_blocks import BlockMethods, RawMethods
+from node.rpc.methods.eth_logs import LogMethods
+from node.rpc.methods.eth_signing import SigningMethods, TransactionMethods
+from node.rpc.methods.eth_state import StateMethods
+from node.rpc.methods.eth_subscribe import Subscriptions
+from node.rpc.methods.poa import PoaMethods
+from node.rpc.methods.poa_history import HistoryMethods
+from node.rpc.methods.poa_logs import ProofMethods
 
 OPERATORS_GROUPS = ("admin", "debug", "txpool")  # methods with these prefixes are only for operators
 SIGNERS_GROUP = "personal"

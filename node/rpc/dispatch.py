@@ -9,16 +9,16 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from chain.errors import InvalidTransaction, NotAdmitted
 from chain.hexes import parse_data
 from node.rpc import jsonrpc
+from node.rpc.anonymous_budget import Strangers
+from node.rpc.definitions import Method
 from node.rpc.jsonrpc import Invalid, Request, RpcError, setting
 from node.rpc.limits import Limits
-from node.rpc.methods import Method
-from node.rpc.pacing import READ_SLICE_S, Turns
 from node.rpc.stepping import run_until
-from node.rpc.strangers import Strangers
 from serving.documents import count_values, too_many_values
 from serving.fairness import ANSWER_STARTED, Allowance
 from serving.histogram import Calls
 from serving.logs import REQUEST_ID
+from serving.pacing import READ_SLICE_S, Turns
 
 logger = logging.getLogger(__name__)
 

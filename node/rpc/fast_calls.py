@@ -14,13 +14,13 @@ from multidict import istr
 
 from node.rpc.dispatch import Dispatcher
 from node.rpc.jsonrpc import Request
-from node.rpc.pacing import SMALL_BATCH_MAX
 from serving.connections import ConnectionGuard
 from serving.cors import Cors
 from serving.fairness import CLIENT
 from serving.fast_requests import FastHandler, PendingRequest
 from serving.hosts import Hosts
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
+from serving.pacing import SMALL_BATCH_MAX
 
 # Calls above this size are not grouped, because checking a large call could delay the other calls in its group.
 GROUPED_BYTES_MAX = 2_048

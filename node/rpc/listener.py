@@ -8,16 +8,16 @@ import orjson
 from aiohttp import WSCloseCode, hdrs, web
 from aiohttp.typedefs import Handler
 
+from node.monitoring.interfaces import NodePort
 from node.rpc import jsonrpc
+from node.rpc.anonymous_budget import Strangers
 from node.rpc.api import Api
+from node.rpc.definitions import methods_of
 from node.rpc.dispatch import DENSE_MESSAGES_MAX, Dispatcher
 from node.rpc.fast_calls import CallGroups, FastCallHandler
 from node.rpc.jsonrpc import RpcError, setting
 from node.rpc.limits import Limits
-from node.rpc.methods import methods_of
-from node.rpc.ports import NodePort
 from node.rpc.statuspage import HEADERS, status_page
-from node.rpc.strangers import Strangers
 from node.rpc.token import SCHEME, BadToken, check_token
 from node.rpc.websocket import WebSocketCaller
 from serving.bodies import BodyRefused, BodyTooLarge, read_body

@@ -9,13 +9,13 @@ import orjson
 from aiohttp import web
 
 from chain.hexes import data
+from node.monitoring.interfaces import NodePort
+from node.rpc.anonymous_budget import Strangers
 from node.rpc.api import Api
-from node.rpc.dev_accounts import DevAccounts, dev_accounts
 from node.rpc.limits import Limits
 from node.rpc.listener import JSON, RpcListener
-from node.rpc.ports import NodePort
+from node.rpc.methods.common.dev_accounts import DevAccounts, dev_accounts
 from node.rpc.snapshot import send_snapshot
-from node.rpc.strangers import Strangers
 from serving.histogram import Calls
 from serving.hosts import DOCKER_HOST, is_loopback
 from serving.stopping import StopSignal

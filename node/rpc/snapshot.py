@@ -7,8 +7,8 @@ from contextlib import suppress
 import msgpack
 from aiohttp import web
 
-from node.rpc.pacing import READ_SLICE_S
 from node.storage.store import Database
+from serving.pacing import READ_SLICE_S
 
 PIECE_BYTES = 1 << 20
 

@@ -9,7 +9,7 @@ from aiohttp import WSCloseCode, WSMsgType, web
 from node.rpc.dispatch import Dispatcher
 from node.rpc.jsonrpc import setting
 from node.rpc.limits import Limits
-from node.rpc.subscriptions import Subscriptions, TooSlow
+from node.rpc.methods.eth_subscribe import Subscriptions, TooSlow
 from serving.tasks import cancel_and_wait
 
 logger = logging.getLogger(__name__)

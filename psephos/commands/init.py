@@ -8,7 +8,7 @@ from chain.errors import CommandError
 from cluster.configs import secrets_folder
 from cluster.creation import create, hide_client_key
 from cluster.network import FILE, NetworkLayout, load, require
-from node.rpc.dev_accounts import MNEMONIC
+from node.rpc.methods.common.dev_accounts import MNEMONIC
 from psephos.helpers.newnetwork import (
     add_closed_options,
     add_local_options,

@@ -19,7 +19,7 @@ from cluster.network import FILE, NetworkLayout, Ports, dump, load, local_networ
 from gateway.config import GatewayConfig
 from gateway.config import load_config as load_gateway
 from node.config import load_config
-from node.rpc.dev_accounts import MNEMONIC
+from node.rpc.methods.common.dev_accounts import MNEMONIC
 from node.storage.guardfile import GuardFile
 from psephos.cli import main
 from serving.keyfiles import load_key, read_secret

@@ -24,10 +24,10 @@ from chain.transaction import Transaction, sign_transaction
 from node.consensus.events import EngineStatus
 from node.mempool.intake import Intake
 from node.mempool.pool import Mempool, MempoolLimits
+from node.monitoring.interfaces import Syncing, Watcher
 from node.monitoring.trace import Trace
 from node.p2p.events import PeerInfo
-from node.rpc.dev_accounts import MNEMONIC, derive
-from node.rpc.ports import Syncing, Watcher
+from node.rpc.methods.common.dev_accounts import MNEMONIC, derive
 from node.storage.ledger import Ledger
 from tests.support.elections import document
 

@@ -11,7 +11,7 @@ from connectors.publish.endpoints import Endpoints
 from connectors.publish.publisher import Candidate, Publisher
 from light.checking.publication import BlockName, Published, check_publication, parse_publication
 from merkle.keccak import keccak256
-from node.rpc.dev_accounts import MNEMONIC, derive
+from node.rpc.methods.common.dev_accounts import MNEMONIC, derive
 
 KEY = derive(MNEMONIC, 1)[0]  # an account with ether on anvil and on our development networks
 DOMAIN = Domain(7770, keccak256(b"genesis"))

@@ -16,9 +16,9 @@ from typing import Any, get_args, get_type_hints
 import httpx
 
 from node.rpc.api import Api
-from node.rpc.dev_accounts import dev_accounts
+from node.rpc.definitions import JsonSchema, Method
 from node.rpc.limits import Limits
-from node.rpc.methods import JsonSchema, Method
+from node.rpc.methods.common.dev_accounts import dev_accounts
 from node.rpc.server import Operators, RpcServer
 from tests.support.lone_node import SECRET, Caller, LoneNode, make_token
 from tests.support.rpc_examples import examples

@@ -13,10 +13,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from chain.calls import call
-from node.rpc import eth_state
 from node.rpc.limits import Limits
-from node.rpc.pacing import READ_SLICE_S, Turns
+from node.rpc.methods import eth_state
 from serving.fairness import AHEAD_MAX, CLIENT, FairLock, FairSlots
+from serving.pacing import READ_SLICE_S, Turns
 from tests.support.lone_node import ABIS, ADDRESSES, ANCHOR_CALL, GATEWAY_KEY, Caller, LoneNode, RpcFailure
 
 STRANGER = "127.0.0.2"
@@ -149,7 +149,7 @@ async def test_expensive_call_runs_in_a_thread_with_the_same_result(
         threads.append(threading.current_thread())
         return call(*arguments, **more)  # type: ignore[arg-type]
 
-    monkeypatch.setattr("node.rpc.eth_state.call", noted)
+    monkeypatch.setattr("node.rpc.methods.eth_state.call", noted)
     page, refused, fresh, cheap = [
         {"from": "0x" + GATEWAY_KEY.address.hex(), "to": "0x" + ADDRESSES["Anchors"].hex(), "data": "0x" + data.hex()}
         for data in (

@@ -8,15 +8,15 @@ import orjson
 import pytest
 
 from chain.block import Block
-from node.rpc import pacing
-from node.rpc.blocks import INLINE_GAS_MAX, Blocks
 from node.rpc.dispatch import LARGE_BYTES, Dispatcher
 from node.rpc.jsonrpc import Request
 from node.rpc.limits import Limits
-from node.rpc.logs import LogSearch
-from node.rpc.params import BlockRef, LogQuery
+from node.rpc.methods.common.blocks import INLINE_GAS_MAX, Blocks
+from node.rpc.methods.common.log_search import LogSearch
+from node.rpc.methods.common.params import BlockRef, LogQuery
+from node.rpc.methods.eth_subscribe import NOTIFICATIONS_PER_TURN, Subscriptions
 from node.rpc.server import RpcServer
-from node.rpc.subscriptions import NOTIFICATIONS_PER_TURN, Subscriptions
+from serving import pacing
 from tests.support.lone_node import ALICE, ANCHOR_CALL, BOB, GATEWAY_KEY, LoneNode
 
 

@@ -9,9 +9,9 @@ from typing import Any
 import aiohttp
 import pytest
 
+from node.monitoring.interfaces import Syncing
 from node.monitoring.trace import RECENT_MAX
 from node.rpc.limits import Limits
-from node.rpc.ports import Syncing
 from node.rpc.server import RpcServer
 from tests.support.lone_node import ADDRESSES, ALICE, BOB, GATEWAY_KEY, LoneNode
 

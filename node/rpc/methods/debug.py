@@ -25,12 +25,10 @@ from chain.execution import replay
 from chain.hexes import data, quantity
 from chain.outcome import CallResult
 from chain.transaction import Transaction
-from node.rpc.eth_state import Overrides, message_of
-from node.rpc.group import MethodGroup
+from node.rpc.definitions import BadValue, JsonSchema, JsonType, Param, optional, rpc, short_repr
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
-from node.rpc.methods import BadValue, JsonSchema, JsonType, Param, optional, rpc, short_repr
-from node.rpc.pacing import OnTick
-from node.rpc.params import (
+from node.rpc.methods.common.group import MethodGroup
+from node.rpc.methods.common.params import (
     BLOCK,
     BLOCK_NUMBER,
     BLOCK_OVERRIDES,
@@ -45,8 +43,10 @@ from node.rpc.params import (
     read_field,
     read_object,
 )
-from node.rpc.results import list_of, record
-from node.rpc.views import View
+from node.rpc.methods.common.results import list_of, record
+from node.rpc.methods.common.views import View
+from node.rpc.methods.eth_state import Overrides, message_of
+from serving.pacing import OnTick
 
 _FLAGS = ("disableStack", "enableMemory", "disableMemory", "disableStorage", "enableReturnData", "disableReturnData")
 _CALL_FLAGS = ("onlyTopCall", "withLog")

@@ -11,16 +11,26 @@ from chain.signing import SigningKey
 from chain.state import State
 from chain.transaction import Transaction, sign_legacy, sign_transaction
 from merkle.keccak import keccak256
-from node.rpc.dev_accounts import DevAccounts
-from node.rpc.eth_state import StateMethods, check_chain_id
-from node.rpc.group import MethodGroup
+from node.monitoring.interfaces import NodePort
+from node.rpc.definitions import JsonType, Param, optional, rpc
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
-from node.rpc.methods import JsonType, Param, optional, rpc
-from node.rpc.params import ADDRESS, CALL, DATA, HASH, LATEST, QUANTITY, CallRequest, read_field, transaction_fields
-from node.rpc.ports import NodePort
-from node.rpc.results import STRING, TRANSACTION, list_of, record
-from node.rpc.typed_data import TYPED_DATA
-from node.rpc.views import View, transaction_view
+from node.rpc.methods.common.dev_accounts import DevAccounts
+from node.rpc.methods.common.group import MethodGroup
+from node.rpc.methods.common.params import (
+    ADDRESS,
+    CALL,
+    DATA,
+    HASH,
+    LATEST,
+    QUANTITY,
+    CallRequest,
+    read_field,
+    transaction_fields,
+)
+from node.rpc.methods.common.results import STRING, TRANSACTION, list_of, record
+from node.rpc.methods.common.typed_data import TYPED_DATA
+from node.rpc.methods.common.views import View, transaction_view
+from node.rpc.methods.eth_state import StateMethods, check_chain_id
 
 
 @dataclass(frozen=True, slots=True)

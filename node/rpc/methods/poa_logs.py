@@ -14,12 +14,12 @@ from chain.contracts.elections import records, storage, voters
 from chain.hexes import data, quantity
 from chain.state import State
 from merkle.log import consistency_proof, inclusion_proof
-from node.rpc.group import MethodGroup
+from node.rpc.definitions import BadValue, JsonType, Param, optional, rpc, short_repr
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
-from node.rpc.methods import BadValue, JsonType, Param, optional, rpc, short_repr
-from node.rpc.params import BLOCK, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef, array_of
-from node.rpc.results import CERTIFICATE, STRING, list_of, nullable, record
-from node.rpc.views import View, certificate_view
+from node.rpc.methods.common.group import MethodGroup
+from node.rpc.methods.common.params import BLOCK, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef, array_of
+from node.rpc.methods.common.results import CERTIFICATE, STRING, list_of, nullable, record
+from node.rpc.methods.common.views import View, certificate_view
 
 LEAVES_MAX = 1_024
 IDS_MAX = 1_024

@@ -6,13 +6,13 @@ from orjson import Fragment
 
 from chain.execution import build_block
 from chain.hexes import data, quantity
-from node.rpc.blocks import LoadedBlock
-from node.rpc.group import MethodGroup
-from node.rpc.methods import Param, optional, rpc
-from node.rpc.pacing import encoded
-from node.rpc.params import BLOCK, BLOCK_NUMBER, BOOLEAN, DATA, HASH, INDEX, QUANTITY, BlockRef
-from node.rpc.results import BLOCK_VIEW, RECEIPT, TRANSACTION, list_of, nullable
-from node.rpc.views import View, block_view, encode_block, receipt_view, transaction_view
+from node.rpc.definitions import Param, optional, rpc
+from node.rpc.methods.common.blocks import LoadedBlock
+from node.rpc.methods.common.group import MethodGroup
+from node.rpc.methods.common.params import BLOCK, BLOCK_NUMBER, BOOLEAN, DATA, HASH, INDEX, QUANTITY, BlockRef
+from node.rpc.methods.common.results import BLOCK_VIEW, RECEIPT, TRANSACTION, list_of, nullable
+from node.rpc.methods.common.views import View, block_view, encode_block, receipt_view, transaction_view
+from serving.pacing import encoded
 
 _BLOCK = Param("block", BLOCK, "The block.")
 _NUMBER = Param("block", BLOCK_NUMBER, "The block's height, or a tag.")

@@ -13,16 +13,16 @@ from collections.abc import Awaitable, Callable, Sequence
 from chain.finality import HEIGHT_MAX
 from chain.hexes import data, quantity
 from chain.transaction import Transaction
+from node.monitoring.interfaces import NodePort
 from node.monitoring.trace import RECENT_MAX, Trace
-from node.rpc.blocks import Blocks
-from node.rpc.group import MethodGroup
+from node.rpc.definitions import BadValue, JsonType, Param, optional, rpc, short_repr
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, RpcError, invalid_params, setting
 from node.rpc.limits import Limits
-from node.rpc.logs import LogMatcher, LogSearch
-from node.rpc.methods import BadValue, JsonType, Param, optional, rpc, short_repr
-from node.rpc.params import BOOLEAN, LATEST, LOG_FILTER, QUANTITY, BlockRef, LogQuery
-from node.rpc.ports import NodePort
-from node.rpc.views import header_view, syncing_view, transaction_view
+from node.rpc.methods.common.blocks import Blocks
+from node.rpc.methods.common.group import MethodGroup
+from node.rpc.methods.common.log_search import LogMatcher, LogSearch
+from node.rpc.methods.common.params import BOOLEAN, LATEST, LOG_FILTER, QUANTITY, BlockRef, LogQuery
+from node.rpc.methods.common.views import header_view, syncing_view, transaction_view
 
 SendResult = Callable[[object], Awaitable[None]]
 Notify = Callable[[str, object], Awaitable[int]]  # takes a subscription's id and one result; returns the bytes sent

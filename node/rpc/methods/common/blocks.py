@@ -18,10 +18,10 @@ from chain.state import State
 from merkle.keccak import keccak256
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, TIMED_OUT, RpcError, invalid_params, setting
 from node.rpc.limits import Limits
-from node.rpc.pacing import OnTick, Turns, make_gil_yielder
-from node.rpc.params import BlockRef
+from node.rpc.methods.common.params import BlockRef
 from node.storage.ledger import Ledger
 from serving.fairness import Budget
+from serving.pacing import OnTick, Turns, make_gil_yielder
 
 T = TypeVar("T")
 

@@ -15,18 +15,18 @@ from orjson import Fragment
 
 from chain.hexes import data, quantity
 from chain.transaction import Transaction
-from node.rpc.blocks import Blocks
-from node.rpc.group import MethodGroup
+from node.monitoring.interfaces import NodePort
+from node.rpc.definitions import JsonType, Param, optional, rpc
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError, invalid_params, setting
 from node.rpc.limits import Limits
-from node.rpc.logs import LogMatcher, LogSearch
-from node.rpc.methods import JsonType, Param, optional, rpc
-from node.rpc.pacing import Pace, encoded
-from node.rpc.params import BOOLEAN, LOG_FILTER, QUANTITY, BlockRef, LogQuery
-from node.rpc.ports import NodePort
-from node.rpc.results import EVENT_LOG, HASHES, TRANSACTION, list_of
-from node.rpc.views import transaction_view
+from node.rpc.methods.common.blocks import Blocks
+from node.rpc.methods.common.group import MethodGroup
+from node.rpc.methods.common.log_search import LogMatcher, LogSearch
+from node.rpc.methods.common.params import BOOLEAN, LOG_FILTER, QUANTITY, BlockRef, LogQuery
+from node.rpc.methods.common.results import EVENT_LOG, HASHES, TRANSACTION, list_of
+from node.rpc.methods.common.views import transaction_view
 from serving.fairness import CLIENT, FairSlots
+from serving.pacing import Pace, encoded
 
 _ID = Param("filterId", QUANTITY, "The filter's id, as returned when the filter was made.")
 _QUERY = Param("filter", LOG_FILTER, "The blocks, addresses and topics that event logs must match.")

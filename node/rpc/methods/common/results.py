@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from node.rpc.methods import JsonSchema, JsonType
-from node.rpc.params import ADDRESS, BOOLEAN, DATA, HASH, QUANTITY
+from node.rpc.definitions import JsonSchema, JsonType
+from node.rpc.methods.common.params import ADDRESS, BOOLEAN, DATA, HASH, QUANTITY
 
 STRING: Final = JsonType({"type": "string"})
 

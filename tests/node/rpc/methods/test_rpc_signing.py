@@ -6,10 +6,10 @@ import pytest
 from eth_account import Account
 from eth_account.messages import encode_defunct, encode_typed_data
 
-from node.rpc.dev_accounts import MNEMONIC, derive
-from node.rpc.methods import BadValue
+from node.rpc.definitions import BadValue
+from node.rpc.methods.common.dev_accounts import MNEMONIC, derive
+from node.rpc.methods.common.typed_data import parse_typed_data
 from node.rpc.server import RpcServer
-from node.rpc.typed_data import parse_typed_data
 from tests.support.lone_node import BOB, CHAIN_ID, DEV_KEYS, Caller, LoneNode, RpcFailure
 
 DEV = "0x" + DEV_KEYS[0].address.hex()

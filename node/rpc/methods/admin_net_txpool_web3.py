@@ -7,12 +7,12 @@ from chain.hexes import data, quantity
 from chain.state import State
 from chain.transaction import Transaction
 from merkle.keccak import keccak256
-from node.rpc.group import MethodGroup
-from node.rpc.methods import JsonType, Param, rpc
-from node.rpc.pacing import Pace
-from node.rpc.params import ADDRESS, BOOLEAN, DATA, HASH, QUANTITY
-from node.rpc.results import PROGRESS, STRING, TRANSACTION, list_of, map_of, record
-from node.rpc.views import View, syncing_view, transaction_view
+from node.rpc.definitions import JsonType, Param, rpc
+from node.rpc.methods.common.group import MethodGroup
+from node.rpc.methods.common.params import ADDRESS, BOOLEAN, DATA, HASH, QUANTITY
+from node.rpc.methods.common.results import PROGRESS, STRING, TRANSACTION, list_of, map_of, record
+from node.rpc.methods.common.views import View, syncing_view, transaction_view
+from serving.pacing import Pace
 
 
 class NodeMethods(MethodGroup):

@@ -23,11 +23,10 @@ from chain.rules import NEWEST
 from chain.state import State, prove_account
 from chain.transaction import TRANSACTION_GAS, usable_gas
 from node.mempool.pool import insufficient_funds
-from node.rpc.group import MethodGroup
+from node.rpc.definitions import JsonType, Param, optional, rpc
 from node.rpc.jsonrpc import REVERTED, SERVER_ERROR, RpcError, invalid_params, setting
-from node.rpc.methods import JsonType, Param, optional, rpc
-from node.rpc.pacing import OnTick, Pace, encoded
-from node.rpc.params import (
+from node.rpc.methods.common.group import MethodGroup
+from node.rpc.methods.common.params import (
     ADDRESS,
     BLOCK,
     BLOCK_NUMBER,
@@ -46,8 +45,9 @@ from node.rpc.params import (
     Slot,
     array_of,
 )
-from node.rpc.results import list_of, record
-from node.rpc.views import View
+from node.rpc.methods.common.results import list_of, record
+from node.rpc.methods.common.views import View
+from serving.pacing import OnTick, Pace, encoded
 
 PROOF_SLOTS_MAX = 1_024
 # Calls within these limits take up to about 2 ms, and run on the event loop. Larger calls can take over 40 ms, so they

@@ -5,8 +5,8 @@ from typing import Final
 
 from chain import hexes
 from merkle.keccak import keccak256
-from node.rpc.methods import BadValue, JsonType, short_repr
-from node.rpc.params import BOOLEAN
+from node.rpc.definitions import BadValue, JsonType, short_repr
+from node.rpc.methods.common.params import BOOLEAN
 from serving.documents import BadDocument, parse_json
 
 _ARRAY = re.compile(r"(.+)\[(\d*)\]", re.ASCII)

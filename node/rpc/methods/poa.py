@@ -7,15 +7,15 @@ from chain.finality import sealers
 from chain.hexes import data, quantity
 from chain.rules import NEWEST
 from chain.state import State
-from node.rpc.blocks import Blocks
-from node.rpc.group import MethodGroup
+from node.monitoring.interfaces import NodePort
+from node.rpc.definitions import JsonType, Param, optional, rpc
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
 from node.rpc.limits import Limits
-from node.rpc.methods import JsonType, Param, optional, rpc
-from node.rpc.params import ADDRESS, BLOCK, BOOLEAN, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef
-from node.rpc.ports import NodePort
-from node.rpc.results import CERTIFICATE, STRING, list_of, map_of, nullable, record
-from node.rpc.views import View, certificate_view, syncing_view
+from node.rpc.methods.common.blocks import Blocks
+from node.rpc.methods.common.group import MethodGroup
+from node.rpc.methods.common.params import ADDRESS, BLOCK, BOOLEAN, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef
+from node.rpc.methods.common.results import CERTIFICATE, STRING, list_of, map_of, nullable, record
+from node.rpc.methods.common.views import View, certificate_view, syncing_view
 from node.storage.ledger import Ledger
 from serving.fairness import CLIENT, FairSlots
 

@@ -7,17 +7,17 @@ import aiohttp
 import jsonschema_rs
 import pytest
 
+from node.monitoring.interfaces import Syncing
 from node.rpc.api import Api
-from node.rpc.blocks import Blocks
-from node.rpc.dev_accounts import dev_accounts
+from node.rpc.definitions import JsonType, Method, registry
 from node.rpc.limits import Limits
-from node.rpc.methods import JsonType, Method, registry
-from node.rpc.node_methods import NodeMethods
-from node.rpc.params import BOOLEAN, HASH, QUANTITY
-from node.rpc.poa_history import EVENT_FIELDS
-from node.rpc.ports import Syncing
-from node.rpc.results import EVENT_LOG, HEADER_FIELDS, PROGRESS, TRANSACTION, record
-from node.rpc.subscriptions import KINDS
+from node.rpc.methods.admin_net_txpool_web3 import NodeMethods
+from node.rpc.methods.common.blocks import Blocks
+from node.rpc.methods.common.dev_accounts import dev_accounts
+from node.rpc.methods.common.params import BOOLEAN, HASH, QUANTITY
+from node.rpc.methods.common.results import EVENT_LOG, HEADER_FIELDS, PROGRESS, TRANSACTION, record
+from node.rpc.methods.eth_subscribe import KINDS
+from node.rpc.methods.poa_history import EVENT_FIELDS
 from tests.support.lone_node import ANCHOR_CALL, GATEWAY_KEY, Caller, LoneNode
 from tests.support.rpc_examples import examples
 

@@ -9,12 +9,12 @@ from orjson import Fragment
 from chain.block import Header
 from chain.finality import HEIGHT_MAX
 from chain.receipt import EMPTY_BLOOM, EventLog, bloom_bits
-from node.rpc.blocks import Blocks
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError, setting
 from node.rpc.limits import Limits
-from node.rpc.pacing import Turn, encoded
-from node.rpc.params import BlockRef, LogQuery
-from node.rpc.views import log_view
+from node.rpc.methods.common.blocks import Blocks
+from node.rpc.methods.common.params import BlockRef, LogQuery
+from node.rpc.methods.common.views import log_view
+from serving.pacing import Turn, encoded
 
 
 class LogMatcher:

@@ -10,10 +10,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from chain.receipt import EventLog
-from node.rpc.blocks import Blocks
 from node.rpc.limits import Limits
-from node.rpc.logs import LogMatcher, LogSearch
-from node.rpc.params import BlockRef, LogQuery
+from node.rpc.methods.common.blocks import Blocks
+from node.rpc.methods.common.log_search import LogMatcher, LogSearch
+from node.rpc.methods.common.params import BlockRef, LogQuery
 from tests.support.lone_node import (
     ABIS,
     ADDRESSES,

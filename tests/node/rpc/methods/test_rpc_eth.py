@@ -10,7 +10,7 @@ from chain.errors import LedgerError
 from chain.state import slot_key
 from merkle import patricia
 from merkle.keccak import keccak256
-from node.rpc.ports import Syncing
+from node.monitoring.interfaces import Syncing
 from tests.support.lone_node import (
     ABIS,
     ADDRESSES,

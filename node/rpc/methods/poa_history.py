@@ -12,12 +12,12 @@ from light.following.traces import KINDS
 from node.consensus.evidence import Evidence
 from node.consensus.messages import SignedStatement
 from node.p2p.connection import monotonic_ms
-from node.rpc.group import MethodGroup
+from node.rpc.definitions import JsonType, Param, optional, rpc
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
-from node.rpc.methods import JsonType, Param, optional, rpc
-from node.rpc.params import ADDRESS, BLOCK_NUMBER, BOOLEAN, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef
-from node.rpc.results import STRING, list_of, map_of, nullable, record
-from node.rpc.views import View
+from node.rpc.methods.common.group import MethodGroup
+from node.rpc.methods.common.params import ADDRESS, BLOCK_NUMBER, BOOLEAN, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef
+from node.rpc.methods.common.results import STRING, list_of, map_of, nullable, record
+from node.rpc.methods.common.views import View
 
 FILLED_MAX = 100
 _FAILURE = record("failure", reason=STRING, revertData=DATA)

@@ -4,18 +4,18 @@ import asyncio
 
 import pytest
 
+from node.rpc.anonymous_budget import Strangers
 from node.rpc.api import Api
 from node.rpc.dispatch import Dispatcher
 from node.rpc.limits import Limits
-from node.rpc.strangers import Strangers
 from serving.fairness import CLIENT
 from tests.support.lone_node import ALICE, BOB, GATEWAY_KEY, LoneNode
 from tests.support.rpc_requests import call
 
 
 async def test_only_strangers_wait_and_only_while_a_member_does(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.rpc.strangers.BURST_S", 0.0)
-    monkeypatch.setattr("node.rpc.strangers.PAUSE_S_MAX", 3_600.0)
+    monkeypatch.setattr("node.rpc.anonymous_budget.BURST_S", 0.0)
+    monkeypatch.setattr("node.rpc.anonymous_budget.PAUSE_S_MAX", 3_600.0)
     node = LoneNode()
     node.mempool.set_members({GATEWAY_KEY.address})
     strangers = Strangers(node.mempool, share=1e-9)  # the shortest call overdraws it for hours
@@ -40,7 +40,7 @@ async def test_only_strangers_wait_and_only_while_a_member_does(monkeypatch: pyt
 
 
 async def test_one_strangers_long_read_does_not_lock_the_others_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.rpc.strangers.BURST_S", 0.0)
+    monkeypatch.setattr("node.rpc.anonymous_budget.BURST_S", 0.0)
     node = LoneNode()
     node.mempool.set_members({GATEWAY_KEY.address})
     strangers = Strangers(node.mempool, share=1e-9)

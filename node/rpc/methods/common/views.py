@@ -10,8 +10,8 @@ from chain.hexes import data, quantity
 from chain.receipt import EventLog
 from chain.transaction import Transaction
 from merkle import rlp
-from node.rpc.blocks import LoadedBlock
-from node.rpc.ports import Syncing
+from node.monitoring.interfaces import Syncing
+from node.rpc.methods.common.blocks import LoadedBlock
 
 View = dict[str, Any]
 

@@ -1,8 +1,8 @@
 """The base class of the objects that implement JSON-RPC methods."""
 
-from node.rpc.blocks import Blocks
+from node.monitoring.interfaces import NodePort
 from node.rpc.limits import Limits
-from node.rpc.ports import NodePort
+from node.rpc.methods.common.blocks import Blocks
 
 
 class MethodGroup:
