@@ -18,12 +18,12 @@ from bootnode.table import InvalidRecordTable, OutdatedRecord, RecordTable
 from chain.address import parse_address
 from chain.errors import OperatorError, PeerError
 from chain.genesis import domain_of
-from serving.bodies import BodyRefused, read_body
-from serving.connections import ConnectionGuard
-from serving.documents import BadDocument, parse_json
+from serving.bounded_json import BadDocument, parse_json
 from serving.endpoint import parse_bind
 from serving.files import write_atomically
-from serving.http_server import HttpServer
+from serving.http.bodies import BodyRefused, read_body
+from serving.http.connections import ConnectionGuard
+from serving.http.server import HttpServer
 from serving.logs import Format, configure
 from serving.metrics import COMMON, DISK_FREE, INFO, Metric, MetricsServer, Page, disk_free_bytes
 from serving.settings import ConfigError, load_genesis, make_folders, with_sources

@@ -4,7 +4,7 @@ import json
 import os
 
 from cluster.network import LOCAL, NetworkLayout, Process
-from serving.hosts import is_address
+from serving.http.hosts import is_address
 
 METRICS_PORT = 9700  # the port of the first process on a host; the next process uses the next port
 

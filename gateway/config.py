@@ -11,7 +11,7 @@ from chain.contracts.elections.records import RECORDS_MAX
 from chain.transaction import TRANSACTION_BYTES_MAX
 from gateway.outbox.disk import check_journal_format
 from serving.endpoint import parse_bind, parse_endpoint
-from serving.hosts import is_loopback
+from serving.http.hosts import is_loopback
 from serving.settings import (
     Bind,
     ConfigError,

@@ -4,8 +4,8 @@ import time
 
 from gateway.service import Gateway
 from light.following.pool import ValidatorStatus
-from serving.connections import ConnectionGuard
 from serving.histogram import Calls
+from serving.http.connections import ConnectionGuard
 from serving.metrics import COMMON, DISK_FREE, FORK_DETECTED, INFO, Metric, Page, disk_free_bytes
 from serving.version import VERSION
 

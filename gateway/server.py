@@ -44,13 +44,13 @@ from gateway.outbox.journal import open_journal
 from gateway.outbox.outbox import RECENT_MAX
 from gateway.service import Gateway
 from light.reading.logs import Logs
-from serving.connections import ConnectionGuard, fit_connections
-from serving.cors import Cors
 from serving.endpoint import parse_bind
 from serving.fallbacks import check_libraries
 from serving.histogram import Calls
-from serving.hosts import DOCKER_HOST, Hosts
-from serving.http_server import HttpServer
+from serving.http.connections import ConnectionGuard, fit_connections
+from serving.http.cors import Cors
+from serving.http.hosts import DOCKER_HOST, Hosts
+from serving.http.server import HttpServer
 from serving.interpreter import collect_garbage_on_growth, tune_interpreter
 from serving.keyfiles import load_key, read_master_secret
 from serving.logs import Format, configure

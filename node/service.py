@@ -60,10 +60,10 @@ from node.storage.restoring import finish_restore
 from node.trustee.concerns import LACKS
 from node.trustee.role import AbsentTrustee, Trustee
 from serving import memory
-from serving.connections import fit_connections
 from serving.endpoint import Endpoint, parse_bind
 from serving.fallbacks import check_libraries
 from serving.forks import Forks
+from serving.http.connections import fit_connections
 from serving.interpreter import collect_garbage_on_growth, tune_interpreter
 from serving.keyfiles import load_key, read_or_make_secret
 from serving.logs import Format, configure, fields

@@ -18,9 +18,9 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
 
-from serving.connections import stop_listening
 from serving.endpoint import Endpoint, parse_bind
 from serving.histogram import Histogram
+from serving.http.connections import stop_listening
 from serving.tasks import cancel_and_wait, spawn
 
 log = logging.getLogger(__name__)

@@ -19,10 +19,10 @@ from chain.address import parse_address
 from chain.errors import OperatorError
 from chain.formats import FORMAT, UNNUMBERED, check_format
 from chain.genesis import Genesis, parse_genesis
-from serving.cors import parse_origin
 from serving.endpoint import parse_bind, parse_endpoint
 from serving.files import SHARED, make_folder
-from serving.hosts import parse_host
+from serving.http.cors import parse_origin
+from serving.http.hosts import parse_host
 from serving.logs import Format, Level
 
 NAME_CHARACTERS_MAX = 64

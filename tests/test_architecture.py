@@ -12,7 +12,7 @@ import grimp
 import pytest
 from aiohttp import web
 
-from serving.fast_requests import PRIVATE_NAMES
+from serving.http.fast_requests import PRIVATE_NAMES
 
 ROOT = Path(__file__).resolve().parent.parent
 PRODUCT = tuple(tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["root_packages"])
@@ -43,7 +43,7 @@ THREADS_ONLY_COMPUTE = {
     "light/reading/reads.py",
     "light/reading/recount.py",
     "light/following/walk.py",
-    "serving/bodies.py",
+    "serving/http/bodies.py",
     "serving/metrics.py",
 }
 
@@ -235,7 +235,7 @@ def test_private_names_of_a_dependency_are_in_one_file_and_its_version_is_bounde
     # The simulator checks the insides of our own engine.
     modules = [path for path in MODULES if shown(path) != "laboratory/sim/node.py"]
     found = {shown(path): names for path in modules if (names := private_names(parsed(path)))}
-    assert found == {"serving/fast_requests.py": set(PRIVATE_NAMES)}
+    assert found == {"serving/http/fast_requests.py": set(PRIVATE_NAMES)}
     assert graph().find_modules_that_directly_import("wasmtime") == {"chain.secret.edwards"}
     declared = " ".join(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"])
     for name in ("aiohttp", "wasmtime"):

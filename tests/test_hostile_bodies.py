@@ -38,9 +38,9 @@ from laboratory.chaos.attacks.hostile import (
 from node.rpc.limits import Limits
 from node.rpc.server import Operators, RpcServer
 from portal.mount import PORTAL
-from serving.bodies import ANY_RATIO_BYTES
 from serving.fairness import Budget
-from serving.http_server import HttpServer
+from serving.http.bodies import ANY_RATIO_BYTES
+from serving.http.server import HttpServer
 from serving.metrics import COMMON, MetricsServer, Page
 from tests.support.gateway_network import OPERATIONS, Network
 from tests.support.lone_node import SECRET, LoneNode, make_token
@@ -73,7 +73,7 @@ values_of, texts_of, bombs_of = cache(many_values), cache(long_values), cache(co
 
 @pytest.fixture(autouse=True)
 def unpaced_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("serving.connections.SLICES_SHARE", 1.0)
+    monkeypatch.setattr("serving.http.connections.SLICES_SHARE", 1.0)
 
 
 class Sent(NamedTuple):

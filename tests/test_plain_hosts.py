@@ -15,7 +15,7 @@ import aiohttp
 import pytest
 
 from psephos.cli import build_parser
-from serving.connections import ConnectionGuard, GuardedConnection
+from serving.http.connections import ConnectionGuard, GuardedConnection
 from tests.support.gateway_fixtures import network, patient  # noqa: F401
 from tests.support.gateway_network import Network, key_for
 from tests.support.processes import ROOT, free_ports, until

@@ -14,7 +14,7 @@ import pytest
 from cluster.processes import ROOT, ask_ps
 from laboratory.bench.machine import ProcessUsage, parse_ps
 from serving import interpreter
-from serving.connections import raise_file_limit
+from serving.http.connections import raise_file_limit
 from tests.support.processes import ENVIRONMENT, command
 
 needs_ps = pytest.mark.skipif(shutil.which("ps") is None, reason="this machine has no ps")

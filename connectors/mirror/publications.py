@@ -11,7 +11,7 @@ from chain.errors import describe
 from light.checking.publication import DOCUMENT_BYTES_MAX, Published, check_publication, parse_publication
 from light.checking.receipt import InvalidReceipt
 from serving.authorities import HTTPS
-from serving.documents import parse_json
+from serving.bounded_json import parse_json
 from serving.fetching import fetch_async
 
 log = logging.getLogger(__name__)

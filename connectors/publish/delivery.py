@@ -12,7 +12,7 @@ from chain.errors import describe
 from connectors.publish.endpoints import host_of
 from light.checking.identifiers import JSON_SAFE_MAX
 from serving.authorities import HTTPS
-from serving.documents import parse_json
+from serving.bounded_json import parse_json
 from serving.fetching import fetch_async
 
 log = logging.getLogger(__name__)

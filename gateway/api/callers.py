@@ -9,7 +9,7 @@ from multidict import CIMultiDictProxy
 
 from gateway.access import Gatekeeper
 from gateway.api.csrf import is_from_web_page
-from serving.hosts import host_of
+from serving.http.hosts import host_of
 
 PROXIES_MAX = 32  # entries of X-Forwarded-For that are read, from its end
 

@@ -22,11 +22,11 @@ from gateway.service import Gateway
 from light.checking.identifiers import ELECTION_ID_EXPECTED, HASH_EXPECTED, election_id_of_text, parse_hash
 from light.following.pool import NoValidator
 from light.reading.logs import Logs
-from serving.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused, BodyTooLarge
-from serving.bodies import read_body as read_body_bytes
-from serving.connections import ConnectionGuard
 from serving.fairness import CLIENT
 from serving.histogram import Calls
+from serving.http.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused, BodyTooLarge
+from serving.http.bodies import read_body as read_body_bytes
+from serving.http.connections import ConnectionGuard
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
 
 log = logging.getLogger(__name__)

@@ -12,8 +12,8 @@ from aiohttp import hdrs, web
 from multidict import CIMultiDictProxy, istr
 
 from gateway.problems import Problem
-from serving.cors import Cors
-from serving.hosts import Hosts
+from serving.http.cors import Cors
+from serving.http.hosts import Hosts
 
 HOSTS: web.AppKey[Hosts] = web.AppKey("hosts", Hosts)
 CORS: web.AppKey[Cors] = web.AppKey("cors", Cors)

@@ -33,7 +33,7 @@ from gateway.service import Gateway
 from gateway.views import vote_answer
 from light.checking.records import Anchor
 from serving.batcher import UNLIMITED, Batcher
-from serving.fast_requests import FastHandler, PendingRequest
+from serving.http.fast_requests import FastHandler, PendingRequest
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
 
 log = logging.getLogger(__name__)

@@ -18,7 +18,7 @@ from laboratory.bench.follower import FinalityWatcher, Read
 from laboratory.bench.generator import Generator, Judge, Requests
 from laboratory.bench.testbed import Testbed
 from laboratory.bench.wire import HttpTarget
-from serving.connections import raise_file_limit
+from serving.http.connections import raise_file_limit
 
 STALLED_S = 30.0
 FAILOVER_SETTLE_S = 2.0

@@ -15,7 +15,7 @@ import orjson
 
 from chain.errors import NotAdmitted, describe
 from serving.authorities import HTTPS
-from serving.documents import BadDocument, parse_json
+from serving.bounded_json import BadDocument, parse_json
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
 
 

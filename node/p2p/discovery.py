@@ -22,7 +22,7 @@ from chain.errors import PeerError, describe
 from chain.signing import SigningKey
 from node.p2p.policy import NetworkPolicy
 from serving.authorities import HTTPS
-from serving.documents import BadDocument, parse_json
+from serving.bounded_json import BadDocument, parse_json
 from serving.tasks import wait_at_most
 
 RECORDS_MAX = 1024

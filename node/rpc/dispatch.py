@@ -14,7 +14,7 @@ from node.rpc.definitions import Method
 from node.rpc.jsonrpc import Invalid, Request, RpcError, setting
 from node.rpc.limits import Limits
 from node.rpc.stepping import run_until
-from serving.documents import count_values, too_many_values
+from serving.bounded_json import count_values, too_many_values
 from serving.fairness import ANSWER_STARTED, Allowance
 from serving.histogram import Calls
 from serving.logs import REQUEST_ID

@@ -1,4 +1,4 @@
-"""JSON-RPC in the fast lane (`serving.fast_requests`).
+"""JSON-RPC in the fast lane (`serving.http.fast_requests`).
 
 Each call or batch is answered in its own task, with one exception. If a client submits several transactions at the same
 time in separate requests, these requests share a task, and the transactions enter the mempool as one batch
@@ -14,11 +14,11 @@ from multidict import istr
 
 from node.rpc.dispatch import Dispatcher
 from node.rpc.jsonrpc import Request
-from serving.connections import ConnectionGuard
-from serving.cors import Cors
 from serving.fairness import CLIENT
-from serving.fast_requests import FastHandler, PendingRequest
-from serving.hosts import Hosts
+from serving.http.connections import ConnectionGuard
+from serving.http.cors import Cors
+from serving.http.fast_requests import FastHandler, PendingRequest
+from serving.http.hosts import Hosts
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
 from serving.pacing import SMALL_BATCH_MAX
 

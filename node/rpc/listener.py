@@ -20,14 +20,14 @@ from node.rpc.limits import Limits
 from node.rpc.statuspage import HEADERS, status_page
 from node.rpc.token import SCHEME, BadToken, check_token
 from node.rpc.websocket import WebSocketCaller
-from serving.bodies import BodyRefused, BodyTooLarge, read_body
-from serving.connections import ConnectionGuard
-from serving.cors import Cors
 from serving.fairness import CLIENT, Allowance, FairSlots
-from serving.fast_requests import bytes_after_upgrade
 from serving.histogram import Calls
-from serving.hosts import Hosts
-from serving.http_server import HttpServer
+from serving.http.bodies import BodyRefused, BodyTooLarge, read_body
+from serving.http.connections import ConnectionGuard
+from serving.http.cors import Cors
+from serving.http.fast_requests import bytes_after_upgrade
+from serving.http.hosts import Hosts
+from serving.http.server import HttpServer
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
 from serving.stopping import StopSignal
 

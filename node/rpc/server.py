@@ -17,7 +17,7 @@ from node.rpc.listener import JSON, RpcListener
 from node.rpc.methods.common.dev_accounts import DevAccounts, dev_accounts
 from node.rpc.snapshot import send_snapshot
 from serving.histogram import Calls
-from serving.hosts import DOCKER_HOST, is_loopback
+from serving.http.hosts import DOCKER_HOST, is_loopback
 from serving.stopping import StopSignal
 
 logger = logging.getLogger(__name__)

@@ -20,7 +20,7 @@ from gateway.service import Gateway
 from light.checking.records import Ballot
 from light.reading.definitions import ProvenElection
 from portal.explorer.lookups import EXPLORER
-from serving.hosts import is_loopback
+from serving.http.hosts import is_loopback
 
 ENTRIES_AT_ONCE = 5_000
 _POINT = "6666666666666666666666666666666666666666666666666666666666666658"

@@ -12,7 +12,7 @@ from gateway.problems import Problem
 from portal.explorer import answers
 from portal.explorer.live import Live, network_view
 from serving.fairness import CLIENT
-from serving.fast_requests import bytes_after_upgrade
+from serving.http.fast_requests import bytes_after_upgrade
 from serving.tasks import cancel_and_wait
 
 LIVE: web.AppKey[Live] = web.AppKey("live", Live)

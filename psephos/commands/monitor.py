@@ -23,7 +23,7 @@ from merkle.log import verify_consistency
 from psephos.helpers.output import Document, add_json, result
 from psephos.helpers.trust import add_trust_options, trusted_domain
 from serving.authorities import HTTPS
-from serving.documents import parse_json
+from serving.bounded_json import parse_json
 from serving.fetching import fetch
 from serving.files import write_atomically
 

@@ -11,7 +11,7 @@ from chain.errors import CommandError, as_command_error, describe
 from cluster.network import require
 from cluster.processes import ProcessTable
 from serving.authorities import HTTPS
-from serving.documents import parse_json
+from serving.bounded_json import parse_json
 from serving.fetching import fetch
 
 WAIT_S = 30

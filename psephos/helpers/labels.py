@@ -19,7 +19,7 @@ from merkle import trees
 from merkle.leaves import leaf_of
 from psephos.helpers.batchfile import Batch
 from psephos.helpers.treefile import TreeFile
-from serving.cells import inert
+from serving.csv_escaping import inert
 from serving.files import writing_output
 
 LENGTH_MAX = 0xFFFF

@@ -18,7 +18,7 @@ from cluster.network import NetworkLayout, load, require
 from cluster.processes import ProcessTable
 from light.following.rpc_client import ANSWER_BYTES_MAX, ANSWER_VALUES_MAX
 from serving.authorities import HTTPS
-from serving.documents import parse_json
+from serving.bounded_json import parse_json
 from serving.fetching import fetch
 
 GAS = 5_000_000

@@ -23,8 +23,8 @@ from bootnode.records import parse_record, record_document, sign_record
 from bootnode.server import Bootnode, run
 from chain.genesis import Genesis, domain_of, genesis_document
 from chain.signing import SigningKey
-from serving.connections import SWEEP_S
-from serving.http_server import LINGERING_S
+from serving.http.connections import SWEEP_S
+from serving.http.server import LINGERING_S
 
 KEY = SigningKey(b"\x01" * 32)
 GENESIS = Genesis(chain_id=7770, timestamp=1, validators=(KEY.address,))

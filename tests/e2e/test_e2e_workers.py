@@ -26,7 +26,7 @@ sys.exit(main(sys.argv[3:]))
     [
         ("light.following.follower:Follower", "_run", "gateway --config gateway/gateway.toml"),
         ("node.p2p.network:PeerNetwork", "_tick_forever", "node --config validator-1/node.toml"),
-        ("serving.connections:ConnectionGuard", "_sweep", "bootnode --config bootnode/bootnode.toml"),
+        ("serving.http.connections:ConnectionGuard", "_sweep", "bootnode --config bootnode/bootnode.toml"),
         ("light.following.pool:Pool", "_watch", "mirror sqlite:///mirror.db --data-dir ."),
     ],
 )

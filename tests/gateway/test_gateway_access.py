@@ -26,7 +26,7 @@ from gateway.config import (
 from gateway.server import check_public
 from portal.mount import PORTAL
 from psephos.cli import main
-from serving.connections import raise_file_limit
+from serving.http.connections import raise_file_limit
 from serving.settings import ConfigError
 from tests.support.gateway_network import OPERATIONS, Caller, Network, key_for, until
 

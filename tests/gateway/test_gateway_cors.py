@@ -4,7 +4,7 @@ import aiohttp
 import pytest
 
 from gateway.config import ApiKeyConfig
-from serving.cors import parse_origin
+from serving.http.cors import parse_origin
 from tests.support.gateway_network import Network, key_for
 
 APP = "https://app.example"

@@ -19,7 +19,7 @@ from chain.election.signed import sign_ballot
 from chain.secret.ballot import derive_credential
 from chain.secret.group import ORDER, multiply_base, point_text
 from chain.secret.packed import encrypt_and_pack
-from serving import cells
+from serving import csv_escaping
 from tests.support.scripts import NEEDS_NODE, run
 
 pytestmark = NEEDS_NODE
@@ -201,7 +201,7 @@ def test_each_difference_between_the_roll_and_the_table_is_named() -> None:
 def test_no_formula_begins_within_a_text() -> None:
     texts = ["Ada;=1+1", "a\t+1", "a\n@b;-c", 'a; "=1', "a;'=1", "\t=1", " =1", "Ann-Lee; 't Hart"]
     safe = ["Ada;'=1+1", "a\t'+1", "a\n'@b;'-c", "a;' \"=1", "a;''=1", "'\t'=1", "' =1", "Ann-Lee; 't Hart"]
-    assert (list(map(cells.inert, texts)), list(map(cells.plain, safe))) == (safe, texts)
+    assert (list(map(csv_escaping.inert, texts)), list(map(csv_escaping.plain, safe))) == (safe, texts)
     rows = [["name", "x"], *([text, "x"] for text in texts)]
     written, read = run({"job": "csv", "rows": rows})[0]["made"]
     assert [row[0] for row in csv.reader(io.StringIO(written))][1:] == safe

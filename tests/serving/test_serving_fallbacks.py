@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from node.rpc.fast_calls import FastCallHandler
-from serving import fast_requests
+from serving.http import fast_requests
 from tests.support.raw_requests import exchange
 from tests.support.rpc_requests import open_connection, post, served
 

@@ -11,7 +11,7 @@ from multiprocessing.connection import Connection
 from chain.errors import CommandError
 from laboratory.chaos.attacks.catalogue import ATTACKS
 from laboratory.chaos.attacks.target import AttackTarget
-from serving.connections import raise_file_limit
+from serving.http.connections import raise_file_limit
 
 NICE = 19  # the lowest priority, since attackers share the cores with the attacked network
 REPORT_INTERVAL_S = 0.1  # how often an attacker reports its message counts

@@ -30,7 +30,7 @@ from psephos.helpers.gatewayclient import GatewayClient, add_gateway_options, fi
 from psephos.helpers.output import printable
 from psephos.helpers.progress import progress
 from serving.files import appending
-from serving.hosts import LOCAL, is_address
+from serving.http.hosts import LOCAL, is_address
 
 Compose = Callable[[Letter], EmailMessage]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from chain.errors import CommandError, as_command_error
-from serving.hosts import is_loopback
+from serving.http.hosts import is_loopback
 
 VARIABLE = "PSEPHOS_SMTP_PASSWORD"
 TIMEOUT_S = 120

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from chain.contracts.elections.roll import WEIGHT_MAX
 from chain.errors import CommandError, as_command_error
 from psephos.helpers.output import printable
-from serving.cells import inert, plain
+from serving.csv_escaping import inert, plain
 from serving.files import write_atomically
 
 Row = dict[str, str]

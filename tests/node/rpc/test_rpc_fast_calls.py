@@ -285,7 +285,7 @@ async def test_internal_error_closes_only_one_connection(
 ) -> None:
     async with served() as server:
         with monkeypatch.context() as patched:
-            patched.setattr("serving.fast_requests._final_headers", lambda _: 1 // 0)
+            patched.setattr("serving.http.fast_requests._final_headers", lambda _: 1 // 0)
             reader, writer = await open_connection(server)
             writer.write(post())
             assert await asyncio.wait_for(reader.read(), WITHIN_S) == b""

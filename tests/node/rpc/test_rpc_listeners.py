@@ -342,7 +342,7 @@ async def test_slow_http_sender_is_disconnected(server_url: str, sent: bytes) ->
 
 
 def test_default_limits_disconnect_a_slow_sender_within_ten_seconds() -> None:
-    from serving.connections import SWEEP_S
+    from serving.http.connections import SWEEP_S
 
     assert Limits().sender_timeout_s + SWEEP_S < 10
 

@@ -7,7 +7,7 @@ from chain import hexes
 from merkle.keccak import keccak256
 from node.rpc.definitions import BadValue, JsonType, short_repr
 from node.rpc.methods.common.params import BOOLEAN
-from serving.documents import BadDocument, parse_json
+from serving.bounded_json import BadDocument, parse_json
 
 _ARRAY = re.compile(r"(.+)\[(\d*)\]", re.ASCII)
 _INTEGER = re.compile(r"(u?)int(\d*)", re.ASCII)

@@ -8,8 +8,8 @@ from functools import partial
 import aiohttp
 from aiohttp import web
 
-from serving.connections import ConnectionGuard, stop_listening
-from serving.fast_requests import FastHandler, missing_names
+from serving.http.connections import ConnectionGuard, stop_listening
+from serving.http.fast_requests import FastHandler, missing_names
 
 log = logging.getLogger(__name__)
 

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from serving.frames import Frames
+from serving.http.websocket_frames import Frames
 
 CLOSE, PING = 8, 9
 

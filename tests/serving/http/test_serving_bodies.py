@@ -12,7 +12,7 @@ from aiohttp import web
 from hypothesis import given
 from hypothesis import strategies as st
 
-from serving.bodies import ANY_RATIO_BYTES, MEMBERS_MAX, BodyRefused, read_body, unpack
+from serving.http.bodies import ANY_RATIO_BYTES, MEMBERS_MAX, BodyRefused, read_body, unpack
 from serving.logs import configure
 
 MAX = 4096

@@ -11,7 +11,7 @@ import zlib
 
 from aiohttp import hdrs, web
 
-from serving.connections import ConnectionGuard
+from serving.http.connections import ConnectionGuard
 
 CODINGS = {"gzip": 31, "x-gzip": 31, "deflate": 15}  # names from RFC 9110, section 8.4.1, with zlib's `wbits` for each
 ACCEPTED_ENCODINGS = "gzip, deflate"

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from serving.hosts import ANY
+from serving.http.hosts import ANY
 
 if TYPE_CHECKING:  # every process reads settings, but not every process has aiohttp
     from aiohttp import web

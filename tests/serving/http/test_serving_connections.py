@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from serving.connections import SLICE_BYTES, ConnectionGuard, GuardedConnection, fit_connections, stop_listening
+from serving.http.connections import SLICE_BYTES, ConnectionGuard, GuardedConnection, fit_connections, stop_listening
 from tests.support.gateway_network import until
 
 
@@ -155,5 +155,5 @@ class DiscardingProtocol(asyncio.Protocol):
 def test_few_files_lower_the_connection_limit_but_never_raise_it(
     files: int, wanted: int, expected: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("serving.connections.raise_file_limit", lambda: files)
+    monkeypatch.setattr("serving.http.connections.raise_file_limit", lambda: files)
     assert fit_connections(wanted, files_spare=256, floor=256) == expected

@@ -2,7 +2,7 @@
 
 import pytest
 
-from serving.hosts import KNOWN_MAX, Hosts, host_of, parse_host
+from serving.http.hosts import KNOWN_MAX, Hosts, host_of, parse_host
 
 OURS = (None, "", "localhost:1", "127.0.0.1", "10.0.0.7:8001", "[fe80::1]:80", "validator-1:8001")
 STRANGE = (

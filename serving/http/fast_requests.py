@@ -19,7 +19,7 @@ from typing import Any
 from aiohttp import StreamReader, hdrs, web
 from aiohttp.http import SERVER_SOFTWARE, HttpVersion11, RawRequestMessage
 
-from serving.connections import ConnectionGuard
+from serving.http.connections import ConnectionGuard
 
 JSON = "application/json"
 _REASONS = {200: "OK", 202: "Accepted", 204: "No Content"}

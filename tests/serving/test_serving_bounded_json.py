@@ -7,7 +7,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from serving.documents import BadDocument, NotJson, count_values, parse_json
+from serving.bounded_json import BadDocument, NotJson, count_values, parse_json
 
 TEXTS = st.text('ab:,"\\[{é', max_size=4)
 SPELLINGS = st.tuples(TEXTS, st.booleans()).map(

@@ -15,7 +15,7 @@ from typing import cast
 from aiohttp import web
 
 from serving.fairness import CLIENT, Allowance, Budget
-from serving.frames import Frames
+from serving.http.websocket_frames import Frames
 from serving.stopping import StopSignal
 from serving.tasks import cancel_and_wait, spawn
 
