@@ -25,13 +25,13 @@ from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, Self, TypedDict, TypeVar
 
+from gateway import election_changes
 from gateway.answers import ChainAudit, ElectionChanged, Results, ShownElection, ValidatorHealth, VoteAnswer, VoteStatus
-from gateway.client.config import CONFIG_VARIABLE, ClientConfig, load_client_config
-from gateway.client.thread import LoopEnded, LoopThread
+from gateway.casting import answer_for, cast_vote
 from gateway.config import GatewayConfig, LimitsConfig, ValidatorConfig
-from gateway.elections import changes
-from gateway.elections.casting import answer_for, cast_vote
-from gateway.elections.results import read_results
+from gateway.election_results import read_results
+from gateway.embedded.config import CONFIG_VARIABLE, ClientConfig, load_client_config
+from gateway.embedded.thread import LoopEnded, LoopThread
 from gateway.outbox.entry import Entry
 from gateway.problems import Conflict, Forbidden, Invalid, NotFound, Problem, Unavailable
 from gateway.requests import ElectionBody, ExtendBody, RollBody, VoteRequest, read_vote
@@ -326,7 +326,7 @@ class BlockchainClient:
         Like the other changes, this waits up to `submit_wait_s` for finality, and then answers `pending`.
         """
         body, gateway = ElectionBody.read(dict(election)), await self._ensure_gateway()
-        return (await changes.create(gateway, body, self._wait_s(gateway)))[0]
+        return (await election_changes.create(gateway, body, self._wait_s(gateway)))[0]
 
     @_in_its_thread
     async def change_roll(
@@ -340,25 +340,25 @@ class BlockchainClient:
         """Add and revoke up to 1,000 voters, such as `{"voter_id": "v17", "weight": 3}`. Raises Problem."""
         body = RollBody.read({"add": list(add), "revoke": list(revoke), "freeze": freeze})
         gateway = await self._ensure_gateway()
-        return await changes.change_roll(gateway, _election_id(election_id), body, self._wait_s(gateway))
+        return await election_changes.change_roll(gateway, _election_id(election_id), body, self._wait_s(gateway))
 
     @_in_its_thread
     async def extend_election(self, election_id: int | str, closes_at: int) -> ElectionChanged:
         """Move an election's end to a later time, in seconds since 1970. Raises Problem."""
         end, gateway = ExtendBody.read({"closes_at": closes_at}).closes_at, await self._ensure_gateway()
-        return await changes.extend(gateway, _election_id(election_id), end, self._wait_s(gateway))
+        return await election_changes.extend(gateway, _election_id(election_id), end, self._wait_s(gateway))
 
     @_in_its_thread
     async def close_election(self, election_id: int | str) -> ElectionChanged:
         """End the voting now. Raises Problem."""
         gateway = await self._ensure_gateway()
-        return await changes.end(gateway, _election_id(election_id), "close", self._wait_s(gateway))
+        return await election_changes.end(gateway, _election_id(election_id), "close", self._wait_s(gateway))
 
     @_in_its_thread
     async def cancel_election(self, election_id: int | str) -> ElectionChanged:
         """Cancel an election while nobody can know its result. Raises Problem."""
         gateway = await self._ensure_gateway()
-        return await changes.end(gateway, _election_id(election_id), "cancel", self._wait_s(gateway))
+        return await election_changes.end(gateway, _election_id(election_id), "cancel", self._wait_s(gateway))
 
     @_in_its_thread
     async def get_election(self, election_id: int | str) -> ShownElection:

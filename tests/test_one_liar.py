@@ -20,7 +20,7 @@ from connectors.mirror.mirror import HEAD, Mirror
 from connectors.mirror.sqlite import SqliteStore
 from connectors.publish.service import publish
 from gateway.anchors.service import status_of
-from gateway.elections.results import read_results
+from gateway.election_results import read_results
 from gateway.outbox.entry import Entry
 from gateway.rewind import rewind_gateway
 from gateway.views import vote_status

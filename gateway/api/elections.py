@@ -7,13 +7,12 @@ import time
 from aiohttp import web
 from pydantic import Field
 
-from gateway import answers
+from gateway import answers, election_changes
 from gateway.api.callers import api_key_of
 from gateway.api.common import GATEWAY, Json, answer, election_id_of, number_of, read_body, wait_s
 from gateway.api.operations import Reply, election_in, in_query, number, operation
 from gateway.bodies import Body
 from gateway.config import ApiKeyConfig
-from gateway.elections import changes
 from gateway.elections.contents import voter_key
 from gateway.elections.registry import state_name
 from gateway.problems import Conflict, Invalid, key_mismatch, not_valid
@@ -73,7 +72,7 @@ def _change(shown: answers.ElectionChanged, status: int = 200) -> Json[answers.E
 async def create(request: web.Request) -> Json[answers.ElectionChanged]:
     """Create an election. The status is 201 if it is final, 202 if it is pending, and 200 if it already exists."""
     gateway, body = request.app[GATEWAY], await read_body(request, ElectionBody)
-    shown, is_new = await changes.create(gateway, body, wait_s(request.headers, gateway), _caller(request))
+    shown, is_new = await election_changes.create(gateway, body, wait_s(request.headers, gateway), _caller(request))
     return _change(shown, 201 if is_new else 200)
 
 
@@ -125,7 +124,9 @@ async def roll(request: web.Request) -> Json[answers.ElectionChanged]:
     """
     gateway, id_ = _named(request)
     body = await read_body(request, RollBody)
-    return _change(await changes.change_roll(gateway, id_, body, wait_s(request.headers, gateway), _caller(request)))
+    return _change(
+        await election_changes.change_roll(gateway, id_, body, wait_s(request.headers, gateway), _caller(request))
+    )
 
 
 @operation(
@@ -144,7 +145,7 @@ async def extend(request: web.Request) -> Json[answers.ElectionChanged]:
     gateway, id_ = _named(request)
     body = await read_body(request, ExtendBody)
     return _change(
-        await changes.extend(gateway, id_, body.closes_at, wait_s(request.headers, gateway), _caller(request))
+        await election_changes.extend(gateway, id_, body.closes_at, wait_s(request.headers, gateway), _caller(request))
     )
 
 
@@ -160,7 +161,9 @@ async def extend(request: web.Request) -> Json[answers.ElectionChanged]:
 async def close(request: web.Request) -> Json[answers.ElectionChanged]:
     """Close an election now. It is final once all gateways have delivered their ballots, or after the grace period."""
     gateway, id_ = _named(request)
-    return _change(await changes.end(gateway, id_, "close", wait_s(request.headers, gateway), _caller(request)))
+    return _change(
+        await election_changes.end(gateway, id_, "close", wait_s(request.headers, gateway), _caller(request))
+    )
 
 
 @operation(
@@ -178,7 +181,9 @@ async def cancel(request: web.Request) -> Json[answers.ElectionChanged]:
     This is possible until voting ends; for a secret election, until its trustees may decrypt.
     """
     gateway, id_ = _named(request)
-    return _change(await changes.end(gateway, id_, "cancel", wait_s(request.headers, gateway), _caller(request)))
+    return _change(
+        await election_changes.end(gateway, id_, "cancel", wait_s(request.headers, gateway), _caller(request))
+    )
 
 
 @operation(

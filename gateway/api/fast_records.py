@@ -25,7 +25,7 @@ from gateway.api.csrf import HOSTS, is_from_web_page
 from gateway.api.operations import Handler
 from gateway.api.unreadable import RequestHandler
 from gateway.api.votes import with_status
-from gateway.elections.casting import Cast, answer_for, cast_at_once
+from gateway.casting import Cast, answer_for, cast_at_once
 from gateway.outbox.entry import Entry
 from gateway.problems import Problem
 from gateway.requests import BALLOT_BODY_BYTES_MAX, AnchorBody, VoteBody, read_plain_vote

@@ -11,8 +11,8 @@ from gateway import answers
 from gateway.api.common import GATEWAY, LOGS, Json, answer, election_id_of, hash_in, read_body, read_raw, wait_s
 from gateway.api.elections import ELECTION_PARAMETER
 from gateway.api.operations import Parameter, Reply, election_in, in_query, operation
-from gateway.elections.casting import Cast, Casting, answer_for, cast_vote, cast_votes, rejection, repetition
-from gateway.elections.results import FinalResults
+from gateway.casting import Cast, Casting, answer_for, cast_vote, cast_votes, rejection, repetition
+from gateway.election_results import FinalResults
 from gateway.problems import Problem, not_valid, unknown_election
 from gateway.requests import BallotBody, VoteBatchBody, VoteBody, VoteRequest, read_vote, read_votes
 from gateway.service import Gateway

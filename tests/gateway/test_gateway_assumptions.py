@@ -17,7 +17,7 @@ from chain.election.box import Counted, LastBallots
 from chain.election.definition import Definition, InvalidDefinition, question_document, write_definition
 from chain.election.question import Question
 from chain.election.result import METHODS, QuestionResult, Result, result_of
-from gateway.elections.changes import require_sound
+from gateway.election_changes import require_sound
 from gateway.problems import Invalid, Problem
 from gateway.requests import ElectionBody, OptionBody, QuestionBody
 from light.checking.records import create_call

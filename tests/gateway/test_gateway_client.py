@@ -30,7 +30,7 @@ from gateway.blockchain_client import (
     ValidatorNode,
     ValidatorStatus,
 )
-from gateway.client.config import CONFIG_VARIABLE, _find_config
+from gateway.embedded.config import CONFIG_VARIABLE, _find_config
 from gateway.outbox.sender import Sender
 from tests.support.gateway_network import Network, client_settings, until
 from tests.support.lone_node import GATEWAY_KEY, VALIDATOR_KEYS

@@ -12,9 +12,9 @@ from chain.election.definition import DEFINITION_BYTES_MAX, DESCRIPTION_BYTES_MA
 from chain.election.question import marks_of
 from chain.secret.ballot import derive_credential
 from chain.secret.packed import encrypt_and_pack, packed_text
+from gateway import casting
 from gateway.blockchain_client import BlockchainClient, Conflict
 from gateway.config import ElectionsConfig
-from gateway.elections import casting
 from gateway.requests import ElectionBody
 from light.checking.records import create_call
 from tests.support.gateway_meetings import MEETING, answer, change, create, final_results, results, roll

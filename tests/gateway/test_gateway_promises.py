@@ -8,9 +8,9 @@ import uuid
 
 import pytest
 
+from gateway import casting
 from gateway.api import anchors
 from gateway.config import ValidatorCallsConfig
-from gateway.elections import casting
 from gateway.elections.contents import Content
 from gateway.outbox.disk import Disk
 from gateway.outbox.entry import Entry

@@ -6,7 +6,7 @@ from typing import Any, cast
 import pytest
 
 from gateway.answers import Results
-from gateway.elections.results import is_settled
+from gateway.election_results import is_settled
 from tests.support.gateway_network import Caller, Network
 
 FOR_EVER_S = 300  # longer than the tests' HTTP client waits

@@ -12,10 +12,10 @@ import pytest
 
 from chain.domain import Domain
 from chain.rules import NEWEST
-from gateway import service
+from gateway import casting, service
 from gateway.api import anchors
 from gateway.api.fast_records import FastRecords
-from gateway.elections import casting, registry
+from gateway.elections import registry
 from light.following import pool
 from tests.support.gateway_network import Network
 from tests.support.peers import DOMAIN

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from connectors.publish.config import PublishConfig
 from gateway.answers import VoteAnswer
-from gateway.elections.casting import answer_for, cast_vote
+from gateway.casting import answer_for, cast_vote
 from gateway.requests import read_vote
 from gateway.service import Gateway
 from light.checking.records import Anchor
