@@ -150,7 +150,7 @@ def _run(options: argparse.Namespace) -> int:
 
         if not isinstance(error, NoNetwork):
             raise
-        from psephos.helpers.elsewhere import advice_without_network
+        from psephos.helpers.missing_network import advice_without_network
 
         raise CommandError(advice_without_network(options)) from None
     finally:

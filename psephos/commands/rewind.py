@@ -24,7 +24,7 @@ from node.config import load_config as load_node_config
 from node.storage.restoring import unused
 from psephos.helpers.follow import add_source_options, open_source
 from psephos.helpers.output import add_json, result
-from psephos.helpers.untold import UntoldReport
+from psephos.helpers.rewind_report import UntoldReport
 from serving.forks import Forks
 from serving.keyfiles import load_key
 from serving.settings import load_settings

@@ -9,7 +9,7 @@ from psephos.commands.trustees import newest_ceremonies
 from psephos.helpers.governance import add_member_options, members_after, read_change, show_votes, vote, voting_keys
 from psephos.helpers.nodeclient import NodeClient, find_node
 from psephos.helpers.output import Document, result
-from psephos.helpers.reach import check_quorum, find_absent
+from psephos.helpers.quorum_check import check_quorum, find_absent
 
 EXAMPLES = (
     "psephos validators list",

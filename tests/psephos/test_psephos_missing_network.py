@@ -7,7 +7,7 @@ import pytest
 from cluster.network import Ports, local_network
 from cluster.processes import ProcessTable
 from psephos.cli import main
-from psephos.helpers import elsewhere
+from psephos.helpers import missing_network
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def test_command_without_a_network(
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     if place != "host":
-        monkeypatch.setattr(elsewhere, "ROOT", str(tmp_path))
+        monkeypatch.setattr(missing_network, "ROOT", str(tmp_path))
     if place == "pod":
         monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
     assert main(words.split()) == 1

@@ -7,7 +7,7 @@ import pytest
 
 from chain.errors import CommandError
 from chain.finality import quorum
-from psephos.helpers.reach import absent_of, check_quorum
+from psephos.helpers.quorum_check import absent_of, check_quorum
 
 OWN, NEAR, FAR, NEW, GONE = ("0x" + digit * 40 for digit in "12345")
 
