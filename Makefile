@@ -54,7 +54,7 @@ check: environment-dev
 	.venv/bin/lint-imports
 	.venv/bin/bandit --quiet --configfile pyproject.toml --recursive merkle chain serving light bootnode node gateway portal connectors cluster laboratory psephos bench scripts --exclude laboratory/sim
 	.venv/bin/bandit --quiet --configfile pyproject.toml --recursive laboratory/sim --skip B311  # its chance must repeat
-	.venv/bin/pytest -q tests/test_architecture.py
+	.venv/bin/pytest -q tests/repository/test_architecture.py
 
 test: environment-dev
 	PYTHONHASHSEED=0 .venv/bin/pytest -n 2 --dist worksteal --quick $(TESTS)

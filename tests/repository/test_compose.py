@@ -17,7 +17,7 @@ from scripts import compose_guide
 from serving.settings import load_genesis
 from serving.version import VERSION
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 COMPOSE = yaml.safe_load((ROOT / "docker-compose.yml").read_text())
 FOUR = yaml.safe_load((ROOT / "deploy/compose/four.yml").read_text().replace("!override", ""))
 THREE: dict[str, dict[str, Any]] = COMPOSE["services"]

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 INDEX = ROOT / "docs" / "README.md"
 DOCUMENTS = sorted(path for place in ("*.md", "docs/*.md", "docs/adr/*.md", "bench/*.md") for path in ROOT.glob(place))
 

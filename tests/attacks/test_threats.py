@@ -41,7 +41,7 @@ from tests.support.meeting import BLANK, BOARD, MOTION, NO, YES, Meeting, entrie
 from tests.support.ranked import SCHULZE
 from tests.support.secret_chain import TRUSTED, SecretChain
 
-DOCUMENT = Path(__file__).parent.parent / "docs" / "SECRET_BALLOTS.md"
+DOCUMENT = Path(__file__).parents[2] / "docs" / "SECRET_BALLOTS.md"
 PLAYED = {  # this one needs a browser: `test_a_link_tells_in_our_words_what_became_of_its_code` in tests/pages
     ("an organiser", "replace what the page says on secrecy or a ballot's fate"),
 }

@@ -19,7 +19,7 @@ from node.config import NodeConfig
 from node.config import load_config as load_node
 from psephos.cli import build_parser
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 
 
 def variables(model: type[BaseModel], prefix: str) -> Iterator[str]:
