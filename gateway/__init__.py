@@ -4,6 +4,8 @@ Backends call it over HTTP (`psephos gateway`, see `server`), or run it in their
 trusts no single validator: it reads the chain through `light/`, and says `confirmed` only of what it has verified.
 
 - `api/` is HTTP, and nothing else.
+- `casting` accepts a vote, `election_changes` creates and changes elections, and `election_results` gives results.
+  They use the whole `Gateway`, for HTTP and the client alike. `embedded/` has the client's other parts.
 - `elections/` and `anchors/` turn requests into records, and read results.
 - `outbox/` keeps each record durable until it is final.
 - `service` wires these to the validators, as one `Gateway` object. The journal is a parameter: the client has none.

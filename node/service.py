@@ -120,7 +120,7 @@ def _open_guard(path: Path, domain: Domain, address: bytes) -> GuardFile:
 
 
 class Service:
-    """Creates and connects the node's components. Implements `node.monitoring.interfaces.NodePort` for the JSON-RPC server."""
+    """Creates and connects the node's components. Implements `NodePort` for the JSON-RPC server."""
 
     client_version = f"psephos/{VERSION}/python{sys.version_info.major}.{sys.version_info.minor}"
     _position = (0, 0, "")

@@ -1,6 +1,7 @@
 """Tests the Compose network on a Docker engine, in a project of its own on free ports. The image must be built.
 
-All requests use the published ports, as a backend on the host would. tests/repository/test_compose.py checks what the file shows.
+All requests use the published ports, as a backend on the host would. tests/repository/test_compose.py checks what the
+file shows.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Splits long RPC reads into short time slices, so that they do not block consensus on the event loop."""
+"""Splits long work, such as a read, into short time slices, so that they do not block consensus on the event loop."""
 
 import asyncio
 import time

@@ -1,10 +1,9 @@
 """Turns votes and changes of elections into records for the outbox, and reads elections and their results.
 
-- `casting` accepts a vote: it checks that the election takes it now, and tells a retry from another vote.
 - `contents` finds a vote's voter and makes or checks its content: open, sealed, signed or secret.
 - `nullifier` derives what stands on the chain in place of a voter id and a transaction id. `keys` stores its keys.
 - `ballots` and `calls` are this package's two kinds of record. `secret_pace` sizes the batches of secret ballots.
-- `changes` creates, extends, closes and cancels elections, and changes their rolls. `texts` checks translations.
+- `texts` checks translations.
 - `organisers` says which API keys may change an election. `voter_limits` bounds a voter who needs no key.
 - `registry` caches proven elections, and reads proven tallies.
 - `boards` checks the count of a shuffled election once, and keeps the verdict.
@@ -15,5 +14,5 @@
 `prerequisites` holds rewound records back until their election exists again, `overdue` names late trustees, and `demos`
 has the elections of a development network.
 
-Errors are the subclasses of `gateway.problems.Problem`; nothing here knows HTTP. Begin with `casting.cast_vote`.
+Errors are the subclasses of `gateway.problems.Problem`; nothing here knows HTTP. Begin with `ballots`.
 """

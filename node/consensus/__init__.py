@@ -9,7 +9,7 @@ The package is pure. The caller passes `events` and the time to the engine, and 
     ready = engine.step(event, now_ms=now_ms)
 
 `Ready` lists what to sign, send, build, validate and store. The caller must sync the sign `guard` to disk before it
-sends a new signature. That keeps a validator from contradicting itself after a crash. `node.runtime.loop` is this caller.
+sends a new signature. That keeps a validator from contradicting itself after a crash. `node.runtime` is this caller.
 
 `engine` moves from height to height, and `agreement` runs one height. `justification` says which proposals and round
 changes count. `messages` and `codec` are the formats, and `evidence` keeps equivocations. `sync` fetches the blocks

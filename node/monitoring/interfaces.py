@@ -1,9 +1,11 @@
-"""The running node as JSON-RPC sees it: its ledger, mempool, peers and consensus."""
+"""The running node as metrics and JSON-RPC see it: its ledger, mempool, peers and consensus."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from chain.contracts import anchors
+from chain.contracts.addresses import ANCHORS
 from chain.errors import InvalidTransaction
 from chain.transaction import Transaction
 from node.consensus.events import EngineStatus
@@ -36,7 +38,7 @@ class Watcher(Protocol):
 
 
 class NodePort(Protocol):
-    """The part of the running node that the JSON-RPC methods may use."""
+    """The part of the running node that metrics and the JSON-RPC methods may use."""
 
     name: str
     address: bytes
@@ -70,3 +72,8 @@ def count_reachable(node: NodePort) -> int:
     """Count the next height's validators that are connected to `node`. The node itself counts as connected."""
     within_reach = {peer.address for peer in node.peers()} | {node.address}
     return len(within_reach.intersection(node.chain.next_validators))
+
+
+def count_anchors(chain: Ledger) -> int:
+    """The number of anchors at the head."""
+    return chain.state().storage(ANCHORS, anchors.SIZE_SLOT)

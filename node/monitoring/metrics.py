@@ -10,8 +10,7 @@ from chain.contracts.elections.records import Outcome, read_cast_event
 from chain.finality import Certificate
 from chain.outcome import Executed
 from chain.receipt import EMPTY_BLOOM, TransactionReceipt
-from node.monitoring.interfaces import NodePort, count_reachable
-from node.rpc.methods.poa import count_anchors
+from node.monitoring.interfaces import NodePort, count_anchors, count_reachable
 from node.storage.leveldb import LevelDB
 from node.storage.store import KEY_CLASSES
 from serving.histogram import Calls, Histogram, Histograms

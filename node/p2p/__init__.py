@@ -1,7 +1,7 @@
 """The connections between nodes: TLS 1.3, in which both sides prove their addresses. Only members are admitted.
 
 The rest of the node uses `network.PeerNetwork`. It calls `send`, `broadcast` and `drop`, and receives `events`: a peer
-has connected, has sent a frame, or is gone. This package does not look into the payloads of consensus or gossip.
+has connected, has sent a frame, or is gone. It hands on their payloads unread.
 
 A connection comes about in this order:
 
@@ -13,7 +13,8 @@ A connection comes about in this order:
 
 On a development network, the `switch` cuts and delays links as a file says (`serving.links`).
 
-`outbox` is a peer's send queue, and `policy` has the deadlines and limits.
+`outbox` is a peer's send queue, and `policy` has the deadlines and limits. `membership` says who may connect.
+`payloads` has the formats of what peers send besides consensus.
 
 Begin with `session`, which does no I/O, then read `network`.
 """

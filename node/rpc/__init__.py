@@ -1,29 +1,26 @@
 """A node's JSON-RPC 2.0 interface over HTTP and WebSocket: Ethereum's methods, and the `poa_` methods of this chain.
 
-The node creates one `server.RpcServer` and passes itself as a `ports.NodePort`, which is all that this package knows
+The node creates one `server.RpcServer` and passes itself as a `NodePort`, which is all that this package knows
 of it. The server runs a public listener and, if configured, one for operators, which demands a token.
 
 A request passes through these modules:
 
     listener, websocket     accept it, after checking its host, origin and token; `fast_calls` is the short way
     jsonrpc, dispatch       parse the message, find each method, and turn exceptions into errors with geth's codes
-    methods, params         check and parse the parameters
-    a method group          answers, such as `eth_state`, `eth_blocks`, `filters`, `traces` or `poa`
-    views, results          give the answer its JSON form, and describe that form
+    definitions             check and parse the parameters
+    methods/                answer, in a file for each namespace or part of one
 
 Begin reading at `api.py`, which lists the groups and decides which listener serves which method, and then at
-`eth_state.py` as an example of a group.
+`methods/eth_state.py` as an example of a group.
 
-To add a method, write it in a group with the decorator `methods.rpc`. That one declaration gives the parsing, the
+To add a method, write it in a group with the decorator `definitions.rpc`. That one declaration gives the parsing, the
 answer of `rpc.discover` and the entry in docs/RPC.md (`python -m tests.support.rpc_document` writes that page).
 A parameter that a method cannot honour is refused by name, never ignored.
 
 Methods run on the event loop that consensus needs too, and any stranger may call them. So every list has a limit
-(`limits`), long reads take turns (`pacing`), and work that cannot pause runs in a thread within a share of the
-processor (`blocks.Blocks.read_in_thread` and `run_code`). While ballots wait, all strangers share one budget
-(`strangers`).
+(`limits`), long reads take turns (`serving.pacing`), and work that cannot pause runs in a thread within a share of
+the processor (`Blocks.read_in_thread` and `run_code`). While ballots wait, all strangers share one budget
+(`anonymous_budget`).
 
-Further methods are in `node_methods`, `poa_history`, `poa_logs`, `logs`, `subscriptions` and, for development networks,
-`signing` (with `dev_accounts` and `typed_data`). `snapshot` serves a backup, and `statuspage` a browser. `stepping`
-measures how long a call computes.
+`snapshot` serves a backup, and `statuspage` a browser. `stepping` measures how long a call computes.
 """

@@ -7,7 +7,7 @@ A node that catches up stores many blocks in one batch (`ledger.Run`).
 
 `store` lays out blocks, certificates and receipts, and `recordindex` finds a ballot or an anchor by its id. `leveldb`
 opens the database, and `torntail` removes a write that a power loss interrupted. `pruning` deletes old states,
-and `restoring` puts a backup in the database's place.
+and `restoring` puts a backup in the database's place. `recovery_checks` refuses a chain or a guard with a lost block.
 
 The guard (`guardfile`) is kept apart, since the chain may be restored from a backup, and the guard must not be.
 

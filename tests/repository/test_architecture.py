@@ -89,9 +89,10 @@ def graph() -> grimp.ImportGraph:
 
 
 def shells() -> set[str]:
-    """The modules of the node's shell, which are the impure modules at the top level of `node`."""
-    found = {f"node.{path.stem}" for path in (ROOT / "node").glob("*.py") if path.stem != "__init__"}
-    return found - set(pure_sources())
+    """The modules of the node's shell: its wiring, and the impure modules of its runtime, mempool and monitoring."""
+    folders = [ROOT / "node" / name for name in ("", "runtime", "mempool", "monitoring")]
+    found = {name_of(path) for path in MODULES if path.parent in folders and not is_pure(path)}
+    return found - {"node.monitoring.interfaces"}
 
 
 def functions(tree: ast.Module) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:

@@ -1,13 +1,12 @@
 """The `poa_` methods that return validators, certificates, native contracts, this node's state, and encoded blocks."""
 
-from chain.contracts import anchors, members
-from chain.contracts.addresses import ANCHORS
+from chain.contracts import members
 from chain.contracts.registry import contracts_of
 from chain.finality import sealers
 from chain.hexes import data, quantity
 from chain.rules import NEWEST
 from chain.state import State
-from node.monitoring.interfaces import NodePort
+from node.monitoring.interfaces import NodePort, count_anchors
 from node.rpc.definitions import JsonType, Param, optional, rpc
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
 from node.rpc.limits import Limits
@@ -16,7 +15,6 @@ from node.rpc.methods.common.group import MethodGroup
 from node.rpc.methods.common.params import ADDRESS, BLOCK, BOOLEAN, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef
 from node.rpc.methods.common.results import CERTIFICATE, STRING, list_of, map_of, nullable, record
 from node.rpc.methods.common.views import View, certificate_view, syncing_view
-from node.storage.ledger import Ledger
 from serving.fairness import CLIENT, FairSlots
 
 _VALIDATORS = record(
@@ -220,8 +218,3 @@ class PoaMethods(MethodGroup):
             "certificate": None if certificate is None else certificate_view(certificate),
         }
         return view, len(header) + sum(map(len, transactions)) + sum(map(len, receipts))
-
-
-def count_anchors(chain: Ledger) -> int:
-    """The number of anchors at the head."""
-    return chain.state().storage(ANCHORS, anchors.SIZE_SLOT)

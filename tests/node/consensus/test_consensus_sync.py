@@ -259,7 +259,7 @@ def test_a_good_block_cancels_one_fault_and_a_forged_block_none(excess: int, goo
 
 
 def test_blocks_of_another_history_that_nobody_asked_for_do_not_crowd_out_the_true_ones() -> None:
-    """The liar pushes them before each answer. It spares the next height, where `node.runtime.fork_detection` would notice it."""
+    """The liar pushes them before each answer. It spares the next height, where `fork_detection` would notice it."""
     signers, length = Signers(4), 40
     follower, true = Follower(signers, POLICY), make_chain(signers, length)
     liar, honest = signers.validators[1:3]
