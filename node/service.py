@@ -33,9 +33,11 @@ from node.monitoring.metrics import METRICS, SHARE_MISSING, NodeMetrics
 from node.monitoring.trace import Trace
 from node.monitoring.warnings import (
     Warnings,
+    describe_claims,
     describe_doubters,
     describe_failed_round,
     describe_guards,
+    describe_overdue,
     describe_side,
     fork_advice,
     list_warnings,
@@ -403,8 +405,13 @@ class Service:
         sentences = list_warnings(error_s, self.address, twins, ahead_s if is_behind else 0)
         if (upgrade := self.chain.upgrade) is not None and upgrade.version > NEWEST:
             sentences["rules"] = describe_upgrade(upgrade)
-        if self._runtime.engine.blocking():
+        status, folder = self.consensus(), self._config.guard.parent
+        if status.blocking:
             sentences["guards"] = self._describe_guards()
+        if status.claims:
+            sentences["claims"] = NameAccounts(self.chain.genesis.names).add_names(describe_claims(status, folder))
+        if overdue := describe_overdue(status, self.address, folder, monotonic_ms()):
+            sentences["an overdue block"] = NameAccounts(self.chain.genesis.names).add_names(overdue)
         if doubters := self._runtime.doubters():
             sentences["echoes"] = describe_doubters(doubters)
         self._warnings.update(sentences)

@@ -13,7 +13,7 @@ sends a new signature. That keeps a validator from contradicting itself after a 
 
 `engine` moves from height to height, and `agreement` runs one height. `justification` says which proposals and round
 changes count. `messages` and `codec` are the formats, and `evidence` keeps equivocations. `sync` fetches the blocks
-that a node has missed.
+that a node has missed. `resumption` says when a guard that an operator has resumed may sign.
 
 `pool` holds a height's statements. Across heights, `peers` knows who is silent, and `clocks` our clock's error.
 

@@ -26,6 +26,7 @@ from node.consensus.justification import (
 from node.consensus.messages import NOTHING_ATTACHED, Attachments, InvalidMessage, Message, SignedStatement, Unsigned
 from node.consensus.peers import PeerTable
 from node.consensus.pool import StatementPool
+from node.consensus.resumption import ROUNDS_FAR
 
 DOUBLINGS_MAX = 3  # the round timeout doubles up to this many times, so it stops at eight times the base
 LOCKS_WAIT_DIVISOR = 4  # a proposer waits for the others' locks for at most this part of the round's timeout
@@ -89,6 +90,8 @@ class Agreement:
         self._pool = StatementPool(policy.rounds_max)
         self._blocks = CandidateBlocks(policy.blocks_max)
         self._round_changes: dict[bytes, Message] = {}  # each validator's latest justified ROUND-CHANGE
+        # Each proposer's latest justified PROPOSAL whose round has not come, with its block's prepared round.
+        self._early_proposals: dict[bytes, tuple[Message, int | None]] = {}
         self._resent_in_round: dict[bytes, int] = {}
         self.prepared: Prepared | None = None
         guard = signer.guard
@@ -122,6 +125,25 @@ class Agreement:
         if self.prepared is not None and self.prepared.round == self.round:
             return "prepared"
         return "waiting" if self._now.proposal is None else "proposed"
+
+    @property
+    def rounds_reached(self) -> dict[bytes, int]:
+        """The highest round that each validator is known to have entered, for display."""
+        return dict(self._pool.reached)
+
+    def waiting_for(self) -> tuple[bytes, ...]:
+        """The validators whose messages the current round lacks for its next step, for display."""
+        validators, block = self.committee.validators, self._now.block
+        if self.decided:
+            return ()
+        if block is not None:
+            kind = MessageKind.COMMIT if self.progress == "prepared" else MessageKind.PREPARE
+            votes = self._pool.matching(kind, self.round, block.hash)
+            return tuple(each for each in validators if self._pool.get(kind, self.round, each) not in votes)
+        absent = tuple(each for each in validators if not self._takes_part(each))
+        return (
+            absent if len(validators) - len(absent) < self.committee.quorum else (self.committee.proposer(self.round),)
+        )
 
     # --- input ----------------------------------------------------------------------------------------------------
 
@@ -191,6 +213,7 @@ class Agreement:
         while not self.decided and (
             self._decide(out)
             or self._join_higher_round(now_ms, out)
+            or self._take_early_proposal(now_ms)
             or self._expire(now_ms, out)
             or self._start_proposing(now_ms, out)
             or self._prepare(out)
@@ -223,14 +246,30 @@ class Agreement:
             return
         justified = check_proposal(message, self.committee)
         block = self._blocks.add(block, self._pinned_hashes())
-        for changer in justified.round_changers:
-            self._pool.note_reached(changer, statement.round)
-        if statement.round > self.round:
-            self._begin_round(statement.round, now_ms)
+        if self._trusts_quotes():
+            for changer in justified.round_changers:
+                self._pool.note_reached(changer, statement.round)
+            if statement.round > self.round:
+                self._begin_round(statement.round, now_ms)
+        elif statement.round > self.round:  # an honest PROPOSAL can overtake the ROUND-CHANGEs that it quotes
+            held = self._early_proposals.get(sender)
+            if held is None or held[0].statement.round < statement.round:
+                self._early_proposals[sender] = Message(message.signed, Attachments(block)), justified.prepared_round
+            return
         if self.round == 0 and sender != self._signer.address:
             self._peers.note_proposal(0 if self._now.timer_ms is None else now_ms - self._now.timer_ms)
-        self._now.proposal, self._now.block, self._now.prepared_round = message, block, justified.prepared_round
-        self._now.timer_ms = now_ms  # a proposal restarts the round's timer (Algorithm 2)
+        self._accept_proposal(message, block, justified.prepared_round, now_ms)
+
+    def _accept_proposal(self, message: Message, block: Block, prepared_round: int | None, now_ms: int) -> None:
+        self._now.proposal, self._now.block, self._now.prepared_round = message, block, prepared_round
+        if self.round == 0 or self._timer_may_start(now_ms):
+            self._now.timer_ms = now_ms  # a proposal restarts the round's timer (Algorithm 2)
+
+    def _trusts_quotes(self) -> bool:
+        """Whether a quoted ROUND-CHANGE shows where its signer is. After a restore, it may have been forgotten."""
+        guard = self._signer.guard
+        is_resumed = guard is not None and (guard.resumption is not None or guard.was_resumed_at(self.height))
+        return not (self._has_locks or is_resumed)
 
     def _receive_round_change(self, message: Message, sender: bytes, out: Ready) -> None:
         statement = message.statement
@@ -289,7 +328,22 @@ class Agreement:
         ahead = [reached for each, reached in self._pool.reached.items() if each != own and reached > self.round]
         if len(ahead) <= self.committee.tolerance:
             return False
-        self._change_round(sorted(ahead, reverse=True)[self.committee.tolerance], now_ms, out)
+        target = sorted(ahead, reverse=True)[self.committee.tolerance]
+        if self._has_locks:
+            self._note_silent_proposers(target)
+        self._change_round(target, now_ms, out)
+        return True
+
+    def _take_early_proposal(self, now_ms: int) -> bool:
+        """Accept a PROPOSAL that arrived before this node entered its round."""
+        held = self._early_proposals.get(self.committee.proposer(self.round))
+        if held is None or self._now.proposal is not None:
+            return False
+        message, prepared_round = held
+        if message.statement.round != self.round or message.attachments.block is None:
+            return False
+        block = self._blocks.add(message.attachments.block, self._pinned_hashes())
+        self._accept_proposal(message, block, prepared_round, now_ms)
         return True
 
     def _expire(self, now_ms: int, out: Ready) -> bool:
@@ -381,6 +435,25 @@ class Agreement:
             statement = Statement(MessageKind.ROUND_CHANGE, self.height, round_, block_hash, self.prepared.round)
         self._signer.sign(out, [Unsigned(statement, _attachments_of(self.prepared))])
 
+    def _note_silent_proposers(self, target: int) -> None:
+        """Note who has missed a turn in the rounds that this node leaves for `target`, before its own timer has ended.
+
+        Otherwise, a node that is always a little late would wait for their locks each time (`_may_miss_a_lock`).
+        """
+        for round_ in range(self.round, target)[: len(self.committee.validators)]:
+            proposer = self.committee.proposer(round_)
+            if proposer != self._signer.address and proposer not in self._pool.reached:
+                self._peers.note_missed_turn(proposer)
+
+    def _takes_part(self, validator: bytes) -> bool:
+        """Whether this validator can be reached, may sign, and is in the current round."""
+        if validator == self._signer.address:
+            return self.signing
+        is_able = self._peers.is_connected(validator) and all(
+            each.may_sign for each in self._peers.reports([validator])
+        )
+        return is_able and (not self.signing or self._pool.reached.get(validator, 0) == self.round)
+
     def _propose(self, attachments: Attachments, out: Ready) -> bool:
         """Sign a PROPOSAL. If its block is known to be valid, also sign the PREPARE, which saves a disk sync."""
         if attachments.block is None:
@@ -456,6 +529,8 @@ class Agreement:
 
     def _timeout_ms(self) -> int:
         """The current round's timeout. It is shortened if a valid proposal is unlikely to arrive."""
+        if self._is_futile():
+            return self._policy.dead_proposer_timeout_ms
         proposer = self.committee.proposer(self.round)
         if self._now.proposal is None:
             if proposer == self._signer.address:
@@ -468,6 +543,20 @@ class Agreement:
         elif self._now.fresh and self._now.block is not None and self._blocks.refused_as_fresh(self._now.block.hash):
             return self._policy.dead_proposer_timeout_ms  # the block was refused, so end the round early
         return backoff_ms(self._policy, self.round)
+
+    def _is_futile(self) -> bool:
+        """Whether there is no quorum without a validator that is several rounds ahead, but within reach.
+
+        A resumption can leave it there. It cannot come back, and its word alone moves nobody, so the others count up.
+        """
+        if self.round == 0:
+            return False
+        here = ahead = 0
+        for each in self.committee.validators:
+            lead = self._pool.reached.get(each, 0) - self.round
+            here += each == self._signer.address or (lead <= 1 and not self._peers.is_unresponsive(each))
+            ahead += 1 < lead <= 2 * ROUNDS_FAR and self._peers.is_connected(each)
+        return here < self.committee.quorum <= here + ahead
 
     def _propose_due_ms(self) -> int | None:
         """The time at which this node must propose in this round. None if no proposal is due or scheduled."""

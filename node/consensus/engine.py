@@ -4,12 +4,11 @@ Each step is deterministic: it takes events and the current time, and returns ac
 shell is the surrounding code that does the I/O (`node.runtime.loop`).
 """
 
-from dataclasses import replace
-
 from chain import signing
 from chain.domain import Domain
-from chain.finality import ROUND_MAX, MessageKind, Recover, Statement
+from chain.finality import MessageKind, Recover, Statement
 from chain.genesis import validators_hash
+from node.consensus import resumption
 from node.consensus.agreement import Agreement
 from node.consensus.events import (
     Built,
@@ -30,11 +29,12 @@ from node.consensus.events import (
     Validated,
     WorkChanged,
 )
-from node.consensus.guard import GuardState, Resumption, Signer
+from node.consensus.guard import GuardState, Signer
 from node.consensus.justification import Committee
 from node.consensus.messages import InvalidMessage, Message
 from node.consensus.peers import PeerTable
 from node.consensus.pool import FutureMessages
+from node.consensus.resumption import NO_START, Position
 
 
 class Engine:
@@ -60,9 +60,11 @@ class Engine:
         self._peers = PeerTable(policy)
         self._future = FutureMessages(policy)
         self._has_work = False
-        # The highest (height, round) of the statements that this node signed, but that are missing from its guard.
-        self._forgotten = (0, 0)
-        # Above a recovery point: the highest such statement that each connected peer has echoed. See `_weigh_echo`.
+        # The highest statement that this node signed, but that is missing from its guard, by the peer that sent it.
+        self._forgotten: dict[bytes, Position] = {}
+        self._start = NO_START  # while the guard is being resumed: what the peers' reports allow
+        self._disputed_ms: int | None = None  # since when only `_start.after_ms` has held it back at this head
+        # Where old statements may be about: the highest that each connected peer has echoed. See `_weigh_echo`.
         self._echoes: dict[bytes, Statement] = {}
         self._head = head
         self._final_ms = {head.header.number: now_ms}  # for each recent height, when it became final on this node
@@ -95,7 +97,7 @@ class Engine:
         """Whether this node has no block, and knows of nothing that it has ever signed."""
         guard = self._signer.guard
         is_unused = guard is None or guard.height == guard.floor == 0
-        return self._head.header.number == 0 and is_unused and self._forgotten == (0, 0)
+        return self._head.header.number == 0 and is_unused and not self._forgotten
 
     @property
     def awaited_height(self) -> int:
@@ -109,7 +111,7 @@ class Engine:
         out = Ready()
         for event in events:
             self._handle(event, now_ms, out)
-        self._recover_guard(out)
+        self._recover_guard(now_ms, out)
         if self._signer.enabled_for != self._head.validators:
             self._enable_signing(now_ms, out)
         self._agreement.advance(now_ms, out)
@@ -131,7 +133,7 @@ class Engine:
 
     def deadline_ms(self) -> int | None:
         """The time at which to call `step(Tick())` if no other event comes first. None if no timer is pending."""
-        deadlines = (self._agreement.deadline_ms(), self._status_wait_until_ms)
+        deadlines = (self._agreement.deadline_ms(), self._status_wait_until_ms, self._start_due_ms())
         return min((deadline for deadline in deadlines if deadline is not None), default=None)
 
     def status(self) -> EngineStatus:
@@ -156,6 +158,9 @@ class Engine:
             is_resuming=guard is not None and guard.resumption is not None,
             blocking=self.blocking(),
             due_since_ms=agreement.due_since_ms,
+            waiting_for=agreement.waiting_for(),
+            rounds=agreement.rounds_reached,
+            claims=dict(self._start.claims),
         )
 
     def blocking(self) -> tuple[bytes, ...]:
@@ -183,9 +188,9 @@ class Engine:
     def _handle(self, event: Event, now_ms: int, out: Ready) -> None:
         match event:
             case MessageReceived(message, sender, echoed_by):
-                if echoed_by is not None and self._domain.is_above_recovery(message.statement.height):
+                if echoed_by is not None and self._is_second_history(message.statement.height):
                     self._weigh_echo(message.statement, echoed_by)
-                else:
+                elif sender != self._signer.address or self._check_own_message(message, echoed_by or sender):
                     self._receive(message, sender, now_ms, out)
             case Built(height, round_, block):
                 if height == self.height:
@@ -218,7 +223,7 @@ class Engine:
     def _advance_head(self, head: Head, now_ms: int, out: Ready) -> None:
         if head.header.number <= self._head.header.number:
             return
-        self._head = head
+        self._head, self._disputed_ms = head, None
         grace_ms = self._policy.lagging_grace_ms
         self._final_ms = {height: ms for height, ms in self._final_ms.items() if now_ms - ms < grace_ms}
         self._final_ms[head.header.number] = now_ms
@@ -239,13 +244,11 @@ class Engine:
 
     def _receive(self, message: Message, sender: bytes, now_ms: int, out: Ready) -> None:
         statement = message.statement
-        if sender == self._signer.address:
-            if not self._check_own_message(message):
+        if sender != self._signer.address:
+            if sender in self._head.validators:
+                self._peers.note_message(message, sender, now_ms)
+            elif not self._peers.is_connected(sender):
                 return
-        elif sender in self._head.validators:
-            self._peers.note_message(message, sender, now_ms)
-        elif not self._peers.is_connected(sender):
-            return
         if statement.height < self.height:
             self._help_lagging_peer(message, sender, now_ms, out)
         elif statement.height > self.height:
@@ -260,21 +263,26 @@ class Engine:
             except InvalidMessage as error:
                 out.refused.append(MessageRefused(sender, str(error)))
 
-    def _check_own_message(self, message: Message) -> bool:
-        """Given a message with our own signature, return whether the sign guard accounts for it.
+    def _check_own_message(self, message: Message, peer: bytes) -> bool:
+        """Given a message with our own signature from `peer`, return whether the sign guard accounts for it.
 
         If it does not, the guard is out of date, and this method marks it as lost.
         """
         guard = self._signer.guard
         if guard is None or guard.covers(message.statement):
             return True
-        self._note_forgotten(guard, message.statement)
+        self._note_forgotten(guard, message.statement, peer)
         return False
 
-    def _weigh_echo(self, statement: Statement, peer: bytes) -> None:
-        """Take a statement of ours from above a recovery point, which a peer has sent back.
+    def _is_second_history(self, height: int) -> bool:
+        """Whether an operator has given up what was signed at this height, by a recovery point or a resumption."""
+        guard = self._signer.guard
+        return self._domain.is_above_recovery(height) or (guard is not None and guard.was_resumed_at(height))
 
-        It has no time, so it may stem from the lost history. It never counts as a vote, and it shows that the guard is
+    def _weigh_echo(self, statement: Statement, peer: bytes) -> None:
+        """Take a statement of ours that a peer has sent back, at a height that has a second history.
+
+        It has no time, so it may stem from the first one. It never counts as a vote, and it shows that the guard is
         out of date only if more than f connected validators have such a statement: one of them is honest.
         """
         guard = self._signer.guard
@@ -285,10 +293,10 @@ class Engine:
         unknown = sorted((each for each in echoed if not guard.covers(each)), key=_position_of, reverse=True)
         liars = self._agreement.committee.tolerance
         if len(unknown) > liars:
-            self._note_forgotten(guard, unknown[liars])
+            self._note_forgotten(guard, unknown[liars], guard.address)
 
-    def _note_forgotten(self, guard: GuardState, statement: Statement) -> None:
-        self._forgotten = max(self._forgotten, _position_of(statement))
+    def _note_forgotten(self, guard: GuardState, statement: Statement, peer: bytes) -> None:
+        self._forgotten[peer] = max(self._forgotten.get(peer, (0, 0)), _position_of(statement))
         if not guard.needs_floor:
             guard.note_lost()
 
@@ -349,16 +357,16 @@ class Engine:
             self._signer.enabled_for = self._head.validators
             self._agreement.resume(out)
 
-    def _recover_guard(self, out: Ready) -> None:
+    def _recover_guard(self, now_ms: int, out: Ready) -> None:
         """Recover a lost guard by finding a floor: a height above which it is safe to sign again.
 
-        Let h be our head. The floor is h + 2. It is set once a quorum of the other validators have reported their
-        heads and may sign, and no reported head is above h. A validator that may not sign does not count: it may have
-        lost its chain, too, and it cannot help to make the blocks up to the floor.
+        Let h be our head. The floor is h + 2. It is set once a quorum of the other validators may sign, and have
+        reported heads of at most h. A validator that may not sign does not count: it may have lost its chain, too, and
+        it cannot help to make the blocks up to the floor.
 
         Before the loss, this node signed nothing above h + 2. To sign at height s, it needed block s - 1, which a
         quorum had committed. Every member of that quorum had block s - 2. Any two quorums share a correct validator, so
-        one of the reported heads is at least s - 2. No reported head is above h, so s is at most h + 2.
+        one of those heads is at least s - 2. None of them is above h, so s is at most h + 2.
 
         If too few of the others may sign, the guard stays lost until an operator resumes it (see `_resume_guard`).
 
@@ -376,62 +384,38 @@ class Engine:
         asked = validators_hash(head.validators)
         if guard.asked not in (None, asked) and not guard.lost and head.header.number < guard.floor:
             guard.note_lost()
+        self._start = NO_START
         if not guard.needs_floor or guard.address not in head.validators:
             return
         others = [each for each in head.validators if each != guard.address]
-        reports = self._peers.reports(others)
+        committee = self._agreement.committee
         if self.is_new and self._peers.all_started_at_genesis(others):
             guard.note_floor(0, asked)
-        elif any(guard.resumption == Resumption(above=point.height) for point in self._domain.recoveries):
-            self._resume_at_recovery(guard, reports, out)
-        elif any(each.height > head.header.number for each in reports):
-            return
-        elif sum(each.may_sign for each in reports) >= self._agreement.committee.quorum:
+        elif resumption.others_can_go_on(guard, committee, self._peers) and not resumption.is_head_named(
+            guard, committee
+        ):
             if head.header.number > 0:
                 guard.note_floor(head.header.number + 2, asked)
         elif guard.resumption is not None:
-            self._resume_guard(guard, reports, out)
+            self._resume_guard(guard, now_ms, out)
 
-    def _resume_at_recovery(self, guard: GuardState, reports: list[PeerStatus], out: Ready) -> None:
-        """Resume a guard above the height of a recovery point, whatever f validators report.
+    def _resume_guard(self, guard: GuardState, now_ms: int, out: Ready) -> None:
+        """With an operator's permission, sign the very next block, as soon as `node.consensus.resumption` allows it."""
+        start = resumption.find_start(guard, self._agreement.committee, self._peers, self._forgotten)
+        if start.round is not None:
+            if self._disputed_ms is None:
+                self._disputed_ms = now_ms
+            if now_ms >= self._disputed_ms + start.after_ms:
+                guard.note_floor(self._head.header.number, None, start.round)
+                self._agreement.resume(out)
+                return
+        self._start = start
 
-        The operator has declared that all which this validator signed above that height is lost. So a liar must not
-        hold it back: neither by a higher head, nor by a far round, nor by an offer to make blocks without it.
-        """
-        head, liars = self._head.header.number, self._agreement.committee.tolerance
-        if sum(each.height > head for each in reports) > liars:
-            return
-        rounds = sorted((each.round for each in reports if each.height == head), reverse=True)
-        credible_round = rounds[liars] if len(rounds) > liars else 0
-        believed = [replace(each, round=min(each.round, credible_round)) for each in reports if each.height <= head]
-        self._resume_guard(guard, believed, out)
-
-    def _resume_guard(self, guard: GuardState, reports: list[PeerStatus], out: Ready) -> None:
-        """With an operator's permission, sign the very next block. No head in `reports` is above this node's head.
-
-        This cannot contradict a final block if every validator has reported, and one of them still has the newest
-        block: a block is shown to nobody before it is on a validator's disk. So the node waits for all reports.
-        Otherwise, validators that were restored from an old backup could form a quorum, and decide old heights again.
-
-        An absent validator may never return. The node goes on without it only if the operator has named the highest
-        head. No timer can replace that: a host that is merely late may be the only one with the newest block.
-
-        The node begins in a round above those of all reports, and of its own statements that peers have sent back. So
-        it cannot help to prepare a second block in a round in which a validator holds a prepared one.
-        """
-        head = self._head.header.number
-        if head < guard.floor or max(guard.height, self._forgotten[0]) > head + 1:
-            return  # a later block is final, although no validator has reported it
-        if len(reports) < self._agreement.committee.quorum - 1:
-            return
-        if len(reports) < len(self._head.validators) - 1 and guard.resumption == Resumption(above=None):
-            return
-        rounds = [self._agreement.round, *(each.round for each in reports if each.height == head)]
-        if self._forgotten[0] == head + 1:
-            rounds.append(self._forgotten[1])
-        guard.note_floor(head, None, min(max(rounds) + 1, ROUND_MAX))
-        self._agreement.resume(out)
+    def _start_due_ms(self) -> int | None:
+        if self._start.round is None or self._disputed_ms is None:
+            return None
+        return self._disputed_ms + self._start.after_ms
 
 
-def _position_of(statement: Statement) -> tuple[int, int]:
+def _position_of(statement: Statement) -> Position:
     return statement.height, statement.round

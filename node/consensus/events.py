@@ -247,6 +247,10 @@ class EngineStatus:
     # If enough validators are connected, but too few of them may sign: those that may not. Otherwise empty.
     blocking: tuple[bytes, ...] = ()
     due_since_ms: int | None = None  # since when the next block has been due; None if it is not due yet
+    waiting_for: tuple[bytes, ...] = ()  # the validators whose messages this round lacks for its next step
+    rounds: dict[bytes, int] = field(default_factory=dict)  # the highest round in which each validator was heard
+    # The peers whose word alone keeps the resumed guard from signing, each with the height and round that it claims.
+    claims: dict[bytes, tuple[int, int]] = field(default_factory=dict)
 
     @property
     def is_guard_recovering(self) -> bool:

@@ -112,6 +112,10 @@ class GuardState:
         """Whether it is still unknown at which height this validator may sign again."""
         return self.lost or self.resumption is not None
 
+    def was_resumed_at(self, height: int) -> bool:
+        """Whether an operator has let this validator sign at `height`, where it may have forgotten statements."""
+        return self.floor_round > 0 and height == self.floor + 1
+
     def allows(self, height: int) -> bool:
         """Whether anything may be signed at this height."""
         return not self.needs_floor and height > self.floor and height >= self.height

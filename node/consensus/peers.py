@@ -27,6 +27,7 @@ class PeerTable:
         self._started_at_genesis: dict[bytes, None] = {}  # peers that were new at first, and had sent no statement
         self.heard_ms: dict[bytes, int] = {}
         self.statuses: dict[bytes, PeerStatus] = {}  # each peer's latest report
+        self._first_statuses: dict[bytes, PeerStatus] = {}  # each peer's first report of its present head
 
     def connect(self, address: bytes) -> None:
         if len(self._connected) < TRACKED_MAX:
@@ -78,6 +79,17 @@ class PeerTable:
             self._started_at_genesis[peer] = None
         if peer in self.statuses or len(self.statuses) < TRACKED_MAX:
             self.statuses[peer] = status
+            if self._first_statuses.setdefault(peer, status).height != status.height:
+                self._first_statuses[peer] = status
+
+    def has_resumed(self, peer: bytes, head: int) -> bool:
+        """Whether a peer that has reported could not sign at this head, and now can. Only a resumption does that."""
+        latest = self.statuses[peer]
+        return latest.height == head and latest.may_sign and not self._first_statuses[peer].may_sign
+
+    def lowest_round(self, peer: bytes) -> int:
+        """The round that a peer first reported at its head; or its latest, if it has a new guard and is lower now."""
+        return min(self._first_statuses[peer].round, self.statuses[peer].round)
 
     def reports(self, others: Sequence[bytes]) -> list[PeerStatus]:
         """The latest status of each validator in `others` that has reported one.
@@ -119,6 +131,7 @@ class PeerTable:
             self._started_at_genesis,
             self.heard_ms,
             self.statuses,
+            self._first_statuses,
         )
         for table in tables:
             for address in [each for each in table if each not in validators and each not in self._connected]:

@@ -17,8 +17,12 @@ class NameAccounts(logging.Filter):
 
     def filter(self, record: logging.LogRecord) -> bool:
         """Change the record's message, and let it pass."""
-        record.msg, record.args = _COMMAND_OR_ADDRESS.sub(self._named, record.getMessage()), None
+        record.msg, record.args = self.add_names(record.getMessage()), None
         return True
+
+    def add_names(self, text: str) -> str:
+        """The text with a name before each known address that lacks it."""
+        return _COMMAND_OR_ADDRESS.sub(self._named, text)
 
     def _named(self, found: re.Match[str]) -> str:
         name = self._names.get(found[0])

@@ -9,12 +9,14 @@ from pathlib import Path
 
 from chain.finality import quorum
 from node.consensus.events import EngineStatus
+from node.consensus.resumption import ROUNDS_NEAR
 from node.storage.recovery_checks import MANUAL
 from serving.shell import shell_word
 
 log = logging.getLogger(__name__)
 
 TOO_FEW_SIGN = "too few validators can sign"
+OVERDUE_MS = 15_000  # a block that has been due for so long is a concern: one dead validator costs far less
 
 
 def list_warnings(clock_error_s: int, own: bytes, twins: Sequence[bytes], head_ahead_s: int = 0) -> dict[str, str]:
@@ -60,11 +62,14 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
         )
     elif status.is_resuming and status.guard_floor >= status.height:
         advice = f"This validator was resumed above height {status.guard_floor}, but no peer has that block"
+    elif status.claims:
+        advice = (
+            f"This validator was resumed, and is held up by {', '.join(f'0x{each.hex()}' for each in status.claims)}"
+        )
     elif status.is_resuming and absent:
         advice = (
             f"This validator was resumed, and waits for {absent}, which may have newer blocks. If that is gone for "
-            f"good, stop this validator, and run `psephos guard resume {shell_word(folder)} "
-            f"--above {status.height - 1} --yes`"
+            f"good, stop this validator, and run {_resume_above(status, folder)}"
         )
     else:
         advice = (
@@ -78,12 +83,51 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
     )
 
 
+def describe_claims(status: EngineStatus, folder: Path) -> str:
+    """Name the peers whose word alone holds back the resumed guard in `folder` (`status.claims`), and the way on."""
+    claims = " and ".join(
+        f"0x{peer.hex()} claims {f'round {round_}' if height == status.height else f'block {height - 1}'}"
+        for peer, (height, round_) in sorted(status.claims.items())
+    )
+    return (
+        f"the resumed sign guard waits, because {claims}, which too few validators confirm. If that lasts, read "
+        f"docs/RECOVERY.md, When one validator holds up a restore. To go on without that peer, stop this validator, "
+        f"and run {_resume_above(status, folder)}"
+    )
+
+
+def describe_overdue(status: EngineStatus, own: bytes, folder: Path, now_ms: int) -> str:
+    """Say for whom the validator `own` waits, if the next block is long overdue at the monotonic `now_ms`. Else ""."""
+    if status.due_since_ms is None or now_ms - status.due_since_ms < OVERDUE_MS or own not in status.validators:
+        return ""
+    names, advice = [], "Look at their logs, and at the links to them"
+    for each in status.waiting_for:
+        round_ = status.rounds.get(each, status.round)
+        where = "" if round_ == status.round else f" (last heard in round {round_})"
+        names.append("this validator" if each == own else f"0x{each.hex()}{where}")
+    if status.is_guard_recovering:
+        advice = (
+            "This validator's sign guard lets it sign nothing. If the others cannot go on without it, see "
+            f"`psephos guard resume {shell_word(folder)} --above {status.height - 1}`"
+        )
+    elif any(abs(round_ - status.round) > ROUNDS_NEAR for round_ in status.rounds.values()):
+        advice += ". If one of the rounds is far above the others, see docs/RECOVERY.md, A guard that holds a far round"
+    return (
+        f"the block at height {status.height} is overdue by {(now_ms - status.due_since_ms) // 1000} s: "
+        f"round {status.round} waits for {', '.join(names) or 'this validator to check and store it'}. {advice}"
+    )
+
+
+def _resume_above(status: EngineStatus, folder: Path) -> str:
+    return f"`psephos guard resume {shell_word(folder)} --above {status.height - 1} --yes`"
+
+
 def describe_doubters(peers: Sequence[bytes]) -> str:
     """Name the peers that show a statement of this validator which its sign guard lacks, and are not believed."""
     names = ", ".join(f"0x{each.hex()}" for each in peers)
     return (
         f"a statement that this validator signed, and that its sign guard lacks, was sent back by {names}. It may stem "
-        "from the blocks that a recovery has lost, so this validator goes on signing. If its guard was restored from a "
+        "from before a restore or a recovery, so this validator goes on signing. If its guard was restored from a "
         "copy, stop it and delete the guard. Otherwise, examine those peers"
     )
 

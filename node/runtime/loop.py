@@ -510,7 +510,9 @@ class Runtime:
         pending.extend(self._work_changes())
         pending.append(head)
         # Validators learn of the block from consensus. The other peers would not, so they are told at once.
-        self._send_status(lambda peer: peer not in head.head.validators)
+        # So are all, if the guard may resume at this head: they must see that happen (`PeerTable.has_resumed`).
+        is_resuming = self.engine.guard is not None and self.engine.guard.resumption is not None
+        self._send_status(lambda peer: is_resuming or peer not in head.head.validators)
         self._status_due_ms = min(self._status_due_ms, self._now_ms() + STATUS_AFTER_MS)
 
     def _unknown_seals(self, certificate: Certificate) -> list[consensus.MessageReceived]:

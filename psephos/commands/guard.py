@@ -32,7 +32,8 @@ signs. Resuming is safe if all of this is true:
 
 The resumed validator signs only when all other validators have reported their heads, and it has caught up with them.
 It waits for an absent validator however long that takes. Only with --above HEIGHT does it go on without one: then any
-block that only an absent validator has is lost, and the chain forks at that block.
+block that only an absent validator has is lost, and the chain forks at that block. With --above, it also goes on
+without a validator that alone claims a higher head or a far round, after 20 s.
 
 If the newest blocks are gone everywhere, first run `psephos recovery`, and then give its height as --above.
 """
@@ -47,7 +48,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     resume = actions.add_parser("resume", help="explain the risk, and let a validator with a lost guard sign again")
     add_stopped_node(resume)
     resume.add_argument(
-        "--above", type=int, metavar="HEIGHT", help="the highest head of any validator; do not wait for absent ones"
+        "--above",
+        type=int,
+        metavar="HEIGHT",
+        help="the highest head of any validator; go on without absent or lying ones",
     )
     resume.add_argument("--yes", action="store_true", help="confirm that you understand the risk")
 

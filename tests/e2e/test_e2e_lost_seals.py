@@ -1,9 +1,10 @@
-"""After a real recovery, whoever has validator-4's key sends each other validator its own seal of a lost block."""
+"""After a real recovery, whoever has validator-4's key sends the others lost seals, or claims a far round."""
 
 import asyncio
 import json
 import shutil
 import time
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,7 @@ from node.p2p.kinds import FrameKind
 from node.p2p.payloads import pack_status
 from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, encode_hello
 from node.p2p.tls import make_credentials
+from node.storage.guardfile import GuardFile
 from serving.keyfiles import load_key
 from serving.settings import load_genesis
 from tests.support.organiser import in_process
@@ -28,6 +30,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
 
 WITHIN_S = 120
 HONEST = (1, 2, 3)
+FAR = 2**31
 
 
 def make_blocks(cluster: Cluster, count: int) -> None:
@@ -78,8 +81,8 @@ def lose_blocks(cluster: Cluster, backup: Path) -> dict[str, bytes]:
     return seals
 
 
-async def visit(cluster: Cluster, number: int, seals: dict[str, bytes]) -> asyncio.StreamWriter:
-    """Connect as validator-4, send the validator its seal if there is one, and claim its head."""
+async def visit(cluster: Cluster, number: int, seals: dict[str, bytes], round_: int = 0) -> asyncio.StreamWriter:
+    """Connect as validator-4, send the validator its seal if there is one, and claim its head and `round_`."""
     folder, status = cluster.data_dir / "validator-4", cluster.call(number, "poa_status")
     key, domain = load_key(folder / "node.key", None), domain_of(load_genesis(folder / "genesis.json"))
     tls = make_credentials(key, Ed25519PrivateKey.generate(), domain, now_s=int(time.time())).client
@@ -89,7 +92,8 @@ async def visit(cluster: Cluster, number: int, seals: dict[str, bytes]) -> async
     writer.write(encode_frame(FrameKind.HELLO, encode_hello(hello)))
     if seals:
         writer.write(encode_frame(FrameKind.CONSENSUS, seals[status["address"]]))
-    writer.write(encode_frame(FrameKind.STATUS, pack_status(height, bytes.fromhex(status["blockHash"][2:]))))
+    claim = pack_status(height, bytes.fromhex(status["blockHash"][2:]), True, round_)
+    writer.write(encode_frame(FrameKind.STATUS, claim))
     await writer.drain()
     return writer
 
@@ -130,6 +134,68 @@ def test_the_chain_goes_on_and_the_liar_is_named(tmp_path: Path) -> None:
         (lost / "guard").unlink()
         cluster.verb("start", "validator-4")
         until(lambda: ready(cluster, 4)["ready"], WITHIN_S, "validator-4 signs again")
+    finally:
+        cluster.destroy()
+
+
+def resume_guards(cluster: Cluster, *options: str) -> None:
+    for number in HONEST:
+        cluster.verb("kill", f"validator-{number}")
+    for number in HONEST:
+        folder = cluster.data_dir / f"validator-{number}"
+        (folder / "guard").unlink()
+        in_process(None, "guard", "resume", str(folder), *options, "--yes")
+        cluster.verb("start", folder.name)
+
+    def have_met() -> bool:
+        told = [cluster.call(number, "poa_status") for number in HONEST]
+        return all([peer["height"] for peer in one["peers"]] == [one["height"]] * 2 for one in told)
+
+    until(have_met, WITHIN_S, "all know each other's heads")
+
+
+async def claim_and_leave(cluster: Cluster, number: int, round_: int) -> None:
+    def has_heard_all() -> bool:
+        return sum(bool(peer["height"]) for peer in cluster.call(number, "poa_status")["peers"]) == 3
+
+    writer = await visit(cluster, number, {}, round_)
+    try:
+        await asyncio.to_thread(until, has_heard_all, WITHIN_S, "the visit is noticed")
+    finally:
+        writer.transport.abort()
+
+
+def test_a_far_round_that_one_validator_claims_is_not_written_and_one_that_was_is_named(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path / "data", validators=4)
+    try:
+        cluster.up()
+        cluster.verb("kill", "gateway")
+        cluster.verb("kill", "validator-4")
+        make_blocks(cluster, 1)
+        resume_guards(cluster)
+        asyncio.run(claim_and_leave(cluster, 3, FAR))
+        assert f"claims round {FAR}" in str(ready(cluster, 3)["concerns"])
+        asyncio.run(claim_and_leave(cluster, 1, 0))
+        asyncio.run(claim_and_leave(cluster, 2, 0))
+        make_blocks(cluster, 2)  # this needs all three
+
+        cluster.verb("kill", "validator-3")
+        folder = cluster.data_dir / "validator-3"
+        address = load_key(folder / "node.key", None).address
+        with closing(GuardFile(folder / "guard", domain_of(load_genesis(folder / "genesis.json")), address)) as file:
+            head = max(cluster.height(1), cluster.height(2), file.state.height - 1)
+            file.state.note_floor(head, None, FAR)  # as release 1.2.0 did
+            file.append(file.state.flush())
+        cluster.verb("start", "validator-3")
+        until(lambda: "overdue" in str(ready(cluster, 1)["concerns"]), WITHIN_S, "the block is overdue")
+        assert cluster.http.get(cluster.rpc_url(1) + "/ready").status_code == 200
+        printed = cluster.psephos("status", "--json", "--data-dir", str(cluster.data_dir)).stdout
+        assert f"height {head + 1} is overdue" in printed
+        assert f"validator-3 0x{address.hex()} (last heard in round {FAR})" in printed
+
+        resume_guards(cluster, "--above", str(head))
+        make_blocks(cluster, 2)
+        assert ready(cluster, 1)["concerns"] == []
     finally:
         cluster.destroy()
 

@@ -21,6 +21,7 @@ SEEDS_MAX = 500
 AGREEMENT = "node.consensus.agreement:Agreement"
 BOX = "chain.contracts.elections.ballots:_BallotBox"
 ENGINE = "node.consensus.engine:Engine"
+FIND_START = "node.consensus.resumption:find_start"
 GUARD = "node.consensus.guard"
 INDEX = "node.storage.recordindex:RecordIndex"
 JUSTIFICATION = "node.consensus.justification"
@@ -272,10 +273,9 @@ MEETING: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a run
         Change("chain.contracts.flatlog:stored_ids", "get(key(log, _UNINDEXED))", "False"),
     ),
 }
-_WAITS = "guard.resumption == Resumption(above=None)"
 ROLLBACK: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a run with `tests.laboratory.sim.rollback`
     "a resumed guard goes on without an absent validator": (
-        Change(f"{ENGINE}._resume_guard", _WAITS, f"{_WAITS} and not any(each.may_sign for each in reports)"),
+        Change(FIND_START, "if waits_for_all", "if waits_for_all and not any(each.may_sign for each in reports)"),
     ),
     "a fork is not named": (Change(f"{RUNTIME}._receive_blocks", "self._on_fork(parting.fork)", "pass"),),
     "a fork is named with a block that nobody sealed": (

@@ -161,7 +161,7 @@ async def test_many_more_lies() -> None:
 
 RULES = {
     "one echo is believed": Change(f"{ENGINE}._weigh_echo", "self._agreement.committee.tolerance", "0"),
-    "one higher head is awaited": Change(f"{ENGINE}._resume_at_recovery", "in reports) > liars", "in reports) > 0"),
+    "one higher head is awaited": Change("node.consensus.resumption:find_start", "len(ahead) > liars", "ahead"),
 }
 
 

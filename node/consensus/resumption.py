@@ -1,0 +1,123 @@
+"""Decides when, and in which round, a sign guard that an operator has resumed may sign the next block.
+
+**When.** No final block is contradicted if every validator has reported its head, this node has the highest, and one
+validator still had the newest block: a block is shown to nobody before it is on a validator's disk. No timer can
+replace a report, since a host that is merely late may be the only one with that block. Only the operator can.
+
+**In which round.** Above that of every honest validator, which may hold a block that was prepared there with the help
+of forgotten PREPAREs. That block would outrank one that became final in a lower round. But a validator that begins far
+above the others is lost to their quorum, and a claimed round has no proof. docs/adr/0012 weighs the two.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from chain.finality import ROUND_MAX
+from node.consensus.events import PeerStatus
+from node.consensus.guard import GuardState
+from node.consensus.justification import Committee
+from node.consensus.peers import PeerTable
+
+# Distances above the credible round, which is the highest that more than f validators have reported.
+ROUNDS_NEAR = 2  # so far, a claim is followed at once: honest validators differ by that much
+ROUNDS_FAR = 64  # a claim beyond this is never followed: the others would take too long to get there
+FOLLOW_AFTER_MS = 10_000  # a claim between the two is followed, unless the others refute it within this time
+OVERRULE_AFTER_MS = 20_000  # so long, a validator may show by a block that the operator has named too low a head
+
+Position = tuple[int, int]  # a height and a round
+
+
+@dataclass(frozen=True, slots=True)
+class Start:
+    """The guard may sign from `round` on, once it has waited `after_ms` at this head. None if no wait is enough.
+
+    `claims` has the peers whose word alone holds it back, each with the position at which it claims work.
+    """
+
+    round: int | None = None
+    after_ms: int = 0
+    claims: Mapping[bytes, Position] = field(default_factory=dict)
+
+
+NO_START = Start()
+
+
+def is_head_named(guard: GuardState, committee: Committee) -> bool:
+    """Whether the operator has vouched for this node's head: by `--above` with its height, or with that of a point."""
+    above = None if guard.resumption is None else guard.resumption.above
+    return above == committee.parent.number or _is_at_point(guard, committee)
+
+
+def others_can_go_on(guard: GuardState, committee: Committee, peers: PeerTable) -> bool:
+    """Whether a quorum of the other validators report that they may sign, and no head above this node's.
+
+    For a resumed guard, those that were resumed at this head do not count: they may need it, whatever a liar offers.
+    """
+    head = committee.parent.number
+    offers = [each for each in _reports(guard, committee, peers) if each.may_sign and each.height <= head]
+    if guard.resumption is not None:
+        offers = [each for each in offers if not peers.has_resumed(each.peer, head)]
+    return len(offers) >= committee.quorum
+
+
+def find_start(guard: GuardState, committee: Committee, peers: PeerTable, forgotten: Mapping[bytes, Position]) -> Start:
+    """Judge what the peers have told. `forgotten` has the highest statement of ours that each has sent back.
+
+    Under this node's own address, it has what needs no further witness.
+    """
+    head, liars = committee.parent.number, committee.tolerance
+    reports = _reports(guard, committee, peers)
+    later = {peer: position for peer, position in forgotten.items() if position[0] > committee.height}
+    if later or head < guard.floor or guard.height > committee.height:
+        return Start(claims=later)  # a later block is final, even if no validator has reported it
+    waits_for_all = guard.resumption is None or guard.resumption.above is None
+    if len(reports) < (len(committee.validators) if waits_for_all else committee.quorum) - 1:
+        return NO_START
+    ahead = {each.peer: (each.height + 1, each.round) for each in reports if each.height > head}
+    if len(ahead) > liars:
+        return NO_START
+    if ahead and not is_head_named(guard, committee):
+        return Start(claims=ahead)
+
+    level = [each for each in reports if each.height == head]
+    echoed = {peer: round_ for peer, (height, round_) in forgotten.items() if height == committee.height}
+    own_round = max(guard.round if guard.height == committee.height else 0, echoed.get(guard.address, 0))
+    credible = _credible_round(level, echoed, liars, own_round)
+    if _is_at_point(guard, committee):  # all that was signed above it is declared lost
+        return Start(_next(credible))
+
+    near, far = credible + ROUNDS_NEAR, credible + ROUNDS_FAR
+    # Only a validator's first report can tell of forgotten PREPAREs. It may have followed a liar's claim since.
+    claimed = [(each.peer, peers.lowest_round(each.peer)) for each in level]
+    claimed += [(each.peer, each.round) for each in level if each.round <= far]
+    claimed += echoed.items()
+    near_round = _next(max([credible, *(round_ for _, round_ in claimed if round_ <= near)]))
+    # One of more than f witnesses is honest. It has resumed above every honest validator's round, so we may, too.
+    is_refuted = sum(peers.has_resumed(each.peer, head) and each.round <= near for each in level) > liars
+    lone = {peer: (committee.height, round_) for peer, round_ in sorted(claimed) if round_ > near and not is_refuted}
+    if is_head_named(guard, committee):
+        is_disputed = ahead or lone or others_can_go_on(guard, committee, peers)
+        return Start(near_round, OVERRULE_AFTER_MS if is_disputed else 0, ahead | lone)
+    if not lone:
+        return Start(near_round)
+    _, highest = max(lone.values())
+    return Start(_next(highest) if highest <= far else None, FOLLOW_AFTER_MS, lone)
+
+
+def _reports(guard: GuardState, committee: Committee, peers: PeerTable) -> list[PeerStatus]:
+    return peers.reports([each for each in committee.validators if each != guard.address])
+
+
+def _credible_round(level: list[PeerStatus], echoed: Mapping[bytes, int], liars: int, own_round: int) -> int:
+    """The highest round that an honest validator has certainly reached."""
+    rounds = [each.round for each in level] + ([] if liars else list(echoed.values()))
+    return max([own_round, *sorted(rounds, reverse=True)[liars:]])
+
+
+def _is_at_point(guard: GuardState, committee: Committee) -> bool:
+    above = None if guard.resumption is None else guard.resumption.above
+    return any(above == point.height for point in committee.domain.recoveries)
+
+
+def _next(round_: int) -> int:
+    return min(round_ + 1, ROUND_MAX)
