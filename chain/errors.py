@@ -3,6 +3,10 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import StrEnum
+from itertools import islice
+
+_SHOWN_CHARS = 80
+_SHOWN_ITEMS = 30  # more than fit into these characters
 
 
 class PeerError(ValueError):
@@ -87,3 +91,15 @@ def describe(error: BaseException) -> str:
     if "Timeout" in name:
         return "timed out"
     return "the other side closed the connection" if isinstance(error, ConnectionError | EOFError) else name
+
+
+def short_repr(value: object) -> str:
+    """A JSON value for an error message. An object shows only its names, since an unknown field may hold a secret."""
+    if isinstance(value, dict):
+        text = "{" + ", ".join(f"{name!r}: ..." for name in islice(value, _SHOWN_ITEMS)) + "}"
+    elif isinstance(value, list):
+        items = ("[...]" if isinstance(item, list) else short_repr(item) for item in value[:_SHOWN_ITEMS])
+        text = "[" + ", ".join(items) + "]"
+    else:
+        text = repr(value)
+    return text if len(text) <= _SHOWN_CHARS else text[: _SHOWN_CHARS - 3] + "..."

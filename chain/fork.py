@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from chain import hexes
+from chain.errors import short_repr
 from chain.finality import Certificate, InvalidCertificate, unpack_certificate
 
 
@@ -53,7 +54,7 @@ def parse_fork(document: Any) -> Fork:
         case {"height": int(height), "ours": ours, "theirs": theirs, "certificates": [*certificates]}:
             parsed = tuple(_parse_certificate(height, each) for each in certificates)
             return Fork(height, hexes.parse_data(ours, length=32), hexes.parse_data(theirs, length=32), parsed)
-    raise ValueError(f"a fork is {document!r:.100}; expected an object with height, ours, theirs and certificates")
+    raise ValueError(f"a fork is {short_repr(document)}; expected an object with height, ours, theirs and certificates")
 
 
 def _parse_certificate(height: int, document: Any) -> Certificate:
@@ -61,4 +62,4 @@ def _parse_certificate(height: int, document: Any) -> Certificate:
         seals = list(map(hexes.parse_data, document["seals"]))
         return unpack_certificate([height, document["round"], hexes.parse_data(document["block_hash"]), seals])
     except (InvalidCertificate, KeyError, TypeError):
-        raise ValueError(f"a certificate is {document!r:.100}; expected round, block_hash and seals") from None
+        raise ValueError(f"a certificate is {short_repr(document)}; expected round, block_hash and seals") from None

@@ -22,6 +22,7 @@ from chain.contracts.elections.lifecycle import BALLOTS_MIN
 from chain.contracts.members import GATEWAYS_MAX
 from chain.contracts.members import VALIDATORS_MAX as VALIDATORS_MAX
 from chain.domain import Domain, RecoveryPoint
+from chain.errors import short_repr
 from chain.evm import settings
 from chain.evm.calls import CODE_BYTES_MAX
 from chain.evm.machine import keep_destinations
@@ -139,7 +140,7 @@ def parse_genesis(document: Mapping[str, object]) -> Genesis:
             raise GenesisError(f"genesis field '{name}' is unknown; expected only {', '.join(_FIELDS)}")
     anyone = document.get("anyoneCreatesElections", False)
     if not isinstance(anyone, bool):
-        raise GenesisError(f"genesis field 'anyoneCreatesElections' is {anyone!r}; expected true or false")
+        raise GenesisError(f"genesis field 'anyoneCreatesElections' is {short_repr(anyone)}; expected true or false")
     low, high = BLOCK_BYTES_MAX_RANGE
     validators = _addresses(document, "validators", VALIDATORS_MAX)
     if not validators:
@@ -275,13 +276,13 @@ def _number(value: object, name: str, low: int, high: int) -> int:
         with suppress(ValueError):
             number = int(value, 16 if value[:2] in ("0x", "0X") else 10)
     if number is None or not low <= number <= high:
-        raise GenesisError(f"genesis field '{name}' is {value!r}; expected a number from {low} to {high}")
+        raise GenesisError(f"genesis field '{name}' is {short_repr(value)}; expected a number from {low} to {high}")
     return number
 
 
 def _address(value: object, name: str) -> bytes:
     try:
-        return parse_address(str(value)[:100])
+        return parse_address(value[:100] if isinstance(value, str) else short_repr(value))
     except ValueError as error:
         raise GenesisError(f"genesis field '{name}': {error}") from None
 
@@ -290,7 +291,8 @@ def _rules(value: object) -> int:
     if isinstance(value, int) and not isinstance(value, bool) and 1 <= value <= NEWEST:
         return value
     raise GenesisError(
-        f"genesis field 'rules' is {value!r}; expected a version from 1 to {NEWEST} (later ones need a newer psephos)"
+        f"genesis field 'rules' is {short_repr(value)}; "
+        f"expected a version from 1 to {NEWEST} (later ones need a newer psephos)"
     )
 
 
@@ -298,13 +300,14 @@ def parse_recoveries(value: object) -> tuple[RecoveryPoint, ...]:
     """Parse the field `recoveries` of a genesis document or of `poa_status`, and sort it. Raises GenesisError."""
     if not isinstance(value, list) or len(value) > RECOVERIES_MAX:
         raise GenesisError(
-            f"genesis field 'recoveries' is {value!r:.100}; expected a list of at most {RECOVERIES_MAX} recovery points"
+            f"genesis field 'recoveries' is {short_repr(value)}; "
+            f"expected a list of at most {RECOVERIES_MAX} recovery points"
         )
     points = set()
     for index, entry in enumerate(value):
         name = f"recoveries.{index}"
         if not isinstance(entry, dict) or set(entry) != {"height", "timestamp"}:
-            raise GenesisError(f"genesis field '{name}' is {entry!r:.100}; expected 'height' and 'timestamp'")
+            raise GenesisError(f"genesis field '{name}' is {short_repr(entry)}; expected 'height' and 'timestamp'")
         height = _number(entry["height"], f"{name}.height", 0, HEIGHT_MAX)
         timestamp = _number(entry["timestamp"], f"{name}.timestamp", 1, RECOVERY_TIMESTAMP_MAX)
         points.add(RecoveryPoint(height, timestamp))
@@ -318,7 +321,7 @@ def _parse_secrecy(document: Mapping[str, object]) -> dict[str, Any]:
     if chosen is None:
         return {"ballots_min": ballots_min}
     if not isinstance(chosen, dict) or set(chosen) != {"members", "threshold"}:
-        raise GenesisError(f"genesis field 'trustees' is {chosen!r:.100}; expected 'members' and 'threshold'")
+        raise GenesisError(f"genesis field 'trustees' is {short_repr(chosen)}; expected 'members' and 'threshold'")
     addresses = _addresses(chosen, "members", trustees.MEMBERS_MAX)
     threshold = _number(chosen["threshold"], "trustees.threshold", 1, trustees.MEMBERS_MAX)
     if fault := trustees.check_set(addresses, threshold):
@@ -330,7 +333,7 @@ def _evm(value: object) -> EvmSettings:
     """Parse the genesis field `evm`, an object with the optional fields `gas` and `deployers`."""
     if not isinstance(value, dict) or not value.keys() <= {"gas", "deployers"}:
         raise GenesisError(
-            f"genesis field 'evm' is {value!r:.100}; expected an object with optional 'gas' and 'deployers'"
+            f"genesis field 'evm' is {short_repr(value)}; expected an object with optional 'gas' and 'deployers'"
         )
     gas = _number(value.get("gas", settings.CONTRACT_GAS), "evm.gas", *settings.CONTRACT_GAS_RANGE)
     if "deployers" not in value:
@@ -341,7 +344,9 @@ def _evm(value: object) -> EvmSettings:
 def _addresses(document: Mapping[str, object], name: str, count_max: int) -> tuple[bytes, ...]:
     values = document.get(name, [])
     if not isinstance(values, list) or len(values) > count_max:
-        raise GenesisError(f"genesis field '{name}' is {values!r:.100}; expected a list of up to {count_max} addresses")
+        raise GenesisError(
+            f"genesis field '{name}' is {short_repr(values)}; expected a list of up to {count_max} addresses"
+        )
     addresses = [_address(value, name) for value in values]
     counts = Counter(addresses)
     for address in addresses:
@@ -361,7 +366,7 @@ def parse_alloc(value: object, *, has_evm: bool) -> Alloc:
     """
     if not isinstance(value, dict) or len(value) > ALLOC_MAX:
         raise GenesisError(
-            f"genesis field 'alloc' is {value!r:.100}; expected an object of up to {ALLOC_MAX} addresses"
+            f"genesis field 'alloc' is {short_repr(value)}; expected an object of up to {ALLOC_MAX} addresses"
         )
     balances: dict[bytes, int] = {}
     contents: dict[bytes, Contents] = {}
@@ -370,7 +375,7 @@ def parse_alloc(value: object, *, has_evm: bool) -> Alloc:
         address, name = _address(f"0x{key}" if len(key) == 40 else key, "alloc"), f"alloc.{key}"
         if not isinstance(entry, dict) or not entry.keys() <= {"balance", "nonce", "code", "storage"}:
             raise GenesisError(
-                f"genesis field '{name}' is {entry!r:.100}; "
+                f"genesis field '{name}' is {short_repr(entry)}; "
                 "expected {\"balance\": wei}, or some of 'balance', 'nonce', 'code' and 'storage'"
             )
         if address in seen:
@@ -411,17 +416,19 @@ def _code(value: object, name: str) -> bytes:
         if len(code) <= CODE_BYTES_MAX and code[:1] != b"\xef":  # what a transaction could deploy (EIP-170, 3541)
             return code
     raise GenesisError(
-        f"genesis field '{name}' is {value!r:.100}; "
+        f"genesis field '{name}' is {short_repr(value)}; "
         f"expected 0x and up to {CODE_BYTES_MAX} bytes in hex, of which the first is not ef"
     )
 
 
 def _storage(value: object, name: str) -> dict[int, int]:
     if not isinstance(value, dict):
-        raise GenesisError(f"genesis field '{name}' is {value!r:.100}; expected an object that maps slots to values")
+        raise GenesisError(
+            f"genesis field '{name}' is {short_repr(value)}; expected an object that maps slots to values"
+        )
     for word in (*value, *value.values()):
         if not isinstance(word, str) or not _WORD.fullmatch(word):
-            raise GenesisError(f"genesis field '{name}' has {word!r:.100}; expected up to 32 bytes in hex")
+            raise GenesisError(f"genesis field '{name}' has {short_repr(word)}; expected up to 32 bytes in hex")
     storage = {int(slot, 16): int(word, 16) for slot, word in value.items()}
     if len(storage) < len(value):
         raise GenesisError(f"genesis field '{name}' has a slot more than once; expected each slot once")
@@ -430,12 +437,14 @@ def _storage(value: object, name: str) -> dict[int, int]:
 
 def _names(value: object) -> dict[bytes, str]:
     if not isinstance(value, dict) or len(value) > VALIDATORS_MAX + GATEWAYS_MAX:
-        raise GenesisError(f"genesis field 'names' is {value!r:.100}; expected an object mapping addresses to names")
+        raise GenesisError(
+            f"genesis field 'names' is {short_repr(value)}; expected an object mapping addresses to names"
+        )
     names: dict[bytes, str] = {}
     for key, name in value.items():
         if not isinstance(name, str) or not 1 <= len(name) <= NAME_CHARS_MAX:
             raise GenesisError(
-                f"genesis field 'names.{key}' is {name!r:.100}; expected up to {NAME_CHARS_MAX} characters"
+                f"genesis field 'names.{key}' is {short_repr(name)}; expected up to {NAME_CHARS_MAX} characters"
             )
         names[_address(key, "names")] = name
     return names

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from chain import hexes, signing
 from chain.block import Header
 from chain.domain import Domain
-from chain.errors import InvalidSignature, OperatorError
+from chain.errors import InvalidSignature, OperatorError, short_repr
 from chain.finality import HEIGHT_MAX
 from chain.genesis import VALIDATORS_MAX, validators_hash
 from merkle import rlp
@@ -109,7 +109,7 @@ def parse_override(document: object) -> Override:
     """Parse the JSON object of an override. Checks its form, but no signatures. Raises OverrideError."""
     if not isinstance(document, Mapping) or set(document) != _FIELDS:
         raise OverrideError(
-            f"the override is {document!r:.100}; expected an object with the fields {', '.join(sorted(_FIELDS))}"
+            f"the override is {short_repr(document)}; expected an object with the fields {', '.join(sorted(_FIELDS))}"
         )
     validators = _data_list(document, "validators", 20)
     if not validators or list(validators) != sorted(set(validators)):
@@ -143,7 +143,7 @@ def parse_overrides(text: bytes) -> tuple[Override, ...]:
 def _number(document: Mapping[object, object], name: str) -> int:
     value = document[name]
     if type(value) is not int or not 0 <= value <= HEIGHT_MAX:
-        raise OverrideError(f"override field '{name}' is {value!r:.100}; expected a number from 0 to {HEIGHT_MAX}")
+        raise OverrideError(f"override field '{name}' is {short_repr(value)}; expected a number from 0 to {HEIGHT_MAX}")
     return value
 
 
@@ -152,7 +152,7 @@ def _data(value: object, name: str, length: int) -> bytes:
         return hexes.parse_data(value, length=length)
     except hexes.HexError:
         raise OverrideError(
-            f"override field '{name}' has {value!r:.160}; expected 0x and {2 * length} hex digits"
+            f"override field '{name}' has {short_repr(value)}; expected 0x and {2 * length} hex digits"
         ) from None
 
 
@@ -160,6 +160,6 @@ def _data_list(document: Mapping[object, object], name: str, length: int) -> tup
     values = document[name]
     if not isinstance(values, list) or len(values) > VALIDATORS_MAX:
         raise OverrideError(
-            f"override field '{name}' is {values!r:.100}; expected a list of up to {VALIDATORS_MAX} entries"
+            f"override field '{name}' is {short_repr(values)}; expected a list of up to {VALIDATORS_MAX} entries"
         )
     return tuple(_data(value, name, length) for value in values)

@@ -9,7 +9,7 @@ from typing import Any, TypeVar, get_args
 
 from pydantic import TypeAdapter, ValidationError
 
-from chain.errors import CommandError
+from chain.errors import CommandError, short_repr
 from laboratory.plan import ANY_PROCESS, KINDS, LIES, NAMES_EXPECTED, Fault, Hardware, LinkQuality, Plan, Runner
 
 SHIPPED = {path.stem: path for path in sorted(Path(__file__).with_name("plans").glob("*.toml"))}
@@ -114,13 +114,13 @@ def _fault(value: object, where: str, plan: Plan, runner: Runner) -> Fault:
 
 def _table(value: object, where: str) -> dict[str, Any]:
     if not isinstance(value, dict):
-        raise PlanError(f"{where}found {value!r:.80}; expected a table")
+        raise PlanError(f"{where}found {short_repr(value)}; expected a table")
     return value
 
 
 def _one_of(value: object, accepted: Collection[str], complaint: str) -> str:
     if not isinstance(value, str) or value not in accepted:
-        raise PlanError(f"{complaint} {value!r:.80}; expected one of {', '.join(accepted)}")
+        raise PlanError(f"{complaint} {short_repr(value)}; expected one of {', '.join(accepted)}")
     return value
 
 
@@ -134,7 +134,7 @@ def _validated(shape: type[Part], value: object, where: str, accepted: Sequence[
     except ValidationError as error:
         name = str(error.errors()[0]["loc"][0])
         _, rule = get_args(shape.__annotations__[name])
-        raise PlanError(f"{where}{name} is {table[name]!r:.80}; expected {rule.description}") from None
+        raise PlanError(f"{where}{name} is {short_repr(table[name])}; expected {rule.description}") from None
 
 
 def dump_plan(plan: Plan) -> str:

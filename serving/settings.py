@@ -269,7 +269,9 @@ def _describe_errors(model: type[Settings], path: Path, error: ValidationError) 
 
 
 def _format_value(fault: Mapping[str, Any]) -> str:
-    """Format the invalid value for an error message. Tables, lists and secrets are never shown."""
+    """Format the invalid value for an error message. Tables, lists, secrets and unknown settings are never shown."""
+    if fault["type"] == "extra_forbidden":
+        return ""
     value = fault.get("input")
     may_show = isinstance(value, str | int | float) and _SECRET_TABLES.isdisjoint(fault["loc"])
     return f" = {value!r}" if may_show else ""

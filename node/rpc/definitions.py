@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from typing import Any, Final, TypeVar
 
+from chain.errors import short_repr
 from node.rpc.jsonrpc import Params, invalid_params
 
 JsonSchema = dict[str, Any]
@@ -119,9 +120,3 @@ def registry(groups: Iterable[object]) -> dict[str, Method]:
                 raise ValueError(f"two methods are named {name}")
             methods[name] = method
     return methods
-
-
-def short_repr(value: object) -> str:
-    """`value`, shortened for an error message."""
-    text = repr(value)
-    return text if len(text) <= 80 else text[:77] + "..."

@@ -154,7 +154,12 @@ def read_alloc(options: argparse.Namespace, *, has_evm: bool) -> Alloc:
         return Alloc({}, {})
     with as_command_error(OSError, ValueError, prefix=f"--alloc {options.alloc}: "):
         document = json.loads(options.alloc.read_bytes())
-        return parse_alloc(document.get("alloc", document) if isinstance(document, dict) else document, has_evm=has_evm)
+        accounts = document.get("alloc", document) if isinstance(document, dict) else document
+        for account in accounts.values() if isinstance(accounts, dict) else ():
+            if isinstance(account, dict):  # Besu's files often have these two
+                account.pop("privateKey", None)
+                account.pop("comment", None)
+        return parse_alloc(accounts, has_evm=has_evm)
 
 
 def read_new_network(

@@ -97,7 +97,7 @@ def test_environment_variable_overrides_only_its_own_setting(tmp_path: Path, mon
         ('name = ""\n', "example.toml: name = '': .*1 to 64 printable"),
         ("", "name: Field required$"),
         ('name = "a"\n[inner]\ncount = "x"\n', r"inner\.count = 'x': .*integer"),
-        ('name = "a"\nnaem = 3\n', "naem = 3: Extra inputs"),
+        ('name = "a"\nnaem = 3\n', "naem: Extra inputs"),
         ('name = "a"\nbind = "::1:80"\n', "bind = '::1:80': .*expected a host name"),
         ('name = "a"\npeer = "h:0"\n', "peer = 'h:0': .*HOST:PORT.*from 1"),
         ("name = \n", "is not TOML"),

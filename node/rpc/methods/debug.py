@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 import orjson
 
 from chain.calls import CallMessage, call
+from chain.errors import short_repr
 from chain.evm.reasons import solidity_reason
 from chain.evm.tracers import (
     ITEMS_MAX,
@@ -25,7 +26,7 @@ from chain.execution import replay
 from chain.hexes import data, quantity
 from chain.outcome import CallResult
 from chain.transaction import Transaction
-from node.rpc.definitions import BadValue, JsonSchema, JsonType, Param, optional, rpc, short_repr
+from node.rpc.definitions import BadValue, JsonSchema, JsonType, Param, optional, rpc
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
 from node.rpc.methods.common.group import MethodGroup
 from node.rpc.methods.common.params import (

@@ -10,12 +10,13 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 
+from chain.errors import short_repr
 from chain.finality import HEIGHT_MAX
 from chain.hexes import data, quantity
 from chain.transaction import Transaction
 from node.monitoring.interfaces import NodePort
 from node.monitoring.trace import RECENT_MAX, Trace
-from node.rpc.definitions import BadValue, JsonType, Param, optional, rpc, short_repr
+from node.rpc.definitions import BadValue, JsonType, Param, optional, rpc
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, RpcError, invalid_params, setting
 from node.rpc.limits import Limits
 from node.rpc.methods.common.blocks import Blocks

@@ -11,10 +11,11 @@ from typing import Final
 from chain.block import Header
 from chain.contracts import anchors, flatlog
 from chain.contracts.elections import records, storage, voters
+from chain.errors import short_repr
 from chain.hexes import data, quantity
 from chain.state import State
 from merkle.log import consistency_proof, inclusion_proof
-from node.rpc.definitions import BadValue, JsonType, Param, optional, rpc, short_repr
+from node.rpc.definitions import BadValue, JsonType, Param, optional, rpc
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
 from node.rpc.methods.common.group import MethodGroup
 from node.rpc.methods.common.params import BLOCK, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef, array_of

@@ -6,8 +6,9 @@ from typing import Any, Final, NamedTuple
 
 from chain import hexes
 from chain.calls import AccountOverride
+from chain.errors import short_repr
 from chain.transaction import AccessList
-from node.rpc.definitions import BadValue, JsonSchema, JsonType, short_repr
+from node.rpc.definitions import BadValue, JsonSchema, JsonType
 
 TAGS: Final = ("latest", "safe", "finalized", "earliest", "pending")
 TOPICS_MAX: Final = 4

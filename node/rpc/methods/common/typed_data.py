@@ -4,8 +4,9 @@ import re
 from typing import Final
 
 from chain import hexes
+from chain.errors import short_repr
 from merkle.keccak import keccak256
-from node.rpc.definitions import BadValue, JsonType, short_repr
+from node.rpc.definitions import BadValue, JsonType
 from node.rpc.methods.common.params import BOOLEAN
 from serving.bounded_json import BadDocument, parse_json
 
