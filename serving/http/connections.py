@@ -26,23 +26,34 @@ LOOP_TURNS_TO_CLOSE = 4  # event loop iterations needed to refuse and close a ne
 BYTES_MAX = 256 << 20
 # Each line of HTTP, such as a chunk's length, costs the parser microseconds, however short it is. A read with more
 # lines than a request's headers have is parsed in slices, and all such reads together get only a share of a core.
+# The lines in a body of declared length do not count, since the parser does not look at them.
 LINES_AT_ONCE = 128
 SLICE_BYTES = 2 << 10
 SLICES_SHARE = 0.02
 SLICES_BURST_S = 0.02
 LINE_S = 1e-6  # about what a line costs the parser and the reader of the body together
 
+# Passes bytes to a protocol. If they begin a body of declared length, it returns how many of its bytes are to come.
+Feed = Callable[[asyncio.Protocol, bytes], int]
+
+
+def _feed_plainly(protocol: asyncio.Protocol, data: bytes) -> int:
+    protocol.data_received(data)
+    return 0
+
 
 class GuardedConnection(asyncio.Protocol):
     """Wraps the HTTP protocol of one connection, and records when the connection last made progress."""
 
     __slots__ = (
+        "_body_bytes_left", "_feed",
         "_guard", "_inner", "_parsing", "address", "frames", "is_aborted", "paused_at", "received_bytes", "requests",
         "since", "started", "transport", "unpacked_bytes", "unparsed",
     )  # fmt: skip
 
-    def __init__(self, guard: "ConnectionGuard", inner: asyncio.Protocol) -> None:
-        self._guard, self._inner = guard, inner
+    def __init__(self, guard: "ConnectionGuard", inner: asyncio.Protocol, feed: Feed) -> None:
+        self._guard, self._inner, self._feed = guard, inner, feed
+        self._body_bytes_left = 0  # of a body of declared length
         self.transport: asyncio.Transport | None = None
         self.requests = 0  # the number of requests in progress
         self.since = time.monotonic()  # when the last request ended, or the next one began to arrive
@@ -68,21 +79,41 @@ class GuardedConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._guard.count_received(self, len(data))
-        if self._parsing is None and (self.frames is not None or _count_lines(data) <= LINES_AT_ONCE):
-            self._parse(data)
-        elif not self.is_aborted:
+        if self._parsing is None:
+            data = self._parse_cheap_part(data)
+        if data and not self.is_aborted:
             self.unparsed += data
             self._parsing = self._parsing or asyncio.create_task(self._parse_in_slices())
+
+    def _parse_cheap_part(self, data: bytes) -> bytes:
+        """Parse a read of few lines, or else one request's headers and its body of declared length. Return the rest."""
+        if self.frames is not None or _count_lines(data[self._body_bytes_left :]) <= LINES_AT_ONCE:
+            self._parse(data)
+            return b""
+        if not self._body_bytes_left:
+            headers, blank, rest = data.partition(b"\r\n\r\n")
+            if blank and _count_lines(headers) <= LINES_AT_ONCE:
+                self._parse(headers + blank)
+                data = rest
+        body, rest = data[: self._body_bytes_left], data[self._body_bytes_left :]
+        if body:
+            self._parse(body)
+        return rest
+
+    def _parse_waiting(self, count: int) -> bytes:
+        piece = bytes(self.unparsed[:count])
+        del self.unparsed[:count]
+        self._parse(piece)
+        return piece
 
     async def _parse_in_slices(self) -> None:
         CLIENT.set(self.address)
         try:
             while self.unparsed:
                 async with self._guard.slices:
-                    piece = bytes(self.unparsed[:SLICE_BYTES])
-                    del self.unparsed[:SLICE_BYTES]
-                    self._parse(piece)
-                    self._guard.slices.spend(LINE_S * _count_lines(piece))
+                    self._guard.slices.spend(LINE_S * _count_lines(self._parse_waiting(SLICE_BYTES)))
+                if self._body_bytes_left and self.unparsed:
+                    self._parse_waiting(self._body_bytes_left)
         except Exception:  # as the event loop does if `data_received` fails
             log.exception("a request could not be parsed, so its connection is closed")
             self._guard.abort(self)
@@ -95,7 +126,7 @@ class GuardedConnection(asyncio.Protocol):
         elif not self.requests and not self.started:
             self.started, self.since = True, time.monotonic()
         if self._guard.is_admitted(self) and not self.is_aborted:
-            self._inner.data_received(data)
+            self._body_bytes_left = max(self._feed(self._inner, data), self._body_bytes_left - len(data))
 
     def upgrade(self, early: bytes) -> None:
         """Treat the connection as a WebSocket from now on. `early` is the data that followed the upgrade request."""
@@ -205,9 +236,11 @@ class ConnectionGuard:
             response.force_close()
         return response
 
-    def factory(self, make: Callable[[], asyncio.Protocol]) -> Callable[[], GuardedConnection]:
+    def factory(
+        self, make: Callable[[], asyncio.Protocol], feed: Feed = _feed_plainly
+    ) -> Callable[[], GuardedConnection]:
         """Wrap a factory of HTTP protocols, so that each connection is guarded."""
-        return lambda: GuardedConnection(self, make())
+        return lambda: GuardedConnection(self, make(), feed)
 
     async def start(self) -> None:
         self._task = spawn(self._sweep(), forever=True)

@@ -11,7 +11,7 @@ import asyncio
 import inspect
 import time
 from abc import abstractmethod
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from email.utils import formatdate
 from functools import lru_cache
 from typing import Any
@@ -44,6 +44,22 @@ def missing_names(handler: web.RequestHandler) -> list[str]:
 def bytes_after_upgrade(request: web.Request) -> bytes:
     """The bytes that have arrived right after a request for a WebSocket, which aiohttp keeps for later."""
     return getattr(request.protocol, "_message_tail", b"")
+
+
+def feed_handler(handler: asyncio.Protocol, data: bytes) -> int:
+    """Pass `data` to aiohttp. If they begin a body of declared length, return how many of its bytes are to come."""
+    messages: Sequence[tuple[object, StreamReader]] = getattr(handler, "_messages", ())
+    queued = len(messages)
+    handler.data_received(data)
+    if len(messages) <= queued:
+        return 0
+    message, payload = messages[-1]
+    if payload.is_eof() or not isinstance(message, RawRequestMessage):
+        return 0
+    if message.chunked or message.upgrade or message.method == hdrs.METH_CONNECT:
+        return 0
+    length = message.headers.get(hdrs.CONTENT_LENGTH, "").strip().lstrip("0")  # `int` refuses thousands of digits
+    return max(int(length or 0) - payload.total_bytes, 0)
 
 
 class PendingRequest:

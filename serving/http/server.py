@@ -9,7 +9,7 @@ import aiohttp
 from aiohttp import web
 
 from serving.http.connections import ConnectionGuard, stop_listening
-from serving.http.fast_requests import FastHandler, missing_names
+from serving.http.fast_requests import FastHandler, feed_handler, missing_names
 
 log = logging.getLogger(__name__)
 
@@ -54,8 +54,9 @@ class HttpServer:
             auto_decompress=False,  # `read_body` decompresses
             keepalive_timeout=self._guard.idle_s,
         )
+        guarded = self._guard.factory(connection, feed_handler)
         try:
-            self._server = await loop.create_server(self._guard.factory(connection), host, port, backlog=self._backlog)
+            self._server = await loop.create_server(guarded, host, port, backlog=self._backlog)
         except OSError:
             await self._runner.cleanup()
             raise

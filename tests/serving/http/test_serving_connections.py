@@ -6,8 +6,10 @@ import gc
 import socket
 
 import pytest
+from aiohttp import web
 
 from serving.http.connections import SLICE_BYTES, ConnectionGuard, GuardedConnection, fit_connections, stop_listening
+from serving.http.server import HttpServer
 from tests.support.gateway_network import until
 
 
@@ -157,3 +159,28 @@ def test_few_files_lower_the_connection_limit_but_never_raise_it(
 ) -> None:
     monkeypatch.setattr("serving.http.connections.raise_file_limit", lambda: files)
     assert fit_connections(wanted, files_spare=256, floor=256) == expected
+
+
+@pytest.mark.parametrize("lines", [200, 300_000])
+async def test_only_the_lines_outside_a_body_of_declared_length_wait(lines: int) -> None:
+    async def measure(request: web.Request) -> web.Response:
+        return web.Response(text=f"{len(await request.read())} bytes")
+
+    app, guard = web.Application(), ConnectionGuard(connections_max=9, sender_s=60, idle_s=60)
+    app.router.add_post("/", measure)
+    server = HttpServer(app, guard, backlog=9, shutdown_s=1)
+    reader, writer = await asyncio.open_connection(*await server.start("127.0.0.1", 0))
+    start = b"POST / HTTP/1.1\r\nHost: x\r\n"
+    declared = start + b"Content-Length: %d\r\n\r\n" % (3 * lines) + b" \r\n" * lines
+    chunked = start + b"Transfer-Encoding: chunked\r\n\r\n" + b"1\r\n \r\n" * 777 + b"0\r\n\r\n"
+    try:
+        async with asyncio.timeout(30):
+            async with guard.slices:  # as if a flood had used up the budget
+                for sent in (declared, declared + chunked):
+                    writer.write(sent)
+                    await reader.readuntil(b"%d bytes" % (3 * lines))
+                await until(lambda: any(one.unparsed for one in guard._connections), "the chunks wait")
+            await reader.readuntil(b"777 bytes")
+    finally:
+        writer.close()
+        await server.stop()
