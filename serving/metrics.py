@@ -10,9 +10,11 @@ import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Literal
 
+from aiohttp import web
 from prometheus_client import ProcessCollector, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.core import Metric as Family
@@ -20,15 +22,18 @@ from prometheus_client.registry import Collector
 
 from serving.endpoint import Endpoint, parse_bind
 from serving.histogram import Histogram
-from serving.http.connections import stop_listening
+from serving.http.connections import ConnectionGuard
+from serving.http.server import HttpServer
 from serving.tasks import cancel_and_wait, spawn
 
 log = logging.getLogger(__name__)
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-REQUEST_BYTES_MAX = 8_192
-REQUEST_S_MAX = 5.0  # the time limit for a scraper to send its request and read the answer
-CONNECTIONS_MAX = 16
+REQUEST_S_MAX = 5.0  # the time limit for a scraper to send its request, and again to read the answer
+CONNECTIONS_MAX = 16  # a further one takes the place of an idle one
+BYTES_MAX = 4 << 20  # of all requests, and of all unread answers
+BACKLOG = 128
+SHUTDOWN_S = 0.1
 LAG_EVERY_S = 0.25
 
 
@@ -134,7 +139,7 @@ class MetricsServer:
         self._fill = fill
         self.url = ""  # set by `running`
         self._lag = Histogram()
-        self._connections: set[asyncio.Task[None]] = set()
+        self._scrapes: set[asyncio.Task[bytes]] = set()
         self._is_stopping = False
         self._one_at_a_time = asyncio.Lock()
 
@@ -150,18 +155,24 @@ class MetricsServer:
             yield
             return
         host, port = parse_bind(bind)
-        server = await asyncio.start_server(self._accept, host, port, limit=REQUEST_BYTES_MAX)
+        guard = ConnectionGuard(
+            connections_max=CONNECTIONS_MAX, sender_s=REQUEST_S_MAX, idle_s=REQUEST_S_MAX, bytes_max=BYTES_MAX
+        )
+        app = web.Application()
+        app.router.add_get("/metrics", partial(self._scrape, guard))
+        server = HttpServer(app, guard, backlog=BACKLOG, shutdown_s=SHUTDOWN_S)
+        _, port = await server.start(host, port)
         measuring = spawn(self._measure_loop_lag(), forever=True)
         try:
-            self.url = f"http://{Endpoint(host, server.sockets[0].getsockname()[1])}/metrics"
+            self.url = f"http://{Endpoint(host, port)}/metrics"
             if url_file is not None:
                 url_file.write_text(self.url + "\n")  # noqa: ASYNC240 - one short line, once
             log.info("metrics on %s", self.url)
             yield
         finally:
             self._is_stopping = True
-            await cancel_and_wait(measuring, *self._connections)  # first, so that no cancellation can skip it
-            await stop_listening(server)
+            await cancel_and_wait(measuring, *self._scrapes)  # first, so that no cancellation can skip it
+            await server.stop()
 
     async def page(self) -> bytes:
         """Collect all metrics, and return them in Prometheus's text format."""
@@ -178,41 +189,18 @@ class MetricsServer:
             await asyncio.sleep(LAG_EVERY_S)
             self._lag.observe(max(0.0, loop.time() - due_s))
 
-    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if self._is_stopping or len(self._connections) >= CONNECTIONS_MAX:
-            writer.transport.abort()
-            return
-        task = asyncio.create_task(self._serve(reader, writer))
-        self._connections.add(task)
-        task.add_done_callback(self._connections.discard)
-        task.add_done_callback(lambda _: writer.transport.abort())  # close() would wait for the client to read
-
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _scrape(self, guard: ConnectionGuard, request: web.Request) -> web.Response:
+        if self._is_stopping or len(self._scrapes) >= CONNECTIONS_MAX:  # a scrape goes on when its client has left
+            raise web.HTTPServiceUnavailable
+        connection, scrape = guard.begin_request(request.transport), asyncio.create_task(self.page())
+        self._scrapes.add(scrape)
         try:
-            async with asyncio.timeout(REQUEST_S_MAX):
-                request = await reader.readuntil(b"\r\n\r\n")
-                writer.write(await self._answer(request))
-                writer.close()
-                await writer.wait_closed()  # waits until the whole answer has been sent
-        except (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
-            pass  # a malformed or slow request gets no answer
-
-    async def _answer(self, request: bytes) -> bytes:
-        method, _, rest = request.partition(b"\r\n")[0].partition(b" ")
-        if rest.partition(b" ")[0].partition(b"?")[0] != b"/metrics":
-            return _response("404 Not Found", b"the metrics are at /metrics\n")
-        if method not in (b"GET", b"HEAD"):
-            return _response("405 Method Not Allowed", b"expected GET or HEAD\n")
-        try:
-            answer = _response("200 OK", await self.page())
-            return answer if method == b"GET" else answer.partition(b"\r\n\r\n")[0] + b"\r\n\r\n"
+            response = web.Response(body=await scrape, headers={"Content-Type": CONTENT_TYPE})
         except Exception:
             log.exception("the metrics could not be gathered")
-            return _response("500 Internal Server Error", b"the log has the reason\n")
-
-
-def _response(status: str, body: bytes) -> bytes:
-    head = (
-        f"HTTP/1.1 {status}\r\nContent-Type: {CONTENT_TYPE}\r\nContent-Length: {len(body)}\r\nConnection: close\r\n\r\n"
-    )
-    return head.encode() + body
+            response = web.Response(status=500, text="the log has the reason\n")
+        finally:
+            self._scrapes.discard(scrape)
+            guard.end_request(connection)
+        response.force_close()
+        return response

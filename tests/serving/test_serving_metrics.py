@@ -63,6 +63,11 @@ def test_calls_record_durations_and_failures() -> None:
 
 
 @pytest.fixture
+def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(metrics, "REQUEST_S_MAX", 0.3)
+
+
+@pytest.fixture
 async def server(tmp_path: Path) -> AsyncIterator[MetricsServer]:
     """A listener on a free port; its page has one gauge, whose value is the number of scrapes."""
     scrapes = 0
@@ -95,12 +100,10 @@ async def test_metrics_server_publishes_its_url_and_answers(server: MetricsServe
         assert (await client.post(url)).status_code == 405
 
 
-async def test_client_that_sends_half_a_request_is_disconnected(
-    server: MetricsServer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(metrics, "REQUEST_S_MAX", 0.2)
+@pytest.mark.usefixtures("impatient")
+async def test_client_that_sends_half_a_request_is_disconnected(server: MetricsServer) -> None:
     port = int(server.url.split(":")[2].split("/")[0])
-    for begin in (b"GET /metr", b"x" * (metrics.REQUEST_BYTES_MAX + 10)):
+    for begin in (b"GET /metr", b""):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(begin)
         with contextlib.suppress(ConnectionError):
@@ -110,6 +113,7 @@ async def test_client_that_sends_half_a_request_is_disconnected(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("impatient")
 async def test_client_that_does_not_read_the_answer_is_disconnected(
     server: MetricsServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -119,10 +123,9 @@ async def test_client_that_does_not_read_the_answer_is_disconnected(
     async def page() -> bytes:
         return bytes(size)
 
-    monkeypatch.setattr(metrics, "REQUEST_S_MAX", 0.3)
     monkeypatch.setattr(server, "page", page)
     reader, writer = await asyncio.open_connection("127.0.0.1", int(server.url.split(":")[2].split("/")[0]), limit=1)
-    writer.write(b"GET /metrics HTTP/1.1\r\n\r\n")
+    writer.write(b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n")
     await asyncio.sleep(1.5)  # five times REQUEST_S_MAX
     taken = 0
     with contextlib.suppress(ConnectionError):
@@ -133,15 +136,12 @@ async def test_client_that_does_not_read_the_answer_is_disconnected(
     assert taken < size
 
 
-async def test_metrics_connections_are_limited(server: MetricsServer) -> None:
+async def test_a_scrape_takes_the_place_of_an_idle_connection(server: MetricsServer) -> None:
     port = int(server.url.split(":")[2].split("/")[0])
     held = [await asyncio.open_connection("127.0.0.1", port) for _ in range(metrics.CONNECTIONS_MAX)]
-    async with asyncio.timeout(5):
-        reader, writer = await asyncio.open_connection("127.0.0.1", port)
-        writer.write(b"GET /metrics HTTP/1.1\r\n\r\n")
-        with contextlib.suppress(ConnectionError):
-            assert await reader.read() == b""
-        writer.close()
+    async with httpx.AsyncClient(trust_env=False, timeout=30) as client:
+        assert (await client.get(server.url)).status_code == 200
+    assert any(reader.at_eof() or reader.exception() for reader, _ in held)
     for _, one in held:
         one.close()
 
@@ -162,7 +162,7 @@ async def test_no_scrape_runs_after_the_server_has_stopped() -> None:
     async with asyncio.timeout(30), server.running("127.0.0.1:0"):
         clients = [await asyncio.open_connection("127.0.0.1", httpx.URL(server.url).port) for _ in range(3)]
         for _, writer in clients[1:]:  # the first has not asked yet, and the last waits for its turn
-            writer.write(b"GET /metrics HTTP/1.1\r\n\r\n")
+            writer.write(b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n")
         assert await asyncio.to_thread(has_begun.wait, 30)
         asyncio.get_running_loop().call_later(0.05, may_end.set)
     steps.append("stopped")
