@@ -1,12 +1,11 @@
 """Finds free ports for a network on this machine, and the processes that hold the others."""
 
 import contextlib
-import os
 import random
 import socket
-import subprocess  # nosec B404 # for lsof
 from collections.abc import Collection, Iterator
-from pathlib import Path
+
+import psutil
 
 from chain.errors import CommandError
 from cluster.network import LOCAL, Ports
@@ -14,7 +13,6 @@ from cluster.network import LOCAL, Ports
 BLOCK = 20  # ports: enough for the largest network
 # Below the ports that the system gives to outgoing connections, which could take that of a killed process.
 FIRST_PORTS = range(10_000, 30_000, BLOCK)
-LISTENING = "0A"  # a socket's state in /proc/net/tcp
 
 
 def port_is_free(bind: str, port: int) -> bool:
@@ -58,32 +56,20 @@ def free_ports(count: int = BLOCK) -> int:
 
 def listeners(port: int) -> list[int]:
     """The pids of the processes that listen on a TCP port. Empty if the system hides them, as it may other users'."""
-    if not Path("/proc/net/tcp").exists():
-        return _listeners_by_lsof(port)
-    sockets = set()
-    for table in Path("/proc/net").glob("tcp*"):
-        for line in table.read_text().splitlines()[1:]:
-            _, local, _, state, *_, inode = line.split()[:10]
-            if state == LISTENING and int(local.rpartition(":")[2], 16) == port:
-                sockets.add(f"socket:[{inode}]")
-    pids = sorted(int(name) for name in os.listdir("/proc") if name.isdecimal())
-    return [pid for pid in pids if not sockets.isdisjoint(_open_files(pid))]
+    return sorted({pid for pid, its_port in _listening() if pid and its_port == port})
 
 
-def _open_files(pid: int) -> Iterator[str]:
-    with contextlib.suppress(OSError):  # the process has ended, or is another user's
-        for link in Path(f"/proc/{pid}/fd").iterdir():
-            with contextlib.suppress(FileNotFoundError):
-                yield os.readlink(link)
-
-
-def _listeners_by_lsof(port: int) -> list[int]:
-    words = ["lsof", "-t", "-n", "-P", f"-iTCP:{port}", "-sTCP:LISTEN"]
-    try:
-        found = subprocess.run(words, capture_output=True, text=True, check=False, timeout=10)  # nosec B603 # no shell
-    except (OSError, subprocess.TimeoutExpired):
-        return []
-    return sorted(map(int, found.stdout.split()))
+def _listening() -> Iterator[tuple[int | None, int]]:
+    """The pid and the port of each listening TCP socket."""
+    with contextlib.suppress(OSError):  # Linux without /proc
+        try:
+            sockets = psutil.net_connections("tcp")
+            yield from ((one.pid, one.laddr.port) for one in sockets if one.laddr and one.status == psutil.CONN_LISTEN)
+        except psutil.AccessDenied:  # macOS shows that list only to root
+            for process in psutil.process_iter():
+                with contextlib.suppress(psutil.Error):  # it has ended, or is another user's
+                    own = process.net_connections("tcp")
+                    yield from ((process.pid, one.laddr.port) for one in own if one.status == psutil.CONN_LISTEN)
 
 
 def describe_pids(pids: Collection[int]) -> str:

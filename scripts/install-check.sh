@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Installs Psephos as a new user would, starts a network and casts a vote, once for each Python:
-#   install-check.sh 3.11 3.13 3.14
-#
-# It runs `make up` in a copy of the checkout. A Python that is not on the PATH comes from conda-forge, by micromamba.
+# Installs Psephos as a new user would, starts a network, and casts an open and a secret vote:  install-check.sh WAY...
+#   3.11 to 3.14      `make up` with this Python. One that is not on the PATH comes from conda-forge, by micromamba
+#   lowest, highest   the package, with the lowest or the highest versions of its dependencies that pyproject.toml allows
+# Each works in a copy of the checkout.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 work=$(mktemp -d)
@@ -29,43 +29,70 @@ print(next(first for first in itertools.count(31000, 20) if not any(map(is_used,
     echo "--gateway-port $first --rpc-port $((first + 1)) --p2p-port $((first + 8)) --bootnode-port $((first + 15))"
 }
 
-# Casts a vote on the network in $data, loads a page, and stops the network.
+# Casts the votes on the network in $data, loads a page, and stops the network.
 vote() {
     "$psephos" status --json --data-dir "$data" > "$work/status.json" || true
     "$python" - "$work/status.json" << 'END'
-import json, sys, urllib.request as web
+import json, sys, time, urllib.request as web
 processes = json.load(open(sys.argv[1]))["processes"]
 url = next(process["url"] for process in processes if process["kind"] == "gateway")
 fetch = web.build_opener(web.ProxyHandler({})).open
-vote = json.dumps({"voter_id": "alice", "election_id": 1, "choice": 0}).encode()
+deadline_s = time.monotonic() + 120
+while not json.load(fetch(f"{url}/api/elections/1000", timeout=60))["takes_ballots"]:
+    assert time.monotonic() < deadline_s, "the trustees have made no key for the secret demo"
+    time.sleep(0.2)
 headers = {"content-type": "application/json", "prefer": "wait=30"}
-answer = json.load(fetch(web.Request(f"{url}/api/votes/submit", vote, headers), timeout=60))
-assert answer["status"] == "confirmed", answer
-for page in ("/", "/check.html"):
+for election in (1, 1000):
+    vote = json.dumps({"voter_id": "alice", "election_id": election, "choice": 0}).encode()
+    answer = json.load(fetch(web.Request(f"{url}/api/votes/submit", vote, headers), timeout=60))
+    assert answer["status"] == "confirmed", answer
+assert answer["tracker"], answer
+for page in ("/", "/check.html", "/openapi.json"):
     assert b"Psephos" in fetch(url + page, timeout=60).read(), page
 END
     "$psephos" down --data-dir "$data"
     psephos=''
 }
 
-for version in "$@"; do
-    python=python$version
-    if ! "$python" -c 'import venv, ensurepip' 2> /dev/null; then
-        if ! command -v micromamba > /dev/null; then
-            echo "install-check: Python $version NOT CHECKED: there is neither $python nor micromamba"
-            continue
-        fi
-        micromamba create --quiet --yes --prefix "$work/python-$version" --override-channels -c conda-forge "python=$version"
-        python=$work/python-$version/bin/python
+# make_up VERSION
+make_up() {
+    if ! has_python "$1"; then
+        micromamba create --quiet --yes --prefix "$work/python-$1" --override-channels -c conda-forge "python=$1"
+        python=$work/python-$1/bin/python
     fi
-    clone=$work/$version data=$work/$version/data
-    mkdir "$clone"
-    git -C "$root" ls-files -z | tar -C "$root" -c --null -T - | tar -C "$clone" -x
-    psephos=$clone/.venv/bin/psephos
     make -s -C "$clone" up PYTHON="$python" ARGS="--detach $(ports)" > "$work/up.log" 2>&1 ||
         { cat "$work/up.log"; exit 1; }
     if grep 'pip takes over' "$work/up.log"; then cat "$clone/.venv/install.log"; exit 1; fi
+}
+
+# package_up RESOLUTION
+package_up() {
+    python=$clone/.venv/bin/python
+    "$root/.venv/bin/python" -m venv --without-pip "$clone/.venv"
+    # With -r, the dependencies count as direct ones.
+    "$root/.venv/bin/uv" pip install --system-certs --python "$python" --resolution "$1" \
+        --all-extras -r "$clone/pyproject.toml" "$clone"
+    # shellcheck disable=SC2046  # several options
+    "$psephos" up --detach --data-dir "$data" $(ports) > "$work/up.log" 2>&1 || { cat "$work/up.log"; exit 1; }
+}
+
+has_python() { "python$1" -c 'import venv, ensurepip' 2> /dev/null; }
+
+for way in "$@"; do
+    if [[ $way = 3.* ]] && ! has_python "$way" && ! command -v micromamba > /dev/null; then
+        echo "install-check: Python $way NOT CHECKED: there is neither python$way nor micromamba"
+        continue
+    fi
+    clone=$work/$way data=$work/$way/data python=python$way
+    mkdir "$clone"
+    git -C "$root" ls-files -z | tar -C "$root" -c --null -T - | tar -C "$clone" -x
+    psephos=$clone/.venv/bin/psephos
+    case $way in
+        lowest) package_up lowest-direct ;;
+        highest) package_up highest ;;
+        *) make_up "$way" ;;
+    esac
     "$psephos" sim --plan liar-among-four --out "$clone/report" > /dev/null
     vote
-    echo "install-check: Python $version installs, starts a network and confirms a vote"
+    echo "install-check: $way: it installs, starts a network, and confirms an open and a secret vote"
 done

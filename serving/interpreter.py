@@ -2,13 +2,13 @@
 
 import asyncio
 import gc
-import resource
 import sys
-from pathlib import Path
+
+import psutil
 
 GROWTH_BYTES = 64 << 20  # garbage is collected whenever the process has grown by this much
 POLL_S = 0.25
-BLIND_S = 5.0  # the time between collections on a system that does not report memory in /proc
+BLIND_S = 5.0  # the time between collections on a system that does not report memory
 
 
 def tune_interpreter(*, gc_threshold: int) -> None:
@@ -43,9 +43,9 @@ async def collect_garbage_on_growth() -> None:
             limit = resident_bytes() + GROWTH_BYTES
 
 
-def resident_bytes(pid: int | str = "self") -> int:
-    """The resident memory of a process. Returns 0 if the process has ended, or if the system does not report it."""
+def resident_bytes(pid: int | None = None) -> int:
+    """The resident memory of a process, by default this one; 0 if it has ended, or the system does not report it."""
     try:
-        return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * resource.getpagesize()
-    except (OSError, ValueError, IndexError):
+        return psutil.Process(pid).memory_info().rss
+    except (psutil.Error, OSError):
         return 0

@@ -56,7 +56,7 @@ def draw(
 
     `legend` gives a label for each colour that marks a period of time.
 
-    Raises CommandError if the optional dependency matplotlib (`psephos[plot]`) is not installed.
+    Raises CommandError if the optional dependency matplotlib is not installed.
     """
     require_library()
     from matplotlib.figure import Figure

@@ -3,17 +3,17 @@
 import contextlib
 import os
 import statistics
+import sys
 import tempfile
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from cluster.processes import ask_ps
+import psutil
+
 from serving.files import sync_file
 
-TICKS_PER_S = os.sysconf("SC_CLK_TCK")
-PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 SYNCS = 15
 SYNC_BYTES = 4096
 
@@ -29,20 +29,11 @@ class ProcessUsage:
 def process_usage(pid: int) -> ProcessUsage | None:
     """The resources that a process has used so far; None if the process has ended."""
     try:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    except OSError:
-        return None if Path("/proc/self/stat").exists() else parse_ps(ask_ps(pid, "time", "rss"))
-    return ProcessUsage((int(fields[11]) + int(fields[12])) / TICKS_PER_S, int(fields[21]) * PAGE_BYTES)
-
-
-def parse_ps(text: str) -> ProcessUsage | None:
-    """Read the columns `time` ([[days-]hours:]minutes:seconds) and `rss` (KiB) of `ps`; None if `text` is empty."""
-    if not text:
+        process = psutil.Process(pid)
+        times = process.cpu_times()
+        return ProcessUsage(times.user + times.system, process.memory_info().rss)
+    except (psutil.Error, OSError):
         return None
-    spent, resident = text.split()
-    parts = reversed(spent.replace("-", ":").split(":"))
-    cpu_s = sum(float(part) * unit_s for part, unit_s in zip(parts, (1, 60, 3_600, 86_400), strict=False))
-    return ProcessUsage(cpu_s, int(resident) * 1024)
 
 
 def cores() -> list[int]:
@@ -52,7 +43,11 @@ def cores() -> list[int]:
 
 def resident_peak_bytes(pid: int) -> int:
     """The peak resident memory of a process; 0 if the system does not report it."""
-    return _status_bytes(pid, "VmHWM:")
+    with contextlib.suppress(OSError):
+        for line in Path(f"/proc/{pid}/status").read_text().splitlines():  # psutil 7 has no peak
+            if line.startswith("VmHWM:"):
+                return int(line.split()[1]) * 1024
+    return 0
 
 
 def anonymous_bytes(pid: int) -> int:
@@ -60,32 +55,27 @@ def anonymous_bytes(pid: int) -> int:
 
     LevelDB maps its tables into memory. The pages that it has read count as resident until the system needs the memory.
     """
-    return _status_bytes(pid, "RssAnon:")
-
-
-def _status_bytes(pid: int, name: str) -> int:
-    with contextlib.suppress(OSError):
-        for line in Path(f"/proc/{pid}/status").read_text().splitlines():
-            if line.startswith(name):
-                return int(line.split()[1]) * 1024
+    with contextlib.suppress(psutil.Error, OSError):
+        memory = psutil.Process(pid).memory_info()
+        return memory.rss - getattr(memory, "shared", memory.rss)
     return 0
 
 
 def written_bytes(pid: int) -> int:
     """The bytes that a process has written to disks so far; 0 if the system does not report it."""
-    with contextlib.suppress(OSError):
-        return int(Path(f"/proc/{pid}/io").read_text().partition("\nwrite_bytes:")[2].split()[0])
+    if sys.platform == "linux":
+        with contextlib.suppress(psutil.Error, OSError, AttributeError):  # a kernel may lack these counters
+            return psutil.Process(pid).io_counters().write_bytes
     return 0
 
 
 def machine_busy_s() -> float:
     """The machine's busy CPU seconds since boot, including time stolen by the hypervisor; 0 if not reported."""
     try:
-        fields = [int(word) for word in Path("/proc/stat").read_text().split("\n", 1)[0].split()[1:9]]
+        times = psutil.cpu_times()
     except OSError:
         return 0.0
-    user, nice, system, _idle, _iowait, irq, softirq, steal = fields
-    return (user + nice + system + irq + softirq + steal) / TICKS_PER_S
+    return sum(getattr(times, kind, 0.0) for kind in ("user", "nice", "system", "irq", "softirq", "steal"))
 
 
 def folder_bytes(folder: Path) -> int:

@@ -1,9 +1,10 @@
 """Samples a running network several times a second: heights, traces, the tally, and what each process uses."""
 
 import asyncio
-import os
 from contextlib import suppress
 from dataclasses import dataclass
+
+import psutil
 
 from chain.errors import CommandError
 from cluster.control import Control
@@ -36,8 +37,8 @@ class Usage:
 def usage_of(pid: int) -> tuple[int, int] | None:
     """Resident bytes and open descriptors of a process; None if it has ended, or the system does not report them."""
     try:
-        descriptors = len(os.listdir(f"/proc/{pid}/fd"))
-    except OSError:
+        descriptors = psutil.Process(pid).num_fds()
+    except (psutil.Error, OSError):
         return None
     resident = resident_bytes(pid)
     return (resident, descriptors) if resident else None

@@ -76,7 +76,7 @@ def open_store(url: str) -> MirrorStore:
         try:
             from connectors.mirror.postgres import PostgresStore
         except ImportError:
-            raise CommandError("PostgreSQL needs asyncpg: pip install 'psephos[sql]'") from None
+            raise CommandError("PostgreSQL needs asyncpg: pip install asyncpg") from None
         return PostgresStore(f"postgresql://{found[1]}")
     shown = re.sub(r"//.*@", "//…@", url).partition("?")[0]  # without a password
     raise CommandError(f"{shown!r} names no database: expected sqlite:///FILE or postgresql://…")

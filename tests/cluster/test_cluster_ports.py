@@ -1,9 +1,9 @@
 """Free ports for networks that start at the same time."""
 
 import os
-import shutil
 import socket
 
+import psutil
 import pytest
 
 from chain.errors import CommandError
@@ -29,11 +29,13 @@ def test_largest_network_fits_into_its_ports() -> None:
     assert {port - mine.gateway for process in network for port in process.ports} <= set(range(ports.BLOCK))
 
 
-@pytest.mark.slow
-@pytest.mark.skipif(shutil.which("lsof") is None, reason="this machine has no lsof")
-def test_without_proc_lsof_names_the_listener(monkeypatch: pytest.MonkeyPatch) -> None:
-    with socket.create_server((LOCAL, 0)) as server:
-        port = server.getsockname()[1]
-        assert ports._listeners_by_lsof(port) == ports.listeners(port) == [os.getpid()]
-        monkeypatch.setenv("PATH", "")
-        assert ports._listeners_by_lsof(port) == []
+@pytest.mark.parametrize("is_list_denied", [False, True], ids=["Linux", "macOS"])
+def test_the_listener_is_named_without_root(monkeypatch: pytest.MonkeyPatch, is_list_denied: bool) -> None:
+    def deny(_: str) -> None:
+        raise psutil.AccessDenied
+
+    if is_list_denied:
+        monkeypatch.setattr(psutil, "net_connections", deny)
+    with socket.create_server((LOCAL, 0)) as server, socket.create_connection(server.getsockname()) as client:
+        assert ports.listeners(server.getsockname()[1]) == [os.getpid()]
+        assert ports.listeners(client.getsockname()[1]) == []

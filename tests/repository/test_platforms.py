@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from cluster.processes import ROOT, ask_ps
-from laboratory.bench.machine import ProcessUsage, parse_ps
 from serving import interpreter
 from serving.http.connections import raise_file_limit
 from tests.support.processes import ENVIRONMENT, command
@@ -33,12 +32,6 @@ def test_a_network_runs_and_is_measured_without_proc_glibc_and_calls_of_linux(tm
     assert told["machine"]["processor"] == "unknown", "/proc was hidden"
     assert told["median"]["final"] == 20
     assert told["median"]["processes"]["validator-2"]["resident_bytes"] > 10e6
-
-
-@pytest.mark.parametrize(("text", "cpu_s"), [("1:02.50   7", 62.5), ("01:00:03 7", 3_603), ("2-00:00:01 7", 172_801)])
-def test_cpu_time_is_read_from_the_ps_of_each_system(text: str, cpu_s: float) -> None:
-    assert parse_ps(text) == ProcessUsage(cpu_s, 7_168)
-    assert parse_ps("") is None
 
 
 @needs_ps

@@ -68,6 +68,13 @@ def test_unreviewed_licence_is_refused(
         licences.licence_of("thing", "1")
 
 
+def test_every_dependency_has_a_lower_bound() -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    for texts in (project["dependencies"], *project["optional-dependencies"].values()):
+        for text in texts:
+            assert {">=", "=="} & {bound.operator for bound in Requirement(text).specifier}, text
+
+
 def test_every_locked_package_is_pinned_by_hash() -> None:
     for name, least in (("requirements.lock", 30), ("requirements-dev.lock", 30), ("requirements-installer.lock", 1)):
         blocks = re.split(r"\n(?=[A-Za-z0-9])", (ROOT / name).read_text())
