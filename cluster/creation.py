@@ -17,7 +17,7 @@ from chain.genesis import Alloc, Genesis, GenesisError, domain_of, genesis_docum
 from chain.hexes import parse_data
 from chain.rules import NEWEST
 from cluster.configs import render, render_client, secrets_folder
-from cluster.network import CONFIG_FILES, FILE, NetworkLayout, Process, ProcessKind, dump
+from cluster.network import CONFIG_FILES, FILE, NODES, NetworkLayout, Process, ProcessKind, dump
 from gateway import config as gateway_config
 from node import config as node_config
 from node.rpc.methods.common.dev_accounts import COUNT, MNEMONIC, derive
@@ -213,7 +213,8 @@ def reconfigure(data_dir: Path, old: NetworkLayout, new: NetworkLayout) -> None:
     """Change the configuration files from `old` to `new`, which differ only in ports and the pace of blocks.
 
     Only the values that differ are changed; all other text stays as it is. Raises CommandError,
-    before anything is written, if one of these values was edited by hand.
+    before anything is written, if one of these values was edited by hand. With other ports, the processes forget
+    their peers' addresses: in a copy of a network, these lead to the original.
     """
     files = {
         data_dir / process.name / CONFIG_FILES[process.kind]: (render(old, process), render(new, moved))
@@ -221,9 +222,22 @@ def reconfigure(data_dir: Path, old: NetworkLayout, new: NetworkLayout) -> None:
     }
     files[data_dir / "client.toml"] = render_client(old), render_client(new)
     texts = {path: _change_values(path, *rendered) for path, rendered in files.items()}
+    if old.ports != new.ports:  # first, so that no interruption leaves new ports with old addresses
+        _forget_addresses(data_dir, old)
     for path, text in texts.items():
         write_atomically(path, text)
     write_atomically(data_dir / FILE, dump(new))
+
+
+def _forget_addresses(data_dir: Path, network: NetworkLayout) -> None:
+    for process in network.of_kind("bootnode", *NODES):
+        config = data_dir / process.name / CONFIG_FILES[process.kind]
+        if not config.is_file():  # it is written anew, with the usual names
+            delete(config.with_name("records.json" if process.kind == "bootnode" else "peers.json"))
+        elif process.kind == "bootnode":
+            delete(bootnode_config.load_config(config).data)
+        else:
+            delete(node_config.load_config(config).p2p.peers_file)
 
 
 def _change_values(path: Path, old: str, new: str) -> str:

@@ -5,6 +5,10 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
+import psutil
+
+from cluster.network import FILE
+
 
 @dataclass(frozen=True, slots=True)
 class Home:
@@ -35,6 +39,15 @@ class Home:
         except OSError:
             return False
         return self.is_at(folder) if is_on_same_disk else not self.is_at(Path(self.path))
+
+
+def works_in_twin_of(pid: int, data_dir: Path) -> bool:
+    """Whether a process was started in another data directory with the same network, keys and ports."""
+    try:
+        other = Path(psutil.Process(pid).cwd()).parent
+        return not other.samefile(data_dir) and (other / FILE).read_bytes() == (data_dir / FILE).read_bytes()
+    except (psutil.Error, OSError):
+        return False
 
 
 # Releases up to 1.1.0 recorded no Home, and a Home does not know where `mv` has taken it. The functions below ask the

@@ -18,11 +18,13 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+import psutil
+
 from chain.errors import CommandError
 from cluster.control import STOP_GRACE_S, Control, State, read_if_any
 from cluster.links import FILE as LINKS
 from cluster.network import COMMANDS, CONFIG_FILES, LOCAL, NetworkLayout, Process, ProcessKind
-from cluster.ownership import Home, is_locked, was_started_for, works_in
+from cluster.ownership import Home, is_locked, was_started_for, works_in, works_in_twin_of
 from cluster.ports import describe_pids, listeners, port_is_free
 from serving.files import SHARED, delete, make_folder, write_atomically
 from serving.shell import shell_word
@@ -135,12 +137,11 @@ def setting_variables(process: Process) -> list[str]:
 
 
 def _variables_of(pid: int, names: Collection[str]) -> dict[str, str]:
-    """These environment variables of a process; empty if /proc does not tell."""
+    """These environment variables of a process; empty if the system does not tell."""
     try:
-        entries = os.fsdecode(Path(f"/proc/{pid}/environ").read_bytes()).split("\0")
-    except OSError:
+        return {name: value for name, value in psutil.Process(pid).environ().items() if name in names}
+    except (psutil.Error, OSError):
         return {}
-    return {name: value for name, _, value in (entry.partition("=") for entry in entries) if name in names}
 
 
 class ProcessTable(Control):
@@ -285,12 +286,18 @@ class ProcessTable(Control):
         if any(self.alive(process.name) for process in network):
             return
         for process in network:
-            found = self._read_run_file(process.name)
-            if found and state_of(found.identity) != "stopped" and not port_is_free(process.bind, process.port):
+            if not port_is_free(process.bind, process.port) and (pid := self._pid_in_original(process)):
                 raise CommandError(
                     f"{self.data_dir} is a copy, and is not running: its ports lead to the original, whose "
-                    f"{process.name} has the pid {found.identity.pid}. Give the original's folder as --data-dir"
+                    f"{process.name} has the pid {pid}. Give the original's folder as --data-dir"
                 )
+
+    def _pid_in_original(self, process: Process) -> int | None:
+        found = self._read_run_file(process.name)
+        if found and state_of(found.identity) != "stopped":
+            return found.identity.pid
+        # The original may have been started after the copy was made.
+        return next((pid for pid in listeners(process.port) if works_in_twin_of(pid, self.data_dir)), None)
 
     def keep_settings(self, network: NetworkLayout) -> None:
         for process in network:

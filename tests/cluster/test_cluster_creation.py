@@ -184,6 +184,19 @@ def test_reconfigure_changes_ports_and_keeps_keys(made: tuple[Path, NetworkLayou
     assert (data_dir / "validator-1" / "node.key").read_text() == key
 
 
+def test_other_ports_make_a_network_forget_its_addresses(made: tuple[Path, NetworkLayout]) -> None:
+    data_dir, network = made
+    config = data_dir / "validator-2/node.toml"
+    config.write_text(config.read_text().replace("peers.json", "mine.json"))
+    files = [data_dir / name for name in ("bootnode/records.json", "validator-1/peers.json", "validator-2/mine.json")]
+    for file in files:
+        file.write_text("{}")
+    reconfigure(data_dir, network, faster := replace(network, block_interval_ms=20))
+    assert all(map(Path.exists, files))
+    reconfigure(data_dir, faster, faster.with_ports(Ports(9000, 9001, 9101, 9100)))
+    assert not any(map(Path.exists, files))
+
+
 def test_reconfigure_keeps_manual_edits(made: tuple[Path, NetworkLayout]) -> None:
     data_dir, network = made
     path = data_dir / "validator-3" / "node.toml"
