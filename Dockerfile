@@ -1,7 +1,8 @@
 # All services use this image; docker-compose.yml chooses the command of each container.
 
-# To pin the base image: docker build --build-arg BASE_IMAGE=python:3.11-slim@sha256:… .
-ARG BASE_IMAGE=python:3.11-slim
+# It builds on x86-64 and arm64. Python 3.11 works only on x86-64 (docs/adr/0002-plyvel-platforms.md).
+# To pin the base image: docker build --build-arg BASE_IMAGE=python:3.13-slim@sha256:… .
+ARG BASE_IMAGE=python:3.13-slim
 
 FROM ${BASE_IMAGE} AS build
 # Install the packages before copying the code, so that Docker reuses this layer until the lock file changes.
@@ -23,7 +24,9 @@ COPY cluster /app/cluster
 COPY laboratory /app/laboratory
 COPY psephos /app/psephos
 COPY LICENSE pyproject.toml deploy/compose/healthcheck.sh /app/
+# COPY keeps the modes of the checkout, which may let only the owner read.
 RUN python -m compileall -q /app \
+    && chmod -R u=rwX,go=rX /app \
     && printf '#!/bin/sh\nexec python -P -m psephos "$@"\n' > /packages/bin/psephos \
     && chmod 755 /packages/bin/psephos
 
@@ -45,6 +48,8 @@ RUN python -m pip uninstall --yes --quiet --root-user-action=ignore pip setuptoo
     && mkdir /tools && ln -s /network /tools/data
 COPY --from=build /packages /usr/local
 COPY --from=build /app /app
+# The base image has no bytecode for the standard library. This writes it for the modules that we import.
+RUN PYTHONPATH=/app python -c 'import portal.mount, psephos.cli; psephos.cli.build_parser()'
 
 ENV PYTHONPATH=/app PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1
 USER 10001:10001

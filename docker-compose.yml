@@ -66,7 +66,9 @@ services:
   init:
     <<: *hardened
     image: psephos
-    build: .
+    build: &build
+      context: .
+      args: {BASE_IMAGE: "${PSEPHOS_BASE_IMAGE:-python:3.13-slim}"}
     pull_policy: build  # always this folder's code, and never a stranger's image of that name
     restart: "no"
     mem_limit: 256m
@@ -89,13 +91,13 @@ services:
       - gateway-secrets:/network/gateway-secrets
       - mirror:/network/mirror
       - publisher:/network/publisher
-      - run:/network/run  # makes this mount point in a volume of release 1.0.0; `tools` could not
+      - cuts:/network/run  # makes this mount point in a volume of release 1.0.0; `tools` could not
 
   # Runs one command, for hosts without Python. It sees the network's public files and its cuts, but no key.
   tools:
     <<: *hardened
     image: psephos
-    build: .  # only if there is no image yet
+    build: *build  # only if there is no image yet
     pull_policy: never
     profiles: [tools]
     restart: "no"
@@ -131,7 +133,7 @@ services:
     command: [--help]
     volumes:
       - network:/network:ro
-      - run:/network/run
+      - cuts:/network/run
       - ./reports:/reports
       - ./deploy/compose:/checkout:ro  # only to learn its owner
 
@@ -140,32 +142,32 @@ services:
     command: [bootnode, --config, /network/bootnode/bootnode.toml]
     mem_limit: 256m
     pids_limit: 64
-    volumes: ["bootnode:/network/bootnode", "run:/network/run"]
+    volumes: ["bootnode:/network/bootnode", "cuts:/network/run"]
     ports: ["127.0.0.1:${PSEPHOS_BOOTNODE_PORT:-30300}:30300"]
 
   validator-1:
     <<: *validator
     command: [node, --config, /network/validator-1/node.toml]
-    volumes: ["validator-1:/network/validator-1", "run:/network/run"]
+    volumes: ["validator-1:/network/validator-1", "cuts:/network/run"]
     ports: ["127.0.0.1:${PSEPHOS_RPC_PORT_1:-8001}:8001"]
 
   validator-2:
     <<: *validator
     command: [node, --config, /network/validator-2/node.toml]
-    volumes: ["validator-2:/network/validator-2", "run:/network/run"]
+    volumes: ["validator-2:/network/validator-2", "cuts:/network/run"]
     ports: ["127.0.0.1:${PSEPHOS_RPC_PORT_2:-8002}:8002"]
 
   validator-3:
     <<: *validator
     command: [node, --config, /network/validator-3/node.toml]
-    volumes: ["validator-3:/network/validator-3", "run:/network/run"]
+    volumes: ["validator-3:/network/validator-3", "cuts:/network/run"]
     ports: ["127.0.0.1:${PSEPHOS_RPC_PORT_3:-8003}:8003"]
 
   observer:
     <<: *validator
     profiles: [observer]
     command: [node, --config, /network/observer/node.toml]
-    volumes: ["observer:/network/observer", "run:/network/run"]
+    volumes: ["observer:/network/observer", "cuts:/network/run"]
     ports: ["127.0.0.1:${PSEPHOS_OBSERVER_PORT:-8004}:8004"]
 
   publisher:
@@ -215,7 +217,8 @@ services:
   # Prometheus and Grafana run only with --profile observability. Their settings are in deploy/observability.
   prometheus:
     <<: *hardened
-    image: prom/prometheus:v3.5.0
+    build: {context: deploy, dockerfile: observability/Dockerfile, target: prometheus}
+    pull_policy: build
     profiles: [observability]
     restart: unless-stopped
     user: "65534:65534"
@@ -227,8 +230,6 @@ services:
       - --storage.tsdb.retention.time=15d
       - --storage.tsdb.retention.size=2GB
     volumes:
-      - ./deploy/observability/prometheus.yml:/etc/prometheus/prometheus.yml:ro
-      - ./deploy/observability/alerts.yml:/etc/prometheus/alerts.yml:ro
       - prometheus:/prometheus
     ports: ["127.0.0.1:${PSEPHOS_PROMETHEUS_PORT:-9090}:9090"]
     healthcheck:
@@ -237,7 +238,8 @@ services:
 
   grafana:
     <<: *hardened
-    image: grafana/grafana:12.1.0
+    build: {context: deploy, dockerfile: observability/Dockerfile, target: grafana}
+    pull_policy: build
     profiles: [observability]
     restart: unless-stopped
     user: "472:0"
@@ -252,10 +254,8 @@ services:
       GF_ANALYTICS_REPORTING_ENABLED: "false"
       GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
       GF_PLUGINS_PREINSTALL_DISABLED: "true"
-      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /var/lib/grafana/dashboards/psephos.json
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/psephos.json
     volumes:
-      - ./deploy/observability/grafana/provisioning:/etc/grafana/provisioning:ro
-      - ./deploy/observability/grafana/dashboards:/var/lib/grafana/dashboards:ro
       - grafana:/var/lib/grafana
     ports: ["127.0.0.1:${PSEPHOS_GRAFANA_PORT:-3000}:3000"]
     healthcheck:
@@ -265,8 +265,9 @@ services:
 volumes:
   network:
   # The cuts and delays of `psephos partition` and `psephos chaos`. They are in memory, and end with `down`.
-  run:
-    driver_opts: {type: tmpfs, device: tmpfs, o: "size=1m,uid=10001,gid=10001,mode=700,noexec,nosuid,nodev"}
+  # nr_blocks is the size in pages. Podman 4.3 would take `size` for a disk quota, and refuse it.
+  cuts:
+    driver_opts: {type: tmpfs, device: tmpfs, o: "nr_blocks=256,uid=10001,gid=10001,mode=700,noexec,nosuid,nodev"}
   bootnode:
   validator-1:
   validator-2:

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Builds the image, and runs compose_check.py on a project of its own.
-#   compose-check.sh [ENGINE]   ENGINE: a script that manages a Docker engine, with the actions up, seal and down
+# Builds the image from a clone as Windows and a strict umask make it, and runs compose_check.py.
+#   compose-check.sh [ENGINE]   ENGINE: a script that manages a Docker engine, with the actions up, base, seal and down
+#   compose-check.sh ENGINE arm64   builds the image for arm64, which ENGINE emulates, and only casts a vote
 # Without that script, it uses this machine's Docker. If there is no engine (`ENGINE up` exits with code 3), the test is
 # skipped. REQUIRE_COMPOSE=1 makes it fail instead.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-engine=${1:-}
+engine=${1:-} processor=${2:-}
 [ -x "$engine" ] || engine=true
 
 not_run() {
@@ -16,8 +17,21 @@ not_run() {
 
 "$engine" up || [ $? = 3 ] || { echo "compose: the engine did not start"; exit 1; }
 docker info > /dev/null 2>&1 || not_run "no Docker engine answers"
-trap '"$engine" down || true' EXIT
+work=$(mktemp -d)
+trap '"$engine" down || true; rm -rf "$work"' EXIT
 docker compose version > /dev/null 2>&1 || not_run "Docker is running, but Compose v2 is not installed"
-docker compose build
+clone=$work/psephos
+(
+    umask 077
+    git clone --quiet -c core.autocrlf=true -c core.symlinks=false -c advice.detachedHead=false . "$clone"
+    git diff --quiet HEAD || git diff --binary HEAD | git -C "$clone" apply # what is not committed yet
+)
+base=$(sed -n 's/^ARG BASE_IMAGE=//p' Dockerfile)
+"$engine" base "${base//[^0-9.]/}" "$processor"
+if [ "$processor" = arm64 ]; then
+    base=arm64v8/$base
+    sed -i 's/image: psephos$/&:arm64/' "$clone/docker-compose.yml" # this machine's own image keeps its name
+fi
+(cd "$clone" && PSEPHOS_BASE_IMAGE=$base docker compose build)
 "$engine" seal
-.venv/bin/python scripts/compose_check.py
+.venv/bin/python scripts/compose_check.py "$clone" "$processor"

@@ -7,8 +7,8 @@ file shows.
 import json
 import os
 import re
-import shutil
 import subprocess  # nosec B404 # it runs psephos
+import sys
 import tempfile
 import time
 import uuid
@@ -36,6 +36,8 @@ FOUR = ("-f", "docker-compose.yml", "-f", "deploy/compose/four.yml")
 MIRROR_MARK = "only-for-the-mirror"  # stands for a password in the database's URL
 PROFILES = ("--profile", "observer", "--profile", "mirror", "--profile", "publish")
 UP = ("up", "--wait", "--no-build")
+LIST_SECRETS = """shopt -s globstar dotglob
+for path in /network/**; do if [[ $path = *.key || $path = *.secret || -S $path ]]; then echo "$path"; fi; done"""
 WITHIN_S = 90.0
 ELECTION = 1  # the demonstration
 SECRET_ELECTION = 5152
@@ -156,7 +158,7 @@ def check_secrets(project: Project) -> None:
     """The gateway's key and secret are on a separate volume, no log shows a secret, and the mirror keeps its URL."""
     knowing = [name for name in ("init", *SERVICES, *EXTRAS) if MIRROR_MARK in json.dumps(project.inspect(name))]
     assert knowing == ["mirror"], knowing
-    listing = project.shell("gateway", "find /network -name '*.key' -o -name '*.secret'").split()
+    listing = compose("exec", "-T", "gateway", "bash", "-c", LIST_SECRETS).split()
     assert {Path(path).parent.name for path in listing} == {"gateway-secrets"}, listing
     logs = compose("logs", "--no-color")
     for path, service in (
@@ -176,7 +178,24 @@ def check_profiles(project: Project) -> None:
     assert {"guard", "chain"} & set(project.shell("observer", "ls observer").split()) == {"chain"}
     assert all("Health" in project.inspect(name)["State"] for name in EXTRAS)  # so `up --wait` has waited for that
     compose("rm", "--stop", "--force", *EXTRAS)
-    compose("--profile", "observability", "config", "--quiet")  # not started: its images are not available everywhere
+
+
+def check_monitoring_files(_: Project) -> None:
+    """The users of Prometheus and Grafana can read their files. Our image stands in for theirs, so neither runs."""
+    for service, count in (("prometheus", 2), ("grafana", 3)):
+        compose("build", "--build-arg", f"{service.upper()}_IMAGE=psephos", service)
+        user = json.loads(compose("config", "--format", "json", service))["services"][service]["user"]
+        image = f"{compose_guide.PROJECT}-{service}"
+        found = docker("run", "--rm", "--user", user, "--entrypoint", "grep", image, "-rl", ".", f"/etc/{service}")
+        docker("image", "rm", image)
+        assert len(found.split()) == count, found
+
+
+def check_arm64(project: Project) -> None:
+    """Containers for arm64 confirm a vote."""
+    assert {project.shell(service, "uname -m") for service in SERVICES} == {"aarch64"}
+    until(lambda: project.get(f"/api/elections/{ELECTION}")["takes_ballots"], "the demonstration is open")
+    project.vote()
 
 
 def check_crash(project: Project) -> None:
@@ -293,8 +312,8 @@ def check_tools(project: Project) -> None:
     project.votes += 1
     follow_guide("Breaking it")
     assert Path("reports/dead-proposer/report.html").stat().st_uid == os.getuid()
-    as_its_user = "run", "--rm", "-T", "--user", "10001", "--entrypoint", "find", "tools"
-    assert not compose(*as_its_user, "/network", "-name", "*.key", "-o", "-name", "*.secret", "-o", "-type", "s")
+    as_its_user = "run", "--rm", "-T", "--user", "10001", "--entrypoint", "bash", "tools"
+    assert not compose(*as_its_user, "-c", LIST_SECRETS)
 
 
 def check_lost_volume(project: Project) -> None:
@@ -331,14 +350,7 @@ def check_other_projects(_: Project) -> None:
 
 
 def prepare(folder: Path) -> None:
-    """Work in a copy of the checkout, with a name, ports and settings that disturb nothing of the user's."""
-    in_image = [line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")]
-    for name in (*in_image, ".dockerignore", "Dockerfile", "docker-compose.yml", "deploy/compose/four.yml"):
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        if (ROOT / name).is_dir():
-            shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__"))
-        else:
-            shutil.copy(ROOT / name, folder / name)
+    """Work in a clone of the checkout, with a name, ports and settings that disturb nothing of the user's."""
     os.chdir(folder)
     Path("publish.toml").write_text('endpoints = ["http://validator-1:8001"]\nchain_id = 7770\n')
     Path("publish.toml").chmod(0o644)
@@ -357,28 +369,36 @@ def remove_projects() -> None:
         compose(*FOUR, "--project-name", name, *PROFILES, "down", "--volumes", "--remove-orphans", "--timeout", "0")
 
 
-def main() -> None:
-    """Run all checks, and remove the projects. A failed check raises."""
-    checks: list[Callable[[Project], None]] = [check_like_make_up, check_hardening, check_secrets, check_profiles]
-    checks += [check_crash, check_by_hand, check_down_and_up, check_tools, check_lost_volume, check_recovery]
-    checks += [check_plan, check_large_record, check_other_projects]
+def run_checks(checks: list[Callable[[Project], None]], *profiles: str) -> None:
+    """Start the project, run the checks, and remove all projects. A failed check raises."""
     began_s = time.monotonic()
-    with witness("scripts/compose_check.py"), tempfile.TemporaryDirectory() as folder:
-        prepare(Path(folder, "psephos"))
-        remove_projects()  # what a killed run has left
-        try:
-            compose(*PROFILES, *UP)
-            project = Project()
-            for check in checks:
-                check(project)
-                say(f"{time.monotonic() - began_s:4.0f} s ✓ {check.__doc__}")
-        except Exception:
-            say(compose(*PROFILES, "logs", "--no-color", "--tail", "30"))
-            raise
-        finally:
-            remove_projects()
+    remove_projects()  # what a killed run has left
+    try:
+        compose(*profiles, *UP)
+        project = Project()
+        for check in checks:
+            check(project)
+            say(f"{time.monotonic() - began_s:4.0f} s ✓ {check.__doc__}")
+    except Exception:
+        say(compose(*profiles, "logs", "--no-color", "--tail", "30"))
+        raise
+    finally:
+        remove_projects()
+
+
+def main(clone: Path, processor: str) -> None:
+    """Run all checks in `clone`. An emulated `processor` is too slow for more than a vote."""
+    prepare(clone)
+    if processor == "arm64":
+        run_checks([check_arm64])
+    else:
+        checks: list[Callable[[Project], None]] = [check_like_make_up, check_hardening, check_secrets, check_profiles]
+        checks += [check_monitoring_files, check_crash, check_by_hand, check_down_and_up, check_tools]
+        checks += [check_lost_volume, check_recovery, check_plan, check_large_record, check_other_projects]
+        with witness("scripts/compose_check.py"):
+            run_checks(checks, *PROFILES)
     say("passed")
 
 
 if __name__ == "__main__":
-    main()
+    main(Path(sys.argv[1]), sys.argv[2])

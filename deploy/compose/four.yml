@@ -47,7 +47,7 @@ services:
   validator-4:
     <<: *service
     command: [node, --config, /network/validator-4/node.toml]
-    volumes: ["validator-4:/network/validator-4", "run:/network/run"]
+    volumes: ["validator-4:/network/validator-4", "cuts:/network/run"]
     environment:
       <<: *not-the-mirror
       PSEPHOS_NODE_RPC__DEV_ACCOUNTS_ANYWHERE: "${PSEPHOS_NODE_RPC__DEV_ACCOUNTS_ANYWHERE:-true}"

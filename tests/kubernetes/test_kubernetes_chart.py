@@ -200,7 +200,7 @@ def test_organisation_can_install_only_its_own_validator(network: Path) -> None:
 
 def test_prometheus_operator_gets_the_alerts_and_the_dashboard(network: Path) -> None:
     objects = render(network, "monitoring.operator=true")
-    alerts = CHART.parent / "observability" / "alerts.yml"
+    alerts = CHART / "alerts.yml"
     assert objects["PrometheusRule", "psephos"]["spec"] == yaml.safe_load(alerts.read_text())
     assert '"Psephos"' in objects["ConfigMap", "psephos-dashboard"]["data"]["psephos.json"]
     assert ("PodMonitor", "psephos") in objects

@@ -24,7 +24,7 @@ THREE: dict[str, dict[str, Any]] = COMPOSE["services"]
 # With four.yml. Compose joins lists of volumes, and replaces the other values that this file has.
 SERVICES = {name: THREE.get(name, {}) | FOUR["services"].get(name, {}) for name in THREE | FOUR["services"]}
 SERVICES["init"]["volumes"] = THREE["init"]["volumes"] + FOUR["services"]["init"]["volumes"]
-OURS = {name: service for name, service in SERVICES.items() if service["image"] == "psephos"}
+OURS = {name: service for name, service in SERVICES.items() if service.get("image") == "psephos"}
 ONE_OFF = {"init", "tools"}
 DOCKERFILE = (ROOT / "Dockerfile").read_text()
 
@@ -155,15 +155,13 @@ def test_each_volume_belongs_to_one_service() -> None:
     for name, service in SERVICES.items():
         for volume in service.get("volumes", ()):
             # Public data: the list of processes, genesis, and the cuts. Only the user's publish.toml has the long form.
-            if isinstance(volume, str) and volume not in ("network:/network:ro", "run:/network/run"):
+            if isinstance(volume, str) and volume not in ("network:/network:ro", "cuts:/network/run"):
                 used.setdefault(volume.split(":")[0], []).append(name)
     named = {volume: names for volume, names in used.items() if not volume.startswith(".")}
-    assert set(named) == {*COMPOSE["volumes"], *FOUR["volumes"]} - {"run"}
+    assert set(named) == {*COMPOSE["volumes"], *FOUR["volumes"]} - {"cuts"}
     assert used.pop("./reports") == used.pop("./deploy/compose") == ["tools"]
     assert not any("tools" in names for names in named.values())
-    for path in used.keys() - named.keys():
-        assert (ROOT / path).exists()
-        assert OURS.keys().isdisjoint(used[path])
+    assert used == named, "a container's user may be unable to read a mounted file of the checkout"
     for volume, names in named.items():
         assert len(set(names) - {"init"}) <= 1, f"{volume} is seen by {names}"
     assert SERVICES["gateway"]["volumes"][1].endswith("gateway-secrets:ro")
@@ -174,7 +172,8 @@ def test_image_has_this_version_and_runs_as_non_root() -> None:
     assert "USER 10001:10001" in DOCKERFILE
     assert "install_lock.py /tmp/requirements.lock" in DOCKERFILE
     assert "HEALTHCHECK" in DOCKERFILE
-    assert DOCKERFILE.index("\nARG BASE_IMAGE=python:3.11-slim\n") < DOCKERFILE.index("\nFROM ")
+    assert DOCKERFILE.index("\nARG BASE_IMAGE=python:3.13-slim\n") < DOCKERFILE.index("\nFROM ")
+    assert SERVICES["init"]["build"]["args"] == {"BASE_IMAGE": "${PSEPHOS_BASE_IMAGE:-python:3.13-slim}"}
     assert re.findall(r"^FROM (\S+)", DOCKERFILE, re.MULTILINE) == ["${BASE_IMAGE}"] * 2
 
 

@@ -1,4 +1,4 @@
-"""Finds the metrics used by the alerts and dashboards in deploy/observability."""
+"""Finds the metrics used by the alerts and dashboards in deploy/."""
 
 import json
 import re
@@ -10,6 +10,7 @@ import yaml  # type: ignore[import-untyped]
 from tests.support.metrics_document import EVERY, PATH
 
 FOLDER = PATH.parents[1] / "deploy" / "observability"
+CHART = FOLDER.with_name("helm")
 
 
 # Metrics that Prometheus and its client library add, with their labels.
@@ -67,12 +68,12 @@ def names_in(expression: str) -> tuple[set[str], set[str]]:
 
 
 def alerts() -> list[dict[str, Any]]:
-    document = yaml.safe_load((FOLDER / "alerts.yml").read_text())
+    document = yaml.safe_load((CHART / "alerts.yml").read_text())
     return [rule for group in document["groups"] for rule in group["rules"]]
 
 
 def panels() -> list[dict[str, Any]]:
-    document: dict[str, Any] = json.loads((FOLDER / "grafana" / "dashboards" / "psephos.json").read_text())
+    document: dict[str, Any] = json.loads((CHART / "dashboard.json").read_text())
     return [panel for panel in document["panels"] if panel["type"] != "row"]
 
 
