@@ -34,6 +34,9 @@ help:
 	@echo "make clean    remove .venv and caches (never ./data)"
 
 environment:
+ifeq ($(OS),Windows_NT) # which may have no sh
+	$(error Windows needs Docker: run 'docker compose up' (docs/PLATFORMS.md))
+endif
 	@sh scripts/environment.sh runtime
 environment-dev:
 	@sh scripts/environment.sh dev

@@ -5,6 +5,7 @@
 # dev      the same, and the tools of `make check` and `make test` (requirements-dev.lock, a superset)
 #
 # The script does nothing if .venv already matches the lock file. The variable PYTHON selects the interpreter.
+# If no Python can make an environment, a uv on the PATH does, with its own settings.
 # PSEPHOS_ALLOW_BUILD=1 lets the installer compile packages that have no wheel for this platform (docs/adr/0002).
 set -eu
 
@@ -47,8 +48,17 @@ if [ -x "$venv/bin/python" ] && { [ "$stamp" = "$wanted" ] || [ "$stamp" = "$dev
     exit 0
 fi
 
-# For Python 3.11, LevelDB's binding has a wheel only on Linux x86-64.
+needs_docker() {
+    [ "${PSEPHOS_ALLOW_BUILD:-}" = 1 ] || fail "$1 needs Docker: run 'docker compose up' (docs/PLATFORMS.md)."
+}
 system=$(uname -sm)
+case $system in
+    MINGW* | MSYS* | CYGWIN* | Windows*) needs_docker Windows ;;
+    'Darwin x86_64') needs_docker 'an Intel Mac (or a terminal under Rosetta)' ;;
+    Linux*) if ldd --version 2>&1 | grep -q musl; then needs_docker 'Linux with musl, such as Alpine,'; fi ;;
+esac
+
+# For Python 3.11, LevelDB's binding has a wheel only on Linux x86-64.
 oldest=12 needed='3.12 to 3.14'
 if [ "$system" = 'Linux x86_64' ] || [ "${PSEPHOS_ALLOW_BUILD:-}" = 1 ]; then
     oldest=11 needed='3.11 to 3.14'
@@ -66,6 +76,12 @@ for candidate in ${PYTHON:-python3.11 python3.12 python3.13 python3.14 python3 p
         break
     fi
 done
+uv=''
+if [ -z "$python" ] && uv=$(command -v uv); then
+    python=$without_venv
+    # uv finds or downloads a Python, but never in place of one that PYTHON names.
+    [ -n "$python${PYTHON:-}" ] || python=">=3.$oldest,<3.15"
+fi
 if [ -z "$python" ] && [ -n "$without_venv" ]; then
     minor=$("$without_venv" -c 'import sys; print("%d.%d" % sys.version_info[:2])')
     fail "$without_venv lacks the venv module: install it (Debian, Ubuntu: apt install python$minor-venv) and run this again."
@@ -78,9 +94,13 @@ fi
 if ! "$venv/bin/python" -c "$supported" 2>/dev/null || ! "$venv/bin/python" -m pip --version >/dev/null 2>&1 ||
     is_another_python ||
     { [ -n "$stamp" ] && [ "${stamp#"$root"/}" = "$stamp" ]; }; then
-    printf 'psephos: making .venv with %s (%s)\n' "$python" "$("$python" -c "$version")"
-    # install_lock.py adds pip, in less time.
-    "$python" -m venv --clear --without-pip "$venv" || fail "$python could not make $venv: see the message above."
+    if [ -n "$uv" ]; then
+        printf 'psephos: making .venv with %s\n' "$uv"
+        UV_VENV_CLEAR=1 "$uv" venv --no-project --python "$python" "$venv"
+    else
+        printf 'psephos: making .venv with %s (%s)\n' "$python" "$("$python" -c "$version")"
+        "$python" -m venv --clear --without-pip "$venv" # install_lock.py adds pip, in less time
+    fi || fail "${uv:-$python} could not make $venv: see the message above."
 fi
 printf '%s/ is not done\n' "$root" > "$venv/.psephos"
 
@@ -92,12 +112,17 @@ log=$venv/install.log
 printf 'psephos: installing the packages of %s\n' "${lock##*/}" >&2
 # shellcheck disable=SC2086  # $only_binary is unquoted, so that an empty value adds no argument
 {
-    "$venv/bin/python" "$root/scripts/install_lock.py" "$lock" $only_binary 2>&1 && : > "$venv/.installed"
+    if [ -n "$uv" ]; then
+        "$uv" pip install --python "$venv/bin/python" --require-hashes $only_binary \
+            -r "$root/requirements-installer.lock" -r "$lock"
+    else
+        "$venv/bin/python" "$root/scripts/install_lock.py" "$lock" $only_binary
+    fi 2>&1 && : > "$venv/.installed"
 } | tee "$log" | grep '^psephos: ' >&2 || true
 if ! rm "$venv/.installed" 2>/dev/null; then
     grep -m 3 '^ERROR' "$log" >&2 || tail -n 3 "$log" >&2
     fail "installing the locked packages failed (full log: $log)." \
-        "Is the package index reachable? Platforms without wheels: docs/adr/0002-plyvel-platforms.md"
+        "Is the package index reachable? Platforms without wheels: docs/PLATFORMS.md"
 fi
 
 # Install the project itself: add its folder to sys.path, and write a console script. This needs no build tool.

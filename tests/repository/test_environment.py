@@ -13,6 +13,8 @@ from packaging.specifiers import SpecifierSet
 
 from cluster.processes import ROOT
 
+WITHOUT_VENV = f'case "$2" in *ensurepip*) exit 1 ;; esac; exec "{sys.executable}" "$@"'
+
 
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
@@ -27,7 +29,8 @@ def checkout(tmp_path: Path) -> Path:
 
 
 def run(checkout: Path, python: str, kind: str = "runtime") -> subprocess.CompletedProcess[str]:
-    environment = {**os.environ, "PYTHON": python, "PIP_NO_INDEX": "1"}
+    """Run the script with only the system's tools, and those that the test has put beside the checkout."""
+    environment = {**os.environ, "PYTHON": python, "PIP_NO_INDEX": "1", "PATH": f"{checkout.parent}/bin:{os.defpath}"}
     script = checkout / "scripts" / "environment.sh"
     return subprocess.run(["sh", script, kind], env=environment, capture_output=True, text=True, check=False)
 
@@ -39,7 +42,42 @@ def fake(folder: Path, script: str) -> str:
     return str(path)
 
 
+def tool(checkout: Path, name: str, script: str) -> None:
+    (folder := checkout.parent / "bin").mkdir(exist_ok=True)
+    Path(fake(folder, script)).rename(folder / name)
+
+
+@pytest.mark.parametrize(
+    ("system", "library", "name"),
+    [("MINGW64_NT-10.0 x86_64", "", "Windows"), ("Darwin x86_64", "", "Intel Mac"), ("Linux x86_64", "musl", "Alpine")],
+)
+def test_a_platform_without_wheels_is_sent_to_docker(checkout: Path, system: str, library: str, name: str) -> None:
+    tool(checkout, "uname", f"echo {system}")
+    tool(checkout, "ldd", f"echo {library} libc >&2; exit 1")
+    done = run(checkout, sys.executable)
+    (line,) = done.stderr.splitlines()
+    assert (done.returncode, name in line, "docker compose up" in line) == (1, True, True)
+
+
+@pytest.mark.parametrize("lacking", ["venv", "Python"])
+def test_uv_steps_in_and_demands_hashes(checkout: Path, tmp_path: Path, lacking: str) -> None:
+    folder = Path(sys.executable).parent
+    if not (folder / "uv").exists():
+        pytest.skip("uv is not installed")
+    pythons = Path(sys.executable).resolve().parent  # only uv finds these
+    tool(checkout, "uv", f'PATH="{pythons}" UV_OFFLINE=1 UV_NO_CACHE=1 exec "{folder}/uv" "$@"')
+    for name in ("python3.11", "python3.12", "python3.13", "python3.14", "python3", "python"):
+        tool(checkout, name, "exit 1")
+    python = fake(tmp_path, WITHOUT_VENV) if lacking == "venv" else ""
+    (checkout / "requirements-installer.lock").write_text("")
+    done = run(checkout, python)
+    assert done.stdout.endswith("/uv\npsephos: .venv is ready\n"), done.stderr
+    (checkout / "requirements.lock").write_text("six==1.16.0\n")
+    assert "--require-hashes" in run(checkout, python).stderr
+
+
 def test_missing_python_is_reported_in_one_line(checkout: Path) -> None:
+    tool(checkout, "uname", "echo Linux x86_64")
     done = run(checkout, "/nowhere/python3.11")
     assert done.returncode == 1
     assert done.stderr.startswith("psephos: Python 3.11 to 3.14 is needed and was not found: install it")
@@ -55,8 +93,9 @@ def test_a_wrong_python_is_named_with_its_version(checkout: Path, tmp_path: Path
     assert done.stderr.count("\n") == 1
 
 
+@pytest.mark.skipif(bool(shutil.which("uv", path=os.defpath)), reason="the system's uv cannot be hidden")
 def test_missing_venv_module_is_reported_with_its_package(checkout: Path, tmp_path: Path) -> None:
-    python = fake(tmp_path, f'case "$2" in *ensurepip*) exit 1 ;; esac; exec "{sys.executable}" "$@"')
+    python = fake(tmp_path, WITHOUT_VENV)
     done = run(checkout, python)
     assert done.returncode == 1
     assert f"{python} lacks the venv module" in done.stderr
@@ -127,11 +166,8 @@ def test_symlinked_environment_of_this_checkout_is_kept_up_to_date(checkout: Pat
     assert (checkout / ".venv").is_symlink()
 
 
-def test_python_3_11_is_refused_where_leveldb_has_no_wheel_for_it(
-    checkout: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    Path(fake(tmp_path, "echo Darwin arm64")).rename(tmp_path / "uname")
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+def test_python_3_11_is_refused_where_leveldb_has_no_wheel_for_it(checkout: Path, tmp_path: Path) -> None:
+    tool(checkout, "uname", "echo Darwin arm64")
     done = run(checkout, pretending(tmp_path, (3, 11, 99)))
     assert done.returncode == 1
     assert done.stderr.startswith("psephos: Python 3.12 to 3.14 is needed")
@@ -140,6 +176,7 @@ def test_python_3_11_is_refused_where_leveldb_has_no_wheel_for_it(
 @pytest.mark.slow
 @pytest.mark.parametrize("minor", [10, 11, 12, 13, 14, 15])
 def test_exactly_the_declared_pythons_are_accepted(checkout: Path, tmp_path: Path, minor: int) -> None:
+    tool(checkout, "uname", "echo Linux x86_64")
     declared = SpecifierSet(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["requires-python"])
     assert ("making .venv" in run(checkout, pretending(tmp_path, (3, minor, 99))).stdout) == (f"3.{minor}" in declared)
 
