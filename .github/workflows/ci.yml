@@ -54,3 +54,26 @@ jobs:
         env:
           PART: ${{ matrix.part }}
           REQUIRE_COMPOSE: "1"
+
+  platform:
+    name: ${{ matrix.runner }}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04-arm, macos-15]
+    env:
+      PYTHON: python3.13
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - run: make test
+      - run: scripts/install-check.sh 3.13
+      - if: runner.os == 'Linux'
+        run: REQUIRE_COMPOSE=1 scripts/compose-check.sh

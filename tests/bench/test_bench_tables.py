@@ -68,8 +68,8 @@ def test_speed_lap_excludes_earlier_samples(monkeypatch: pytest.MonkeyPatch) -> 
     ours, theirs = Pipe()
     samples = iter([4.0, 2.0, 1.0, 3.0])
     monkeypatch.setattr(speed, "work", lambda: next(samples))
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0})
-    monkeypatch.setattr(os, "sched_setaffinity", lambda *_: None)
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0}, raising=False)
+    monkeypatch.setattr(os, "sched_setaffinity", lambda *_: None, raising=False)
     monkeypatch.setattr(signal, "signal", lambda *_: None)
     for word in ("lap", "lap", "lap", "end"):
         ours.send(word)

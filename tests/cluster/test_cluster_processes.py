@@ -27,6 +27,7 @@ from cluster.processes import (
     state_of,
 )
 from tests.support.processes import until
+from tests.support.system import needs_linux
 
 STUBBORN = "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN); print(flush=True); signal.pause()"
 GENTLE = "import signal; print(flush=True); signal.pause()"
@@ -78,6 +79,7 @@ def test_state_follows_stop_continue_and_kill_signals(spawn: Spawn) -> None:
     assert identify(identity.pid) is None
 
 
+@needs_linux
 def test_a_process_is_stopped_only_once_its_locks_are_free(spawn: Spawn, tmp_path: Path) -> None:
     path = tmp_path / "lock"
     identity = spawn(HEADLESS.format(path=str(path)))

@@ -14,6 +14,7 @@ import pytest
 
 from tests.support.manual import commands
 from tests.support.processes import ENVIRONMENT, command, free_ports, until, until_it_succeeds
+from tests.support.system import needs_loopback_addresses
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(280)]
 
@@ -183,6 +184,7 @@ def signs(hosts: Hosts, address: str) -> None:
     until(proposes, 60, f"{address} proposes")
 
 
+@needs_loopback_addresses
 def test_operations_guide_works_on_several_hosts(hosts: Hosts) -> None:
     follow(hosts, "Several hosts")
     election = {"election_id": ELECTION, "title": "Operations", "options": ["a", "b"], "kinds": "open"}
@@ -239,6 +241,7 @@ def roll_back(hosts: Hosts) -> None:
     assert "is lost or out of date" in hosts.log("host-3"), hosts.log("host-3")
 
 
+@needs_loopback_addresses
 def test_a_whole_network_is_restored(hosts: Hosts) -> None:
     """Two validators come back from an old backup. The newest blocks are only on the one that is started last."""
     follow(hosts, "Several hosts")

@@ -12,8 +12,10 @@ from pathlib import Path
 import httpx
 import pytest
 
+from cluster.processes import identify
 from psephos.testing import Network, NetworkError
 from tests.support.processes import ENVIRONMENT, Cluster, until
+from tests.support.system import needs_curl
 
 pytestmark = pytest.mark.e2e
 
@@ -29,12 +31,10 @@ def is_up(cluster: Cluster) -> bool:
 
 
 def alive(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
+    return identify(pid) is not None
 
 
+@needs_curl
 def test_foreground_network_handles_kill_start_and_ctrl_c(cluster: Cluster, foreground: Foreground) -> None:
     up = foreground()
     until(lambda: is_up(cluster) or up.poll() is not None, 90, "psephos up introduces itself")

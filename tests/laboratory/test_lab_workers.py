@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.processes import until
+from tests.support.system import needs_linux
 
 WITHIN_S = 60
 
@@ -53,6 +54,7 @@ with workers(CORES) as pool:
 @pytest.mark.parametrize(
     "command", [["-m", "psephos", "sim", "--seeds", "1000000"], ["-c", LONG]], ids=["sim", "a long task"]
 )
+@needs_linux
 def test_workers_end_with_a_killed_parent(command: list[str], tmp_path: Path) -> None:
     with subprocess.Popen(
         [sys.executable, *command], cwd=tmp_path, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL

@@ -19,6 +19,7 @@ from serving.http.connections import ConnectionGuard, GuardedConnection
 from tests.support.gateway_fixtures import network, patient  # noqa: F401
 from tests.support.gateway_network import Network, key_for
 from tests.support.processes import ROOT, free_ports, until
+from tests.support.system import needs_loopback_addresses
 
 UNITS = sorted((ROOT / "deploy" / "systemd").glob("*.service"))
 RECIPE = (ROOT / "docs" / "OPERATIONS.md").read_text().partition("\n## HTTPS\n")[2].partition("\n## ")[0]
@@ -88,6 +89,7 @@ def visitor(folder: Path, port: int, name: str, address: str) -> aiohttp.ClientS
 
 
 @pytest.mark.slow
+@needs_loopback_addresses
 async def test_the_recipe_for_https(network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
     at_node, admit = set[str](), ConnectionGuard.admit
 

@@ -9,6 +9,7 @@ from node.rpc.fast_calls import FastCallHandler
 from serving.http import fast_requests
 from tests.support.raw_requests import exchange
 from tests.support.rpc_requests import open_connection, post, served
+from tests.support.system import needs_linux
 
 PROGRAM = """
 import logging, resource, sys
@@ -51,6 +52,7 @@ def test_a_fallback_is_logged_once_at_the_start(fault: str, library: str) -> Non
     assert (warning.startswith(f"WARNING:serving.fallbacks:{library}"), started) == (True, "started")
 
 
+@needs_linux
 def test_signatures_work_where_no_memory_may_become_executable() -> None:
     """As under systemd's MemoryDenyWriteExecute, where the wrappers of libsecp256k1's binding cannot be imported."""
     deny = "import ctypes; ctypes.CDLL(None).prctl(65, 1, 0, 0, 0)"  # PR_SET_MDWE, since Linux 6.3

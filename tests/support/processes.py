@@ -17,7 +17,8 @@ from psephos.testing import command as command
 
 ROOT = Path(__file__).resolve().parents[2]
 PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"  # lets commands from the documents find `psephos`
-ENVIRONMENT = {**os.environ, "PYTHONPATH": str(ROOT), "COLUMNS": "200", "PATH": PATH}
+PYTHONPATH = os.pathsep.join(filter(None, (str(ROOT), os.environ.get("PYTHONPATH"))))  # which may have plain_posix
+ENVIRONMENT = {**os.environ, "PYTHONPATH": PYTHONPATH, "COLUMNS": "200", "PATH": PATH}
 
 
 def until(condition: Callable[[], bool], within_s: float, what: str) -> None:

@@ -19,6 +19,7 @@ import pytest
 from psephos import cli
 from tests.support.processes import ROOT
 from tests.support.shell_blocks import ShellBlock, all_blocks
+from tests.support.system import needs_curl
 
 LIST = "tests/shell_blocks.toml"
 
@@ -94,6 +95,13 @@ def noting_commands() -> Iterator[list[str]]:
         yield seen
 
 
+def _commands_of(runner: str) -> Iterator[tuple[ShellBlock, str]]:
+    for block in all_blocks():
+        for command in commands_in(block.text):
+            if (entry := entry_of(block, command, entries())) and entry.runner == runner:
+                yield block, command
+
+
 @contextmanager
 def witness(runner: str) -> Iterator[None]:
     """Raise AssertionError if the body ends without having run each command that the list gives to `runner`."""
@@ -101,18 +109,28 @@ def witness(runner: str) -> Iterator[None]:
         yield
     missing = [
         f"{block.document}, {block.heading}: {command}"
-        for block in all_blocks()
-        for command in commands_in(block.text)
-        if (entry := entry_of(block, command, entries())) and entry.runner == runner and not is_among(command, seen)
+        for block, command in _commands_of(runner)
+        if not is_among(command, seen)
     ]
     assert not missing, f"{LIST} says that {runner} runs these commands, but it has not:\n" + "\n".join(missing)
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+def _runner_of(item: pytest.Item) -> str | None:
     """A test with parameters is held to its commands in each case, unless the list names one case."""
     names = (item.nodeid, item.nodeid.partition("[")[0])
-    runner = next((entry.runner for entry in entries() if entry.runner in names), None)
+    return next((entry.runner for entry in entries() if entry.runner in names), None)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
+    if (runner := _runner_of(item)) and any("curl" in _words(command) for _, command in _commands_of(runner)):
+        item.add_marker(needs_curl)
+    return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    runner = _runner_of(item)
     if runner is None:
         return (yield)
     with witness(runner):

@@ -18,6 +18,7 @@ from serving.histogram import Calls
 from serving.pacing import SMALL_BATCH_MAX
 from tests.support.lone_node import BOB, LoneNode
 from tests.support.rpc_requests import SENT, call, post, served
+from tests.support.system import needs_loopback_addresses
 
 SEND = "eth_sendRawTransaction"
 ONE, OTHER = "127.0.0.1", "127.0.0.2"
@@ -61,6 +62,7 @@ async def send_together(server: RpcServer, requests: Sequence[tuple[str, bytes]]
         return [await read_answer(reader) for reader, _ in streams]
 
 
+@needs_loopback_addresses
 async def test_groups_are_limited_in_size_and_never_mix_clients() -> None:
     node = RecordingNode()
     clients = [ONE, OTHER] * 3 + [ONE] * (SMALL_BATCH_MAX - 1)
@@ -93,6 +95,7 @@ async def test_a_large_call_joins_no_group() -> None:
     assert node.groups == [(ONE, 1), (ONE, 1)]
 
 
+@needs_loopback_addresses
 async def test_a_timeout_reaches_all_calls_of_a_group_and_no_other_client() -> None:
     async with served(Limits(call_timeout_s=0.5), RecordingNode(stalled=ONE)) as server:
         *late, other = await send_together(server, [(client, post(TRANSFER)) for client in (ONE, ONE, OTHER)])

@@ -18,6 +18,7 @@ from node.rpc.methods import eth_state
 from serving.fairness import AHEAD_MAX, CLIENT, FairLock, FairSlots
 from serving.pacing import READ_SLICE_S, Turns
 from tests.support.lone_node import ABIS, ADDRESSES, ANCHOR_CALL, GATEWAY_KEY, Caller, LoneNode, RpcFailure
+from tests.support.system import needs_loopback_addresses
 
 STRANGER = "127.0.0.2"
 
@@ -102,6 +103,7 @@ async def begin_poll(caller: Caller, node: LoneNode) -> asyncio.Task[Any]:
 
 
 @pytest.mark.parametrize("limits", [Limits(filters_max=6, websockets_max=4, polls_waiting_max=4)])
+@needs_loopback_addresses
 async def test_new_client_is_admitted_when_another_holds_all_slots(
     rpc: Caller, server_url: str, node: LoneNode
 ) -> None:

@@ -22,6 +22,7 @@ from node.rpc.token import BadToken, check_token
 from serving.keyfiles import SecretError, read_or_make_secret
 from tests.support.gateway_network import until
 from tests.support.lone_node import SECRET, Caller, LoneNode, RpcFailure, make_token
+from tests.support.system import needs_loopback_addresses
 
 NOW_S = 1_700_000_000
 WITHIN_S = 30
@@ -272,6 +273,7 @@ async def test_body_limit_applies_when_the_body_arrives_with_the_headers(server_
 
 
 @pytest.mark.parametrize("limits", [Limits(connections_max=6, connections_per_address_max=3)])
+@needs_loopback_addresses
 async def test_connections_are_limited_in_total_and_per_address(rpc: Caller, server_url: str) -> None:
     begun = b"POST / HTTP/1.1\r\nHost: x\r\n"
     opened = []
