@@ -206,7 +206,8 @@ class ComposeProject(Control):
         return self._at_links('test ! -e "$0" || cat "$0"') or None
 
     def _write_links(self, content: bytes) -> None:
-        if content and not self._sharing():
+        existing = [name for name in self._names if self.inspect(name)]
+        if content and (not existing or self._sharing() != existing):  # before 1.3.0, gateways lacked the volume
             raise CommandError(
                 "these containers are too old for cuts and delays: `docker compose up --wait` renews them"
             )

@@ -97,11 +97,11 @@ class Control(ABC):
         """Let `start` give each process the variables with settings that it has now, where the system reveals them."""
 
     def link_faults(self) -> list[LinkFault]:
-        """The partitions and delays that are in force. Raises CommandError."""
+        """The partitions, delays and throttles that are in force. Raises CommandError."""
         return [] if (text := self._read_links()) is None else parse_faults(text)
 
     def set_link_faults(self, network: NetworkLayout, faults: Sequence[LinkFault]) -> None:
-        """Replace all partitions and delays with these, and return once they are in force. Raises CommandError."""
+        """Replace all faults of links with these. Returns once they are in force. Raises CommandError."""
         self._write_links(dump_faults(network, faults).encode() if faults else b"")
         time.sleep(READ_EVERY_MS / 1000)
 

@@ -1,10 +1,10 @@
-"""Cuts and delays the links between the nodes of a development network, without root (`serving.links`)."""
+"""Cuts, delays and throttles the links of a development network, without root (`serving.links`)."""
 
 from collections.abc import Sequence
 
 from chain.errors import CommandError
 from cluster.network import NODES, NetworkLayout
-from serving.links import FILE, LinkFault, decode_faults, encode_faults
+from serving.links import FILE, SLOWING_KINDS, LinkFault, decode_faults, encode_faults
 
 __all__ = ["FILE", "LinkFault", "check_faults", "dump_faults", "parse_faults"]
 
@@ -17,10 +17,12 @@ def check_faults(network: NetworkLayout, faults: Sequence[LinkFault]) -> None:
             "`psephos up` with a new --data-dir makes one"
         )
     names = [node.name for node in network.of_kind(*NODES)]
+    gateways = [gateway.name for gateway in network.of_kind("gateway")]
     for fault in faults:
+        accepted = names + gateways if fault.kind in SLOWING_KINDS else names
         for name in fault.nodes:
-            if name not in names:
-                raise CommandError(f"{fault.kind}: {name!r} is not a node: expected one of {', '.join(names)}")
+            if name not in accepted:
+                raise CommandError(f"{fault.kind}: {name!r} is not a node: expected one of {', '.join(accepted)}")
         if fault.kind == "partition" and set(fault.nodes) == set(names):
             raise CommandError(f"partition: {', '.join(names)} are all nodes: name only those on one side of the cut")
 

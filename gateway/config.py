@@ -10,6 +10,7 @@ from pydantic_settings import SettingsConfigDict
 from chain.contracts.elections.records import RECORDS_MAX
 from chain.transaction import TRANSACTION_BYTES_MAX
 from gateway.outbox.disk import check_journal_format
+from serving import links
 from serving.endpoint import parse_bind, parse_endpoint
 from serving.http.hosts import is_loopback
 from serving.settings import (
@@ -331,6 +332,11 @@ class GatewayConfig(Settings):
     pages: PagesConfig = PagesConfig()
     log: LogConfig = LogConfig()
     metrics: MetricsConfig = MetricsConfig()
+
+    @property
+    def faults_file(self) -> Path | None:
+        """The file that slows links, in the folder above the gateway's. Only a development gateway has one."""
+        return self.state.parent.parent / links.FILE if self.elections.auto_create else None
 
     @field_validator("validators")
     @classmethod

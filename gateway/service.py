@@ -43,7 +43,9 @@ from light.reading.state import VerifiedState, genesis_state, load_state
 from serving.fairness import Budget
 from serving.forks import Forks
 from serving.logs import fields
+from serving.relays import Relays
 from serving.stopping import StopSignal
+from serving.switch import Switch
 from serving.tasks import BackgroundTasks, cancel_and_wait, in_thread, wait_at_most
 
 log = logging.getLogger(__name__)
@@ -92,7 +94,8 @@ class Gateway:
         self._levels = LEVELS if journal else LEVELS | {3: NO_QUORUM_IN_MEMORY}  # a description of each level
         self.stop_signal: StopSignal | None = None  # None until the gateway starts serving requests
         self._state = state = self._load_state(genesis) if journal else genesis_state(None, self.domain, genesis)
-        self._rpc = RpcClient(connections_max=CONNECTIONS_MAX, hosts=len(config.validators))
+        relays = Relays(Switch(config.faults_file, key.address)) if journal and config.faults_file else None
+        self._rpc = RpcClient(connections_max=CONNECTIONS_MAX, hosts=len(config.validators), relays=relays)
         self.pool = Pool(
             tuple(ValidatorNode(one.name, one.rpc_url, one.p2p_url) for one in config.validators),
             self._rpc,

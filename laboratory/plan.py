@@ -8,7 +8,7 @@ from typing import Annotated, Any, Literal
 from pydantic import Field
 
 from chain.finality import tolerance
-from serving.links import DELAY_MS_MAX
+from serving.links import DELAY_MS_MAX, MBIT_S_MAX, MBIT_S_MIN
 
 Runner = Literal["sim", "chaos"]
 VALIDATORS_MAX = 31
@@ -56,9 +56,7 @@ KINDS: Mapping[str, FaultKind] = {
         "messages from and to these nodes take `ms` longer, each way; in `sim`, 5,000 ms or more cut their links",
         fields=(*_TIMED, "ms"),
     ),
-    "throttle": FaultKind(
-        "each link of these nodes carries `mbit_s` at most, each way", "sim", fields=(*_TIMED, "mbit_s")
-    ),
+    "throttle": FaultKind("each link of these nodes carries `mbit_s` at most, each way", fields=(*_TIMED, "mbit_s")),
     "blackout": FaultKind(
         "all validators end at once; in `sim` so do the observers, and all lose what is not synced",
         fields=("for_s", "staggered"),
@@ -123,7 +121,7 @@ KINDS: Mapping[str, FaultKind] = {
         stops=True,
     ),
 }
-ANY_PROCESS = ("kill", "pause", "restart")  # all other kinds act only on validators and observers
+ANY_PROCESS = ("kill", "pause", "restart")  # the others act on nodes; in `chaos`, SLOWING_KINDS also on gateways
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +137,7 @@ class Fault:
     for_s: Seconds = math.inf
     ms: Milliseconds = 0
     amount: Annotated[int, _whole(1, 1_000)] = 1
-    mbit_s: Annotated[float, _number(0.01, 100_000)] = math.inf
+    mbit_s: Annotated[float, _number(MBIT_S_MIN, MBIT_S_MAX)] = math.inf
     after_signing: Switch = False
     restart_others: Switch = False
     wipe: Switch = False

@@ -11,6 +11,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from chain.errors import CommandError, short_repr
 from laboratory.plan import ANY_PROCESS, KINDS, LIES, NAMES_EXPECTED, Fault, Hardware, LinkQuality, Plan, Runner
+from serving.links import SLOWING_KINDS
 
 SHIPPED = {path.stem: path for path in sorted(Path(__file__).with_name("plans").glob("*.toml"))}
 SIMULATED_RATE_MAX = 1_000
@@ -59,10 +60,14 @@ def parse_plan(text: str, runner: Runner) -> Plan:
     return plan
 
 
-def check_names(plan: Plan, nodes: Sequence[str], others: Sequence[str]) -> None:
-    """Raise PlanError unless each fault can act on its processes, in a network of `nodes` and `others`."""
+def check_names(plan: Plan, nodes: Sequence[str], others: Sequence[str], with_links: Sequence[str] = ()) -> None:
+    """Raise PlanError unless each fault can act on its processes, in a network of `nodes` and `others`.
+
+    `with_links` are those of the others whose links can be slowed.
+    """
     for number, fault in enumerate(plan.faults, 1):
-        accepted = [*nodes, *others] if fault.kind in ANY_PROCESS else nodes
+        accepted = [*nodes, *others] if fault.kind in ANY_PROCESS else [*nodes]
+        accepted += with_links if fault.kind in SLOWING_KINDS else ()
         for name in fault.nodes:
             _one_of(name, accepted, f"fault {number}: {fault.kind} cannot act on")
         if fault.kind == "partition" and len(fault.nodes) == len(nodes):

@@ -38,7 +38,7 @@ SECTIONS = {
         "pause": "suspend a process (SIGSTOP)",
         "resume": "wake a suspended process (SIGCONT)",
         "partition": "cut some nodes off from the others",
-        "heal": "end all partitions and delays",
+        "heal": "end all partitions, delays and throttles",
         "trace": "show the messages by which the validators agreed on a block, or who waits for whom",
     },
     "Elections and products": {

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeVarTuple
+from typing import TypeVarTuple
 
 import aiohttp
 
@@ -26,12 +26,11 @@ from gateway.outbox.check import check_journal
 from gateway.outbox.format import JournalCorrupt
 from laboratory.plan import KINDS, Fault, Plan
 from laboratory.record import NOT_REACHED, InjectedFault, SkippedFault
-from serving.links import LinkFault
+from serving.links import LINK_KINDS, LinkFault
 
 START_TRIES_S = 10.0
 STOP_GRACE_S = 15.0
 JOURNAL = "journal"
-LINK_KINDS: Final = ("partition", "delay")
 BACK_POLL_S = 0.05
 BACK_WITHIN_S = 60.0
 
@@ -39,8 +38,13 @@ Arguments = TypeVarTuple("Arguments")
 
 
 def _link_faults(faults: Iterable[Fault]) -> list[LinkFault]:
-    """The partitions and delays among these faults."""
-    return [LinkFault(kind, one.nodes, one.ms) for one in faults for kind in LINK_KINDS if one.kind == kind]
+    """The partitions, delays and throttles among these faults."""
+    return [
+        LinkFault(kind, one.nodes, one.ms, one.mbit_s if kind == "throttle" else None)
+        for one in faults
+        for kind in LINK_KINDS
+        if one.kind == kind
+    ]
 
 
 class Injector:

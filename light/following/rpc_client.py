@@ -17,6 +17,7 @@ from chain.errors import NotAdmitted, describe
 from serving.authorities import HTTPS
 from serving.bounded_json import BadDocument, parse_json
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
+from serving.relays import Relays
 
 
 class RpcFailure(RuntimeError):
@@ -63,12 +64,15 @@ class RpcClient:
         hosts: int = 1,
         user_agent: str | None = None,
         answer_bytes_max: int = ANSWER_BYTES_MAX,
+        relays: Relays | None = None,
     ) -> None:
         """`connections_max` is divided among `hosts`, so that one unresponsive host cannot exhaust the pool.
 
         Set `user_agent` for public endpoints, which often require one. Validators do not require it.
+        `relays` slow the calls during experiments, and are closed with this client.
         """
         self._headers = {} if user_agent is None else {"User-Agent": user_agent}
+        self._relays = relays
         self._answer_bytes_max = answer_bytes_max
         self._connections_max, self._per_host_max = connections_max, max(connections_max // hosts, 2)
         self._session: aiohttp.ClientSession | None = None  # created on first use: it needs a running event loop
@@ -79,6 +83,8 @@ class RpcClient:
         """End all connections."""
         if self._session is not None:
             await self._session.close()
+        if self._relays is not None:
+            await self._relays.close()
 
     async def call(self, url: str, method: str, parameters: Sequence[object], timeout_s: float) -> Any:
         """The result of one call. Raises RpcFailure or ValidatorRefusal."""
@@ -110,6 +116,8 @@ class RpcClient:
         return [by_id[number] for number in range(len(requests))]
 
     async def _post(self, url: str, body: object, timeout_s: float) -> Any:
+        if self._relays is not None:
+            url = await self._relays.route(url)
         # A call made on behalf of a client reuses the client's request id. Any other call gets a new id.
         request_id = REQUEST_ID.get() or f"{self._name}-{next(self._numbers)}"
         try:

@@ -23,9 +23,10 @@ from node.p2p.kinds import BLOCK_BYTES_MAX_DEFAULT, FrameKind, payload_bytes_max
 from node.p2p.listener import PeerListener
 from node.p2p.policy import NetworkPolicy
 from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, message_frame
-from node.p2p.switch import Switch, SwitchedConnection
+from node.p2p.switch import SwitchedConnection
 from node.p2p.tls import Credentials, make_credentials
 from serving.endpoint import Endpoint, is_wildcard
+from serving.switch import Switch
 from serving.tasks import call_later, cancel_and_wait, spawn, wait_at_most
 
 STOP_S_MAX = 2.0

@@ -30,7 +30,7 @@ from laboratory.chaos.attacks.runner import AttackRunner
 from laboratory.chaos.attacks.target import attack_target_of
 from laboratory.chaos.chaos import SCOPES, Chaos
 from laboratory.chaos.faults import DRAWS, draw_faults, parse_kinds
-from laboratory.chaos.injector import LINK_KINDS, Injector
+from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import Load
 from laboratory.chaos.record import ChaosRecord
 from laboratory.plan import Plan
@@ -40,6 +40,7 @@ from psephos.helpers.output import add_json
 from psephos.helpers.target import add_target, open_target
 from serving.interrupts import ECHO_S, end_at_next_signal
 from serving.keyfiles import load_key
+from serving.links import LINK_KINDS
 from serving.outputs import drop_refused_output
 
 DURATION_S, EVERY_S = 120.0, 4.0
@@ -197,7 +198,8 @@ def _draw(options: argparse.Namespace, seed: int, network: NetworkLayout) -> Pla
 def _check(plan: Plan, network: NetworkLayout) -> None:
     """Raise PlanError unless this network can play the plan."""
     nodes = [process.name for process in network.of_kind(*NODES)]
-    check_names(plan, nodes, [process.name for process in network if process.name not in nodes])
+    others = [process.name for process in network if process.name not in nodes]
+    check_names(plan, nodes, others, [gateway.name for gateway in network.of_kind("gateway")])
     if not network.dev and (asked := ["delay_ms"] * bool(plan.delay_ms) + sorted(plan.kinds & {*LINK_KINDS})):
         raise PlanError(
             f"{', '.join(asked)}: only the links of a development network can be cut or delayed; "

@@ -1,4 +1,4 @@
-"""`psephos heal`: ends all partitions and delays between a network's nodes."""
+"""`psephos heal`: ends all partitions, delays and throttles of a network's links."""
 
 import argparse
 
@@ -8,7 +8,7 @@ EXAMPLES = ("psephos heal",)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    parser.description = "Ends all partitions and delays that `psephos partition` or `psephos chaos` has made."
+    parser.description = "Ends all partitions, delays and throttles of `psephos partition` and `psephos chaos`."
     add_target(parser)
 
 

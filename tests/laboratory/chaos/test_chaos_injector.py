@@ -65,7 +65,7 @@ async def test_a_fault_is_dated_when_the_engine_has_obeyed(kind: str) -> None:
     engine = SlowEngine()
     engine.may_return.set()
     with closing(engine.injector) as injector:
-        await injector.run([Fault(kind, (NAME,), 0, 0)])
+        await injector.run([Fault(kind, (NAME,), 0, 0, mbit_s=1)])
     (one,) = injector.injected
     assert (one.asked_at_s, [one.began_s, one.ended_s]) == (0, engine.changes_s)
 

@@ -10,7 +10,7 @@ from node.p2p.kinds import FrameKind
 from node.p2p.policy import NetworkPolicy
 from node.p2p.session import SessionLimits
 from node.p2p.switch import SwitchedConnection
-from serving.links import READ_EVERY_MS, LinkFault, delay_ms, encode_faults
+from serving.links import READ_EVERY_MS, LinkFault, delay_ms, encode_faults, mbit_s
 from tests.support.peers import QUICK, Node, PeerGroup, key_of, until
 
 CUT = LinkFault("partition", ("1",))
@@ -33,7 +33,7 @@ async def pair(group: PeerGroup, *faults: LinkFault, policy: NetworkPolicy = PAT
 
 def held(node: Node) -> list[object]:
     connections = [one for one in node.network._connections if isinstance(one, SwitchedConnection)]
-    return [arrival for one in connections for _, arrival in one._held]
+    return [arrival for one in connections for _, arrival in one._line.held]
 
 
 def test_any_partition_cuts_and_delays_add_up() -> None:
@@ -73,6 +73,22 @@ async def test_both_sides_of_a_long_cut_give_up_for_silence_and_meet_again(peer_
     assert all(node.lost()[-1].startswith("silent for") for node in (one, two))
     await put(peer_group)
     await until(lambda: all(node.connected_to() and len(node.network._connections) == 1 for node in (one, two)))
+
+
+def test_the_lowest_throttle_of_either_end_holds() -> None:
+    faults = [LinkFault("throttle", ("a", "b"), mbit_s=5), LinkFault("throttle", ("a",), mbit_s=2)]
+    assert [mbit_s(faults, *link) for link in ("ab", "ca", "cb", "cd")] == [2, 2, 5, float("inf")]
+
+
+async def test_a_throttle_lets_a_frame_trickle_until_it_ends(peer_group: PeerGroup) -> None:
+    one, two = await pair(peer_group, LinkFault("throttle", ("1",), mbit_s=0.1))
+    sent, began_s = (FrameKind.CONSENSUS, bytes(range(250)) * 8_000), time.monotonic()  # would take 160 s
+    two.network.broadcast(*sent)
+    await until(lambda: max(each.bytes_received for each in one.network._connections) > 3_500)
+    assert time.monotonic() - began_s > 0.2
+    assert not one.received()
+    await put(peer_group)
+    await until(lambda: one.received() == [sent])
 
 
 async def test_a_delay_delivers_everything_late_and_in_order(peer_group: PeerGroup) -> None:
