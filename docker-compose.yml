@@ -198,7 +198,7 @@ services:
     mem_limit: 1g
     pids_limit: 128
     # The journal's volume is writable. The key and the master secret are in a separate, read-only volume.
-    volumes: ["gateway:/network/gateway", "gateway-secrets:/network/gateway-secrets:ro", "run:/network/run"]
+    volumes: ["gateway:/network/gateway", "gateway-secrets:/network/gateway-secrets:ro", "cuts:/network/run"]
     environment:
       <<: *not-the-mirror
       PSEPHOS_GATEWAY_API_KEYS:  # also from the shell, as a CI job's secret

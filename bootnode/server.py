@@ -35,8 +35,7 @@ RECORDS = Metric("psephos_bootnode_records", "gauge", "Stored peer records, incl
 ANNOUNCEMENTS = Metric("psephos_bootnode_announcements_total", "counter", "Records that peers sent.", ("outcome",))
 LISTINGS = Metric("psephos_bootnode_listings_total", "counter", "Requests for the list of records.")
 METRICS = (*COMMON, RECORDS, ANNOUNCEMENTS, LISTINGS)
-BODY_S_MAX = 4.0  # time limit for reading a record
-HEAD_S_MAX = 4.0  # time limit for receiving a request's headers, and also for sending the response
+SENDER_S = 8.0  # for a request's headers, and for silence amid a record or an answer
 IDLE_S_MAX = 15.0  # how long a connection may stay idle between requests
 CONNECTIONS_MAX = 512
 CONNECTIONS_PER_ADDRESS_MAX = 64  # several nodes may share an address
@@ -65,7 +64,7 @@ class Bootnode:
         self._guard = ConnectionGuard(
             connections_max=CONNECTIONS_MAX,
             per_address_max=CONNECTIONS_PER_ADDRESS_MAX,
-            sender_s=HEAD_S_MAX,
+            sender_s=SENDER_S,
             idle_s=IDLE_S_MAX,
         )
         self._listing: bytes | None = None  # caches the encoded table until the table changes
@@ -121,7 +120,7 @@ class Bootnode:
         return web.Response(body=self._encoded(), content_type="application/json")
 
     async def _post_record(self, request: web.Request) -> web.Response:
-        body = await read_body(request, BODY_S_MAX)
+        body = await read_body(request, self._guard)
         try:
             is_new = self._table.put(
                 parse_json(body, RECORD_VALUES_MAX), now_s=int(time.time()), source=_source(request.remote)

@@ -83,7 +83,7 @@ class LimitsConfig(Table):
         default=8.0,
         gt=0,
         le=60,
-        description="a connection is closed if a request takes more seconds than this to arrive",
+        description="seconds for a request's headers, and for silence amid a body or an answer",
     )
     idle_s: float = Field(default=75.0, gt=0, le=600, description="how long an idle connection is kept open")
     pending_max: int = Field(default=200_000, ge=1, description="maximum number of pending records")
@@ -170,7 +170,7 @@ class CallbacksConfig(Table):
         description="the key that signs callbacks: 32 bytes of hex, mode 0600; created if missing",
     )
     folder: Path = Field(default=Path("callbacks"), description="folder of waiting and recent callbacks")
-    timeout_ms: int = Field(default=5_000, ge=50, le=60_000, description="deadline of one callback")
+    timeout_ms: int = Field(default=15_000, ge=50, le=60_000, description="deadline of one callback")
     give_up_s: float = Field(default=3 * 24 * 3600, gt=0, description="how long attempts go on, also across restarts")
     attempts_max: int | None = Field(default=None, ge=1, description="give up sooner, after this many attempts")
     backoff_ms: int = Field(default=1_000, ge=1, description="pause after the first failure; doubles up to an hour")

@@ -7,10 +7,11 @@ A process uses it in this order:
 - **Listening.** `http/` is the HTTP server and its guards. `fairness` keeps one caller from taking everything, and
   `pacing` splits long work into slices.
 - **Working.** `tasks` and `workers` run things in the background, `files` writes durably, and `memory` returns what is
-  freed. `histogram` and `metrics` measure. `forks` names and remembers forks. `links` describes cuts for experiments.
+  freed. `histogram` and `metrics` measure. `forks` names and remembers forks.
   `csv_escaping` keeps formulas out of CSV files, and `shell` quotes values in suggested commands.
-- **Asking others.** `fetching` bounds the size of another server's answer, and `bounded_json` the work of parsing it.
+- **Asking others.** `fetching` bounds an answer's size and silence, and `bounded_json` the work of parsing it.
   `authorities` says whose certificates HTTPS clients trust. `link_estimate` derives time limits and sizes.
+- **Experiments.** `links` describes cuts, delays and throttles. `switch` plays them; for a gateway, in `relays`.
 - **Stopping.** `stopping` turns a signal into a server's orderly end, and `interrupts` into a command's. `outputs`
   keeps a closed terminal from causing one.
 

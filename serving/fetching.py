@@ -1,33 +1,73 @@
-"""Reads the HTTP answers of servers that are not trusted, up to a limit of size."""
+"""Reads the HTTP answers of servers that are not trusted, within limits of size, silence and rate."""
 
+import asyncio
 import json
+import time
 
 import httpx
+
+from serving.link_estimate import LEAST_BYTES_PER_S, PROMISED_BYTES_PER_S, PROMISED_ROUND_TRIP_S, silent_since
+
+CONNECTING_S = 3 * PROMISED_ROUND_TRIP_S  # TCP and TLS 1.2
+# We do not see a request's progress once buffers have taken it. So it gets the time that it needs on a shared link.
+UPLOAD_BYTES_PER_S = PROMISED_BYTES_PER_S / 4
 
 
 def fetch(client: httpx.Client, method: str, url: str, bytes_max: int, body: object = None) -> tuple[int, bytes]:
     """Send a request, with `body` as JSON unless it is None. Returns the answer's status and body.
 
+    The client's timeout limits the server's silence. An answer may take longer while it keeps the least rate.
     Raises httpx.HTTPError, also if `url` is malformed, or the answer exceeds `bytes_max` or is compressed.
     """
-    content = bytearray()
-    with client.stream(method, _parsed(url), content=_encoded(body), headers=_headers(body)) as answer:
-        _refuse_compressed(answer)
+    sent = _encoded(body)
+    limit_s = _silence_s(client, sent)
+    with client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as answer:
+        download = _Download(answer, bytes_max, limit_s)
         for part in answer.iter_bytes():
-            _append(content, part, bytes_max)
-    return answer.status_code, bytes(content)
+            download.append(part)
+    return answer.status_code, bytes(download.content)
 
 
 async def fetch_async(
     client: httpx.AsyncClient, method: str, url: str, bytes_max: int, body: object = None
 ) -> tuple[int, bytes]:
-    """Like `fetch`, on the event loop."""
-    content = bytearray()
-    async with client.stream(method, _parsed(url), content=_encoded(body), headers=_headers(body)) as answer:
-        _refuse_compressed(answer)
+    """Like `fetch`, on the event loop. Also raises TimeoutError, if the answer's headers trickle."""
+    sent = _encoded(body)
+    limit_s = _silence_s(client, sent)
+    async with (
+        asyncio.timeout(CONNECTING_S + limit_s) as for_headers,
+        client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as answer,
+    ):
+        for_headers.reschedule(None)
+        download = _Download(answer, bytes_max, limit_s)
         async for part in answer.aiter_bytes():
-            _append(content, part, bytes_max)
-    return answer.status_code, bytes(content)
+            download.append(part)
+    return answer.status_code, bytes(download.content)
+
+
+class _Download:
+    """The body of an answer, as far as it has arrived."""
+
+    def __init__(self, answer: httpx.Response, bytes_max: int, silence_s: float) -> None:
+        if answer.headers.get("Content-Encoding", "identity") != "identity":
+            raise httpx.ReadError("the answer is compressed, which was not asked for")
+        self.content = bytearray()
+        self._bytes_max, self._silence_s, self._since_s = bytes_max, silence_s, time.monotonic()
+
+    def append(self, part: bytes) -> None:
+        self.content += part
+        if len(self.content) > self._bytes_max:
+            raise httpx.ReadError(f"the answer has more than {self._bytes_max} bytes")
+        now_s = time.monotonic()
+        self._since_s = silent_since(self._since_s, len(part), now_s)
+        if now_s - self._since_s > self._silence_s:
+            raise httpx.ReadTimeout(f"timed out: the answer comes at less than {LEAST_BYTES_PER_S} bytes/s")
+
+
+def _silence_s(client: httpx.Client | httpx.AsyncClient, sent: str | None) -> float:
+    if client.timeout.read is None:
+        raise ValueError("the client's timeout is None; expected the seconds for which a server may be silent")
+    return client.timeout.read + len(sent or "") / UPLOAD_BYTES_PER_S
 
 
 def _parsed(url: str) -> httpx.URL:
@@ -45,14 +85,3 @@ def _encoded(body: object) -> str | None:
 
 def _headers(body: object) -> dict[str, str]:
     return {"Accept-Encoding": "identity"} | ({} if body is None else {"Content-Type": "application/json"})
-
-
-def _refuse_compressed(answer: httpx.Response) -> None:
-    if answer.headers.get("Content-Encoding", "identity") != "identity":
-        raise httpx.ReadError("the answer is compressed, which was not asked for")
-
-
-def _append(content: bytearray, part: bytes, bytes_max: int) -> None:
-    content += part
-    if len(content) > bytes_max:
-        raise httpx.ReadError(f"the answer has more than {bytes_max} bytes")

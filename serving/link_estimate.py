@@ -9,6 +9,15 @@ SAMPLE_BYTES_MIN = 16 << 10  # less fits into TCP's first window, so its time sa
 SAMPLE_S_MIN = 0.05  # a shorter transfer may have been a burst, or have gone into a buffer
 
 
+def silent_since(since_s: float, moved_bytes: int, now_s: float) -> float:
+    """The time from which a transfer counts as silent, after `moved_bytes` more. Before them, it was `since_s`.
+
+    Each byte buys the time that it would take at the least rate, but none in advance. So one limit on this silence
+    ends both a transfer that stops and one that trickles.
+    """
+    return min(now_s, since_s + moved_bytes / LEAST_BYTES_PER_S)
+
+
 class RoundTrips:
     """A link's smoothed round trip, and how long to wait for a sign of life on it (RFC 6298, sections 2 and 5.5).
 

@@ -17,6 +17,7 @@ from serving.fetching import fetch_async
 log = logging.getLogger(__name__)
 
 TIMEOUT_S = 10.0
+PAGE_WITHIN_S = 60.0  # the mirror copies no block meanwhile. A full page takes some seconds at 1 Mbit/s.
 FULL_PAGE = 100  # the page size of the gateway's list of publications
 PAGE_BYTES_MAX = (FULL_PAGE + 1) * DOCUMENT_BYTES_MAX
 PAGE_VALUES_MAX = FULL_PAGE * 32  # a publication has at most 24
@@ -43,7 +44,7 @@ class PublicationReader:
         """
         url = f"{self._url}?after={self._after}"
         try:
-            async with asyncio.timeout(TIMEOUT_S):  # the timeouts of httpx apply only to single operations
+            async with asyncio.timeout(PAGE_WITHIN_S):
                 status, content = await fetch_async(self._http, "GET", url, PAGE_BYTES_MAX)
             if status != 200:
                 raise ValueError(f"status {status}: {content[:200].decode(errors='replace')}")

@@ -1,6 +1,5 @@
 """Sends publications to gateways, oldest first, so that delivery can resume after a gateway's newest publication."""
 
-import asyncio
 import json
 import logging
 import time
@@ -71,8 +70,7 @@ class Deliveries:
 
     async def _ask(self, method: str, url: str, body: object = None) -> bytes:
         """The body of a successful answer. Raises httpx.HTTPError, TimeoutError or ValueError."""
-        async with asyncio.timeout(TIMEOUT_S):  # the timeouts of httpx apply only to single operations
-            status, content = await fetch_async(self._http, method, url, ANSWER_BYTES_MAX, body)
+        status, content = await fetch_async(self._http, method, url, ANSWER_BYTES_MAX, body)
         if not 200 <= status < 300:
             fault = Refused if status in FOR_GOOD else ValueError
             raise fault(f"status {status}: {content[:200].decode(errors='replace')}")

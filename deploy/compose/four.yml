@@ -59,7 +59,7 @@ services:
   gateway-2:
     <<: *service
     command: [gateway, --config, /network/gateway-2/gateway.toml]
-    volumes: ["gateway-2:/network/gateway-2", "gateway-2-secrets:/network/gateway-2-secrets:ro", "run:/network/run"]
+    volumes: ["gateway-2:/network/gateway-2", "gateway-2-secrets:/network/gateway-2-secrets:ro", "cuts:/network/run"]
     environment:
       <<: *not-the-mirror
       PSEPHOS_GATEWAY_API_KEYS:

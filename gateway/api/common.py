@@ -65,8 +65,7 @@ async def read_raw(request: web.Request) -> bytes:
     guard, model = request.app[GUARD], request.app[OPERATIONS][request.match_info.handler].body or Body
     bytes_max = min(model.bytes_max, request.client_max_size)
     try:
-        # The request's headers and body share one time limit, so the body gets only the remaining time.
-        return await read_body_bytes(request, guard.body_timeout_s(request), bytes_max, guard)
+        return await read_body_bytes(request, guard, bytes_max)
     except BodyTooLarge as refused:
         is_fixed = bytes_max == model.bytes_max
         source = "No setting raises it for this call." if is_fixed else "See the setting `limits.body_bytes_max`."

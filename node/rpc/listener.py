@@ -139,7 +139,7 @@ class RpcListener:
         if request.headers.get(hdrs.CONTENT_TYPE) != JSON and request.content_type not in JSON_TYPES:
             return refusal(415, f"invalid content type {request.content_type}: only {JSON} is supported")
         try:
-            body = await read_body(request, self._guard.body_timeout_s(request), guard=self._guard)
+            body = await read_body(request, self._guard)
         except BodyRefused as refused:  # the client's fault: the body is invalid, too slow, or cut off
             name = "body_bytes_max" if isinstance(refused, BodyTooLarge) else _BODY_SETTINGS.get(refused.status)
             response = refusal(refused.status, refused.reason + (setting(name) if name else ""))
@@ -191,7 +191,7 @@ class RpcListener:
         self._guard.mark_websocket(request, bytes_after_upgrade(request))
         subscriptions = self._api.subscriptions()
         dispatcher = self._make_dispatcher(self._methods | methods_of(subscriptions))
-        connection = WebSocketCaller(dispatcher, subscriptions, self._limits)
+        connection = WebSocketCaller(dispatcher, subscriptions, self._limits, self._guard)
         self._connections.add(connection)
         self._node.watchers.add(subscriptions)
         try:

@@ -10,6 +10,7 @@ from node.rpc.dispatch import Dispatcher
 from node.rpc.jsonrpc import setting
 from node.rpc.limits import Limits
 from node.rpc.methods.eth_subscribe import Subscriptions, TooSlow
+from serving.http.connections import ConnectionGuard
 from serving.tasks import cancel_and_wait
 
 logger = logging.getLogger(__name__)
@@ -19,12 +20,15 @@ CLOSING_S = 5.0  # how long a client may take to read why its connection is clos
 
 
 class WebSocketCaller:
-    """One client. Answers and notifications are written directly to the socket, with a timeout, and not queued."""
+    """One client. Answers and notifications are written directly to the socket, and not queued."""
 
-    def __init__(self, dispatcher: Dispatcher, subscriptions: Subscriptions, limits: Limits) -> None:
+    def __init__(
+        self, dispatcher: Dispatcher, subscriptions: Subscriptions, limits: Limits, guard: ConnectionGuard
+    ) -> None:
         self._dispatcher = dispatcher
         self._subscriptions = subscriptions
         self._limits = limits
+        self._guard = guard
         self._socket = web.WebSocketResponse(
             max_msg_size=limits.body_bytes_max, heartbeat=HEARTBEAT_S, timeout=CLOSING_S, compress=False
         )
@@ -37,10 +41,11 @@ class WebSocketCaller:
         await self._socket.prepare(request)
         reader = asyncio.create_task(self._read())
         teller = asyncio.create_task(self._run_subscriptions())
+        watcher = asyncio.create_task(self._watch_reading(request))
         try:
             await asyncio.wait((reader, teller, self._end), return_when=asyncio.FIRST_COMPLETED)
         finally:
-            await cancel_and_wait(reader, teller, *self._calls)
+            await cancel_and_wait(reader, teller, watcher, *self._calls)
             await self._close(request)
         return self._socket
 
@@ -91,12 +96,17 @@ class WebSocketCaller:
 
     async def _send(self, message: bytes) -> None:
         """Hand a message to the socket; waits while the client reads more slowly than we write."""
-        try:
-            async with asyncio.timeout(self._limits.send_timeout_s):
-                await self._socket.send_frame(message, WSMsgType.TEXT)
-        except TimeoutError:
-            reason = f"too slow: the client has read nothing for {self._limits.send_timeout_s:g} s"
-            self.end(WSCloseCode.POLICY_VIOLATION, reason + setting("send_timeout_s"))
+        await self._socket.send_frame(message, WSMsgType.TEXT)
+
+    async def _watch_reading(self, request: web.Request) -> None:
+        """End the connection once the client has stopped reading, however long it takes while it reads."""
+        limit_s = self._limits.send_timeout_s
+        while (silent_s := self._guard.not_reading_s(request)) is None or silent_s < limit_s:
+            if silent_s is not None:
+                self._socket._reset_heartbeat()  # the client cannot answer a ping that waits behind a large message
+            await asyncio.sleep(min(limit_s - (silent_s or 0), HEARTBEAT_S / 3))
+        reason = f"too slow: the client has read nothing for {limit_s:g} s"
+        self.end(WSCloseCode.POLICY_VIOLATION, reason + setting("send_timeout_s"))
 
     async def _close(self, request: web.Request) -> None:
         code, reason = self._end.result() if self._end.done() else (WSCloseCode.OK, "")

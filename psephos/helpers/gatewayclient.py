@@ -2,6 +2,7 @@
 
 import argparse
 import re
+import time
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,8 @@ from serving.bounded_json import parse_json
 from serving.fetching import fetch
 
 WAIT_S = 30
+FINAL_WITHIN_S = 600  # while the network works, a change may wait so long behind a backlog on slow links
+AGAIN_S = 1.0
 ANSWER_BYTES_MAX = 16 << 20
 ANSWER_VALUES_MAX = 200_000
 
@@ -57,13 +60,21 @@ class GatewayClient:
         return self._ask("POST", path, body)
 
     def post(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
-        """Send a POST request and return the answer once the change is final."""
-        answer = self.send(path, body)
-        if answer.get("status") == "pending":
-            raise CommandError(
-                f"{self.url} accepted the request, but it is not final after {WAIT_S} s: {answer.get('warning')}. "
-                "It is safe to repeat the command: the change will not be applied twice"
-            )
+        """Send a change of an election, and return the election once that is final. Gives up if the gateway warns."""
+        began_s = time.monotonic()
+        answer = first = self.send(path, body)
+        while "state" not in answer:  # it is pending, or the gateway has yet to read the changed election
+            waited_s = time.monotonic() - began_s
+            if answer.get("level") not in (1, 2) or waited_s > FINAL_WITHIN_S:
+                raise CommandError(
+                    f"{self.url} accepted the request, but shows no final result after {waited_s:.0f} s: "
+                    f"{answer.get('warning') or 'the network is slow'}. "
+                    "It is safe to repeat the command: the change will not be applied twice"
+                )
+            time.sleep(AGAIN_S)
+            answer = self.send(path, body)
+        if answer.get("repeated") and not first.get("repeated"):
+            answer["repeated"] = False  # we have repeated it, not the user
         return answer
 
     def _ask(self, method: str, path: str, body: dict[str, Any] | None) -> dict[str, Any]:

@@ -120,7 +120,7 @@ class NodeClient:
         while True:
             try:
                 receipt: dict[str, Any] | None = self.ask("eth_getTransactionReceipt", digest)
-                reason = "the chain may lack a quorum, or this node may be behind"
+                reason = "the chain may lack a quorum, its links may be slow, or this node may be behind"
             except CommandError as error:
                 receipt, reason = None, str(error)
             if receipt is not None:

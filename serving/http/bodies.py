@@ -12,6 +12,8 @@ import zlib
 from aiohttp import hdrs, web
 
 from serving.http.connections import ConnectionGuard
+from serving.link_estimate import LEAST_BYTES_PER_S
+from serving.tasks import wait_at_most
 
 CODINGS = {"gzip": 31, "x-gzip": 31, "deflate": 15}  # names from RFC 9110, section 8.4.1, with zlib's `wbits` for each
 ACCEPTED_ENCODINGS = "gzip, deflate"
@@ -48,24 +50,20 @@ class BodyTooLarge(BodyRefused):
         super().__init__(413, "request-entity-too-large", f"The body is too large: the limit is {bytes_max} bytes.")
 
 
-async def read_body(
-    request: web.Request, within_s: float, bytes_max: int | None = None, guard: ConnectionGuard | None = None
-) -> bytes:
+async def read_body(request: web.Request, guard: ConnectionGuard, bytes_max: int | None = None) -> bytes:
     """Read and decompress a body. Raises BodyRefused.
 
     Args:
+        guard: limits the sender's silence. It also counts a decompressed body until the request ends, so that many
+            small requests cannot fill the memory.
         bytes_max: limits the size both before and after decompression (default: `request.client_max_size`).
-        guard: counts a decompressed body until the request ends, so that many small requests cannot fill the memory.
     """
     bytes_max = bytes_max or request.client_max_size
     try:
         if request.content.is_eof():  # the whole body has already arrived, so no timeout is needed
             raw = request.content.read_nowait()
         else:
-            async with asyncio.timeout(within_s):
-                raw = await _receive(request, bytes_max)
-    except TimeoutError:
-        raise BodyRefused(408, "slow-body", "The body did not arrive in time.") from None
+            raw = await _receive(request, guard, bytes_max)
     except ConnectionError:  # nobody is there to read the answer
         raise BodyRefused(400, "cut-off", "The connection ended before the body did.") from None
     except web.RequestPayloadError as error:
@@ -75,31 +73,37 @@ async def read_body(
     if hdrs.CONTENT_ENCODING not in request.headers:
         return raw
     codings = ",".join(request.headers.getall(hdrs.CONTENT_ENCODING))
-    if guard is not None and not guard.hold_unpacked(request, _unpacked_bytes_max(raw, bytes_max)):
+    if not guard.hold_unpacked(request, _unpacked_bytes_max(raw, bytes_max)):
         detail = "Too many compressed bodies are in progress: try again, or send the body without compression."
         raise BodyRefused(429, "too-many-requests", detail)
     if len(raw) <= SLICE_BYTES:
         body = unpack(raw, codings, bytes_max)
     else:
         body = await asyncio.to_thread(unpack, raw, codings, bytes_max)
-    if guard is not None:
-        guard.hold_unpacked(request, len(body))
+    guard.hold_unpacked(request, len(body))
     return body
 
 
-async def _receive(request: web.Request, bytes_max: int) -> bytes:
+async def _receive(request: web.Request, guard: ConnectionGuard, bytes_max: int) -> bytes:
     if (request.content_length or 0) > bytes_max:
         raise BodyTooLarge(bytes_max)
     body, chunks = bytearray(), 0
-    while not request.content.at_eof():
-        data, ends_chunk = await request.content.readchunk()
-        body += data
-        chunks += ends_chunk
-        if len(body) > bytes_max:
-            raise BodyTooLarge(bytes_max)
-        if chunks > CHUNKS_MAX + len(body) // CHUNK_BYTES:
-            detail = f"The body has over {CHUNKS_MAX} tiny chunks; send chunks of at least {CHUNK_BYTES} bytes."
-            raise BodyRefused(413, "request-entity-too-large", detail)
+
+    async def read_on() -> None:
+        nonlocal chunks
+        while not request.content.at_eof():
+            data, ends_chunk = await request.content.readchunk()
+            body.extend(data)
+            chunks += ends_chunk
+            if len(body) > bytes_max:
+                raise BodyTooLarge(bytes_max)
+            if chunks > CHUNKS_MAX + len(body) // CHUNK_BYTES:
+                detail = f"The body has over {CHUNKS_MAX} tiny chunks; send chunks of at least {CHUNK_BYTES} bytes."
+                raise BodyRefused(413, "request-entity-too-large", detail)
+
+    while not await wait_at_most(guard.body_timeout_s(request), read_on()):
+        if request.transport is None or guard.body_timeout_s(request) <= 0:
+            raise BodyRefused(408, "slow-body", f"The body stopped, or came at less than {LEAST_BYTES_PER_S} bytes/s.")
     return bytes(body)
 
 

@@ -1,12 +1,16 @@
 """Limits a server's connections, and disconnects clients that send too slowly, stop reading or stay idle.
 
 aiohttp's own timeouts start only once a request's headers have arrived. Without this guard, a client could stay
-connected for ever by sending incomplete headers, or by never reading the response.
+connected for ever by sending incomplete headers, or by never reading the response. Headers have a fixed time.
+A body or an answer may take as long as it moves at the least rate of `serving.link_estimate`.
 """
 
 import asyncio
 import contextlib
+import fcntl
 import logging
+import sys
+import termios
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable
@@ -16,6 +20,7 @@ from aiohttp import web
 
 from serving.fairness import CLIENT, Allowance, Budget
 from serving.http.websocket_frames import Frames
+from serving.link_estimate import silent_since
 from serving.stopping import StopSignal
 from serving.tasks import cancel_and_wait, spawn
 
@@ -46,9 +51,8 @@ class GuardedConnection(asyncio.Protocol):
     """Wraps the HTTP protocol of one connection, and records when the connection last made progress."""
 
     __slots__ = (
-        "_body_bytes_left", "_feed",
-        "_guard", "_inner", "_parsing", "address", "frames", "is_aborted", "paused_at", "received_bytes", "requests",
-        "since", "started", "transport", "unpacked_bytes", "unparsed",
+        "_body_bytes_left", "_feed", "_guard", "_inner", "_parsing", "_unsent_bytes", "address", "frames", "is_aborted",
+        "paused_at", "received_bytes", "requests", "since", "started", "transport", "unpacked_bytes", "unparsed",
     )  # fmt: skip
 
     def __init__(self, guard: "ConnectionGuard", inner: asyncio.Protocol, feed: Feed) -> None:
@@ -56,13 +60,14 @@ class GuardedConnection(asyncio.Protocol):
         self._body_bytes_left = 0  # of a body of declared length
         self.transport: asyncio.Transport | None = None
         self.requests = 0  # the number of requests in progress
-        self.since = time.monotonic()  # when the last request ended, or the next one began to arrive
+        self.since = time.monotonic()  # when the last request ended, or from when the next one counts as silent
         self.started = True  # True while a request is arriving, and while a new connection awaits its first request
         self.received_bytes = 0  # the bytes of requests that are arriving or being answered
         self.unparsed = bytearray()  # received bytes that wait to be parsed in slices
         self._parsing: asyncio.Task[None] | None = None
         self.unpacked_bytes = 0  # the size of the current request's body after decompression, if it is compressed
-        self.paused_at: float | None = None
+        self.paused_at: float | None = None  # while answers wait for the client: from when it counts as not reading
+        self._unsent_bytes = 0  # at the last `note_reading`
         self.address = ""  # the peer's IP address
         self.is_aborted = False  # the connection was aborted, and is not closed yet
         # Set only for a WebSocket. Slow readers of a WebSocket are disconnected by its handler, not by this guard.
@@ -121,6 +126,8 @@ class GuardedConnection(asyncio.Protocol):
             self._parsing = None
 
     def _parse(self, data: bytes) -> None:
+        if self.requests:  # a body, or a WebSocket's message
+            self.since = silent_since(self.since, len(data), time.monotonic())
         if self.frames is not None:
             self._track_frames(self.frames, data)
         elif not self.requests and not self.started:
@@ -156,11 +163,13 @@ class GuardedConnection(asyncio.Protocol):
             self._inner.connection_lost(error)
 
     def pause_writing(self) -> None:
-        self.paused_at = time.monotonic()
+        self.paused_at, self._unsent_bytes = time.monotonic(), 0
         self._inner.pause_writing()
 
     def resume_writing(self) -> None:
         self.paused_at = None
+        if not self.started:
+            self.since = time.monotonic()  # it was not idle while it read
         self._inner.resume_writing()
 
     @property
@@ -168,17 +177,36 @@ class GuardedConnection(asyncio.Protocol):
         """Bytes of answers that wait here until the client reads them."""
         return 0 if self.transport is None else self.transport.get_write_buffer_size()
 
+    def note_reading(self, now: float) -> None:
+        """Credit the client with what it has read since the last call."""
+        if self.paused_at is not None and self.transport is not None:
+            before, self._unsent_bytes = self._unsent_bytes, self.unread_bytes + _queued_in_kernel(self.transport)
+            self.paused_at = silent_since(self.paused_at, max(0, before - self._unsent_bytes), now)
+
     def is_timed_out(self, now: float, sender_s: float, idle_s: float) -> bool:
         """Whether the connection has exceeded a time limit, and must end."""
         if self.frames is not None:
             if self.transport is not None and not self.transport.is_reading():
                 self.since = now  # restart the timeout: the server is not reading while it answers earlier calls
             return self.started and now - self.since > sender_s
-        if self.paused_at is not None and now - self.paused_at > sender_s:
-            return True  # the client does not read its answer
+        if self.paused_at is not None:
+            return now - self.paused_at > sender_s  # the client does not read its answer
         if self.requests:
             return False
         return now - self.since > (sender_s if self.started else idle_s)
+
+
+def _queued_in_kernel(transport: asyncio.Transport) -> int:
+    """The bytes that the peer has not acknowledged (SIOCOUTQ, tcp(7)); 0 on systems that do not tell.
+
+    Linux takes more from us only when a third of its buffer is free, which may take over 10 s at 1 Mbit/s.
+    """
+    try:
+        return int.from_bytes(
+            fcntl.ioctl(transport.get_extra_info("socket"), termios.TIOCOUTQ, bytes(4)), sys.byteorder
+        )
+    except (OSError, TypeError, ValueError):  # the last two: its socket is closed
+        return 0
 
 
 def _count_lines(data: bytes) -> int:
@@ -191,7 +219,7 @@ class ConnectionGuard:
     Args:
         connections_max: the maximum number of open connections.
         per_address_max: the maximum number of connections from one address (default: `connections_max`).
-        sender_s: how long a client may take to send a request's headers, or to read an answer.
+        sender_s: how long a client may take to send a request's headers, or be silent amid a body or an answer.
         idle_s: how long a connection is kept between two requests.
         bytes_max: the limit on the total size of all requests in progress. The same limit applies separately to
             unread answers. Above either limit, the connections that hold the most bytes are closed. It also limits
@@ -327,9 +355,14 @@ class ConnectionGuard:
         return True
 
     def body_timeout_s(self, request: web.Request) -> float:
-        """The seconds left for the request's body to arrive. Headers and body share one time limit."""
+        """The seconds left for more of the request's body to arrive. The time of its headers counts as silence."""
         connection = self._by_transport.get(request.transport)
         return self._sender_s - (time.monotonic() - connection.since if connection is not None else 0)
+
+    def not_reading_s(self, request: web.Request) -> float | None:
+        """For how many seconds the request's client counts as not reading; None unless answers wait for it."""
+        connection = self._by_transport.get(request.transport)
+        return None if connection is None or connection.paused_at is None else time.monotonic() - connection.paused_at
 
     def mark_websocket(self, request: web.Request, early: bytes) -> None:
         """Treat the connection as a WebSocket from now on. Each message has the same timeout as a request.
@@ -364,6 +397,7 @@ class ConnectionGuard:
             for connection in sorted(
                 self._connections, key=lambda one: (one.unread_bytes, now - (one.paused_at or now))
             ):
+                connection.note_reading(now)
                 if unread_bytes > self._bytes_max or connection.is_timed_out(now, self._sender_s, self.idle_s):
                     self.abort(connection)
                 unread_bytes += connection.unread_bytes

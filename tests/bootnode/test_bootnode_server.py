@@ -96,9 +96,9 @@ async def test_invalid_record_is_refused_with_a_reason(url: str, body: bytes) ->
     assert (await get(url, "/records"))[1]["records"] == []
 
 
-async def test_bodies_are_bounded_in_size_and_time(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_bodies_are_bounded_in_size_and_time(serving: tuple[str, int]) -> None:
+    url = f"http://127.0.0.1:{serving[1]}"
     assert (await post(url, b" " * 5000))[0] == 413
-    monkeypatch.setattr("bootnode.server.BODY_S_MAX", 0.2)
     reader, writer = await asyncio.open_connection("127.0.0.1", int(url.rpartition(":")[2]))
     writer.write(b"POST /records HTTP/1.1\r\nHost: b\r\nContent-Length: 100\r\n\r\n{")
     answer = await asyncio.wait_for(reader.readline(), 5)
@@ -110,7 +110,7 @@ async def test_bodies_are_bounded_in_size_and_time(url: str, monkeypatch: pytest
 @pytest_asyncio.fixture
 async def serving(folder: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[str, int]]:
     """Run a bootnode with short time limits on a listener of its own, and yield the host and port."""
-    monkeypatch.setattr("bootnode.server.HEAD_S_MAX", 0.3)
+    monkeypatch.setattr("bootnode.server.SENDER_S", 0.3)
     monkeypatch.setattr("bootnode.server.CONNECTIONS_PER_ADDRESS_MAX", 8)
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
@@ -154,7 +154,7 @@ async def test_slow_and_excess_connections_are_closed(serving: tuple[str, int]) 
 
 
 def test_timeouts_disconnect_a_slow_sender_within_ten_seconds() -> None:
-    assert server.HEAD_S_MAX + SWEEP_S + server.BODY_S_MAX + LINGERING_S < 10
+    assert server.SENDER_S + SWEEP_S + LINGERING_S < 10
 
 
 async def test_bootnode_cannot_be_used_for_traffic_amplification(url: str) -> None:

@@ -33,12 +33,9 @@ async def test_hostile_answer_is_given_up_with_its_reason(
     reason: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(publications, "PAGE_BYTES_MAX", delivery.ANSWER_BYTES_MAX)
-    if reason == "timed out":
-        monkeypatch.setattr(publications, "TIMEOUT_S", 0.05)
-        monkeypatch.setattr(delivery, "TIMEOUT_S", 0.05)
     reader = publications.PublicationReader("http://gateway", DOMAIN)
     deliveries = delivery.Deliveries(("http://gateway",), 137, None)
-    async with httpx.AsyncClient(transport=httpx.MockTransport(lambda _: ANSWERS[reason]())) as http:
+    async with httpx.AsyncClient(transport=httpx.MockTransport(lambda _: ANSWERS[reason]()), timeout=0.05) as http:
         reader._http = deliveries._http = http
         assert await reader.read() == []
         await deliveries.deliver([Path("7.json")])

@@ -1,7 +1,9 @@
 """Tests how the command line waits for a transaction, and reads answers."""
 
 import gzip
-from contextlib import closing
+import itertools
+from contextlib import closing, nullcontext
+from types import SimpleNamespace
 
 import httpx
 import pytest
@@ -43,3 +45,34 @@ def test_a_gateway_cannot_fill_the_memory() -> None:
         client._http = httpx.Client(transport=transport)
         with pytest.raises(CommandError, match="has more than"):
             client.get("/health")
+
+
+@pytest.mark.parametrize(("parts", "is_read"), [([4_000] * 60, True), ([10**6] + [2_000] * 60, False)])
+def test_an_answer_may_take_long_but_not_trickle(
+    parts: list[int], is_read: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One part comes each second. A quick beginning buys no time in advance."""
+    monkeypatch.setattr(f"{fetch.__module__}.time", SimpleNamespace(monotonic=itertools.count().__next__))
+    transport = httpx.MockTransport(lambda _: httpx.Response(200, content=map(bytes, parts)))
+    with (
+        httpx.Client(transport=transport, timeout=10) as client,
+        nullcontext() if is_read else pytest.raises(httpx.ReadTimeout, match="less than 3906 bytes/s"),
+    ):
+        assert fetch(client, "GET", "http://127.0.0.1:8001", 10**7) == (200, bytes(sum(parts)))
+
+
+def test_a_change_is_awaited_while_the_network_works(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(f"{GatewayClient.__module__}.AGAIN_S", 0)
+    pending = {"status": "pending", "level": 2}
+    answers = [
+        pending,
+        pending | {"status": "confirmed"},
+        {"state": "open", "repeated": True},
+        pending,
+        pending | {"level": 3, "warning": "why"},
+    ]
+    with closing(GatewayClient("http://127.0.0.1:8000")) as client:
+        client._http = httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200, json=answers.pop(0))))
+        assert client.post("/api/elections", {}) == {"state": "open", "repeated": False}
+        with pytest.raises(CommandError, match=r"no final result after \d+ s: why"):
+            client.post("/api/elections", {})

@@ -88,7 +88,8 @@ Both listeners are protected against:
   listed in `[rpc] cors_origins`, which is empty by default. The operators' listener allows no page.
 - **Overload**: the node limits the size and nesting depth of messages, and the length and duration of batches. It also
   limits the number of connections, both in total and per IP address. The node closes a connection that takes longer
-  than `sender_timeout_s` to send a request or to read an answer.
+  than `sender_timeout_s` to send its headers. A body or an answer may take longer, unless it stops for that long,
+  or falls that far behind a rate of 3.9 kB/s.
 
 ## Conventions
 

@@ -140,10 +140,12 @@ class ProvenRoll:
         """Read again until `holds`, since the nodes may be behind the gateway. Returns False if that takes too long."""
         end_s = time.monotonic() + PROVEN_WITHIN_S + 2 * self._chain.block_time_s
         while True:
+            if is_last := time.monotonic() > end_s:
+                await self.source.head()  # on a slow link, it may be we who are behind
             self.election = await self._chain.election(self.election.id, self.election) or self.election
             voters = await self._chain.voters(self.election.id, self.election.roll)
             self.weights = {point_text(key): weight for key, weight in voters.listed()}
-            if holds() or time.monotonic() > end_s:
+            if holds() or is_last:
                 return holds()
             await asyncio.sleep(POLL_INTERVAL_S)
 

@@ -22,6 +22,7 @@ from node.rpc.token import BadToken, check_token
 from serving.keyfiles import SecretError, read_or_make_secret
 from tests.support.gateway_network import until
 from tests.support.lone_node import SECRET, Caller, LoneNode, RpcFailure, make_token
+from tests.support.raw_websocket import HANDSHAKE, frame
 from tests.support.system import needs_loopback_addresses
 
 NOW_S = 1_700_000_000
@@ -369,19 +370,6 @@ async def test_unfinished_requests_are_bounded_in_bytes(rpc: Caller, server_url:
     assert await rpc("eth_chainId") == "0x1e5a"
     for _, writer in opened:
         writer.close()
-
-
-def frame(content: bytes, *, length: int | None = None, is_final: bool = True, opcode: int = 1) -> bytes:
-    """A client's WebSocket frame, masked with zeros. If given, `length` replaces the true length in the header."""
-    told = len(content) if length is None else length
-    size = bytes((0x80 | told,)) if told < 126 else b"\xfe" + told.to_bytes(2, "big")
-    return bytes((0x80 * is_final | opcode,)) + size + bytes(4) + content
-
-
-HANDSHAKE = (
-    b"GET / HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
-    b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
-)
 
 
 @pytest.mark.slow

@@ -14,6 +14,7 @@ from node.monitoring.trace import RECENT_MAX
 from node.rpc.limits import Limits
 from node.rpc.server import RpcServer
 from tests.support.lone_node import ADDRESSES, ALICE, BOB, GATEWAY_KEY, LoneNode
+from tests.support.raw_websocket import HANDSHAKE
 
 WITHIN_S = 30
 
@@ -213,12 +214,6 @@ async def test_subscriber_is_disconnected_when_its_transaction_queue_overflows(n
     message = await asyncio.wait_for(client.socket.receive(), WITHIN_S)
     assert message.data == aiohttp.WSCloseCode.POLICY_VIOLATION
     assert "more than 3 transactions are queued" in str(message.extra)
-
-
-HANDSHAKE = (
-    b"GET / HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
-    b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n"
-)
 
 
 @pytest.mark.parametrize("limits", [Limits(send_timeout_s=0.3)])

@@ -13,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from serving.http.bodies import ANY_RATIO_BYTES, MEMBERS_MAX, BodyRefused, read_body, unpack
+from serving.http.connections import ConnectionGuard
 from serving.logs import configure
 
 MAX = 4096
@@ -72,7 +73,9 @@ def test_a_small_body_cannot_unpack_to_a_large_one() -> None:
 
 async def test_invalid_http_logs_no_traceback(capfd: pytest.CaptureFixture[str]) -> None:
     async def fail(request: web.Request) -> web.Response:
-        raise RuntimeError((await read_body(request, 5)).decode())
+        raise RuntimeError(
+            (await read_body(request, ConnectionGuard(connections_max=1, sender_s=5, idle_s=5))).decode()
+        )
 
     configure("one", "INFO", "text")
     app = web.Application(client_max_size=MAX)
