@@ -315,6 +315,13 @@ Tracker = Annotated[
     ),
 ]
 Superseded = Annotated[bool, Field(description="true if a later ballot of this voter counts instead")]
+Final = Annotated[
+    bool,
+    Field(
+        description="of a refusal. true: the chain has decided, so no copy of this record counts, at any gateway. "
+        "false: the answer may change, so send it again. Missing: only this attempt is refused"
+    ),
+]
 
 
 class Repetition(Answer):
@@ -382,6 +389,7 @@ class VoteOutcome(LogPlace, Repetition):
     validator: NotRequired[Annotated[str | None, Field(examples=["validator-1"])]]
     code: NotRequired[Annotated[str, Field(description="why the vote does not count: a code for programs")]]
     reason: NotRequired[Annotated[str, Field(description="why the vote does not count, in words")]]
+    final: NotRequired[Final]
     errors: NotRequired[list[FieldError]]
     tracker: NotRequired[Tracker]
     standing: NotRequired[StandingBallot]
@@ -418,6 +426,8 @@ class VoteStatus(VoteName, LogPlace):
     status: Annotated[Literal["confirmed", "pending", "rejected", "unknown"], Field(examples=["confirmed"])]
     record_id: NotRequired[Annotated[Hash, Field(description="missing if the id is unknown, or names a transaction")]]
     reason: NotRequired[str]
+    code: NotRequired[Annotated[str, Field(description="why the ballot is rejected: a code for programs")]]
+    final: NotRequired[Final]
     refused: NotRequired[RefusedBallot]
     tracker: NotRequired[Tracker]
     superseded: NotRequired[Superseded]
@@ -964,6 +974,7 @@ class ProblemDocument(Answer):
     detail: Annotated[str, Field(examples=["The body is not valid: election_id: Field required."])]
     code: Annotated[str, Field(examples=["not-valid"])]
     request_id: Annotated[str, Field(examples=["0f3b2c1d4e5f60718293a4b5c6d7e8f9"])]
+    final: NotRequired[Final]
     standing: NotRequired[Standing]
     errors: NotRequired[list[FieldError]]
     field: NotRequired[Annotated[str, Field(description="the entry of a roll's change that is refused")]]

@@ -258,6 +258,8 @@ class NotListed(Invalid):
             why = "it was revoked, so ask the organiser for another" if is_revoked else "look for a mistyped letter"
             code = "unlisted-code" if vote.code is None else "unknown-code"
             super().__init__(code, f"This code is not valid for this election: {why}.")
+        if is_revoked:  # such a voter has no ballot, and never returns
+            self.extra["final"] = True
 
 
 class EarlierBallot(Conflict):
@@ -281,7 +283,7 @@ class EarlierBallot(Conflict):
         # Build the error only now, since the earlier ballot may have become final during the wait.
         if self.code == "already-cast":
             return _already_cast(self._earlier, self.detail)
-        return Conflict(self.code, self.detail + NOT_FINAL) if self._earlier.waits else self
+        return Conflict(self.code, self.detail + NOT_FINAL, final=False) if self._earlier.waits else self
 
 
 def _already_cast(first: Entry[Ballot] | ChainRecord, advice: str = "") -> Problem:
@@ -291,7 +293,8 @@ def _already_cast(first: Entry[Ballot] | ChainRecord, advice: str = "") -> Probl
     detail = _why_second(first.record)
     if standing["status"] == "pending":
         detail += NOT_FINAL
-    return Conflict("already-cast", detail + advice, standing=standing)
+    is_final = standing["status"] == "confirmed" and advice != MAY_REVOTE
+    return Conflict("already-cast", detail + advice, standing=standing, final=is_final)
 
 
 def _why_second(ballot: Ballot) -> str:
@@ -309,7 +312,8 @@ class ElectionOver(Conflict):
     """The election has ended. `_find_recorded_ballot` checks whether an earlier attempt recorded this ballot."""
 
     def __init__(self, election: ProvenElection, state: str, ballot: Ballot, transaction_id: str) -> None:
-        super().__init__("election-not-open", _why_over(state), state=state)
+        is_final = election.state >= ElectionState.CLOSED  # by a block: `state` also goes by this gateway's clock
+        super().__init__("election-not-open", _why_over(state), state=state, final=is_final)
         self.election, self.ballot, self.transaction_id = election, ballot, transaction_id
 
 
@@ -449,6 +453,8 @@ async def repetition(gateway: Gateway, cast: Cast) -> Repetition:
 async def rejection(gateway: Gateway, entry: Entry[Ballot], shown: dict[str, Any]) -> Problem:
     """Build the Problem for a rejected ballot. If the voter has already voted, say where the earlier ballot is."""
     assert entry.refusal is not None
+    if entry.refusal.name == "ElectionNotOpen":  # a repeat tells whether it came too early or too late
+        shown["final"] = False
     if entry.refusal.name != Outcome.NULLIFIER_USED.name:
         return refused(entry.refusal, **shown)
     try:

@@ -99,7 +99,7 @@ async def _existing(
     """Answer a request to create an election whose id is taken. Raises Conflict unless it repeats a gateway's."""
     election = await gateway.elections.get(body.election_id, fresh=True)
     if election is None:
-        raise election_exists(body.election_id)
+        raise election_exists(body.election_id, final=False)  # it cannot be read yet, and may be this one
     found = election.definition
     # What the request leaves to a gateway's defaults is not compared.
     defaults = {
@@ -132,7 +132,8 @@ async def end(
         return _confirmed(gateway, election, {})
     last = ElectionState.DELIVERING if election.stored.is_secret else ElectionState.OPEN
     if is_sure and election.state > last:
-        raise _refusal(gateway, election, Refusal.of_error("ElectionNotOpen", id_, election.state))
+        told = {"final": True} if how == "cancel" else {}  # an earlier `close` may have come before a `cancel`
+        raise _refusal(gateway, election, Refusal.of_error("ElectionNotOpen", id_, election.state), **told)
     call = election_call(how, id_)
     if how == "close" and election.stored.rules.close_ahead_s_max:
         call = election_call("closeAt", id_, int(gateway.follower.now_s()))
@@ -235,7 +236,7 @@ async def _send(gateway: Gateway, call: CallRecord, wait_s: float) -> Entry[Call
     return entry
 
 
-def _refusal(gateway: Gateway, election: ProvenElection, refusal: Refusal, **extra: str) -> Problem:
+def _refusal(gateway: Gateway, election: ProvenElection, refusal: Refusal, **extra: object) -> Problem:
     state = state_name(election, gateway.follower.now_s())
     return refused(refusal, election_id=show_election_id(election.id), state=state, **extra)
 

@@ -30,6 +30,14 @@ TITLES = {
     503: "Service unavailable",
 }
 
+# The field `final` of the problems with these codes, unless one is made with another: see `answers.Final`.
+_FINAL = {
+    **dict.fromkeys(("already-cast", "record-id-taken", "choice-outside", "not-allowed"), True),
+    **dict.fromkeys(("full", "anchor-exists", "no-roll", "roll-frozen"), True),
+    **dict.fromkeys(("voter-has-voted", "voter-revoked", "weight-fixed"), True),
+    **dict.fromkeys(("too-late", "kind-not-allowed", "ballots-wait"), False),
+}
+
 
 class Problem(Exception):
     """An error that is sent to the client as an RFC 9457 problem document. `extra` holds any additional fields."""
@@ -39,7 +47,7 @@ class Problem(Exception):
         self.status = status
         self.code = code
         self.detail = detail
-        self.extra = extra
+        self.extra = {"final": _FINAL[code], **extra} if code in _FINAL else extra
 
     def document(self, request_id: str) -> dict[str, Any]:
         """Return the problem document as a dict."""
@@ -133,7 +141,8 @@ _REFUSALS: dict[str, type[_TypedProblem]] = {
 def refused(refusal: Refusal, **extra: Any) -> Problem:
     """Build the error for a record that the chain refuses."""
     problem = _REFUSALS.get(refusal.name, Invalid)
-    return problem(_code(refusal.name), f"The chain refuses this record: {refusal.words}.", **extra)
+    code = "already-cast" if refusal.name == "NULLIFIER_USED" else _code(refusal.name)
+    return problem(code, f"The chain refuses this record: {refusal.words}.", **extra)
 
 
 def key_mismatch() -> Problem:
@@ -150,10 +159,10 @@ def unknown_election(id_: int) -> Problem:
     return NotFound("unknown-election", f"There is no election {id_}.")
 
 
-def election_exists(id_: int, existing: Mapping[str, object] | None = None) -> Problem:
+def election_exists(id_: int, existing: Mapping[str, object] | None = None, *, final: bool = True) -> Problem:
     """Build the error for an election id that is already in use. `existing` describes that election, if known."""
     shown = {} if existing is None else {"standing": existing}
-    return Conflict("election-exists", f"There is another election with the id {id_}.", **shown)
+    return Conflict("election-exists", f"There is another election with the id {id_}.", final=final, **shown)
 
 
 def anchor_exists(existing: Record, anchor: Anchor, location: Location | None) -> Problem:
@@ -171,7 +180,7 @@ def anchor_exists(existing: Record, anchor: Anchor, location: Location | None) -
         detail = f"This gateway holds an anchor of this batch with {difference}. It is not final yet."
     else:
         detail = f"This batch is anchored with {difference}."
-    return Conflict("anchor-exists", detail, standing=shown)
+    return Conflict("anchor-exists", detail, standing=shown, final=location is not None)
 
 
 def _code(name: str) -> str:

@@ -21,7 +21,7 @@ from gateway.elections.counts import CountedTally
 from gateway.elections.registry import TallyResult, state_name
 from gateway.elections.texts import known_texts
 from gateway.outbox.entry import Entry
-from gateway.problems import key_mismatch
+from gateway.problems import key_mismatch, refused
 from gateway.service import Gateway
 from gateway.timestamps import format_time
 from light.checking.identifiers import hash_or_none, show_election_id
@@ -159,8 +159,12 @@ def _entry_status(gateway: Gateway, entry: Entry[Ballot], named: answers.VoteNam
     if (location := entry.proven) is not None:
         return _confirmed(gateway, named, place, location.block_number)
     if entry.refusal is not None:
-        reason = str(entry.refusal)
-        return {"status": "rejected", **named, **place, "reason": reason, "source": "poa", "confirmations": 0}
+        problem = refused(entry.refusal)
+        shown: answers.VoteStatus = {"status": "rejected", **named, **place, "source": "poa", "confirmations": 0}
+        shown["reason"], shown["code"] = str(entry.refusal), problem.code
+        if "final" in problem.extra:
+            shown["final"] = problem.extra["final"]
+        return shown
     return {"status": "pending", **named, **place, "source": "journal", "confirmations": 0, "level": gateway.level()}
 
 

@@ -206,7 +206,7 @@ def _add_problem(result: answers.VoteOutcome, problem: Problem) -> None:
     result["code"], result["reason"] = problem.code, problem.detail
     if problem.status in (429, 503):
         result["status"] = "not_taken"
-    for name in ("errors", "standing", "warning"):
+    for name in ("errors", "standing", "warning", "final"):
         if name in problem.extra:
             result[name] = problem.extra[name]
 
