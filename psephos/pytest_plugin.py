@@ -1,11 +1,14 @@
-"""The pytest plugin that comes with Psephos: the fixture `psephos_network`. It imports no other room."""
+"""The pytest plugin that comes with Psephos: the fixture `psephos_network`. It imports no other room.
+
+Server and client have equal copies. If both are installed, one's fixture replaces the other's.
+"""
 
 from collections.abc import Generator, Iterator
 from typing import Any
 
 import pytest
 
-from psephos.testing import Network
+from .testing import Network
 
 
 @pytest.fixture
@@ -13,7 +16,7 @@ def psephos_network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Networ
     """A new Psephos network of three validators and a gateway, on free ports.
 
     It has `gateway_url`, `rpc_urls`, `kill(name)`, `start(name)`, `pause(name)`, `resume(name)`, `partition(*names)`
-    and `heal()`: see `psephos.testing.Network`.
+    and `heal()`: see `testing.Network`.
     """
     with Network(tmp_path_factory.mktemp("psephos")) as network:
         yield network

@@ -5,21 +5,29 @@
         ...  # call network.gateway_url
 
 This module imports only the standard library, and runs `psephos` as a process. So it works in a project that has a
-package called `gateway`, `node` or `chain`.
+package called `gateway`, `node` or `chain`. `psephos.testing` and `psephos_client.testing` are equal files, since a
+build cannot reach outside its folder: change both.
 """
 
 import contextlib
 import json
 import os
 import secrets
+import shlex
+import shutil
 import subprocess  # nosec B404 # this module runs psephos
 import sys
+import sysconfig
 import tempfile
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any, Self
+from typing import IO, Any, TypeVar
 
 READY_TIMEOUT_S = 100
+_IS_BESIDE_SERVER = __name__ == "psephos.testing"
+
+SomeNetwork = TypeVar("SomeNetwork", bound="Network")  # Python 3.10 lacks `Self`
 
 
 class NetworkError(RuntimeError):
@@ -27,8 +35,37 @@ class NetworkError(RuntimeError):
 
 
 def command(*arguments: str) -> list[str]:
-    """The command line that runs this installation's `psephos`."""
-    return [sys.executable, "-P", "-m", "psephos", *arguments]
+    """The command line that runs `psephos`. Raises NetworkError if there is none.
+
+    That is PSEPHOS_COMMAND, which may have arguments; or else the server that this module came with; or else the one
+    on the PATH, or in this environment.
+    """
+    if given := os.environ.get("PSEPHOS_COMMAND", "").strip():
+        program, *words = [given] if shutil.which(given) else shlex.split(given)
+        found, missing = shutil.which(program), f"PSEPHOS_COMMAND names {program!r}, which is no program"
+    elif _IS_BESIDE_SERVER:
+        return [sys.executable, "-P", "-m", "psephos", *arguments]
+    else:
+        found = shutil.which("psephos") or shutil.which("psephos", path=sysconfig.get_path("scripts"))
+        words, missing = [], "there is no `psephos` on the PATH"
+    if found is None:
+        raise NetworkError(f"{missing}: set PSEPHOS_COMMAND to a server's command, like CHECKOUT/.venv/bin/psephos")
+    return [os.path.abspath(found), *words, *arguments]
+
+
+def _isolated_environment() -> dict[str, str]:
+    """This process's variables, without those that would show its packages to the server."""
+    if _IS_BESIDE_SERVER and not os.environ.get("PSEPHOS_COMMAND"):
+        return {**os.environ, "PYTHONPATH": str(Path(__file__).resolve().parents[1])}
+    hidden = ("PYTHONPATH", "PYTHONHOME", "PYTHONUSERBASE")
+    return {name: value for name, value in os.environ.items() if name not in hidden} | {"PYTHONSAFEPATH": "1"}
+
+
+def _let_go(lifeline: IO[bytes]) -> None:
+    """Keep a forked child, which may outlive its test, from holding the lifeline. Its number stays valid."""
+    if not lifeline.closed:
+        with open(os.devnull, "wb") as nothing:
+            os.dup2(nothing.fileno(), lifeline.fileno(), inheritable=False)
 
 
 class Network:
@@ -60,12 +97,11 @@ class Network:
         self.data_dir = Path(data_dir).absolute()
         self.validators = validators
         self._options = options
-        # The project's own PYTHONPATH could hide our packages.
-        self.environment = {**os.environ, "PYTHONPATH": str(Path(__file__).resolve().parents[1]), **(environment or {})}
+        self.environment = {**_isolated_environment(), **(environment or {})}
         self.environment["PSEPHOS_STARTER"] = starter
         self.ports = {"gateway": 0, "rpc": 0, "p2p": 0, "bootnode": 0}
 
-    def __enter__(self) -> Self:
+    def __enter__(self: SomeNetwork) -> SomeNetwork:
         try:
             self.up("--ready-timeout-s", str(READY_TIMEOUT_S))
         except BaseException:
@@ -75,7 +111,7 @@ class Network:
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         try:
-            if isinstance(error, Exception) and not isinstance(error, NetworkError):
+            if sys.version_info >= (3, 11) and isinstance(error, Exception) and not isinstance(error, NetworkError):
                 error.add_note(self.logs())
         finally:
             self.destroy()
@@ -189,6 +225,7 @@ class Network:
         self._closing.enter_context(guard)
         self._closing.callback(guard.kill)
         assert guard.stdin is not None
+        os.register_at_fork(after_in_child=partial(_let_go, guard.stdin))
         return guard.stdin.fileno()
 
     def destroy(self) -> None:

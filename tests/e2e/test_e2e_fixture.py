@@ -36,6 +36,8 @@ with Network(sys.argv[1], validators=1) as network:
     url = network.gateway_url
     network.up()
     assert network.gateway_url == url
+    if not os.fork():
+        sys.stdin.read()  # this child outlives the test
     os._exit(7)
 """
 
@@ -71,9 +73,13 @@ def test_documented_test_of_two_gateways_passes() -> None:
     program["test_two_gateways"]()
 
 
-def test_network_stops_even_if_its_test_is_killed(tmp_path: Path) -> None:
-    assert subprocess.run([sys.executable, "-c", KILLED, tmp_path], env=ENVIRONMENT, check=False).returncode == 7
-    until(lambda: not processes_in(tmp_path), 60, "all processes have ended")
+def test_network_stops_even_if_its_test_is_killed_and_leaves_a_child(tmp_path: Path) -> None:
+    with subprocess.Popen([sys.executable, "-c", KILLED, tmp_path], env=ENVIRONMENT, stdin=subprocess.PIPE) as test:
+        assert test.wait() == 7
+        only_child = [[KILLED]]
+        until(
+            lambda: [one.info["cmdline"][2:3] for one in processes_in(tmp_path)] == only_child, 60, "the network ends"
+        )
 
 
 @pytest.mark.parametrize("is_alone", [True, False], ids=["alone", "with its group"])
