@@ -55,7 +55,7 @@ check: environment-dev
 	.venv/bin/ruff check .
 	.venv/bin/mypy
 	.venv/bin/lint-imports
-	.venv/bin/bandit --quiet --configfile pyproject.toml --recursive merkle chain serving light bootnode node gateway portal connectors cluster laboratory psephos bench scripts --exclude laboratory/sim
+	.venv/bin/bandit --quiet --configfile pyproject.toml --recursive merkle chain serving light bootnode node gateway portal connectors cluster laboratory psephos client/psephos_client examples bench scripts --exclude laboratory/sim
 	.venv/bin/bandit --quiet --configfile pyproject.toml --recursive laboratory/sim --skip B311  # its chance must repeat
 	.venv/bin/pytest -q tests/repository/test_architecture.py
 

@@ -127,7 +127,7 @@ fi
 
 # Install the project itself: add its folder to sys.path, and write a console script. This needs no build tool.
 site=$("$venv/bin/python" -c 'import sysconfig; print(sysconfig.get_path("purelib"))')
-printf '%s\n' "$root" > "$site/psephos.pth"
+printf '%s\n' "$root" "$root/client" > "$site/psephos.pth"
 # pytest finds the fixture `psephos_network` by the entry point of pyproject.toml, which only a distribution can have.
 info=$site/psephos_checkout-0.dist-info
 mkdir -p "$info"

@@ -3,7 +3,8 @@
 A seed draws requests, outages and restarts. Once all is delivered:
 1. each read route gives the same answer at both gateways, but for OWN_ROUTES and OWN_FIELDS;
 2. that answer agrees with the blocks, and the blocks with a model of what was accepted;
-3. nothing that was said on the way has turned out false.
+3. nothing that was said on the way has turned out false;
+4. no attempt of a call of `psephos-client` that was `Refused` counts.
 
 A seed fixes the requests, but not their timing. So a failure prints all that was asked and answered.
 """
@@ -29,6 +30,8 @@ from gateway.requests import show_batch_id
 from light.checking.records import Ballot
 from light.reading.contents import read_anchored, read_cast
 from light.reading.definitions import ProvenElection
+from psephos_client import OutcomeUnknown, Refused, calls
+from psephos_client.pool import Gateway, NoAnswer, Pool, Response, Send
 from tests.support.gateway_network import OPERATIONS, Network, until
 from tests.support.meeting import Meeting
 from tests.support.two_gateways import WITHIN_S, Site, two_sites
@@ -112,6 +115,7 @@ class Backend:
         self.votes: list[Vote] = []
         self.anchors: list[AnchorRequest] = []
         self.closed: set[int] = set()
+        self.refused: list[Vote | AnchorRequest] = []  # the client's calls that ended so
 
     async def run(self, steps: int) -> None:
         weights: dict[Callable[[Site], Awaitable[None]], int] = {
@@ -124,6 +128,7 @@ class Backend:
             self.ask_for_anchor: 3,
             self.change_links: 4,
             self.stop: 3,
+            self.call_client: 8,
         }
         closing_at = dict(
             zip(self._chance.sample(range(steps // 2, steps), 2), self._chance.sample([*ELECTIONS], 2), strict=True)
@@ -216,6 +221,49 @@ class Backend:
         how = self._chance.choice([site.stop, site.kill, site.forget])
         print(site.name, how.__name__)
         await how()
+
+    async def call_client(self, site: Site) -> None:
+        """Send a new, known or contradicting record by the client's rules. Its clock leaves time for a few attempts."""
+        chance, now_s = self._chance, 0.0
+        sites = {Gateway(one.name): one for one in sorted(self._sites, key=lambda one: one is not site)}
+        pool, wait = Pool(list(sites), 5, lambda: now_s, chance.random), chance.random() < 0.5
+        name = f"client-{next(self._serial)}"
+        record = chance.choice([Vote(chance.choice([*ELECTIONS]), name, 0, name), *self.votes[-2:], *self.anchors[-1:]])
+        steps: Any
+        if isinstance(record, AnchorRequest):
+            self.anchors.append(record := record._replace(merkle_root=chance.choice(ROOTS)))
+            steps = calls.anchor(pool, *record, wait=wait)
+        else:
+            name = chance.choice([name, record.transaction_id or name])
+            self.votes.append(record := record._replace(choice=chance.randrange(2), transaction_id=name))
+            steps = calls.submit_choice(pool, record.voter_id, record.election_id, record.choice, name, wait=wait)
+        result = None
+        try:
+            while True:
+                step = steps.send(result)
+                result = await self._attempt(sites[step.gateway], step, record) if isinstance(step, Send) else None
+                now_s += 1 if isinstance(step, Send) else step.seconds
+        except (StopIteration, OutcomeUnknown, Refused) as end:
+            print("client", record, repr(end))
+            if isinstance(end, Refused):
+                self.refused.append(record)
+
+    async def _attempt(self, site: Site, step: Send, record: Vote | AnchorRequest) -> Response | NoAnswer:
+        """Make one of the client's attempts. Its answer may be lost, and a rival may reach the other gateway first."""
+        if not site.is_up:
+            return NoAnswer("down", was_sent=False)
+        if step.request.method == "GET":
+            url = httpx.URL(step.request.path)
+            answer = await site.api.get(url.path, **url.params)
+            return Response(answer.status_code, answer.content)
+        answer = await site.api.post(step.request.path, step.request.body, Prefer=self._wait(site))
+        self._note(site, "vote" if isinstance(record, Vote) else "anchor", record, answer)
+        if self._chance.random() < 0.6:
+            return Response(answer.status_code, answer.content)
+        (other,) = (one for one in self._sites if one is not site)
+        if other.is_up and isinstance(record, Vote):
+            await self._send(other, record._replace(choice=1 - record.choice))
+        return NoAnswer("lost", was_sent=True)
 
 
 class Blocks:
@@ -429,7 +477,7 @@ def check_vote(said: Said, blocks: Blocks) -> None:
         assert body["superseded"], "only a ballot that a later one has overtaken is in no log"
     elif said.status == 200:
         assert is_at(body, standing)
-    elif said.status == 409 and "another gateway" not in detail:  # which says that the outcome is open
+    elif said.status == 409 and body["final"]:
         if body["code"] == "already-cast":
             (first,) = blocks.of_voter(vote)
             assert "standing" not in body or is_at(body["standing"], first)
@@ -454,7 +502,7 @@ def check_status(said: Said, backend: Backend, blocks: Blocks) -> None:
 
 def check_anchor(said: Said, blocks: Blocks) -> None:
     body, stands = said.body, blocks.anchors.get(said.request.batch_id)
-    if said.status == 409 and "not final" not in body["detail"]:
+    if said.status == 409 and body["final"]:
         assert stands not in (None, said.request)
     elif body["status"] == "completed":
         assert stands == (said.request if said.verb == "anchor" else anchor_in(body))
@@ -477,6 +525,18 @@ def check_what_was_said(backend: Backend, blocks: Blocks) -> None:
         except AssertionError as error:
             error.add_note(f"This has turned out false: {said}")
             raise
+
+
+# -- 4. what the client has called refused does not count
+
+
+def check_refused(backend: Backend, blocks: Blocks) -> None:
+    for record in backend.refused:
+        if isinstance(record, Vote):
+            logged = blocks.with_id(record)
+            assert logged is None or logged != blocks.stands_for(record), f"{record} was refused, and counts"
+        else:
+            assert blocks.anchors[record.batch_id] != record, f"{record} was refused, and stands"
 
 
 async def deliver_all(network: Network, sites: tuple[Site, Site], backend: Backend) -> None:
@@ -527,6 +587,7 @@ async def play(folder: Path, seed: int, steps: int) -> None:
         await check_all_routes(sites, backend, blocks)
         check_model(backend, blocks)
         check_what_was_said(backend, blocks)
+        check_refused(backend, blocks)
 
 
 @pytest.mark.slow

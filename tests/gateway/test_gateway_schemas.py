@@ -144,8 +144,8 @@ def test_the_document_has_nothing_that_confuses_generators() -> None:
             assert one["name"] != "election_id" or "/ElectionId" in one["schema"]["$ref"], path
 
 
-def test_the_guide_begins_with_calls_that_exist_under_these_names() -> None:
-    beginning = (Path(__file__).parents[2] / "docs" / "INTEGRATION.md").read_text().partition("\n## ")[0]
-    calls = set(re.findall(r"\| `(GET|POST) (\S+)` \|.*\| `(\w+)` \|", beginning))
+def test_the_guide_lists_calls_that_exist_under_these_names() -> None:
+    guide = (Path(__file__).parents[2] / "docs" / "INTEGRATION.md").read_text()
+    calls = set(re.findall(r"\| `(GET|POST) (\S+)` \|.*\| `(\w+)` \|", guide))
     assert len(calls) == 12
     assert calls <= {(one.method, one.path, one.name) for one in OPERATIONS}

@@ -16,7 +16,7 @@ from serving.http.fast_requests import PRIVATE_NAMES
 
 ROOT = Path(__file__).resolve().parents[2]
 PRODUCT = tuple(tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["root_packages"])
-FOLDERS = (*PRODUCT, "bench", "tests", "scripts")
+FOLDERS = (*PRODUCT, "client/psephos_client", "examples", "bench", "tests", "scripts")
 FILES = sorted(path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py"))
 MODULES = [path for path in FILES if path.name != "__init__.py" and path.parts[len(ROOT.parts)] in PRODUCT]
 
@@ -294,6 +294,7 @@ def test_no_test_imports_a_test() -> None:
             if isinstance(node, (ast.Import, ast.ImportFrom)):
                 names = [node.module or ""] if isinstance(node, ast.ImportFrom) else []
                 names += [alias.name for alias in node.names]
+                names = [name for name in names if name != "aiohttp.test_utils"]
                 tests = [name for name in names if name.rpartition(".")[2].startswith(("test_", "conftest"))]
                 assert not tests, f"{shown(path)}:{node.lineno} imports {tests[0]}"
 

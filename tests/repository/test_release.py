@@ -23,6 +23,7 @@ ROOMS = sorted({path.parent.name for path in ROOT.glob("*/__init__.py")} - {"tes
     ("name", "pattern"),
     [
         ("pyproject.toml", r'^version = "(.*)"'),
+        ("client/pyproject.toml", r'^version = "(.*)"'),
         ("Dockerfile", r'image\.version="(.*)"'),
         ("deploy/helm/Chart.yaml", r"^(?:version|appVersion): (.*)"),
         ("docs/KUBERNETES.md", r"docker build -t psephos:(\S+)"),

@@ -1,0 +1,14 @@
+"""Calls the gateways of a Psephos network, with failover. The guide is docs/INTEGRATION.md.
+
+    with Client(["http://gateway-1:8000", "http://gateway-2:8000"], api_key=key) as psephos:
+        vote = psephos.submit_choice("voter-17", 42, "Ada", "vote-17")
+
+`clients` has all I/O. It runs the generators of `calls`, one for each method. These use `failover`, which says what an
+answer means and where a request goes next, and `pool`, which knows the gateways' health and the time limits.
+"""
+
+from psephos_client.callbacks import verify_callback
+from psephos_client.clients import AsyncClient, Client
+from psephos_client.errors import InvalidCallback, OutcomeUnknown, PsephosError, Refused
+
+__all__ = ["AsyncClient", "Client", "InvalidCallback", "OutcomeUnknown", "PsephosError", "Refused", "verify_callback"]

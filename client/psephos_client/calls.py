@@ -1,0 +1,456 @@
+"""The methods of both clients, each written once and without I/O. A client passes its pool as the first argument.
+
+Each may raise Refused or OutcomeUnknown, and takes `timeout_s` to replace the client's. With `wait=True`, a call that
+writes returns only once its record is final; otherwise also while that is `pending` on a gateway's disk.
+"""
+
+import json
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import count, cycle
+from typing import Any, cast
+from urllib.parse import quote
+from uuid import UUID
+
+from psephos_client import answers
+from psephos_client.errors import OutcomeUnknown, Refused
+from psephos_client.failover import Delivery, VoteName, deliver, deliver_votes, election_path, query, status_query
+from psephos_client.pool import GATEWAY_WAIT_S, Answer, Call, Pause, Pool, Request, Steps, check_seconds
+
+ElectionId = int | str | UUID
+Answers = Sequence[Sequence[int | str] | Mapping[str, int]]
+
+RECOUNT_FAILURES_MAX = 3  # a recount is lost if its gateway fails this often in a row
+
+
+def _json(document: object) -> bytes:
+    return json.dumps(document, separators=(",", ":"), allow_nan=False, default=_plain).encode()
+
+
+def _plain(value: object) -> object:
+    if isinstance(value, UUID):
+        return str(value)
+    if isinstance(value, Mapping):
+        return dict(value)
+    raise TypeError(f"a value of the type {type(value).__name__} cannot be sent as JSON")
+
+
+def _post(path: str, body: object) -> Request:
+    return Request("POST", path, _json(body), GATEWAY_WAIT_S)
+
+
+def _read(pool: Pool, request: Request, timeout_s: float | None) -> Steps[Any]:
+    return deliver(Call(pool, timeout_s), Delivery(request))
+
+
+# -- votes
+
+
+def _vote(vote: Mapping[str, Any], wait: bool, name: str = "transaction_id") -> Delivery:
+    if (given := vote.get("transaction_id")) in (None, ""):
+        raise ValueError(f"{name}: {given!r}, expected your own id of this vote, which tells a retry from a new vote")
+    ids = VoteName(*("" if vote.get(field) is None else str(vote[field]) for field in VoteName._fields))
+    return Delivery(_post("/api/votes/submit", vote), writes=True, wait=wait, vote=ids)
+
+
+def submit_vote(
+    pool: Pool,
+    voter_id: str,
+    election_id: ElectionId,
+    encrypted_vote: str | bytes,
+    transaction_id: str,
+    *,
+    wait: bool = False,
+    timeout_s: float | None = None,
+) -> Steps[answers.VoteAnswer]:
+    """Cast a sealed ballot, or one that is encrypted for a secret election. See `submit_choice`.
+
+    `encrypted_vote` is text, or its bytes in UTF-8. Encrypt once: a sealed ballot is a repeat only if its text is.
+    """
+    text = encrypted_vote.decode() if isinstance(encrypted_vote, bytes) else encrypted_vote
+    vote = {"voter_id": voter_id, "election_id": election_id, "transaction_id": transaction_id, "encrypted_vote": text}
+    return deliver(Call(pool, timeout_s), _vote(vote, wait))
+
+
+def submit_choice(
+    pool: Pool,
+    voter_id: str,
+    election_id: ElectionId,
+    choice: int | str | Sequence[int | str],
+    transaction_id: str,
+    *,
+    wait: bool = False,
+    timeout_s: float | None = None,
+) -> Steps[answers.VoteAnswer]:
+    """Cast a ballot for an option, by its name or its number from 0; or for a list of them, where [] is blank.
+
+    `transaction_id` is your own id of this vote, the same each time that you send it. The answer's `status` is
+    `confirmed`, or without `wait` perhaps `pending`. Raises Refused or OutcomeUnknown.
+    """
+    chosen = {"choice": choice} if isinstance(choice, int | str) else {"choices": list(choice)}
+    vote = {"voter_id": voter_id, "election_id": election_id, "transaction_id": transaction_id, **chosen}
+    return deliver(Call(pool, timeout_s), _vote(vote, wait))
+
+
+def submit_answers(
+    pool: Pool,
+    voter_id: str,
+    election_id: ElectionId,
+    answers: Answers,
+    transaction_id: str,
+    *,
+    wait: bool = False,
+    timeout_s: float | None = None,
+) -> Steps[answers.VoteAnswer]:
+    """Cast a ballot with a list of chosen options for each question. See `submit_choice`.
+
+    A question that ranks or scores takes a mapping instead, like `{"Ada": 1, "Bo": 2}`.
+    """
+    vote = {"voter_id": voter_id, "election_id": election_id, "transaction_id": transaction_id, "answers": answers}
+    return deliver(Call(pool, timeout_s), _vote(vote, wait))
+
+
+def submit_votes(
+    pool: Pool, votes: Iterable[Mapping[str, Any]], *, wait: bool = False, timeout_s: float | None = None
+) -> Steps[answers.VoteBatch]:
+    """Cast one or more votes, each like the body of `POST /api/votes/submit`, in as many batches as they need.
+
+    `results` has an outcome for each, in order. `rejected` promises what Refused does, and none is `not_taken`.
+    Raises OutcomeUnknown if some have no outcome: its `outcomes` has the others. Raises Refused if a gateway refuses
+    the request as a whole, as for a wrong API key.
+    """
+    deliveries = [_vote(vote, wait, f"votes[{index}].transaction_id") for index, vote in enumerate(votes)]
+    if not deliveries:
+        raise ValueError("votes: empty, expected at least one vote")
+    _keep_each_voters_order(deliveries)
+    last = yield from deliver_votes(Call(pool, timeout_s), deliveries)
+    results = [_outcome(index, one) for index, one in enumerate(deliveries)]
+    if unknown := [one.error for one in deliveries if isinstance(one.error, OutcomeUnknown)]:
+        first = unknown[0]
+        error = OutcomeUnknown(f"{len(unknown)} of {len(results)} votes are open. {first}", first.code, first.problem)
+        error.outcomes = [one and one | {"transaction_id": None} for one in results]  # it may name the voter
+        raise error
+    if not last and deliveries[0].error is not None:
+        raise deliveries[0].error
+    counts = Counter(one["status"] for one in results)
+    summary = {name: counts[name] for name in last["summary"]} | {"total": len(results)}
+    return cast("answers.VoteBatch", {**last, "results": results, "summary": summary})
+
+
+def _keep_each_voters_order(deliveries: Sequence[Delivery]) -> None:
+    """Else a voter's first vote could be `not_taken`, and arrive after the second."""
+    latest: dict[tuple[str, str], Delivery] = {}
+    for one in deliveries:
+        if one.vote and one.vote.voter_id:
+            voter = one.vote.election_id, one.vote.voter_id
+            if (before := latest.get(voter)) is not None:
+                one.after = before.after if before.request == one.request else before
+            latest[voter] = one
+
+
+def _outcome(index: int, delivery: Delivery) -> Any:
+    """A vote's item in `results`; None if it is unknown."""
+    if not isinstance(delivery.error, Refused):
+        return delivery.answer and {**delivery.answer, "index": index}
+    fields = {name: value for name, value in delivery.problem.items() if name in answers.VoteOutcome.__annotations__}
+    return {"election_id": None, **fields, "index": index, "status": "rejected", "reason": delivery.problem["detail"]}
+
+
+def get_vote_confirmation_status(
+    pool: Pool, transaction_id: str, election_id: ElectionId, *, timeout_s: float | None = None
+) -> Steps[answers.VoteStatus]:
+    """Get the status of the ballot with this transaction id or record id.
+
+    Only the gateway that has accepted a vote says `pending`, `rejected` or `refused`, so this asks all that are not
+    down. With `refused`, two ballots were sent under this id, and the one that is `confirmed` may be another's.
+    """
+    return _vote_status(Call(pool, timeout_s), status_query(election_id, transaction_id))
+
+
+def _vote_status(call: Call, request: Request) -> Steps[Any]:
+    first = Delivery(request)
+    found = [(yield from deliver(call, first))]
+    for gateway in call.others(first.home):
+        if gateway not in first.not_before_s:  # else it was asked just now
+            result = yield from call.attempt(gateway, request)
+            if isinstance(result, Answer) and result.status == 200:
+                found.append(result.document)
+    confirmed = {one.get("tracker") for one in found if one["status"] == "confirmed"}
+
+    def weight(status: Mapping[str, Any]) -> tuple[bool, bool, int]:
+        is_rival = status["status"] in ("pending", "rejected") and status.get("tracker") not in confirmed
+        return "refused" in status, is_rival, ("unknown", "rejected", "pending", "confirmed").index(status["status"])
+
+    return max(found, key=weight)
+
+
+def get_transaction_receipt(
+    pool: Pool, transaction_id: str, election_id: ElectionId, *, timeout_s: float | None = None
+) -> Steps[answers.VoteStatus | None]:
+    """Get a ballot's place on the chain; None if it is not confirmed, or may be another's with the same id."""
+    status = yield from get_vote_confirmation_status(pool, transaction_id, election_id, timeout_s=timeout_s)
+    return status if status["status"] == "confirmed" and "refused" not in status else None
+
+
+def wait_for_confirmation(
+    pool: Pool, transaction_id: str, election_id: ElectionId, max_wait_seconds: float | None = None
+) -> Steps[answers.VoteStatus]:
+    """Poll until the ballot with this id is confirmed, by default for the client's `timeout_s`. This sends no vote.
+
+    Raises Refused if the chain has rejected it for good. Raises OutcomeUnknown when the time is over, or if the id does
+    not tell whether your vote counts: sending the vote again does.
+    """
+    call, repeats = _waiting(pool, max_wait_seconds), count()
+    while True:
+        status: answers.VoteStatus = yield from _poll(_vote_status(call, status_query(election_id, transaction_id)))
+        if "refused" in status:
+            raise OutcomeUnknown("Two ballots have this id, and one was refused. Send yours again to learn which.")
+        if status["status"] == "confirmed":
+            return status
+        if status["status"] == "rejected":
+            if status.get("final"):
+                raise Refused(f"The ballot is rejected: {status['reason']}.", status.get("code"))
+            raise OutcomeUnknown(f"One copy is rejected: {status['reason']}. Send the vote again.", status.get("code"))
+        yield from _pause(call, next(repeats), f"The ballot is {status['status']}")
+
+
+def _waiting(pool: Pool, max_wait_seconds: float | None) -> Call:
+    return Call(pool, None if max_wait_seconds is None else check_seconds("max_wait_seconds", max_wait_seconds))
+
+
+def _poll(lookup: Steps[Any]) -> Steps[Any]:
+    """Look for a record that may be on its way. A refusal of the lookup must not pass for one of the record."""
+    try:
+        return (yield from lookup)
+    except Refused as error:
+        if error.problem.get("status") == 404:
+            return {"status": "unknown"}
+        raise OutcomeUnknown(f"The record cannot be looked up: {error}", error.code, error.problem) from None
+
+
+def _pause(call: Call, repeats: int, state: str) -> Steps[None]:
+    """Wait for the next poll. Raises OutcomeUnknown at the deadline."""
+    yield from call.pause(repeats)
+    if call.left_s <= 0:
+        raise OutcomeUnknown(f"{state} after {call.timeout_s:g} s. Wait longer, or send the same again.")
+
+
+def get_vote_receipt(
+    pool: Pool,
+    transaction_id: str,
+    election_id: ElectionId,
+    *,
+    choice: int | str | None = None,
+    answers: Answers | None = None,
+    checkpoint: str | None = None,
+    timeout_s: float | None = None,
+) -> Steps[answers.Receipt]:
+    """Get the receipt of the ballot with this transaction id or record id (docs/RECEIPTS.md).
+
+    It shows an open ballot's content only if you give its `choice` or `answers`. `checkpoint` is the hash of a block
+    that its reader trusts, or "published". This waits while the ballot is pending. Raises Refused if there is none.
+    """
+    given = {"choice": choice, "answers": None if answers is None else _json(answers), "checkpoint": checkpoint}
+    request = query("/api/votes/receipt", election_id=election_id, transaction_id=transaction_id, **given)
+    return _receipt(Call(pool, timeout_s), request)
+
+
+def _receipt(call: Call, request: Request) -> Steps[Any]:
+    repeats = count(5)  # from here on, a pause has the second that `Retry-After` asks for
+    while (document := (yield from _find(call, request))).get("status") == "pending":
+        yield from _pause(call, next(repeats), "The record is pending")
+    return document
+
+
+def _find(call: Call, request: Request) -> Steps[Any]:
+    """Read something that may be pending at another gateway, or in a block that only another has yet."""
+    first = Delivery(request)
+    try:
+        return (yield from deliver(call, first))
+    except Refused as error:
+        for gateway in call.others(None) if error.problem.get("status") == 404 else ():
+            if gateway not in first.not_before_s:
+                result = yield from call.attempt(gateway, request)
+                if isinstance(result, Answer) and result.status < 300:
+                    return result.document
+        raise
+
+
+# -- elections
+
+
+def create_election(
+    pool: Pool, election: Mapping[str, Any], *, wait: bool = False, timeout_s: float | None = None
+) -> Steps[answers.ElectionChanged]:
+    """Create an election from the body of `POST /api/elections`. Creating the same one again changes nothing.
+
+    With `"voter_key": "random"`, each gateway would make another key. So this client repeats the request only at the
+    gateway that may have it, also in a later call. For other processes, OutcomeUnknown names that gateway.
+    """
+    delivery = Delivery(_post("/api/elections", election), writes=True, wait=wait)
+    name = str(election.get("election_id"))
+    if election.get("voter_key") == "random":
+        delivery.is_bound, delivery.holders = True, pool.key_holders.setdefault(name, set())
+    try:
+        created: answers.ElectionChanged = yield from deliver(Call(pool, timeout_s), delivery)
+    finally:
+        is_final = delivery.answer is not None and delivery.answer["status"] == "confirmed"
+        if delivery.is_bound and (is_final or delivery.is_turned_down):
+            pool.key_holders.pop(name, None)
+    return created
+
+
+def _change(pool: Pool, path: str, body: object, wait: bool, timeout_s: float | None) -> Steps[answers.ElectionChanged]:
+    return deliver(Call(pool, timeout_s), Delivery(_post(path, body), writes=True, wait=wait))
+
+
+def change_roll(
+    pool: Pool,
+    election_id: ElectionId,
+    *,
+    add: Iterable[Mapping[str, Any]] = (),
+    revoke: Iterable[Mapping[str, Any]] = (),
+    freeze: bool = False,
+    wait: bool = False,
+    timeout_s: float | None = None,
+) -> Steps[answers.ElectionChanged]:
+    """Add and revoke up to 1,000 voters, such as `{"voter_id": "v17", "weight": 3}`: all of them or none."""
+    body = {"add": list(add), "revoke": list(revoke), "freeze": freeze}
+    return _change(pool, election_path(election_id, "/roll"), body, wait, timeout_s)
+
+
+def extend_election(
+    pool: Pool, election_id: ElectionId, closes_at: int, *, wait: bool = False, timeout_s: float | None = None
+) -> Steps[answers.ElectionChanged]:
+    """Move an election's end to a later time, in seconds since 1970."""
+    return _change(pool, election_path(election_id, "/extend"), {"closes_at": closes_at}, wait, timeout_s)
+
+
+def close_election(
+    pool: Pool, election_id: ElectionId, *, wait: bool = False, timeout_s: float | None = None
+) -> Steps[answers.ElectionChanged]:
+    """End the voting now. The results are `preliminary` until the gateways have delivered their ballots."""
+    return _change(pool, election_path(election_id, "/close"), {}, wait, timeout_s)
+
+
+def cancel_election(
+    pool: Pool, election_id: ElectionId, *, wait: bool = False, timeout_s: float | None = None
+) -> Steps[answers.ElectionChanged]:
+    """Cancel an election while nobody can know its result."""
+    return _change(pool, election_path(election_id, "/cancel"), {}, wait, timeout_s)
+
+
+def get_election(
+    pool: Pool, election_id: ElectionId, *, timeout_s: float | None = None
+) -> Steps[answers.ShownElection]:
+    """Get an election's definition and state. Raises Refused (`unknown-election`) if there is none."""
+    return _find(Call(pool, timeout_s), query(election_path(election_id)))
+
+
+def get_election_results(
+    pool: Pool, election_id: ElectionId, *, timeout_s: float | None = None
+) -> Steps[answers.Results]:
+    """Get the tally. It may change while it is `preliminary`, and is `stale` if the gateway reaches no validator."""
+    return _find(Call(pool, timeout_s), query("/api/votes/results", election_id=election_id))
+
+
+def verify_blockchain_integrity(
+    pool: Pool, election_id: ElectionId, *, timeout_s: float | None = None
+) -> Steps[answers.ChainCheck]:
+    """Let a gateway recount an election from its blocks, and wait for `valid`. A large one needs a long `timeout_s`.
+
+    The recount is polled where it began. Another begins only if that gateway has died, or has lost it in a restart.
+    """
+    call, repeats = Call(pool, timeout_s), count()
+    while True:
+        start = Delivery(_post("/api/votes/verify-blockchain", {"election_id": election_id}))
+        check = yield from deliver(call, start)
+        while check["status"] == "running" and start.home and start.home.failures < RECOUNT_FAILURES_MAX:
+            yield from _pause(call, next(repeats), "The recount is running")
+            result = yield from call.attempt(start.home, query(check["progress_url"]))
+            if isinstance(result, Answer):
+                if result.status == 404:
+                    break
+                check = result.document if result.status == 200 else check
+                yield Pause(max(min(result.retry_after_s, call.left_s), 0))
+        if check["status"] != "running":
+            return cast("answers.ChainCheck", check)
+
+
+def refresh_validator_status(pool: Pool, *, timeout_s: float | None = None) -> Steps[list[answers.ValidatorHealth]]:
+    """Let a gateway probe every validator now. This needs the scope `admin`."""
+    refreshed = yield from _read(pool, Request("POST", "/api/admin/validators/refresh-status"), timeout_s)
+    return list(refreshed["validators"])
+
+
+# -- anchors
+
+
+def _batch_path(template: str, batch_id: str | UUID) -> str:
+    return template.format(quote(str(batch_id), safe=""))
+
+
+def anchor(
+    pool: Pool,
+    batch_id: str | UUID,
+    merkle_root: str,
+    product_count: int,
+    algorithm: str | None = None,
+    *,
+    callback_url: str | None = None,
+    wait: bool = False,
+    timeout_s: float | None = None,
+) -> Steps[answers.AnchorReceived]:
+    """Anchor a batch's Merkle root (64 hex digits). `algorithm` names the kind of tree, like "rfc6962-sha256".
+
+    With `wait`, the answer's `status` is `completed`, and `get_anchor` has the block. Raises Refused (`anchor-exists`)
+    if the chain has another root, count or algorithm for this batch.
+    """
+    body = {"batch_id": batch_id, "merkle_root": merkle_root, "product_count": product_count, "algorithm": algorithm}
+    request = Request("POST", "/v1/anchor", _json({**body, "callback_url": callback_url}))
+    # A repeat with the URL would ask for a second callback.
+    return deliver(Call(pool, timeout_s), Delivery(request, writes=True, wait=wait, repeat_body=_json(body)))
+
+
+def get_anchor(pool: Pool, batch_id: str | UUID, *, timeout_s: float | None = None) -> Steps[answers.AnchorAnswer]:
+    """Get a batch's anchor, whoever has sent it. Raises Refused (`unknown-anchor`) if there is none."""
+    return _find(Call(pool, timeout_s), query(_batch_path("/v1/anchor/{}", batch_id)))
+
+
+def verify_anchor(
+    pool: Pool, batch_id: str | UUID, merkle_root: str, *, timeout_s: float | None = None
+) -> Steps[answers.BatchVerification]:
+    """Let a gateway check that the batch is in a final block with this root: see `valid` and `reason`."""
+    return _read(pool, query(_batch_path("/v1/verify/{}", batch_id), merkle_root=merkle_root), timeout_s)
+
+
+def wait_for_anchor(
+    pool: Pool,
+    batch_id: str | UUID,
+    merkle_root: str,
+    product_count: int,
+    algorithm: str | None = None,
+    *,
+    max_wait_seconds: float | None = None,
+) -> Steps[answers.AnchorAnswer]:
+    """Poll until an anchor is completed, by default for the client's `timeout_s`. Give what you gave to `anchor`.
+
+    This sends no anchor. Raises Refused (`anchor-exists`) if the chain has another one for the batch, and
+    OutcomeUnknown when the time is over.
+    """
+    call, request = _waiting(pool, max_wait_seconds), query(_batch_path("/v1/anchor/{}", batch_id))
+    root = merkle_root.lower().removeprefix("0x")
+    own = {"merkle_root": root, "product_count": product_count, "algorithm": algorithm or "unspecified"}
+    repeats, turns = count(), cycle(pool.gateways)  # in turns, since one may be cut off from the validators
+    while (shown := (yield from _poll(deliver(call, Delivery(request, home=next(turns))))))["status"] != "completed":
+        yield from _pause(call, next(repeats), f"The anchor is {shown['status']}")
+    if others := [f"{name} {shown[name]}, not {value}" for name, value in own.items() if shown[name] != value]:
+        raise Refused(f"The batch is anchored with {' and '.join(others)}.", "anchor-exists", {"standing": shown})
+    return cast("answers.AnchorAnswer", shown)
+
+
+def get_anchor_receipt(
+    pool: Pool, batch_id: str | UUID, *, checkpoint: str | None = None, timeout_s: float | None = None
+) -> Steps[answers.Receipt]:
+    """Get the receipt of a batch's anchor, whoever has sent it. See `get_vote_receipt`."""
+    return _receipt(Call(pool, timeout_s), query(_batch_path("/v1/anchor/{}/receipt", batch_id), checkpoint=checkpoint))

@@ -1,0 +1,286 @@
+"""The two clients: they carry out the steps of `calls` with httpx, one by blocking and one with asyncio.
+
+Each attempt borrows a transport for itself, since httpx may close a connection that another thread is using.
+"""
+
+import asyncio
+import contextlib
+import os
+import random
+import re
+import ssl
+import time
+from collections import defaultdict
+from collections.abc import Callable, Coroutine, Iterable
+from email.utils import parsedate_to_datetime
+from functools import wraps
+from typing import Any, Concatenate, ParamSpec, TypeVar, cast
+
+import httpx
+
+from psephos_client import calls
+from psephos_client.pool import Gateway, NoAnswer, Pause, Pool, Response, Send, Steps, check_seconds
+
+Arguments = ParamSpec("Arguments")
+T = TypeVar("T")
+
+CONNECTIONS_MAX = 256  # of one event loop to one gateway; further attempts wait
+_LIMITS = httpx.Limits(keepalive_expiry=30)  # a gateway closes an idle connection after 75 s
+_FAILURES = (httpx.RequestError, OSError, asyncio.TimeoutError)
+
+
+class _Base:
+    """The settings of both clients."""
+
+    def __init__(
+        self,
+        gateways: str | Iterable[str],
+        api_key: str | None = None,
+        *,
+        timeout_s: float = 60.0,
+        verify: ssl.SSLContext | None = None,
+    ) -> None:
+        """Make a client. It connects at its first call. Raises ValueError.
+
+        Args:
+            gateways: one or more URLs, like "http://gateway-1:8000". A call goes to the first that does not rest.
+            api_key: a key that all of them know, if they ask for one.
+            timeout_s: the deadline of each call, with all its attempts.
+            verify: the TLS settings; by default httpx's, which obey SSL_CERT_FILE.
+        """
+        given = [gateways] if isinstance(gateways, str) else gateways
+        urls = dict.fromkeys(_check_url(index, url) for index, url in enumerate(given))
+        if not urls:
+            raise ValueError("gateways: empty, expected at least one URL")
+        chance = random.SystemRandom().random  # differs between forked workers
+        self._pool = Pool(list(map(Gateway, urls)), check_seconds("timeout_s", timeout_s), time.monotonic, chance)
+        self._headers = httpx.Headers({"Content-Type": "application/json", "User-Agent": "psephos-client"})
+        if api_key:
+            if not re.fullmatch(r"[!-~]+", api_key.strip()):
+                raise ValueError("api_key: has spaces or unusual characters, expected what `psephos api-key` prints")
+            self._headers["Authorization"] = f"Bearer {api_key.strip()}"
+        needs_authorities = any(url.startswith("https:") for url in urls)  # loading them takes longer than a vote
+        self._tls = verify or (
+            httpx.create_ssl_context() if needs_authorities else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        )
+        # Connections belong to a process, or to an event loop in it. A forked child leaves its parent's alone.
+        self._connections: dict[Any, Any] = {}
+
+    def _request(self, step: Send) -> httpx.Request:
+        method, path, body, _ = step.request
+        request = httpx.Request(method, step.gateway.url + path, headers=self._headers, content=body)
+        request.headers.update(step.headers)
+        request.extensions = {"timeout": httpx.Timeout(step.silence_s).as_dict()}
+        return request
+
+
+def _check_url(index: int, text: str) -> str:
+    """The error does not quote the URL, which may hold a key."""
+    with contextlib.suppress(httpx.InvalidURL):
+        url = httpx.URL(text.strip())
+        if url.scheme in ("http", "https") and url.host and not (url.userinfo or url.query or url.fragment):
+            return str(url).rstrip("/")
+    raise ValueError(f"gateways[{index}]: expected a URL like http://gateway-1:8000. A key belongs in `api_key`")
+
+
+def _response(response: httpx.Response, content: bytes) -> Response:
+    """`Retry-After` has seconds or a date (RFC 9110, 10.2.3)."""
+    text, seconds = response.headers.get("Retry-After", "0"), 0.0
+    with contextlib.suppress(ValueError):
+        seconds = float(text) if text[:1].isdigit() else parsedate_to_datetime(text).timestamp() - time.time()
+    return Response(response.status_code, content, max(seconds, 0))
+
+
+def _no_answer(error: Exception) -> NoAnswer:
+    """The text of an error after connecting is left out: it may quote the request."""
+    if isinstance(error, httpx.ConnectError | httpx.ConnectTimeout):
+        return NoAnswer(str(error) or type(error).__name__, was_sent=False)
+    return NoAnswer(type(error).__name__, was_sent=True)
+
+
+def _blocking(call: Callable[Concatenate[Pool, Arguments], Steps[T]]) -> Callable[Concatenate["Client", Arguments], T]:
+    @wraps(call)
+    def method(self: "Client", /, *given: Arguments.args, **named: Arguments.kwargs) -> T:
+        steps, result = call(self._pool, *given, **named), None
+        with contextlib.closing(steps):
+            while True:
+                try:
+                    step = steps.send(result)
+                except StopIteration as end:
+                    return cast("T", end.value)
+                result = self._take(step)
+
+    return method
+
+
+def _awaitable(
+    call: Callable[Concatenate[Pool, Arguments], Steps[T]],
+) -> Callable[Concatenate["AsyncClient", Arguments], Coroutine[Any, Any, T]]:
+    @wraps(call)
+    async def method(self: "AsyncClient", /, *given: Arguments.args, **named: Arguments.kwargs) -> T:
+        steps, result = call(self._pool, *given, **named), None
+        with contextlib.closing(steps):
+            while True:
+                try:
+                    step = steps.send(result)
+                except StopIteration as end:
+                    return cast("T", end.value)
+                result = await self._take(step)
+
+    return method
+
+
+class Client(_Base):
+    """Calls gateways, with failover. One client serves all threads, and the workers that are forked from its process.
+
+    It has no thread, holds no record after a call, and trusts what a gateway says. A method returns the API's JSON
+    (`psephos_client.answers`), or raises Refused or OutcomeUnknown.
+    """
+
+    submit_vote = _blocking(calls.submit_vote)
+    submit_choice = _blocking(calls.submit_choice)
+    submit_answers = _blocking(calls.submit_answers)
+    submit_votes = _blocking(calls.submit_votes)
+    get_vote_confirmation_status = _blocking(calls.get_vote_confirmation_status)
+    get_transaction_receipt = _blocking(calls.get_transaction_receipt)
+    wait_for_confirmation = _blocking(calls.wait_for_confirmation)
+    get_vote_receipt = _blocking(calls.get_vote_receipt)
+    create_election = _blocking(calls.create_election)
+    change_roll = _blocking(calls.change_roll)
+    extend_election = _blocking(calls.extend_election)
+    close_election = _blocking(calls.close_election)
+    cancel_election = _blocking(calls.cancel_election)
+    get_election = _blocking(calls.get_election)
+    get_election_results = _blocking(calls.get_election_results)
+    verify_blockchain_integrity = _blocking(calls.verify_blockchain_integrity)
+    refresh_validator_status = _blocking(calls.refresh_validator_status)
+    anchor = _blocking(calls.anchor)
+    get_anchor = _blocking(calls.get_anchor)
+    verify_anchor = _blocking(calls.verify_anchor)
+    wait_for_anchor = _blocking(calls.wait_for_anchor)
+    get_anchor_receipt = _blocking(calls.get_anchor_receipt)
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close this process's idle connections. Nothing is lost without this, and a later call opens new ones."""
+        with contextlib.suppress(IndexError):
+            while True:
+                self._idle().pop().close()
+
+    def _idle(self) -> list[httpx.HTTPTransport]:
+        idle: list[httpx.HTTPTransport] = self._connections.setdefault(os.getpid(), [])
+        return idle
+
+    def _take(self, step: Send | Pause) -> Response | NoAnswer | None:
+        if isinstance(step, Pause):
+            time.sleep(step.seconds)
+            return None
+        try:
+            transport = self._idle().pop()
+        except IndexError:
+            transport = httpx.HTTPTransport(verify=self._tls, limits=_LIMITS)
+        try:
+            return self._exchange(transport, step)
+        except _FAILURES as error:
+            return _no_answer(error)
+        finally:
+            self._idle().append(transport)
+
+    def _exchange(self, transport: httpx.HTTPTransport, step: Send) -> Response:
+        request, content = self._request(step), bytearray()
+        limits = request.extensions["timeout"]
+
+        def keep_deadline(*_event: object) -> None:
+            """Shorten the limits before each phase: httpx has none for a whole request."""
+            limits.update(dict.fromkeys(limits, min(step.silence_s, max(step.end_s - time.monotonic(), 0.001))))
+
+        request.extensions["trace"] = keep_deadline
+        with contextlib.closing(transport.handle_request(request)) as response:
+            for chunk in response.iter_bytes():
+                if time.monotonic() > step.end_s:
+                    raise TimeoutError
+                content += chunk
+        return _response(response, bytes(content))
+
+
+class _LoopConnections:
+    """The connections of one event loop to one gateway."""
+
+    def __init__(self) -> None:
+        self.idle: list[httpx.AsyncHTTPTransport] = []
+        self.slots = asyncio.Semaphore(CONNECTIONS_MAX)
+
+
+class AsyncClient(_Base):
+    """A `Client` for asyncio, whose methods are awaited. The outcome of a call that you cancel is unknown."""
+
+    submit_vote = _awaitable(calls.submit_vote)
+    submit_choice = _awaitable(calls.submit_choice)
+    submit_answers = _awaitable(calls.submit_answers)
+    submit_votes = _awaitable(calls.submit_votes)
+    get_vote_confirmation_status = _awaitable(calls.get_vote_confirmation_status)
+    get_transaction_receipt = _awaitable(calls.get_transaction_receipt)
+    wait_for_confirmation = _awaitable(calls.wait_for_confirmation)
+    get_vote_receipt = _awaitable(calls.get_vote_receipt)
+    create_election = _awaitable(calls.create_election)
+    change_roll = _awaitable(calls.change_roll)
+    extend_election = _awaitable(calls.extend_election)
+    close_election = _awaitable(calls.close_election)
+    cancel_election = _awaitable(calls.cancel_election)
+    get_election = _awaitable(calls.get_election)
+    get_election_results = _awaitable(calls.get_election_results)
+    verify_blockchain_integrity = _awaitable(calls.verify_blockchain_integrity)
+    refresh_validator_status = _awaitable(calls.refresh_validator_status)
+    anchor = _awaitable(calls.anchor)
+    get_anchor = _awaitable(calls.get_anchor)
+    verify_anchor = _awaitable(calls.verify_anchor)
+    wait_for_anchor = _awaitable(calls.wait_for_anchor)
+    get_anchor_receipt = _awaitable(calls.get_anchor_receipt)
+
+    async def __aenter__(self) -> "AsyncClient":
+        return self
+
+    async def __aexit__(self, *_error: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Close this event loop's idle connections. Nothing is lost without this, and a later call opens new ones."""
+        for connections in list(self._of_this_loop().values()):
+            while connections.idle:
+                await connections.idle.pop().aclose()
+
+    def _of_this_loop(self) -> dict[Gateway, _LoopConnections]:
+        owner = os.getpid(), asyncio.get_running_loop()
+        if owner not in self._connections:
+            for pid, loop in list(self._connections):
+                if loop.is_closed():  # as after each `asyncio.run`
+                    self._connections.pop((pid, loop), None)
+            self._connections[owner] = defaultdict(_LoopConnections)
+        return cast("dict[Gateway, _LoopConnections]", self._connections[owner])
+
+    async def _take(self, step: Send | Pause) -> Response | NoAnswer | None:
+        if isinstance(step, Pause):
+            await asyncio.sleep(step.seconds)
+            return None
+        try:
+            return await asyncio.wait_for(self._exchange(step), step.end_s - time.monotonic())
+        except _FAILURES as error:
+            return _no_answer(error)
+
+    async def _exchange(self, step: Send) -> Response | NoAnswer:
+        connections, failures = self._of_this_loop()[step.gateway], step.gateway.failures
+        async with connections.slots:
+            if step.gateway.failures > failures:
+                return NoAnswer("it failed while this attempt waited for a connection", was_sent=False)
+            idle = connections.idle
+            transport = idle.pop() if idle else httpx.AsyncHTTPTransport(verify=self._tls, limits=_LIMITS)
+            try:
+                async with contextlib.aclosing(await transport.handle_async_request(self._request(step))) as response:
+                    return _response(response, await response.aread())
+            finally:
+                idle.append(transport)

@@ -1,0 +1,42 @@
+"""The client's errors. They can be pickled, and hold neither a request nor an API key."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from psephos_client.answers import VoteOutcome
+
+
+class PsephosError(Exception):
+    """The base of the client's errors.
+
+    Attributes:
+        code: the `code` of the last problem that a gateway has named, like "already-cast"; None if there was none.
+        problem: that problem's fields (RFC 9457), such as `status`, `standing` and `request_id`; {} if there was none.
+    """
+
+    def __init__(self, message: str, code: str | None = None, problem: Mapping[str, Any] | None = None) -> None:
+        super().__init__(message, code)  # task queues rebuild an error from these
+        self.code = code
+        # Backends often make the transaction id from the voter's id.
+        self.problem = {name: value for name, value in (problem or {}).items() if name != "transaction_id"}
+
+    def __str__(self) -> str:
+        return str(self.args[0])
+
+
+class Refused(PsephosError):
+    """No attempt of this call counts, or ever will. `code` says why."""
+
+
+class OutcomeUnknown(PsephosError):
+    """The call has ended without an answer to rely on. Send the same again, with the same ids: it counts once.
+
+    Attributes:
+        outcomes: after `submit_votes`, the outcome of each vote in order, and None for each one to send again.
+    """
+
+    outcomes: Sequence[VoteOutcome | None] = ()
+
+
+class InvalidCallback(PsephosError):
+    """A callback is not from a gateway that has the secret, or is too old. Do not act on it."""

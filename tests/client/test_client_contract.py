@@ -1,0 +1,101 @@
+"""The client is a distribution of its own. These tests hold it to what it shares with the server."""
+
+import inspect
+import sys
+import time
+from types import UnionType
+from typing import Any, Literal, Union, get_args, get_origin, is_typeddict
+
+import grimp
+import pytest
+
+from gateway.anchors.callbacks import sign
+from gateway.api.documentation import openapi
+from gateway.blockchain_client import BlockchainClient
+from gateway.server import OPERATIONS
+from psephos_client import AsyncClient, Client, InvalidCallback, answers, verify_callback
+from tests.support.processes import ROOT
+
+SCALARS = {"string": str, "integer": int, "number": float, "boolean": bool, "null": type(None)}
+
+
+def form_of_type(type_: Any) -> Any:
+    origin, arguments = get_origin(type_), get_args(type_)
+    if origin in (Union, UnionType):
+        return frozenset().union(*map(form_of_type, arguments))
+    if origin is Literal:
+        return frozenset(arguments)
+    return frozenset([(origin, form_of_type(arguments[-1])) if origin else type_])
+
+
+def form_of_schema(schema: Any, named: Any) -> Any:
+    if name := schema.get("$ref", "").rpartition("/")[2]:
+        is_class = "properties" in named[name]
+        return frozenset([getattr(answers, name)]) if is_class else form_of_schema(named[name], named)
+    if "anyOf" in schema:
+        return frozenset().union(*(form_of_schema(one, named) for one in schema["anyOf"]))
+    if "enum" in schema or "const" in schema:
+        return frozenset(schema.get("enum") or [schema["const"]])
+    for key, origin in (("items", list), ("additionalProperties", dict)):
+        if key in schema:
+            return frozenset([(origin, form_of_schema(schema[key], named))])
+    return frozenset([SCALARS[schema["type"]]])
+
+
+def test_the_types_of_answers_are_those_of_the_openapi_document() -> None:
+    named = openapi(OPERATIONS, body_bytes_max=1)["components"]["schemas"]
+    types = {name: one for name, one in vars(answers).items() if is_typeddict(one) and not name.startswith("_")}
+    assert len(types) > 20
+    for name, type_ in types.items():
+        wanted = {field: form_of_schema(one, named) for field, one in named[name]["properties"].items()}
+        assert {field: form_of_type(one) for field, one in type_.__annotations__.items()} == wanted, name
+        assert type_.__required_keys__ == set(named[name]["required"]), name
+
+
+def methods_of(class_: type) -> dict[str, list[str]]:
+    public = {name: one for name, one in vars(class_).items() if not name.startswith("_")}
+    return {name: list(inspect.signature(one).parameters)[1:] for name, one in public.items()}
+
+
+def test_both_clients_have_the_methods_of_the_embedded_one() -> None:
+    ours = methods_of(Client)
+    assert methods_of(AsyncClient) == ours
+    for name, arguments in methods_of(BlockchainClient).items():
+        if name not in ("start", "close", "get_blockchain_state"):  # no calls of the HTTP API
+            assert ours[name][: len(arguments)] == arguments, name
+
+
+def test_it_imports_only_httpx_and_its_rules_nothing_that_does_io() -> None:
+    graph = grimp.build_graph("psephos_client", include_external_packages=True, cache_dir=None)
+    outside = {name for name in graph.modules if not name.startswith("psephos_client")}
+    assert outside - sys.stdlib_module_names == {"httpx", "pytest"}
+    of_rules = graph.find_upstream_modules("psephos_client.calls") & outside
+    assert of_rules <= {"collections", "dataclasses", "itertools", "json", "math", "typing", "urllib", "uuid"}
+
+
+@pytest.mark.parametrize("original", ["psephos/testing.py", "psephos/pytest_plugin.py", "LICENSE"])
+def test_its_copies_of_the_servers_files_are_equal(original: str) -> None:
+    copy = "client/" + original.replace("psephos/", "psephos_client/")
+    assert (ROOT / copy).read_bytes() == (ROOT / original).read_bytes(), f"run: cp {original} {copy}"
+
+
+def test_only_a_recent_callback_with_the_gateways_signature_passes() -> None:
+    key, body, now = bytes(range(32)), b'{"event":"anchor.completed"}', int(time.time())
+    text, header = f"0x{key.hex()}\n", sign(key, body, now)
+    for secret in (key, key.hex(), text, text.encode()):
+        assert verify_callback(secret, {"Psephos-Signature": header}, body) == {"event": "anchor.completed"}
+    forged = [sign(b"", body, now), sign(key, body + b" ", now), sign(key, body, now - 400), sign(key, body, now + 900)]
+    for wrong in (*forged, header.replace(str(now), str(now + 1)), header[:-1] + "é", ""):
+        with pytest.raises(InvalidCallback):
+            verify_callback(text, {"psephos-signature": wrong}, body)
+    with pytest.raises(ValueError, match="secret: 0 characters"):
+        verify_callback("", {"psephos-signature": forged[0]}, body)
+
+
+@pytest.mark.parametrize(
+    "settings", [([], None), ("gateway:8000", None), ("http://a:SECRET@gateway", None), ("http://gateway", "SECRET\n1")]
+)
+def test_a_wrong_setting_is_named_without_the_key(settings: tuple[Any, Any]) -> None:
+    with pytest.raises(ValueError, match=r"gateways|api_key") as error:
+        Client(*settings)
+    assert "SECRET" not in str(error.value)

@@ -1,0 +1,298 @@
+"""The client's rules, on a fake clock and a scripted network."""
+
+import json
+import pickle
+import random
+import traceback
+from collections.abc import Callable
+from itertools import pairwise
+from typing import Any, NamedTuple
+
+import pytest
+
+from psephos_client import OutcomeUnknown, PsephosError, Refused, calls
+from psephos_client.pool import Gateway, NoAnswer, Pause, Pool, Response, Send, Steps
+
+DEAD, LOST, PAUSED = NoAnswer("refused", False), NoAnswer("reset", True), NoAnswer("silent", True)
+VOTE = ("voter-17", 42, "Ada", "vote-of-voter-17")
+ANCHOR = ("batch", "0x" + "AB" * 32, 3)
+RANDOM_KEY = {"election_id": 1, "voter_key": "random"}
+
+
+def ok(status: str = "confirmed", **fields: object) -> Response:
+    return Response(200, json.dumps({"status": status, **fields}).encode())
+
+
+def problem(status: int, code: str, retry_after_s: float = 0, **fields: object) -> Response:
+    document = {"status": status, "code": code, "detail": "No.", **fields}
+    return Response(status, json.dumps(document).encode(), retry_after_s)
+
+
+class Sent(NamedTuple):
+    at_s: float
+    to: str
+    step: Send
+
+
+class World:
+    """Gateways `a` and `b`. Each gives its results in turn, and repeats the last. A result may be a function."""
+
+    def __init__(self, *, delay_s: float = 0.01, **results: list[Any]) -> None:
+        self.now_s, self.results, self.delay_s = 0.0, results, delay_s
+        self.sent: list[Sent] = []
+        self.pool = Pool(list(map(Gateway, results)), 60, lambda: self.now_s, random.Random(1).random)
+
+    def run(self, call: Callable[..., Steps[Any]], *given: object, **named: object) -> Any:
+        steps, result = call(self.pool, *given, **named), None
+        while len(self.sent) < 5_000:
+            try:
+                step = steps.send(result)
+            except StopIteration as end:
+                return end.value
+            if isinstance(step, Pause):
+                self.now_s += step.seconds
+            else:
+                result = self._send(step)
+        pytest.fail("the call does not end")
+
+    def _send(self, step: Send) -> Any:
+        self.sent.append(Sent(self.now_s, step.gateway.url, step))
+        results = self.results[step.gateway.url]
+        result = results.pop(0) if len(results) > 1 else results[0]
+        if result is PAUSED or self.delay_s > step.silence_s:
+            self.now_s += step.silence_s
+            return PAUSED
+        self.now_s += self.delay_s
+        return result(step.request) if callable(result) else result
+
+    def vote(self, **named: object) -> Any:
+        return self.run(calls.submit_choice, *VOTE, **named)
+
+    @property
+    def posts(self) -> str:
+        return "".join(one.to for one in self.sent if one.step.request.method == "POST")
+
+
+@pytest.mark.parametrize("timeout_s", [2, 60])
+def test_a_paused_gateway_costs_one_timeout_and_is_used_again_after_its_rest(timeout_s: float) -> None:
+    world = World(a=[PAUSED, ok()], b=[ok()])
+    for _ in range(100):
+        world.vote(timeout_s=timeout_s)
+    world.now_s += 300
+    world.vote()
+    assert world.posts == "a" + 100 * "b" + "a"
+    assert len({one.step.request.body for one in world.sent}) == 1
+
+
+def test_a_resting_gateway_is_spared_while_the_other_is_busy_but_not_for_ever() -> None:
+    busy = problem(503, "overloaded", 1)
+    world = World(a=[PAUSED, ok()], b=[busy, ok(), busy])
+    world.vote()
+    assert world.posts == "abb"
+    assert world.vote(timeout_s=10)["status"] == "confirmed"
+
+
+@pytest.mark.parametrize("busy", [problem(503, "overloaded", 3), problem(429, "too-many-requests", 3)])
+def test_retries_obey_retry_after_have_jitter_and_end_at_the_deadline(busy: Response) -> None:
+    world = World(a=[busy])
+    with pytest.raises(OutcomeUnknown) as error:
+        world.vote()
+    gaps = [round(later.at_s - earlier.at_s, 6) for earlier, later in pairwise(world.sent)]
+    assert min(gaps) >= 3
+    assert len(set(gaps)) == len(gaps) > 10
+    assert 54 < world.now_s <= 60
+    assert error.value.code == json.loads(busy.content)["code"]
+    assert not any(one.step.headers for one in world.sent[:-2]), "with `Prefer`, a busy gateway would queue it"
+
+
+KEEP_NOTHING = [DEAD, problem(503, "overloaded", 1), problem(429, "too-many-requests"), problem(408, "slow-body")]
+MAY_KEEP = [LOST, PAUSED, problem(500, "internal-error"), problem(503, "not-durable")]
+MAY_KEEP += [Response(503, b"<html>"), Response(504, b""), Response(200, b"<html>")]
+
+
+@pytest.mark.parametrize("first", KEEP_NOTHING + MAY_KEEP)
+@pytest.mark.parametrize(
+    ("refusal", "is_final"),
+    [
+        (problem(409, "record-id-taken", final=True), True),
+        (problem(409, "already-cast", standing={"status": "confirmed"}), True),
+        (problem(409, "election-not-open", state="closed"), True),
+        (problem(409, "election-not-open", state="scheduled"), False),
+        (problem(422, "not-on-roll"), False),
+        (problem(404, "unknown-election"), False),
+        (problem(401, "no-api-key"), False),
+        (problem(409, "key-mismatch"), False),
+        (Response(413, b"<html>"), False),
+    ],
+)
+def test_after_an_attempt_that_may_be_kept_only_the_chain_refuses(first: Any, refusal: Any, is_final: bool) -> None:
+    world = World(a=[first, problem(503, "overloaded", 1), refusal])
+    with pytest.raises(Refused if is_final or first in KEEP_NOTHING else OutcomeUnknown):
+        world.vote()
+    assert world.posts == "aaa"
+
+
+@pytest.mark.parametrize("sign", [{"final": False}, {"state": "delivering"}, {"standing": {"status": "pending"}}])
+def test_a_conflict_that_may_change_is_asked_again_at_the_same_gateway(sign: dict[str, Any]) -> None:
+    conflict = problem(409, "conflict", **sign)
+    assert World(a=[conflict, ok()]).vote()["status"] == "confirmed"
+    world = World(a=[conflict], b=[ok()])
+    with pytest.raises(OutcomeUnknown):
+        world.vote()
+    assert set(world.posts) == {"a"}
+
+
+def test_key_mismatch_goes_to_the_next_gateway_and_refuses_only_if_all_say_so() -> None:
+    mismatch = problem(409, "key-mismatch")
+    assert World(a=[mismatch], b=[DEAD, ok()]).vote()["status"] == "confirmed"
+    for other, error in ((mismatch, Refused), (DEAD, OutcomeUnknown)):
+        with pytest.raises(error):
+            World(a=[mismatch], b=[other]).vote()
+
+
+@pytest.mark.parametrize("end", [DEAD, PAUSED, Response(502, b""), Response(404, b"")])
+@pytest.mark.parametrize(
+    ("election", "status", "moves"),
+    [
+        (ok(revote=False), "unknown", True),
+        (ok(revote=True), "unknown", False),
+        (problem(503, "no-validator"), "unknown", False),
+        (ok(revote=True), "confirmed", True),
+    ],
+)
+def test_a_pending_vote_leaves_a_dead_gateway_only_if_it_can_replace_none(
+    end: Any, election: Response, status: str, moves: bool
+) -> None:
+    def other(request: Any) -> Response:
+        return ok() if request.body else election if "elections" in request.path else ok(status)
+
+    world = World(a=[ok("pending"), problem(503, "overloaded", 1), ok("pending"), end], b=[other])
+    if moves:
+        assert (world.vote(wait=True)["status"], world.posts) == ("confirmed", "aaaab")
+    else:
+        with pytest.raises(OutcomeUnknown):
+            world.vote(wait=True)
+        assert "b" not in world.posts
+
+
+def test_an_anchor_asks_each_gateway_for_one_callback() -> None:
+    world = World(a=[ok("pending"), ok("failed"), DEAD], b=[ok("pending"), ok("completed")])
+    assert world.run(calls.anchor, *ANCHOR, callback_url="http://me", wait=True)["status"] == "completed"
+    assert world.posts == "aaabb"
+    assert [one.to for one in world.sent if b"http://me" in one.step.request.body] == ["a", "b"]
+
+
+@pytest.mark.parametrize("first", [LOST, ok("pending")])
+def test_a_random_key_is_made_at_one_gateway_also_in_a_later_call(first: Any) -> None:
+    world = World(a=[first, DEAD], b=[ok()])
+    for _ in range(2):
+        with pytest.raises(OutcomeUnknown, match="only to a"):
+            world.run(calls.create_election, RANDOM_KEY, wait=True)
+    assert "b" not in world.posts
+    world.run(calls.create_election, RANDOM_KEY | {"election_id": 2})
+    assert world.posts.endswith("b")
+    world.results["a"] = [ok()]
+    world.run(calls.create_election, RANDOM_KEY)
+    assert world.pool.key_holders == {}
+
+
+def test_a_recount_is_polled_where_it_began_until_that_gateway_is_gone() -> None:
+    running = ok("running", progress_url="/job")
+    world = World(a=[running, LOST, running, ok("complete")], b=[ok("complete")])
+    world.run(calls.verify_blockchain_integrity, 1)
+    assert [(one.to, one.step.request.path) for one in world.sent[1:]] == [("a", "/job")] * 3
+    for end, posts in (([DEAD], "ab"), ([problem(404, "unknown-job"), ok("complete")], "aa")):
+        world = World(a=[running, *end], b=[ok("complete")])
+        assert (world.run(calls.verify_blockchain_integrity, 1)["status"], world.posts) == ("complete", posts)
+
+
+def test_waiting_only_polls_and_takes_no_other_record_for_the_callers() -> None:
+    own = {"merkle_root": "ab" * 32, "product_count": 3, "algorithm": "unspecified"}
+    world = World(a=[ok("processing")], b=[problem(404, "unknown-anchor"), ok("completed", **own)])
+    assert (world.run(calls.wait_for_anchor, *ANCHOR)["status"], world.posts) == ("completed", "")
+    for name in own:
+        with pytest.raises(Refused, match=name):
+            World(a=[ok("completed", **own | {name: "other"})]).run(calls.wait_for_anchor, *ANCHOR)
+    world = World(a=[ok("unknown"), ok(tracker="t")], b=[ok("pending", tracker="t")])
+    assert (world.run(calls.wait_for_confirmation, "id", 1)["status"], world.posts) == ("confirmed", "")
+    for rival in (ok(tracker="t", refused={}), ok("pending", tracker="mine")):
+        world = World(a=[ok(tracker="t")], b=[rival])
+        assert world.run(calls.get_transaction_receipt, "id", 1) is None
+        with pytest.raises(OutcomeUnknown):
+            world.run(calls.wait_for_confirmation, "id", 1)
+    for is_final, error in ((True, Refused), (False, OutcomeUnknown)):
+        with pytest.raises(error):
+            World(a=[ok("rejected", reason="", final=is_final)]).run(calls.wait_for_confirmation, "id", 1)
+
+
+@pytest.mark.parametrize("delay_s", [4.9, 12, 17])
+def test_the_limit_on_silence_grows_until_a_slow_answer_passes_and_is_remembered(delay_s: float) -> None:
+    world = World(a=[ok()], b=[ok()], delay_s=delay_s)
+    world.run(calls.get_election, 1)
+    world.sent.clear()
+    for _ in range(20):
+        world.run(calls.get_election, 1)
+    assert len(world.sent) <= 21
+
+
+def batches(outcome_of: Callable[[dict[str, Any]], dict[str, Any]]) -> Callable[[Any], Response]:
+    def answer(request: Any) -> Response:
+        votes = json.loads(request.body)["votes"]
+        assert len(votes) <= 1_000
+        assert len(request.body) <= 1 << 17
+        results = [{"transaction_id": one["transaction_id"], "reason": "", **outcome_of(one)} for one in votes]
+        return ok(results=results, summary={"confirmed": 0, "rejected": 0})
+
+    return answer
+
+
+@pytest.mark.parametrize("size", [1, 500])
+def test_a_batch_resends_only_what_was_not_taken_and_keeps_each_voters_order(size: int) -> None:
+    chance, taken = random.Random(1), list[int]()
+
+    def take(vote: dict[str, Any]) -> dict[str, Any]:
+        if chance.random() < 0.3:
+            return {"status": "not_taken", "code": "overloaded"}
+        taken.append(vote["transaction_id"])
+        return {"status": "confirmed"} if taken[-1] % 7 else {"status": "rejected", "code": "not-on-roll"}
+
+    votes = [{"voter_id": n // 2, "transaction_id": n, "encrypted_vote": "x" * size} for n in range(2_100)]
+    answer = World(a=[batches(take)], b=[batches(take)]).run(calls.submit_votes, votes)
+    assert [(one["index"], one["transaction_id"]) for one in answer["results"]] == [(n, n) for n in range(2_100)]
+    assert answer["summary"] == {"total": 2_100, "confirmed": 1_800, "rejected": 300}
+    assert sorted(taken, key=lambda n: n // 2) == list(range(2_100))
+
+
+def test_a_batch_that_may_be_kept_names_its_open_votes() -> None:
+    outcomes: list[dict[str, Any]] = [
+        {"status": "pending"},
+        {"status": "rejected", "code": "not-on-roll"},
+        {"status": "rejected", "code": "already-cast", "final": True},
+    ]
+    votes = [{"voter_id": n, "transaction_id": f"of-voter-{n}"} for n in range(3)]
+    with pytest.raises(OutcomeUnknown, match="1 of 3") as error:
+        World(a=[LOST], b=[batches(lambda vote: outcomes[vote["voter_id"]])]).run(calls.submit_votes, votes)
+    stored = pickle.dumps(error.value)
+    assert [one and one["status"] for one in pickle.loads(stored).outcomes] == ["pending", None, "rejected"]
+    assert b"voter-" not in stored
+    with pytest.raises(Refused, match="no-api-key"):
+        World(a=[problem(401, "no-api-key")]).run(calls.submit_votes, votes)
+
+
+@pytest.mark.parametrize("is_final", [True, False])
+def test_errors_survive_a_task_queue_and_name_no_voter(is_final: bool) -> None:
+    with pytest.raises(PsephosError) as raised:
+        World(a=[problem(409, "already-cast", final=is_final, transaction_id=VOTE[3])]).vote()
+    error = raised.value
+    for copy in (pickle.loads(pickle.dumps(error)), type(error)(*error.args)):
+        assert (type(copy), str(copy), copy.code) == (type(error), str(error), "already-cast")
+    assert VOTE[0] not in f"{pickle.dumps(error)!r} {traceback.format_exception(error)}"
+
+
+def test_a_vote_without_an_id_is_not_sent() -> None:
+    world = World(a=[ok()])
+    with pytest.raises(ValueError, match="transaction_id: None"):
+        world.run(calls.submit_choice, *VOTE[:3], None)
+    with pytest.raises(ValueError, match=r"votes\[1\]"):
+        world.run(calls.submit_votes, [{"transaction_id": "t"}, {}])
+    assert world.sent == []
