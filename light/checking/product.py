@@ -16,7 +16,7 @@ from light.checking.receipt import (
     parse,
     receipt_document,
 )
-from light.checking.receipt_check import Step, check_head, check_receipt
+from light.checking.receipt_check import Step, iter_head_steps, iter_receipt_steps
 from light.checking.records import Anchor
 from light.checking.strictjson import Fields, loads
 from merkle import trees
@@ -102,7 +102,7 @@ def parse_any(document: object) -> Checkable:
     return ProductReceipt(proof, anchor)
 
 
-def check_any(
+def iter_steps(
     found: Checkable, trusted: Domain | None, *, checkpoint: bytes | None = None, overrides: Sequence[Override] = ()
 ) -> Iterator[Step]:
     """Yield each successful step of the check. `trusted` may be None only for a tree proof, which has no network.
@@ -116,12 +116,12 @@ def check_any(
         raise InvalidReceipt("the network", "give the genesis of the network that you trust")
     if isinstance(found, ProductReceipt):
         yield check_proof(found.proof)
-        yield from check_receipt(found.anchor, trusted, checkpoint=checkpoint, overrides=overrides)
+        yield from iter_receipt_steps(found.anchor, trusted, checkpoint=checkpoint, overrides=overrides)
         yield check_match(found.proof, found.anchor)
     elif isinstance(found, Receipt):
-        yield from check_receipt(found, trusted, checkpoint=checkpoint, overrides=overrides)
+        yield from iter_receipt_steps(found, trusted, checkpoint=checkpoint, overrides=overrides)
     else:
-        yield from check_head(found, trusted, checkpoint=checkpoint, overrides=overrides)
+        yield from iter_head_steps(found, trusted, checkpoint=checkpoint, overrides=overrides)
 
 
 def check_proof(proof: TreeProof) -> Step:

@@ -53,10 +53,12 @@ def log_contract(election: int | None) -> tuple[bytes, tuple[int, int]]:
     return ELECTIONS, log_slots(election)
 
 
-def check_receipt(
+def iter_receipt_steps(
     receipt: Receipt, trusted: Domain, *, checkpoint: bytes | None = None, overrides: Sequence[Override] = ()
 ) -> Iterator[Step]:
     """Yield each successful step of the check. Raises InvalidReceipt at the first one that fails.
+
+    Nothing is checked until the steps are iterated. To get a verdict, call `verify_receipt`.
 
     Args:
         receipt: the receipt to check; nothing in it is trusted.
@@ -64,7 +66,7 @@ def check_receipt(
         checkpoint: the hash of a genuine block, which the reader got from another source.
         overrides: the overrides that the reader accepts. Verify them first with `validator_sets.check_overrides`.
     """
-    yield from check_head(receipt.head, trusted, checkpoint=checkpoint, overrides=overrides)
+    yield from iter_head_steps(receipt.head, trusted, checkpoint=checkpoint, overrides=overrides)
     head = receipt.head
     what = "anchor" if head.election is None else "ballot"
     with checking("the place in the log"):
@@ -120,10 +122,10 @@ def _check_paper(header: Header, election: int, proof: PaperProof | None) -> Def
     return paper.definition
 
 
-def check_head(
+def iter_head_steps(
     head: LogHead, trusted: Domain, *, checkpoint: bytes | None = None, overrides: Sequence[Override] = ()
 ) -> Iterator[Step]:
-    """The part of `check_receipt` that needs no record: checks that the log's size and root are final."""
+    """The part of `iter_receipt_steps` that needs no record: checks that the log's size and root are final."""
     if (head.chain_id, head.genesis_hash) != (trusted.chain_id, trusted.genesis_hash):
         raise InvalidReceipt(
             "the network",
@@ -155,14 +157,14 @@ def verify_receipt(
     receipt: Receipt, trusted: Domain, *, checkpoint: bytes | None = None, overrides: Sequence[Override] = ()
 ) -> list[Step]:
     """Check a receipt, and return the steps of the check as a list. Raises InvalidReceipt."""
-    return list(check_receipt(receipt, trusted, checkpoint=checkpoint, overrides=overrides))
+    return list(iter_receipt_steps(receipt, trusted, checkpoint=checkpoint, overrides=overrides))
 
 
 def verify_head(
     head: LogHead, trusted: Domain, *, checkpoint: bytes | None = None, overrides: Sequence[Override] = ()
 ) -> list[Step]:
     """Check that a log's size and root are final, and return the steps of the check. Raises InvalidReceipt."""
-    return list(check_head(head, trusted, checkpoint=checkpoint, overrides=overrides))
+    return list(iter_head_steps(head, trusted, checkpoint=checkpoint, overrides=overrides))
 
 
 def _check_validator_sets(

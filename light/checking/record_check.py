@@ -74,7 +74,7 @@ def check_record(first: Entry, read: Read, trusted: Domain | None, overrides: Se
     Args:
         trusted: the network that the reader expects. Its chain id may be 0 if only the genesis hash is known. If it is
             None, the record is checked against the network that it names itself, which anybody could have made up.
-        overrides: the overrides that the reader accepts: see `light.checking.receipt_check.check_receipt`.
+        overrides: the overrides that the reader accepts: see `light.checking.receipt_check.iter_receipt_steps`.
     """
     try:
         return _check(_Entries(first, read), trusted, overrides)

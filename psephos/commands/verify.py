@@ -12,7 +12,7 @@ from chain.domain import Domain
 from chain.errors import CommandError
 from cluster.console import make_console
 from light.checking.identifiers import batch_text
-from light.checking.product import Checkable, ProductReceipt, TreeProof, check_any, check_match, parse_any
+from light.checking.product import Checkable, ProductReceipt, TreeProof, check_match, iter_steps, parse_any
 from light.checking.publication import Published, check_publication, parse_publication
 from light.checking.receipt import InvalidReceipt, LogHead, Receipt
 from light.checking.receipt_check import Step, check_tracker
@@ -88,7 +88,7 @@ def _check(options: argparse.Namespace, document: Document) -> None:
             raise CommandError("the network is unknown: give --genesis FILE or --genesis-hash HASH, from a safe source")
         overrides = () if trusted is None else load_overrides(options.override, trusted.genesis_hash)
         checkpoint, published = _read_checkpoint(options.checkpoint, trusted)
-        steps = check_any(found, trusted, checkpoint=checkpoint, overrides=overrides)
+        steps = iter_steps(found, trusted, checkpoint=checkpoint, overrides=overrides)
         for step in steps if published is None else chain(steps, _public_steps(head, published)):
             show(step)
         if options.tracker is not None:

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from light.checking.product import ProductReceipt, TreeProof, check_any, parse_any, product_document, proof_document
+from light.checking.product import ProductReceipt, TreeProof, iter_steps, parse_any, product_document, proof_document
 from light.checking.receipt import InvalidReceipt
 from light.checking.receipt_check import verify_receipt
 from light.checking.records import Anchor
@@ -45,13 +45,13 @@ def test_product_receipt_round_trips_and_verifies() -> None:
     world, product = anchored(GOOD)
     text = encode(product_document(product))
     assert parse_any(text) == product
-    words = [step.words for step in check_any(product, world.domain)]
+    words = [step.words for step in iter_steps(product, world.domain)]
     assert words[0] == "The product is leaf 2 of a batch of 5."
     assert words[-1] == "The anchor has the root of the product's batch."
     alone = parse_any(encode(proof_document(product.proof)))
-    assert len(list(check_any(alone, None))) == 1
+    assert len(list(iter_steps(alone, None))) == 1
     with pytest.raises(InvalidReceipt, match="the network"):
-        list(check_any(product, None))
+        list(iter_steps(product, None))
 
 
 @pytest.mark.parametrize(
@@ -65,12 +65,12 @@ def test_product_receipt_round_trips_and_verifies() -> None:
 def test_product_receipt_with_a_mismatched_anchor_is_refused(anchor: Anchor, words: str) -> None:
     world, product = anchored(anchor)
     with pytest.raises(InvalidReceipt, match=words):
-        list(check_any(product, world.domain))
+        list(iter_steps(product, world.domain))
 
 
 def test_an_anchor_may_leave_the_algorithm_open() -> None:
     world, product = anchored(replace(GOOD, algorithm="unspecified"))
-    assert list(check_any(product, world.domain))
+    assert list(iter_steps(product, world.domain))
 
 
 @pytest.mark.parametrize("name", [trees.SORTED_PAIRS, trees.HEX_PIPE])
@@ -79,10 +79,10 @@ def test_unsafe_trees_are_named_as_such(name: str) -> None:
     hashes = [how.leaf_hash(leaf_of(one)) for one in PRODUCTS]
     parts = tuple(step.hash for step in trees.prove(how, hashes, 4))
     proof = TreeProof(name, PRODUCTS[4], hashes[4], 4, 5, parts, trees.root(how, hashes))
-    (step,) = check_any(parse_any(encode(proof_document(proof))), None)
+    (step,) = iter_steps(parse_any(encode(proof_document(proof))), None)
     assert "unsafe" in step.words
     with pytest.raises(InvalidReceipt):
-        list(check_any(replace(proof, index=0), None))
+        list(iter_steps(replace(proof, index=0), None))
 
 
 @pytest.mark.slow
@@ -93,7 +93,7 @@ def test_no_bit_of_a_products_receipt_can_change(data: st.DataObject) -> None:
     text = bytearray(encode(product_document(product)))
     text[data.draw(st.integers(0, len(text) - 1))] ^= 1 << data.draw(st.integers(0, 7))
     with pytest.raises(InvalidReceipt):
-        list(check_any(parse_any(bytes(text)), world.domain))
+        list(iter_steps(parse_any(bytes(text)), world.domain))
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,9 @@ One checker is in `light`, one is used by the web pages, and two are in docs/ver
 import copy
 import json
 import random
+import re
+import subprocess
+import sys
 import zlib
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,10 +17,18 @@ from typing import Any
 import pytest
 
 from chain import signing
-from light.checking.product import check_any, parse_any
+from light.checking.product import iter_steps, parse_any
 from light.checking.receipt import InvalidReceipt
 from tests.support.old_receipts import DATA, OLD, domain, genesis_hash, named
-from tests.support.outside_checkers import Case, Verdict, ask_javascript, ask_pages, ask_python
+from tests.support.outside_checkers import (
+    FOLDER,
+    Case,
+    Verdict,
+    ask_javascript,
+    ask_pages,
+    ask_python,
+    install_javascript,
+)
 
 BYTES = 25  # number of bytes changed in each file, one at a time
 LIKELY = b'0123456789abcdefABCDEFx"{}[]:,. -'
@@ -108,7 +119,7 @@ def with_changed_shape(path: Path) -> Iterator[tuple[str, bytes]]:
 def our_error(text: bytes, folder: Path) -> str | None:
     """The reason why our checker refuses a file, or None if it accepts the file."""
     try:
-        assert list(check_any(parse_any(text), domain(folder)))
+        assert list(iter_steps(parse_any(text), domain(folder)))
     except InvalidReceipt as error:
         return str(error)
     return None
@@ -158,3 +169,23 @@ def test_web_page_checker_agrees_on_every_altered_receipt(altered_cases: dict[Ca
     names = tuple(f"{path.parent.name}-{path.stem}-" for path in (*KINDS, DATA / "meeting" / "signed.json"))
     chosen = {case: found for case, found in altered_cases.items() if Path(case[0]).name.startswith(names)}
     assert differences(chosen, ask_pages(chosen)) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("language", ["python", "js"])
+def test_the_guides_function_returns_a_true_receipt_and_refuses_all_else(language: str) -> None:
+    code = re.findall(rf"(?s)```{language}\n(.*?)```", (FOLDER.parent / "RECEIPTS.md").read_text())[0]
+    if language == "python":
+        code = f"import sys; data, genesis_hash = sys.argv[1].encode(), sys.argv[2]\n{code}print(receipt['format'])"
+        command, folder = [sys.executable, "-B", "-c", code], "python"
+    else:
+        code = f"const data = Buffer.from(process.argv[1]), genesisHash = process.argv[2]\n{code}"
+        command = [install_javascript(), "--input-type=module", "-e", code + "console.log(receipt.format)"]
+        folder = "javascript"
+    path = next(one for one in OLD if "psephos-product-receipt" in one.read_text())
+    true, forged = json.loads(path.read_text()), json.loads(path.read_text())
+    forged["anchor"]["block"]["certificate"]["round"] += 1
+    for document, printed in ((true, "psephos-product-receipt\n"), (forged, ""), (true["proof"], "")):
+        arguments = [json.dumps(document), genesis_hash(path.parent)]
+        done = subprocess.run([*command, *arguments], cwd=FOLDER / folder, capture_output=True, text=True, check=False)
+        assert (done.stdout, done.returncode) == (printed, 0 if printed else 1), done.stderr

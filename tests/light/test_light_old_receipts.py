@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from light.checking.product import check_any, parse_any
+from light.checking.product import iter_steps, parse_any
 from light.checking.receipt import InvalidReceipt, Receipt, parse, receipt_document
 from light.checking.receipt_check import verify_receipt
 from tests.support.forgeries import FORGERIES, forged
@@ -26,7 +26,7 @@ def test_there_are_old_receipts() -> None:
 @pytest.mark.parametrize("path", OLD, ids=named)
 def test_old_receipts_still_verify(path: Path) -> None:
     found = parse_any(path.read_bytes())
-    assert list(check_any(found, domain(path.parent)))
+    assert list(iter_steps(found, domain(path.parent)))
     if isinstance(found, Receipt):
         assert parse(encode(receipt_document(found))) == found
 

@@ -23,7 +23,7 @@ from light.checking.receipt import (
     receipt_document,
     without_record,
 )
-from light.checking.receipt_check import check_head, check_receipt, verify_head, verify_receipt
+from light.checking.receipt_check import iter_head_steps, iter_receipt_steps, verify_head, verify_receipt
 from tests.support.forgeries import EVERYBODY, FORGERIES, forged, receipts, world
 from tests.support.receipt_world import FIRST, World, encode, make_ballot
 
@@ -303,8 +303,8 @@ def test_parse_error_names_the_fault(text: bytes, words: str) -> None:
 def test_check_yields_the_passed_steps_before_it_fails() -> None:
     """The check yields each successful step, so the caller can show which steps passed before the failure."""
     receipt = replace(receipts()["an anchor"], leaf_hash=bytes(32))
-    steps = check_receipt(receipt, world().domain)
-    for held in check_head(receipt.head, world().domain):
+    steps = iter_receipt_steps(receipt, world().domain)
+    for held in iter_head_steps(receipt.head, world().domain):
         assert next(steps) == held
     with pytest.raises(InvalidReceipt, match="the place in the log"):
         next(steps)

@@ -4,6 +4,8 @@ It needs only eth-account (keccak, secp256k1), rlp, and trie (state proofs):
     pip install eth-account rlp trie
     python verify_receipt.py receipt.json 0xGENESIS_HASH [0xCHECKPOINT_HASH]
 
+A program imports `verify_receipt` from this file instead.
+
 The file is the receipt of a ballot, an anchor or a product, or the head of a log. GENESIS_HASH is the only input that
 you must trust. Get it from the network's operators, not from the receipt. A ballot's receipt names
 its tracker: compare that with the one that you saw when you voted.
@@ -27,6 +29,8 @@ import rlp
 from eth_account import Account
 from eth_utils import keccak
 from trie import HexaryTrie
+
+Say = Callable[[str], None]  # gets a line for each step
 
 Join = Callable[[bytes, bytes], bytes]  # hashes two nodes into their parent
 
@@ -83,7 +87,7 @@ TREE_PROOF = {
 
 def must(holds: object, what: str) -> None:
     if not holds:
-        sys.exit(f"the receipt is invalid: {what}")
+        raise ValueError(what)
 
 
 def raw(text: str) -> bytes:
@@ -262,7 +266,7 @@ TREES: dict[str, tuple[Callable[[bytes], bytes], Join]] = {
 }
 
 
-def check_product(proof: dict[str, Any]) -> None:
+def check_product(proof: dict[str, Any], say: Say) -> None:
     """Check that the product is in the batch."""
     name, index, size = proof["algorithm"], proof["index"], proof["tree_size"]
     must(name in TREES, f"the algorithm {name} is unknown")
@@ -277,7 +281,7 @@ def check_product(proof: dict[str, Any]) -> None:
         size = 1 << levels
     must(climb(index, size, leaf_hash, proof["proof"], join) == raw(proof["root"]), "the proof leads to another root")
     unsafe = "" if name == SAFE else " (unsafe)"
-    print(f"the product is leaf {index} of a batch of {proof['tree_size']} leaves, {name}{unsafe}")
+    say(f"the product is leaf {index} of a batch of {proof['tree_size']} leaves, {name}{unsafe}")
 
 
 def leaf(receipt: dict[str, Any]) -> bytes:
@@ -362,7 +366,7 @@ def belenios_text(definition: dict[str, Any], key: int, packed: bytes) -> bytes:
     return compact(ballot | {"signature": {"hash": signed, "proof": proof(f"sig|{signed}|", [signature])[0]}})
 
 
-def check_ballot(record: dict[str, Any], election: int, block: Header) -> None:
+def check_ballot(record: dict[str, Any], election: int, block: Header, say: Say) -> None:
     """Check the election's definition and key against the block's state. They give the ballot's answers and tracker."""
     paper, base, content, kind = record["election"], struct_at(election, 1), raw(record["content"]), record["kind"]
     digest, secrecy = read_slots(paper["state"], block, ELECTIONS, [base + 4, base + 6])
@@ -384,30 +388,30 @@ def check_ballot(record: dict[str, Any], election: int, block: Header) -> None:
     elif kind != "signed":
         content = raw(record["nullifier"]) + raw(record["recordId"]) + content
     must((record["tracker"], record["answers"]) == (fingerprint(content), answers), "wrong tracker or answers")
-    print(f"the entry is the {kind} ballot with the tracker {record['tracker']} and the answers {json.dumps(answers)}")
+    say(f"the entry is the {kind} ballot with the tracker {record['tracker']} and the answers {json.dumps(answers)}")
     if definition["revote"]:
-        print("voters may vote again in this election: a later ballot may have replaced this one")
+        say("voters may vote again in this election: a later ballot may have replaced this one")
 
 
-def check_receipt(receipt: dict[str, Any], genesis: bytes, checkpoint: str | None) -> None:
+def check_receipt(receipt: dict[str, Any], genesis: bytes, checkpoint: str | None, say: Say) -> None:
     """Check the receipt of a ballot or an anchor, or the head of a log."""
     block = check_block(receipt, genesis, checkpoint)
-    print(f"block {block.number} is final: 0x{block.hash.hex()}")
+    say(f"block {block.number} is final: 0x{block.hash.hex()}")
     check_log(receipt, block)
     log = receipt["log"]
     subject = f"election {log['election']}" if "election" in log else "anchors"
-    print(f"the log of {subject} has {log['size']} entries, root {log['root']}")
+    say(f"the log of {subject} has {log['size']} entries, root {log['root']}")
     if receipt["format"] == "psephos-log-head":
         return
     root = climb(log["index"], log["size"], raw(log["leafHash"]), log["inclusionProof"], TREES[SAFE][1])
     must(root == raw(log["root"]), "the inclusion proof does not lead to the root")
-    print(f"the log's entry {log['index']} has the leaf hash {log['leafHash']}")
+    say(f"the log's entry {log['index']} has the leaf hash {log['leafHash']}")
     if receipt["record"] is not None:
         must(sha(b"\x00" + leaf(receipt)) == raw(log["leafHash"]), "the record does not match the leaf hash")
         if "election" in log:
-            check_ballot(receipt["record"], int(log["election"]), block)
+            check_ballot(receipt["record"], int(log["election"]), block, say)
         else:
-            print(f"the entry is this record: {json.dumps(receipt['record'])}")
+            say(f"the entry is this record: {json.dumps(receipt['record'])}")
 
 
 def check_match(proof: dict[str, Any], anchor: dict[str, Any]) -> None:
@@ -419,18 +423,37 @@ def check_match(proof: dict[str, Any], anchor: dict[str, Any]) -> None:
     must(record["algorithm"] not in TREES or record["algorithm"] == proof["algorithm"], "the algorithms are different")
 
 
+def explain(data: bytes, genesis_hash: str, checkpoint: str | None, say: Say) -> dict[str, Any]:
+    """Check the bytes of any kind of document, and return it. Raises ValueError unless it is valid."""
+    try:
+        document = json.loads(data.decode(), object_pairs_hook=refuse_duplicates)
+        check_form(document, form_of(document), "the document")
+        if document["format"] == "psephos-tree-proof":
+            check_product(document, say)
+        elif document["format"] == "psephos-product-receipt":
+            check_product(document["proof"], say)
+            check_receipt(document["anchor"], raw(genesis_hash), checkpoint, say)
+            check_match(document["proof"], document["anchor"])
+        else:
+            check_receipt(document, raw(genesis_hash), checkpoint, say)
+    except Exception as error:  # each library has its own errors for a false proof
+        raise ValueError(f"the receipt is invalid: {error}") from error
+    return document
+
+
+def verify_receipt(data: bytes, genesis_hash: str, checkpoint: str | None = None) -> dict[str, Any]:
+    """Check the bytes of a receipt of a ballot, an anchor or a product, and return it. Raises ValueError."""
+    document = explain(data, genesis_hash, checkpoint, lambda _: None)
+    must(document["format"].endswith("-receipt"), f"a {document['format']} does not show that a record is final")
+    return document
+
+
 def main(file: str, genesis_hash: str, checkpoint: str | None = None) -> None:
     with open(file, "rb") as opened:
-        document = json.loads(opened.read().decode(), object_pairs_hook=refuse_duplicates)
-    check_form(document, form_of(document), "the document")
-    if document["format"] == "psephos-tree-proof":
-        check_product(document)
-    elif document["format"] == "psephos-product-receipt":
-        check_product(document["proof"])
-        check_receipt(document["anchor"], raw(genesis_hash), checkpoint)
-        check_match(document["proof"], document["anchor"])
-    else:
-        check_receipt(document, raw(genesis_hash), checkpoint)
+        try:
+            explain(opened.read(), genesis_hash, checkpoint, print)
+        except ValueError as error:
+            sys.exit(str(error))
     print("the receipt is valid")
 
 
