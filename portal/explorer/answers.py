@@ -261,6 +261,7 @@ class SearchResult(Answer):
     """The results of a search. The list is empty if nothing matches."""
 
     found: list[Hit]
+    note: NotRequired[Annotated[str, Field(description="if a hash is not found: how to find a Merkle root")]]
 
 
 class LiveMessage(Answer):

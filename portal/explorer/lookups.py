@@ -12,13 +12,13 @@ from gateway.answers import ADDRESS, HASH
 from gateway.api.common import GATEWAY, LOGS, Json, answer, hash_of, may_read, number_of
 from gateway.api.operations import Parameter, in_path, number, number_or_name, operation
 from gateway.problems import Problem, not_valid
-from light.checking.identifiers import ADDRESS_PATTERN, HASH_PATTERN, number_of_text
+from light.checking.identifiers import ADDRESS_PATTERN, HASH_PATTERN, hash_or_none, number_of_text
 from light.checking.proofs import FinalBlock
 from light.reading.logs import UnknownBlock
 from portal.explorer import answers
 from portal.explorer.addresses import address_view
 from portal.explorer.blocks import block_view, summarise_block
-from portal.explorer.search import LOOKUPS, search
+from portal.explorer.search import LOOKUPS, ROOTS_NOTE, search
 from portal.explorer.transactions import whole_transaction
 from serving.fairness import CLIENT
 
@@ -198,7 +198,10 @@ async def find(request: web.Request) -> Json[answers.SearchResult]:
     explorer = request.app[EXPLORER]
     explorer.charge(request, SEARCH_PRICE)
     async with explorer.lookup_slots:
-        return answer({"found": await search(request.app[GATEWAY], request.app[LOGS], text.strip(), kinds)})
+        found = await search(request.app[GATEWAY], request.app[LOGS], text.strip(), kinds)
+    if not found and (root := hash_or_none(text.strip())) is not None:
+        return answer({"found": found, "note": ROOTS_NOTE.format(root=root.hex())})
+    return answer({"found": found})
 
 
 def setup(app: web.Application) -> None:

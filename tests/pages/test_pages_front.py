@@ -65,6 +65,9 @@ def test_search_by_id_opens_the_page_of_the_record(network: Cluster, open_page: 
     page.get_by_role("searchbox").fill("nothing like it")
     page.get_by_role("button", name="Find").click()
     expect(page.get_by_role("alert")).to_contain_text("Nothing stands under this id")
+    page.get_by_role("searchbox").fill("ab" * 32)
+    page.get_by_role("button", name="Find").click()
+    expect(page.get_by_text("Merkle roots are not searched")).to_be_visible()
 
 
 def test_the_chain_can_be_read_back_to_its_first_block(network: Cluster, open_page: OpenPage) -> None:

@@ -39,6 +39,12 @@ async def hits(api: Caller, text: object) -> list[tuple[str, str]]:
     return [(one["kind"], one["path"]) for one in found.json()["found"]]
 
 
+async def test_a_search_for_a_merkle_root_names_the_mirrors_query(network: Network) -> None:
+    async with network.gateway() as (_, api):
+        for root in ("AB" * 32, "0x" + "ab" * 32):
+            assert f"merkle_root = '{'ab' * 32}'" in (await api.get("/api/search", q=root)).json()["note"]
+
+
 async def test_block_pages_list_each_block_once_with_its_contents(network: Network) -> None:
     async with network.gateway() as (_, api):
         for number in range(12):

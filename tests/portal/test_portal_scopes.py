@@ -47,7 +47,7 @@ async def test_only_a_key_leads_from_a_ballots_id_to_its_place(network: Network,
         fact = vote["transaction_hash"]
         assert await routes_showing(api, fact, values, KEYED) >= {"/api/search", "/api/votes/transaction-status"}
         assert await routes_showing(api, fact, values, {}) == set()
-        assert (await api.get("/api/search", q=vote[name])).json() == {"found": []}
+        assert (await api.get("/api/search", q=vote[name])).json()["found"] == []
 
 
 @pytest.mark.slow

@@ -25,7 +25,7 @@ async function find(event) {
   event.preventDefault()
   const wanted = /** @type {HTMLInputElement} */ (byId('wanted')).value.trim()
   try {
-    const { found } = await ask(`/api/search?q=${encodeURIComponent(wanted)}`)
+    const { found, note } = await ask(`/api/search?q=${encodeURIComponent(wanted)}`)
     if (found.length === 1) location.assign(found[0].path)
     else if (found.length)
       show(
@@ -45,6 +45,7 @@ async function find(event) {
           { class: 'notice warn' },
           'Nothing stands under this id. Is it complete, and of this network? Finding a ballot may need an API key.',
         ),
+        note && h('p', { class: 'notice' }, h('span', {}, note)),
       )
   } catch (error) {
     show('found', h('p', { class: 'notice bad' }, /** @type {Error} */ (error).message))
