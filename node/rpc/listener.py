@@ -1,5 +1,6 @@
 """One listening socket for JSON-RPC over HTTP and WebSocket, with its access checks, time limits and methods."""
 
+import logging
 import time
 from collections.abc import Collection
 from functools import partial
@@ -30,6 +31,8 @@ from serving.http.hosts import Hosts
 from serving.http.server import HttpServer
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
 from serving.stopping import StopSignal
+
+log = logging.getLogger(__name__)
 
 # When the server stops, it waits this long for running calls to finish. Long polls are then cut off.
 SHUTDOWN_S = 0.5
@@ -77,6 +80,7 @@ class RpcListener:
         self._hosts = Hosts(hosts)
         self._cors = Cors(cors_origins)
         self._secret = secret
+        self._may_log_origin = secret is None  # no setting opens the operators' listener to web pages
         operator_only = api.operators.keys() - self._methods.keys()
         values = Allowance(DENSE_MESSAGES_MAX * limits.json_values_max)
         self._make_dispatcher = partial(
@@ -121,6 +125,8 @@ class RpcListener:
                 return refusal(403, f"invalid host specified: the setting 'hosts' of [rpc] does not list {shown!r}")
             if self._cors.is_preflight(request):
                 return self._guard.end_if_stopping(web.Response(status=204))
+            if request.method == hdrs.METH_OPTIONS or hdrs.UPGRADE in request.headers:
+                self._log_if_refused(request.headers.get(hdrs.ORIGIN))
             if self._secret is not None:
                 try:
                     check_token(request.headers.get("Authorization"), self._secret, now_s=time.time())
@@ -131,6 +137,16 @@ class RpcListener:
             return self._guard.end_if_stopping(await handler(request))
         finally:
             self._guard.end_request(connection)
+
+    def _log_if_refused(self, origin: str | None) -> None:
+        """A browser hides the reason from the page. It is logged only once, since anybody can make up origins."""
+        if self._may_log_origin and origin is not None and not self._cors.allows(origin):
+            self._may_log_origin = False
+            log.warning(
+                "refused a web page of the origin %r. To let it call this node, list it in the setting 'cors_origins' "
+                "of [rpc]. Further refusals are not logged",
+                origin[:200],
+            )
 
     async def _post(self, request: web.Request) -> web.Response:
         # The JSON content type is required in order to prevent cross-site request forgery (CSRF). A browser sends this

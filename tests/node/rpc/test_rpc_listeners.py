@@ -454,6 +454,20 @@ async def test_disconnect_in_the_middle_of_a_body_logs_no_error(
     assert not [record for record in caplog.records if record.levelname == "ERROR"]
 
 
+@pytest.mark.parametrize(("method", "more"), [("OPTIONS", {}), ("GET", {"Upgrade": "websocket"})])
+async def test_a_refused_origin_is_logged_once(
+    node: LoneNode, caplog: pytest.LogCaptureFixture, method: str, more: dict[str, str]
+) -> None:
+    server = RpcServer(node, ("127.0.0.1", 0), cors_origins=["https://listed"])
+    url = "http://{}:{}".format(*await server.start())
+    async with httpx.AsyncClient(trust_env=False, headers=more) as client:
+        for origin in ("https://listed", "https://first", "https://first", "https://second"):
+            await client.request(method, url, headers={"Origin": origin})
+    await server.stop()
+    (line,) = (one for one in caplog.messages if "cors_origins" in one)
+    assert "https://first" in line
+
+
 async def test_a_listed_origin_may_call_only_the_public_listener(node: LoneNode) -> None:
     app, local = "https://app.example", ("127.0.0.1", 0)
     asking = {"Origin": app, "Access-Control-Request-Method": "POST", "Access-Control-Request-Headers": "content-type"}
