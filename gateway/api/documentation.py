@@ -1,10 +1,8 @@
-"""The OpenAPI document of the HTTP API, made from the operations and their models, and a page that shows it."""
+"""The OpenAPI document of the HTTP API, made from the operations and their models, and the routes that serve it."""
 
 import asyncio
 import json
-import re
 from collections.abc import Callable, Mapping, Sequence
-from html import escape
 from typing import Any
 
 from aiohttp import web
@@ -13,6 +11,8 @@ from pydantic.json_schema import GenerateJsonSchema
 
 from gateway.access import scopes_for
 from gateway.answers import ProblemDocument
+from gateway.api.common import GATEWAY
+from gateway.api.docs_page import page, with_url
 from gateway.api.operations import Operation, Parameter, Reply, adapter_of, example_of, operation
 from gateway.problems import Problem
 from serving.version import VERSION
@@ -247,67 +247,5 @@ async def openapi_json(request: web.Request) -> web.Response:
 async def docs(request: web.Request) -> web.Response:
     """This API, as a web page. The page loads no other files."""
     _, html = await request.app[DOCUMENTATION].get()
+    html = with_url(html, request.app[GATEWAY].config.pages.url or f"{request.scheme}://{request.host}")
     return web.Response(text=html, content_type="text/html", headers={"Content-Security-Policy": _POLICY})
-
-
-_STYLE = """
-body{font:16px/1.5 system-ui,sans-serif;
-max-width:60rem;margin:2rem auto;padding:0 1rem;color:#1c2733;background:#fff}
-h1{margin-bottom:0}h2{border-bottom:2px solid #d8dee6;margin-top:3rem}details{border:1px solid #d8dee6;
-border-radius:6px;
-margin:.6rem 0;padding:.3rem .8rem}summary{cursor:pointer;padding:.3rem 0}pre{background:#f3f5f8;padding:.8rem;
-overflow:auto;border-radius:4px;font-size:13px}code{font-family:ui-monospace,monospace}summary code{
-overflow-wrap:anywhere}table{border-collapse:collapse;display:block;
-overflow:auto}
-td,th{border:1px solid #d8dee6;padding:.2rem .6rem;text-align:left;font-size:14px}.m{display:inline-block;
-min-width:3.6rem;
-font-weight:700}.GET{color:#0b6b3a}.POST{color:#8a4b00}@media(prefers-color-scheme:dark){body{
-background:#11161c;color:#d8dee6}pre{background:#1b232c}details,td,th,h2{border-color:#33404d}.GET{color:#5fd39a}.POST{color:#f0b060}}
-"""
-
-
-def page(document: Mapping[str, Any]) -> str:
-    """The document as one HTML page, with inline style and no script."""
-    parts = [f"<h1>{escape(document['info']['title'])} {escape(document['info']['version'])}</h1>"]
-    parts.append(f"<p>{_marked(document['info']['description'])}</p>")
-    parts.append('<p>For programs: <a href="openapi.json">openapi.json</a>.</p>')
-    for tag in document["tags"]:
-        parts.append(f"<h2>{escape(tag['name'])}</h2><p>{_marked(tag['description'])}</p>")
-        for path, methods in document["paths"].items():
-            for method, call in methods.items():
-                if tag["name"] in call["tags"]:
-                    parts.append(_operation_html(method.upper(), path, call))
-    body = "\n".join(parts)
-    return (
-        '<!doctype html><html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width">'
-        f"<title>{escape(document['info']['title'])}</title><style>{_STYLE}</style></head><body>{body}</body></html>"
-    )
-
-
-def _operation_html(method: str, path: str, call: Mapping[str, Any]) -> str:
-    parts = [f"<p>{_marked(call['description'])}</p>"]
-    if parameters := call.get("parameters"):
-        rows = "".join(
-            f"<tr><td><code>{escape(one['name'])}</code></td>"
-            f"<td>{escape(one['in'])}{', required' * one['required']}</td>"
-            f"<td>{_marked(one['description'])}</td><td><code>{escape(str(one['example']))}</code></td></tr>"
-            for one in parameters
-        )
-        parts.append(f"<table><tr><th>parameter</th><th>in</th><th>what</th><th>example</th></tr>{rows}</table>")
-    if "requestBody" in call:
-        parts.append("<p>Request</p>" + _json(call["requestBody"]["content"]["application/json"]["example"]))
-    for status, reply in call["responses"].items():
-        for media_type, content in reply["content"].items():
-            words = f"<p><b>{status}</b> {_marked(reply['description'])} <code>{escape(media_type)}</code></p>"
-            parts.append(words + (_json(content["example"]) if "example" in content else ""))
-    head = f'<span class="m {method}">{method}</span> <code>{escape(path)}</code> {_marked(call["summary"])}'
-    return f"<details><summary>{head}</summary>{''.join(parts)}</details>"
-
-
-def _json(value: object) -> str:
-    return f"<pre>{escape(json.dumps(value, indent=2, ensure_ascii=False))}</pre>"
-
-
-def _marked(value: str) -> str:
-    """Escape a text for HTML, and turn spans in backticks into <code> elements."""
-    return re.sub(r"`([^`]+)`", r"<code>\1</code>", escape(value))

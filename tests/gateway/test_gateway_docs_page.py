@@ -1,0 +1,58 @@
+"""The page `/docs` shows all that the OpenAPI document says of fields, and its `curl` lines work."""
+
+import asyncio
+import html
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from gateway.api.docs_page import page, with_url
+from gateway.api.documentation import openapi
+from gateway.requests import ElectionBody
+from tests.support.gateway_network import OPERATIONS, Network, key_for
+
+
+def descriptions(value: Any) -> Iterator[str]:
+    if isinstance(value, dict):
+        if isinstance(value.get("description"), str):
+            yield value["description"]
+        value = [one for name, one in value.items() if name != "examples"]
+    for one in value if isinstance(value, list) else ():
+        yield from descriptions(one)
+
+
+def test_every_field_is_shown_with_its_type_default_and_description() -> None:
+    document = openapi(OPERATIONS, body_bytes_max=1)
+    shown = page(document)
+    text = html.unescape(re.sub(r"</?code>", "`", shown).replace("</td><td>", "|"))
+    for description in descriptions(document["components"]["schemas"]):
+        assert description.partition("(default: `")[0].strip() in text
+    (creation,) = (one for one in text.split("<details>") if "POST</span> `/api/elections` " in one)
+    assert all(f"<td>`{name}`|" in creation.partition("<b>200")[0] for name in ElectionBody.model_fields)
+    assert "`revote`|boolean|`false`|whether a voter's last ballot counts, instead of the first<" in creation
+    assert set(re.findall(r'href="#(\w+)"', shown)) <= set(re.findall(r'id="(\w+)"', shown))
+    assert with_url(shown, "http://a';reboot;'") == shown
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(shutil.which("curl") is None, reason="there is no curl here")
+async def test_each_curl_line_reaches_its_call_on_this_gateway(network: Network) -> None:
+    key, entry = key_for("admin")
+    async with network.gateway(api_keys=[entry]) as (_, api):
+        lines = list(map(html.unescape, re.findall(r'<pre class="curl">(.*?)</pre>', (await api.get("/docs")).text)))
+        assert len(lines) == len(OPERATIONS) - 1  # but the WebSocket
+        script = "\n".join(f"{line} -s --noproxy '*' -o /dev/null -w '%{{http_code}} '" for line in lines)
+        said = await asyncio.to_thread(subprocess.check_output, ["sh", "-c", script], env=os.environ | {"KEY": key})
+    # The examples' ids may name nothing, or conflict with each other.
+    unread = [
+        (status, line)
+        for status, line in zip(map(int, said.split()), lines, strict=True)
+        if status not in (200, 201, 202, 404, 409)
+    ]
+    made_up = ("/ballot'", "/publications'", "/log/")  # a code, a proof, and places in a log
+    assert [line for status, line in unread if status != 422 or not any(part in line for part in made_up)] == []
