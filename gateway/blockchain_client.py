@@ -1,5 +1,7 @@
 """The gateway as a library. It lets an asyncio backend call the validators directly, without a gateway.
 
+It is for one process that has a key of its own. A service with several workers uses `psephos_client` instead.
+
     async with BlockchainClient() as client:
         await client.submit_vote("voter-17", 1, encrypted_vote, "my-id-1")
 
@@ -19,6 +21,8 @@ import asyncio
 import atexit
 import contextlib
 import logging
+import os
+import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial, wraps
@@ -30,14 +34,16 @@ from gateway.answers import ChainAudit, ElectionChanged, Results, ShownElection,
 from gateway.casting import answer_for, cast_vote
 from gateway.config import GatewayConfig, LimitsConfig, ValidatorConfig
 from gateway.election_results import read_results
+from gateway.elections.calls import election_of
 from gateway.embedded.config import CONFIG_VARIABLE, ClientConfig, load_client_config
 from gateway.embedded.thread import LoopEnded, LoopThread
-from gateway.outbox.entry import Entry
+from gateway.outbox.entry import Entry, wait_until_final
 from gateway.problems import Conflict, Forbidden, Invalid, NotFound, Problem, Unavailable
 from gateway.requests import ElectionBody, ExtendBody, RollBody, VoteRequest, read_vote
 from gateway.service import Gateway
 from gateway.views import audit_view, shown_election, validators_view, vote_status
-from light.checking.records import Ballot
+from light.checking.identifiers import show_election_id
+from light.checking.records import Ballot, CallRecord
 from light.following.pool import DEFAULT_VALIDATORS, NoValidator, ValidatorNode, ValidatorStatus
 from serving.fallbacks import report_fallbacks
 from serving.keyfiles import SecretError, load_key, read_master_secret
@@ -74,6 +80,9 @@ T = TypeVar("T")
 
 SUBMIT_WAIT_S = 5.0
 CALL_DEADLINE_S = 30.0
+CLOSE_WAIT_S = 10.0
+IDS_SHOWN_MAX = 20
+_CHANGES = ("create", "changeRoll", "extend", "close", "closeAt", "cancel")
 PENDING_MAX = 50_000
 PENDING_BYTES_MAX = 64 << 20
 MEMORY_ONLY = "not final yet, and only in this process's memory"
@@ -81,7 +90,13 @@ AFTER_FAILURE = "Close it, and send the votes that were not confirmed again"
 
 
 class ClientError(RuntimeError):
-    """The client cannot carry out a request. The message says why."""
+    """The client cannot carry out a request. The message says why.
+
+    From `close`, it has the `transaction_ids` of the votes, and the `election_ids` of the changes, that were not final.
+    """
+
+    transaction_ids: Sequence[str] = ()
+    election_ids: Sequence[int | str] = ()
 
 
 class BlockchainState(TypedDict):
@@ -108,23 +123,52 @@ class _ClientRuntime:
     def __init__(self) -> None:
         self.starting: asyncio.Task[Gateway] | None = None
         self.gateway: Gateway | None = None  # None until it has started
+        self.pid = os.getpid()
+        self._votes: dict[Entry[Ballot], str] = {}  # transaction ids, which an entry has only as a hash
+        self._votes_max = 0
         self.thread = LoopThread("psephos-client", self._end)
         atexit.register(self.warn)
 
     async def _end(self) -> None:
-        atexit.unregister(self.warn)
-        if self.starting is None:
-            return
-        gateway = await self.starting
-        self.warn()
-        await gateway.stop()
+        if self.starting is not None:
+            await (await self.starting).stop()
+
+    def note_vote(self, entry: Entry[Ballot], transaction_id: str) -> None:
+        """Remember a vote's id while it is not final."""
+        self._votes.setdefault(entry, transaction_id)
+        if len(self._votes) > self._votes_max:
+            self._votes = {one: name for one, name in self._votes.items() if one.waits}
+            self._votes_max = 2 * len(self._votes)
+
+    def _changes(self) -> dict[Entry[CallRecord], int]:
+        """The changes of elections that are not final, each with its election."""
+        calls = [] if self.gateway is None else list(self.gateway.outbox.kind(CallRecord).entries.values())
+        return {one: id_ for one in calls if one.waits and (id_ := election_of(one.record, *_CHANGES)) is not None}
+
+    async def drain(self, timeout_s: float) -> None:
+        """Wait until the callers' records are final. Runs in the client's thread."""
+        await wait_until_final([*self._votes, *self._changes()], timeout_s)
+
+    def unknown(self) -> tuple[list[str], list[int | str]]:
+        """The transaction ids of the votes that are not final, and the ids of the elections with such changes."""
+        votes = [name for entry, name in self._votes.copy().items() if entry.waits]
+        return votes, list(dict.fromkeys(map(show_election_id, self._changes().values())))
 
     def warn(self) -> None:
-        """Log how many votes are not final when the client ends."""
-        if self.gateway is None or not self.thread.is_alive:
-            return
-        if waiting := sum(list(self.gateway.ballots.pending_counts.values())):
-            log.warning("%d votes were not final when the client ended", waiting)
+        """Log how many records are not final when the client ends. Their ids could name voters."""
+        if self.pid == os.getpid():
+            for ids, what in zip(self.unknown(), ("votes", "elections' changes"), strict=True):
+                if ids:
+                    log.warning("%d %s were not final when the client ended", len(ids), what)
+
+
+def _outcome_unknown(transaction_ids: list[str], election_ids: list[int | str]) -> ClientError:
+    named = [f"vote {one!r}" for one in transaction_ids] + [f"a change of election {one}" for one in election_ids]
+    more = f", and {len(named) - IDS_SHOWN_MAX} more" if len(named) > IDS_SHOWN_MAX else ""
+    shown = ", ".join(named[:IDS_SHOWN_MAX]) + more
+    error = ClientError(f"the client has stopped, and the outcome of these is unknown: {shown}. Send them again")
+    error.transaction_ids, error.election_ids = transaction_ids, election_ids
+    return error
 
 
 def _in_its_thread(
@@ -213,29 +257,59 @@ class BlockchainClient:
         await self.start()
         return self
 
-    async def __aexit__(self, *_error: object) -> None:
-        await self.close()
+    async def __aexit__(self, kind: object, *_error: object) -> None:
+        await self._close(CLOSE_WAIT_S, may_raise=kind is None)
 
     @_in_its_thread
     async def start(self) -> None:
-        """Start probing validators and following the chain.
+        """Start probing validators and following the chain, from its newest block.
 
         This succeeds even if no validator answers. Does nothing if the client is already running.
         """
         await self._ensure_gateway()
 
-    async def close(self) -> None:
-        """Stop the client. It no longer sends votes that are not final yet."""
-        with self._changing:
-            runtime, self._runtime = self._runtime, None
-        if runtime is not None and runtime.thread.is_alive:
+    async def close(self, timeout_s: float = CLOSE_WAIT_S) -> None:
+        """Wait up to `timeout_s` seconds until all records are final, and then stop the client in any case.
+
+        Raises ClientError with the ids of the records whose outcome is still unknown. While another exception is under
+        way, it logs their number instead.
+        """
+        await self._close(timeout_s, may_raise=sys.exception() is None)
+
+    async def _close(self, timeout_s: float, *, may_raise: bool) -> None:
+        runtime = self._runtime
+        if runtime is None or runtime.pid != os.getpid():  # a forked child has none of its parent's records
+            return
+        atexit.unregister(runtime.warn)
+        try:
+            await self._drain_and_stop(runtime, timeout_s)
+        except BaseException:
+            runtime.warn()
+            raise
+        if may_raise and any(unknown := runtime.unknown()):
+            raise _outcome_unknown(*unknown)
+        runtime.warn()
+
+    async def _drain_and_stop(self, runtime: _ClientRuntime, timeout_s: float) -> None:
+        try:
+            with contextlib.suppress(LoopEnded):
+                await runtime.thread.run(runtime.drain(timeout_s))
+        finally:
+            with self._changing:
+                if self._runtime is runtime:
+                    self._runtime = None
             await runtime.thread.stop()
 
-    async def _ensure_gateway(self) -> Gateway:
-        """Return the gateway, starting it if needed. Runs in the client's thread. Raises LoopEnded after `close`."""
+    def _current_runtime(self) -> _ClientRuntime:
+        """The runtime in whose thread this is called. Raises LoopEnded after `close`."""
         runtime = self._runtime
         if runtime is None or not runtime.thread.is_current:
             raise LoopEnded("the client was closed")
+        return runtime
+
+    async def _ensure_gateway(self) -> Gateway:
+        """Return the gateway, starting it if needed. Runs in the client's thread. Raises LoopEnded after `close`."""
+        runtime = self._current_runtime()
         if runtime.gateway is not None:
             return runtime.gateway
         if runtime.starting is None:
@@ -310,9 +384,10 @@ class BlockchainClient:
         return SUBMIT_WAIT_S + 2 * gateway.pool.block_time_s if self._submit_wait_s is None else self._submit_wait_s
 
     async def _cast(self, vote: VoteRequest) -> VoteAnswer:
-        gateway = await self._ensure_gateway()
+        runtime, gateway = self._current_runtime(), await self._ensure_gateway()
         cast = await cast_vote(gateway, vote)
         entry = cast.entry
+        runtime.note_vote(entry, cast.transaction_id)
         await entry.final(self._wait_s(gateway))
         log.debug("vote of %s… in election %d: %s", entry.key.hex()[:8], vote.election_id, _state_of(entry))
         shown = await answer_for(gateway, cast)
@@ -482,13 +557,13 @@ _choosing = threading.Lock()  # guards `_client`: several threads may try to cre
 async def init_blockchain_client(
     validators: Iterable[ValidatorNode] | None = None, *, config: ClientConfig | Path | None = None
 ) -> BlockchainClient:
-    """Create and start the process's client, and close the previous one."""
+    """Create and start the process's client, and close the previous one, which logs what it leaves unknown."""
     global _client
     fresh = BlockchainClient(validators, config=config)
     with _choosing:
         before, _client = _client, fresh
     if before is not None:
-        await before.close()
+        await before._close(CLOSE_WAIT_S, may_raise=False)
     await fresh.start()
     return fresh
 
@@ -510,7 +585,7 @@ def get_blockchain_client_sync() -> BlockchainClient:
 
 
 async def close_blockchain_client() -> None:
-    """Close the process's client, if there is one."""
+    """Close the process's client, if there is one. Raises ClientError like `BlockchainClient.close`."""
     global _client
     with _choosing:
         client, _client = _client, None

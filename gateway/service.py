@@ -29,10 +29,11 @@ from gateway.outbox.disk import FileLock, shut_out_first_release
 from gateway.outbox.journal import Journal, Storage
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import Sender
+from gateway.outbox.shared_key import warn_of_shared_key
 from gateway.problems import refused
 from light.checking.proofs import FinalBlock
 from light.checking.records import Anchor, Refusal, anchor_call
-from light.following.follower import Follower
+from light.following.follower import BLOCKS_MAX, JUMP_HEIGHTS, Follower
 from light.following.loss_watch import LossWatch
 from light.following.overrides import load_overrides
 from light.following.pool import NoValidator, Pool, ValidatorNode
@@ -52,6 +53,8 @@ log = logging.getLogger(__name__)
 
 NEW_NETWORK_S = 45.0
 FIRST_PROBE_S = 1.0
+FIRST_HEAD_S = 5.0  # how long a start without a journal waits for the newest block
+FIRST_JUMP_HEIGHTS = 4  # a few blocks are read in fewer calls than a jump takes
 CHECK_S = 0.1  # how long a request waits for the chain lookup in `check_gateway`
 CHECK_AGAIN_S = 30.0
 CONNECTIONS_MAX = 256
@@ -113,6 +116,7 @@ class Gateway:
             on_block=lambda block: self.sender.on_block(block),
             on_jump=lambda: self.sender.on_jump(),
             wants_blocks=lambda: self.sender.wants_blocks,
+            jump_heights=JUMP_HEIGHTS if journal else FIRST_JUMP_HEIGHTS,  # no old block has a record of this process
         )
         forks = Forks(config.state.parent, AT_A_FORK) if journal else Forks(None, AT_A_FORK_IN_MEMORY)
         self.loss_watch = LossWatch(self.pool, self.follower, forks)
@@ -188,7 +192,10 @@ class Gateway:
                 self._tasks.spawn(self._await_later_rules())
             endings = Endings(self.chain, self.follower, self._state, self.elections, self.outbox, self.address)
             self._tasks.spawn(endings.run(), forever=True)
+        else:
+            await self.follower.wait_for(self.pool.best_height(), FIRST_HEAD_S)
         self.outbox.delivery.start()
+        self._tasks.spawn(warn_of_shared_key(self.pool, self.sender))
         self._tasks.spawn(
             mark_account(self.chain, self.follower, self.outbox, self.address, is_client=self.journal is None)
         )
@@ -337,6 +344,8 @@ class Gateway:
     def _note_head(self, _: FinalBlock) -> None:
         """Let every save include the head. Else a restart could read an election again at an older block."""
         self._state.head, self._state.sets = self.follower.head, self.follower.sets
+        if 0 <= self.pool.best_height() < self.follower.head.header.number + BLOCKS_MAX:  # the first jump is over
+            self.follower.jump_heights = JUMP_HEIGHTS
 
     async def _save(self) -> None:
         self._state.checked = self.auditor.whole_chain.walk.head

@@ -72,7 +72,7 @@ class LoopThread:
         with self._changing:
             if self._accepting:
                 self._loop.call_soon_threadsafe(self._stopped.set)
-        await asyncio.wrap_future(self._ended)
+        await asyncio.shield(asyncio.wrap_future(self._ended))
 
     def _work(self) -> None:
         try:

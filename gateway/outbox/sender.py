@@ -215,6 +215,9 @@ class Sender:
         self._queues = {validator: SendQueue(resend_s) for validator in pool.validators}
         self._tasks: list[asyncio.Task[None]] = []
         self.capacity_freed = asyncio.Event()  # set when a transaction is no longer in flight
+        self.foreign_nonce = -1  # the highest nonce that surely went to a transaction which this process did not sign
+        self.foreign_nonce_rose = asyncio.Event()
+        self._unseen_below = 0  # our transactions with lower nonces may be in skipped blocks
 
     def start(self, listener: Listener) -> None:
         self._listener = listener
@@ -320,6 +323,7 @@ class Sender:
 
     def on_jump(self) -> None:
         """Re-check the in-flight transactions after the follower skipped blocks, which may contain some of them."""
+        self._unseen_below = self._next_nonce or 0
         self._resync.set()
 
     def _forget(self, sent: _Sent) -> None:
@@ -358,6 +362,10 @@ class Sender:
         dead = [sent for sent in self._in_flight.values() if sent.transaction.nonce < nonce]
         for sent in dead:
             self._forget(sent)
+        lost = nonce - 1 if nonce > (self._next_nonce or 0) else max(map(_NONCE, dead), default=-1)
+        if lost >= self._unseen_below and lost > self.foreign_nonce:
+            self.foreign_nonce = lost
+            self.foreign_nonce_rose.set()
         first = self._next_nonce is None
         self._next_nonce = max(nonce, max(self._in_flight, default=nonce - 1) + 1)
         self._holes = [hole for hole in range(nonce, self._next_nonce) if hole not in self._in_flight]

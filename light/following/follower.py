@@ -60,7 +60,7 @@ class Follower:
         jump_heights: int = JUMP_HEIGHTS,
     ) -> None:
         """If the follower is more than `jump_heights` blocks behind, it skips to the newest block."""
-        self._jump_heights = jump_heights
+        self.jump_heights = jump_heights
         self._pool = pool
         self.domain = domain
         self._poll_s = poll_s
@@ -239,7 +239,7 @@ class Follower:
         height = self.head.header.number
         best = self._pool.best_height()
         # A jump takes several calls, which a liar could drag out. So its own claim is no reason to try one.
-        if min(validator.height, best) - height > self._jump_heights:
+        if min(validator.height, best) - height > self.jump_heights:
             # No parent's hash will show that its chain still has our head.
             return await self._shares_history(validator) and await self._jump(validator)
         claimed = validator.height

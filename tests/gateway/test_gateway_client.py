@@ -1,6 +1,7 @@
 """The client library: a backend calls the validators directly, while a gateway uses the same master secret."""
 
 import asyncio
+import contextlib
 import logging
 import multiprocessing
 import os
@@ -9,6 +10,7 @@ import sys
 import threading
 import time
 import traceback
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -295,9 +297,85 @@ async def test_call_in_progress_fails_when_the_client_is_closed(network: Network
     network.mining = False
     waits = asyncio.create_task(client.submit_vote("ann", 1, "§", "ann's"))
     await until(lambda: client._runtime.gateway.outbox.pending_count == 1, "it waits")  # type: ignore[union-attr]
-    await client.close()
+    with pytest.raises(ClientError, match="ann's"):
+        await client.close(0)
     with pytest.raises(ClientError, match="closed"):
         await waits
+
+
+async def test_a_new_client_starts_at_the_head_and_its_close_delivers(network: Network) -> None:
+    network.go_on(20)
+    heights: list[int] = []
+
+    def note(method: str, result: Any) -> Any:
+        if method == "poa_getBlocks":
+            heights.extend(int(block["certificate"]["height"], 16) for block in result)
+        return result
+
+    for proxy in network.proxies:
+        proxy.tamper = note
+    async with BlockchainClient(config=client_settings(network), submit_wait_s=0) as client:
+        assert (await client.submit_vote("ann", 1, "§", "tx"))["status"] == "pending"
+        await client.close(60)
+        assert (await client.get_election_results(1))["total"] == 1
+    assert min(heights) == 20
+
+
+@pytest.mark.parametrize("end", ["close", "exception", "finally", "cancel", "replace"])
+async def test_a_client_never_ends_in_silence_about_unknown_outcomes(
+    network: Network, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, end: str
+) -> None:
+    monkeypatch.setattr(library, "CLOSE_WAIT_S", 0)
+    network.kill_all()
+    client, before = BlockchainClient(config=client_settings(network), submit_wait_s=0), set(client_threads())
+    for name in ("tx-1", "tx-2"):
+        await client.submit_vote(name, 1, "§", name)
+    await client.create_election({"election_id": 7, "title": "t", "options": ["a"]})
+    if end == "close":
+        with pytest.raises(ClientError, match="'tx-2'") as error:
+            await client.close(0.01)
+        assert (error.value.transaction_ids, error.value.election_ids) == (["tx-1", "tx-2"], [7])
+    elif end == "exception":
+        with pytest.raises(KeyError):
+            async with client:
+                raise KeyError
+    elif end == "finally":
+        with contextlib.suppress(KeyError):
+            try:
+                raise KeyError
+            finally:
+                await client.close(0)
+    elif end == "cancel":
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(client.close(3600), 0.01)
+    else:
+        monkeypatch.setattr(library, "_client", client)
+        await (await library.init_blockchain_client(config=client_settings(network))).close()
+    assert ("2 votes were not final" in caplog.text) == (end != "close")
+    assert "tx-" not in caplog.text
+    await until(lambda: set(client_threads()) <= before, "its thread has ended")
+
+
+@pytest.mark.slow
+async def test_two_processes_with_one_key_warn_and_a_restart_does_not(
+    network: Network, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with network.gateway() as (_, api):
+        await api.vote("first", wait=30)
+        network.mining = False
+        for count in (1, 2):  # after the restart, one other transaction has both ballots
+            await api.vote(f"waits-{count}", wait=0)
+            await until(partial(lambda count: len(network.node.mempool) == count, count), "it is sent", 60)
+    async with network.gateway() as (gateway, api):
+        await until(lambda: gateway.sender.in_flight_count, "they are signed again", 60)
+        network.mining = True
+        assert (await api.vote("restarted", wait=30)).status_code == 200
+        assert "another process signs" not in caplog.text
+        async with BlockchainClient(config=client_settings(network), submit_wait_s=30) as client:
+            await client.submit_vote("ann", 1, "§")
+            await api.vote("bob", wait=30)
+            await client.submit_vote("cyd", 1, "§")
+    assert caplog.text.count(f"another process signs with the key of 0x{GATEWAY_KEY.address.hex()}") == 2
 
 
 @pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")
@@ -389,5 +467,6 @@ async def test_calls_fail_once_a_background_task_has_died(network: Network, monk
             for _ in range(2):  # a call that is waiting, and a later one
                 with pytest.raises(ClientError, match=r"the client has failed .*a planted bug"):
                     await asyncio.wait_for(client.submit_vote("ann", 1, "sealed"), 60)
-        await client.close()
+        with contextlib.suppress(ClientError):  # whether the vote was taken before the task died depends on timing
+            await client.close()
         assert (await client.submit_vote("ann", 1, "sealed"))["status"] == "confirmed"
