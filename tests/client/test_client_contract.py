@@ -1,8 +1,13 @@
 """The client is a distribution of its own. These tests hold it to what it shares with the server."""
 
 import inspect
+import json
+import re
+import shutil
+import subprocess
 import sys
 import time
+from pathlib import Path
 from types import UnionType
 from typing import Any, Literal, Union, get_args, get_origin, is_typeddict
 
@@ -14,6 +19,7 @@ from gateway.api.documentation import openapi
 from gateway.blockchain_client import BlockchainClient
 from gateway.server import OPERATIONS
 from psephos_client import AsyncClient, Client, InvalidCallback, answers, verify_callback
+from serving.keyfiles import read_or_make_secret
 from tests.support.processes import ROOT
 
 SCALARS = {"string": str, "integer": int, "number": float, "boolean": bool, "null": type(None)}
@@ -90,6 +96,16 @@ def test_only_a_recent_callback_with_the_gateways_signature_passes() -> None:
             verify_callback(text, {"psephos-signature": wrong}, body)
     with pytest.raises(ValueError, match="secret: 0 characters"):
         verify_callback("", {"psephos-signature": forged[0]}, body)
+
+
+@pytest.mark.skipif(shutil.which("node") is None, reason="there is no Node.js here")
+def test_the_guides_check_for_node_reads_the_gateways_secret(tmp_path: Path) -> None:
+    key, now = read_or_make_secret(tmp_path / "secret", "the secret"), int(time.time())
+    headers = [sign(key, b"{}", now), sign(b"", b"{}", now), sign(key, b"[]", now), sign(key, b"{}", now - 400), None]
+    (code,) = re.findall(r"(?s)```js\n(.*?)```", (ROOT / "docs/INTEGRATION.md").read_text())
+    code += f"console.log({json.dumps(headers)}.map((one) => isOurs(process.argv[1], one, Buffer.from('{{}}'))).join())"
+    command = ["node", "--input-type=module", "-e", code, (tmp_path / "secret").read_text()]
+    assert subprocess.check_output(command, text=True) == "true,false,false,false,false\n"
 
 
 @pytest.mark.parametrize(

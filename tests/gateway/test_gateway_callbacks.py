@@ -51,7 +51,7 @@ class Backend:
         self.calls += 1
         body = await request.read()
         fields = dict(part.split("=") for part in request.headers["Psephos-Signature"].split(","))
-        # Check the signature with the standard library alone, as docs/INTEGRATION.md does.
+        # Check the signature with the standard library alone.
         wanted = hmac.new(KEY, fields["t"].encode() + b"." + body, hashlib.sha256).hexdigest()
         assert hmac.compare_digest(wanted, fields["v1"])
         assert abs(time.time() - int(fields["t"])) < 60
