@@ -140,10 +140,14 @@ class _ClientRuntime:
             self._votes = {one: name for one, name in self._votes.items() if one.waits}
             self._votes_max = 2 * len(self._votes)
 
+    def forget_vote(self, entry: Entry[Ballot]) -> None:
+        """Forget a vote whose caller has heard its outcome."""
+        self._votes.pop(entry, None)
+
     def _changes(self) -> dict[Entry[CallRecord], int]:
         """The changes of elections that are not final, each with its election."""
         calls = [] if self.gateway is None else list(self.gateway.outbox.kind(CallRecord).entries.values())
-        return {one: id_ for one in calls if one.waits and (id_ := election_of(one.record, *_CHANGES)) is not None}
+        return {one: id_ for one in calls if one.pending and (id_ := election_of(one.record, *_CHANGES)) is not None}
 
     async def drain(self, timeout_s: float) -> None:
         """Wait until the callers' records are final. Runs in the client's thread."""
@@ -391,6 +395,8 @@ class BlockchainClient:
         await entry.final(self._wait_s(gateway))
         log.debug("vote of %s… in election %d: %s", entry.key.hex()[:8], vote.election_id, _state_of(entry))
         shown = await answer_for(gateway, cast)
+        if not entry.waits:
+            runtime.forget_vote(entry)
         shown.setdefault("warning", MEMORY_ONLY if entry.waits else None)
         return shown
 
