@@ -3,7 +3,7 @@
 #   PYTHON=/path/to/python3.11    the interpreter
 #   ARGS="--validators 4"         arguments for the command, such as `psephos up`
 #   TESTS="tests/merkle -k log"   arguments for pytest
-.PHONY: bench-targets bench-peers help up down status check test test-all test-upgrade test-clients test-pages test-evm test-netns test-power test-kubernetes test-long sim search mutants fuzz sbom compose clean environment environment-dev
+.PHONY: bench-targets bench-peers help up down status check test test-all test-upgrade test-wheels test-clients test-pages test-evm test-netns test-power test-kubernetes test-long sim search mutants fuzz sbom compose clean environment environment-dev
 .DEFAULT_GOAL := help
 # With this variable, which many images set, each process would compile our code anew at each start.
 unexport PYTHONDONTWRITEBYTECODE
@@ -16,6 +16,7 @@ help:
 	@echo "make test     the quick tests of every room, and the README on a real network: under five minutes"
 	@echo "make test-all the whole test suite, from fixed seeds"
 	@echo "make test-clients  ethers, viem, cast and @ethereumjs against a running network (needs Node.js 20)"
+	@echo "make test-wheels   client and server as wheels in empty environments, and examples/ under faults"
 	@echo "make test-pages    the web pages in a real browser (needs chromium)"
 	@echo "make test-evm      all of Ethereum's public state tests, and random contracts compared with its specification: half a minute"
 	@echo "make test-netns    partitions between real processes (needs root, ip and iptables)"
@@ -68,6 +69,9 @@ test-all: environment-dev
 test-clients: environment-dev
 	.venv/bin/python -m tests.clients.run $(if $(SHORT),--short)
 	.venv/bin/pytest tests/clients/test_clients_guide.py tests/connectors/test_connectors_anvil.py $(TESTS)
+
+test-wheels: environment-dev
+	.venv/bin/pytest -m wheels tests/client $(TESTS)
 
 test-pages: environment-dev
 	.venv/bin/pytest -m pages tests/pages $(TESTS)
