@@ -48,11 +48,7 @@ async def test_each_curl_line_reaches_its_call_on_this_gateway(network: Network)
         assert len(lines) == len(OPERATIONS) - 1  # but the WebSocket
         script = "\n".join(f"{line} -s --noproxy '*' -o /dev/null -w '%{{http_code}} '" for line in lines)
         said = await asyncio.to_thread(subprocess.check_output, ["sh", "-c", script], env=os.environ | {"KEY": key})
-    # The examples' ids may name nothing, or conflict with each other.
-    unread = [
-        (status, line)
-        for status, line in zip(map(int, said.split()), lines, strict=True)
-        if status not in (200, 201, 202, 404, 409)
-    ]
-    made_up = ("/ballot'", "/publications'", "/log/")  # a code, a proof, and places in a log
-    assert [line for status, line in unread if status != 422 or not any(part in line for part in made_up)] == []
+    unfit = {"/ballot'": 422, "/publications'": 422, "/retry'": 400}  # a made-up code and proof; nothing has failed
+    for status, line in zip(map(int, said.split()), lines, strict=True):
+        expected = [one for path, one in unfit.items() if path in line]
+        assert status in (200, 201, 202, 404, 409, *expected), line  # the examples' ids may name nothing, or conflict
