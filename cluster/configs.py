@@ -45,7 +45,7 @@ jwt_secret = "jwt.hex"        # signs the tokens (HS256); 32 bytes of hex, mode 
 block_interval_min_ms = {interval}    # minimum pause after a full block; smaller blocks get a shorter pause
 block_interval_empty_s = 60   # longest time between empty blocks; the same on all validators
 block_time_s = {block_time:g}              # unless 0: a fixed time between blocks, instead of the two settings above
-round_timeout_ms = 1000       # how long round 0 may take; doubles with each round, up to 8 times this value
+round_timeout_ms = 1000       # how long round 0 may take; later rounds and slow links get longer by themselves
 
 [trustee]                     # if `secrets` is set, the node helps to decrypt the tallies of secret elections
 {trustee}

@@ -121,7 +121,7 @@ class ConsensusConfig(Table):
         description="Unless 0: a fixed time between blocks, instead of the two intervals. Set it on all validators.",
     )
     round_timeout_ms: int = Field(
-        default=1000, ge=50, description="Round 0's longest timeout, once a block is due; doubles each round, up to 8x."
+        default=1000, ge=50, description="Round 0's timeout on quick links. Later rounds and slow links get longer."
     )
     clock_drift_max_s: int = Field(
         default=CLOCK_DRIFT_MAX_S,

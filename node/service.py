@@ -39,7 +39,9 @@ from node.monitoring.warnings import (
     describe_guards,
     describe_overdue,
     describe_side,
+    describe_slow_disk,
     fork_advice,
+    list_slow_links,
     list_warnings,
 )
 from node.p2p import payloads
@@ -214,7 +216,15 @@ class Service:
         path = self._config.trustee.secrets
         if path is None:
             return AbsentTrustee(key.address, self.chain)
-        return Trustee(path, key, self.chain, self.mempool, self.submit, lambda: self.syncing() is not None)
+        return Trustee(
+            path,
+            key,
+            self.chain,
+            self.mempool,
+            self.submit,
+            lambda: self.syncing() is not None,
+            lambda: self._runtime.quorum_link,
+        )
 
     # -- the process ---------------------------------------------------------------------------------------------
 
@@ -414,6 +424,9 @@ class Service:
             sentences["an overdue block"] = NameAccounts(self.chain.genesis.names).add_names(overdue)
         if doubters := self._runtime.doubters():
             sentences["echoes"] = describe_doubters(doubters)
+        sentences |= list_slow_links({peer.address: self._network.link(peer.address) for peer in self.peers()})
+        if sync_s := self._disk.slow_sync_s():
+            sentences["a slow disk"] = describe_slow_disk(sync_s)
         self._warnings.update(sentences)
         return [*self._describe_forks(), *sentences.values(), *self._trustee.concerns]
 

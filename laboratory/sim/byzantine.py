@@ -18,6 +18,7 @@ from node.consensus.codec import decode_message, encode_message
 from node.consensus.messages import NOTHING_ATTACHED, Attachments, Message, SignedStatement, Unsigned
 from node.p2p import payloads
 from node.p2p.kinds import FrameKind
+from node.p2p.link import Link
 from node.runtime.interfaces import Peers
 
 REPLAY_US = 60_000
@@ -62,6 +63,9 @@ class Liar:
             self._speak(decode_message(payload), payload)
         else:
             self._peers.broadcast(kind, payload)
+
+    def link(self, peer: bytes) -> Link:
+        return self._peers.link(peer)
 
     def drop(self, peer: bytes, reason: str) -> None:
         self._peers.drop(peer, reason)

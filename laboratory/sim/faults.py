@@ -10,6 +10,7 @@ from laboratory.plan import KINDS, LIES, Fault, Hardware, LinkQuality, Plan
 
 NODES_WEIGHTS = {1: 1, 2: 1, 3: 4, 4: 5, 5: 2, 6: 2, 7: 2}
 NODES_MAX = 7
+SLOW_LINKS_SHARE = 0.02  # of all seeds. Such a run costs as much as several others
 CHANGES = ("set-change", "quorum-lost")
 ISOLATED_PROPOSERS = "lonely-proposers"
 SEVERAL_GUARDS = "lose-several-guards"
@@ -50,6 +51,8 @@ _DRAWS = (
 
 def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Plan:
     """The plan for a seed. `nodes` and `twins` override what the seed would choose."""
+    if not twins and nodes != 1 and Random(f"slow links {seed}").random() < SLOW_LINKS_SHARE:
+        return draw_slow_links(seed, nodes=nodes)
     random, changes = Random(f"plan {seed}"), Random(f"changes {seed}")
     drawn = random.choices(list(NODES_WEIGHTS), list(NODES_WEIGHTS.values()))[0]
     loses_quorum = changes.random() < 0.15
@@ -89,7 +92,24 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
     if count >= 2 and (thin := Random(f"throttle {seed}")).random() < 0.1:
         throttle = _draw_fault(thin, SimDraw("throttle", 200, 8_000, "some"), plan)
         plan.faults.append(replace(throttle, mbit_s=thin.choice((0.1, 1, 10))))
+        plan.filler_mbit_s = thin.choice((0, 1))
     plan.faults = [one for one in plan.faults if one.kind != "partition" or len(one.nodes) < len(plan.nodes)]
+    plan.faults.sort(key=lambda fault: fault.at_s)
+    return plan
+
+
+def draw_slow_links(seed: int, *, nodes: int | None = None) -> Plan:
+    """A long plan with large transactions, whose links change at any moment, and always keep the promise."""
+    random = Random(f"slow plan {seed}")
+    plan = Plan(nodes or random.choice((2, 3, 3, 4, 4, 5, 7)), seed, duration_s=150, rate=0.3)
+    plan.filler_mbit_s, plan.observers = random.choice((0.2, 0.7, 1.5)), random.choice((0, 0, 1))
+    for whom in ("all", "some", "one")[random.randrange(2) :]:
+        throttle = _draw_fault(random, SimDraw("throttle", 40_000, 300_000, whom), plan)
+        plan.faults.append(replace(throttle, at_s=round(throttle.at_s / 3, 3), mbit_s=random.choice((1, 1, 2, 10))))
+    for ms in random.choice(((), (50,), (150, 850), (1_000,))):  # delays add up
+        delay = _draw_fault(random, SimDraw("delay", 20_000, 300_000, "some"), plan)
+        plan.faults.append(replace(delay, at_s=round(delay.at_s / 2, 3), ms=ms))
+    plan.faults += [_draw_fault(random, SimDraw("kill", 100, 60_000, "one"), plan) for _ in range(random.randrange(3))]
     plan.faults.sort(key=lambda fault: fault.at_s)
     return plan
 

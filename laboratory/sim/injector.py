@@ -400,8 +400,8 @@ class SimInjector:
     def _throttle(self, order: Order) -> None:
         if self._has_links(order):
             network, fault = self._world.network, order.fault
-            network.throttle(throttle := (set(self._indexes(fault.nodes)), fault.mbit_s))
-            self._until(fault.for_s, partial(network.unthrottle, throttle))
+            network.throttles.append(throttle := (set(self._indexes(fault.nodes)), fault.mbit_s))
+            self._until(fault.for_s, partial(network.throttles.remove, throttle))
             self._note(order, fault.nodes, fault.for_s)
 
     def _cut(self, links: list[Link], for_s: float) -> None:

@@ -12,14 +12,16 @@ from typing import Protocol
 
 from chain.rules import NEWEST
 from laboratory.plan import LinkQuality
-from laboratory.sim.pipe import Pipe
 from laboratory.sim.scheduler import Scheduler
-from node.p2p.events import Connected, Disconnected, FrameReceived, PeerEvent, PeerInfo
+from laboratory.sim.wire import Line, WireEnd
+from node.p2p import link as measured
+from node.p2p.events import Connected, Disconnected, FrameReceived, PeerEvent, PeerInfo, Transit
 from node.p2p.kinds import URGENT_KINDS, FrameKind
 
 DEAD_PEER_US = 5_000_000  # a silent session ends after this time
 REDIAL_US = (5_000, 1_000_000)  # the time until two processes connect (again)
 HELD_MAX = 2_000
+_UNMEASURED = measured.Link()
 Link = tuple[int, int]  # (index of the sending machine, index of the receiving machine)
 Throttle = tuple[set[int], float]  # machines, and the Mbit/s of each link of any of them, in each direction
 
@@ -32,18 +34,20 @@ class SimEndpoint(Protocol):
     is_running: bool
     is_paused: bool
 
+    def now_ms(self) -> int: ...
+
     def hear(self, event: PeerEvent) -> None: ...
 
 
 @dataclass(eq=False)
 class _Side:
     process: SimEndpoint
-    pipe: Pipe  # of the messages to this side
+    wire: WireEnd | None = None
     is_open: bool = False  # True from the `Connected` event until the `Disconnected` event
     # The arrival time of the last message to this side, for the urgent lane (True) and the other lane (False).
     last_us: dict[bool, int] = field(default_factory=dict)
-    held: list[tuple[FrameKind, bytes]] = field(default_factory=list)  # incoming messages held while the link is cut
-    early: list[tuple[FrameKind, bytes]] = field(default_factory=list)  # messages that arrived before `Connected`
+    held: list[FrameReceived] = field(default_factory=list)  # incoming messages held while the link is cut
+    early: list[FrameReceived] = field(default_factory=list)  # messages that arrived before `Connected`
 
 
 class SimSession:
@@ -63,7 +67,11 @@ class SimSession:
 class SimNetwork:
     """The network of all running processes. Links are between machines, and can be cut in one direction."""
 
-    def __init__(self, scheduler: Scheduler, random: Random, link_quality: LinkQuality) -> None:
+    def __init__(self, scheduler: Scheduler, random: Random, link_quality: LinkQuality, *, has_wires: bool) -> None:
+        """`has_wires` runs the nodes' real sessions, which costs time. Only then are links throttled and measured."""
+        self.has_wires = has_wires
+        self.sent_bytes = 0  # on all wires
+        self.timeouts: list[str] = []  # the reasons for which sessions have given up
         self.link_quality = link_quality
         self._scheduler = scheduler
         self._random = random
@@ -71,7 +79,7 @@ class SimNetwork:
         self._sessions: list[SimSession] = []
         self._cuts: dict[Link, int] = {}  # link → the number of active faults on that link
         self.delays: list[tuple[set[int], int]] = []  # machines, and the µs added once to each link of any of them
-        self.throttles: list[Throttle] = []  # changed by `throttle` and `unthrottle`
+        self.throttles: list[Throttle] = []
         self.is_lost: Callable[[bytes, bytes, bytes], bool] | None = None  # (sender, receiver, payload) → is lost
         self.delivered_count = 0
 
@@ -129,28 +137,23 @@ class SimNetwork:
                 sender = session.other(side.process).process
                 if side.held and not self._cuts.get((sender.machine_index, side.process.machine_index)):
                     held, side.held = side.held, []
-                    for kind, payload in held:
-                        self._transmit(session, side, kind, payload)
-
-    def throttle(self, throttle: Throttle) -> None:
-        """Limit the bandwidth of some links, also for the messages that are under way."""
-        self.throttles.append(throttle)
-        self._set_bandwidths()
-
-    def unthrottle(self, throttle: Throttle) -> None:
-        """Undo one `throttle`."""
-        self.throttles.remove(throttle)
-        self._set_bandwidths()
+                    for frame in held:
+                        self._transmit(session, side, frame)
 
     def mbit_s(self, first: int, second: int) -> float:
         """The bandwidth between the machines with these indexes: that of their lowest throttle, or infinity."""
         return min((mbit_s for machines, mbit_s in self.throttles if machines & {first, second}), default=math.inf)
 
-    def _set_bandwidths(self) -> None:
-        for session in self._sessions:
-            mbit_s = self.mbit_s(*(side.process.machine_index for side in session.sides))
-            for side in session.sides:
-                side.pipe.set_bandwidth(mbit_s)
+    def delay_us(self, first: int, second: int) -> int:
+        """The sum of the delays between the machines with these indexes, one way."""
+        return sum(added_us for machines, added_us in self.delays if first in machines or second in machines)
+
+    def link(self, process: SimEndpoint, peer: bytes) -> measured.Link:
+        """What a process has measured of its link to a peer."""
+        for session in self._sessions_of(process) if self.has_wires else ():
+            if session.other(process).process.address == peer and (wire := session.side_of(process).wire):
+                return wire.link()
+        return _UNMEASURED
 
     def reset(self) -> None:
         """End every session, so that processes stop waiting for lost messages."""
@@ -196,12 +199,34 @@ class SimNetwork:
             return
         for process, peer in ((first, second), (second, first)):  # end each side's older session first
             self._forget_old(process, peer.address)
-        mbit_s = self.mbit_s(first_index, second_index)
-        session = SimSession(*(_Side(process, Pipe(self._scheduler, mbit_s)) for process in (first, second)))
+        session = SimSession(_Side(first), _Side(second))
+        if self.has_wires:
+            self._lay_wire(session)
         self._sessions.append(session)
         for side in session.sides:
             self._processes[side.process].append(session)
             self._scheduler.after(self._random.randint(0, 5_000), lambda side=side: self._open(session, side))  # type: ignore[misc]
+
+    def _lay_wire(self, session: SimSession) -> None:
+        def count(bytes_count: int) -> None:
+            self.sent_bytes += bytes_count
+
+        def give_up(reason: str) -> None:
+            self.timeouts.append(reason)
+            self._end(session, 0)
+
+        def hear(side: _Side, kind: FrameKind, payload: bytes, transit: Transit) -> None:
+            sender = session.other(side.process).process
+            self._transmit(session, side, FrameReceived(sender.address, kind, payload, transit))
+
+        first, second = session.sides
+        ends = first.process.machine_index, second.process.machine_index
+        mbit_s, delay_us = partial(self.mbit_s, *ends), partial(self.delay_us, *ends)
+        line = Line(self._scheduler, mbit_s, delay_us, lambda: session.is_over, count, give_up)
+        first.wire = WireEnd(line, first.process.now_ms, partial(hear, first))
+        second.wire = WireEnd(line, second.process.now_ms, partial(hear, second))
+        first.wire.connect(second.wire)
+        second.wire.connect(first.wire)
 
     def _live_peers(self, process: SimEndpoint) -> list[bytes]:
         sessions = [session for session in self._sessions_of(process) if not session.is_over]
@@ -220,8 +245,8 @@ class SimNetwork:
         info = PeerInfo(peer, "", "", "out", 0, 0, 0, None, NEWEST)
         side.process.hear(Connected(peer, info))
         early, side.early = side.early, []
-        for kind, payload in early:
-            self._deliver(session, side, kind, payload)
+        for frame in early:
+            self._deliver(session, side, frame)
 
     def _end_if_cut(self, session: SimSession) -> None:
         if not session.is_over and self._is_cut(session):
@@ -265,9 +290,11 @@ class SimNetwork:
         for session in self._sessions_of(sender):
             side = session.other(sender)
             if session.side_of(sender).is_open and to in (None, side.process.address):
-                found = True
-                on_sent = partial(self._transmit, session, side, kind, payload)
-                side.pipe.send(len(payload), on_sent, urgent=kind in URGENT_KINDS)
+                if (wire := session.side_of(sender).wire) is not None:
+                    found |= wire.send(kind, payload)
+                else:
+                    found = True
+                    self._transmit(session, side, FrameReceived(sender.address, kind, payload))
         return found
 
     def drop(self, process: SimEndpoint, peer: bytes) -> None:
@@ -276,16 +303,16 @@ class SimNetwork:
             if session.other(process).process.address == peer:
                 self._end(session, 0)
 
-    def _hold(self, side: _Side, kind: FrameKind, payload: bytes) -> None:
+    def _hold(self, side: _Side, frame: FrameReceived) -> None:
         if len(side.held) < HELD_MAX:
-            side.held.append((kind, payload))
+            side.held.append(frame)
 
-    def _transmit(self, session: SimSession, side: _Side, kind: FrameKind, payload: bytes) -> None:
-        """Carry a message that has left its pipe to `side`."""
+    def _transmit(self, session: SimSession, side: _Side, frame: FrameReceived) -> None:
+        """Bring a message to `side`, after it has crossed the wire if there is one."""
         if self._cuts.get((session.other(side.process).process.machine_index, side.process.machine_index)):
-            self._hold(side, kind, payload)
+            self._hold(side, frame)
             return
-        random, link_quality = self._random, self.link_quality
+        random, link_quality, kind, payload = self._random, self.link_quality, frame.kind, frame.payload
         loss = link_quality.loss
         if kind is FrameKind.CONSENSUS:  # the payload is msgpack [[step, …], …], so byte 2 is the step
             loss = max(loss, {2: link_quality.prepare_loss, 3: link_quality.commit_loss}.get(payload[2], 0.0))
@@ -300,25 +327,25 @@ class SimNetwork:
             delay_us = 200 + int(random.expovariate(1.0) * link_quality.jitter_us)
             if link_quality.spike and random.random() < link_quality.spike:
                 delay_us *= 100
-            delay_us += sum(added_us for machines, added_us in self.delays if not machines.isdisjoint(indexes))
+            delay_us += 0 if self.has_wires else self.delay_us(*indexes)
             if link_quality.in_order:
                 lane = kind in URGENT_KINDS
                 arrival_us = max(self._scheduler.now_us + delay_us, side.last_us.get(lane, 0))
                 side.last_us[lane] = arrival_us
                 delay_us = arrival_us - self._scheduler.now_us
-            self._scheduler.after(delay_us, lambda: self._deliver(session, side, kind, payload))
+            self._scheduler.after(delay_us, lambda: self._deliver(session, side, frame))
 
-    def _deliver(self, session: SimSession, side: _Side, kind: FrameKind, payload: bytes) -> None:
+    def _deliver(self, session: SimSession, side: _Side, frame: FrameReceived) -> None:
         sender = session.other(side.process).process
         if session.is_over or not side.process.is_running:
             return
         if self._cuts.get((sender.machine_index, side.process.machine_index)):
-            self._hold(side, kind, payload)
+            self._hold(side, frame)
         elif not side.is_open:
-            side.early.append((kind, payload))
+            side.early.append(frame)
         else:
             self.delivered_count += 1
-            side.process.hear(FrameReceived(sender.address, kind, payload))
+            side.process.hear(frame)
 
 
 class SimPeers:
@@ -343,6 +370,9 @@ class SimPeers:
     def broadcast(self, kind: FrameKind, payload: bytes) -> None:
         self._watch(kind, payload)
         self._network.transmit(self._process, None, kind, payload)
+
+    def link(self, peer: bytes) -> measured.Link:
+        return self._network.link(self._process, peer)
 
     def drop(self, peer: bytes, reason: str) -> None:
         self._on_drop(peer, reason)

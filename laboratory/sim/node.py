@@ -5,6 +5,7 @@ The process runs the real node, wired as in `node.service`, on simulated I/O.
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from random import Random
 from typing import Any
 
@@ -36,7 +37,7 @@ from node.mempool.gossip import Gossip
 from node.mempool.intake import GarbledTransaction
 from node.mempool.pool import MempoolLimits
 from node.p2p import payloads
-from node.p2p.events import FrameReceived, PeerEvent
+from node.p2p.events import FrameReceived, PeerEvent, Transit
 from node.p2p.kinds import FrameKind
 from node.runtime.inbox import WOKEN, Inbox, InboxFull
 from node.runtime.interfaces import Peers
@@ -50,6 +51,7 @@ SPINS_MAX = 2_000  # limit on wake-ups per simulated second; more than this mean
 SLOW_WARM_EVENTS = 200
 EARLY_KEPT_MIN = 8  # a node must keep at least this many statements per sender for a future height
 LIMITS = MempoolLimits(transactions_max=500)
+_decode_once = lru_cache(maxsize=8)(decode_message)  # a large message is sent to each peer apart
 
 
 def read_height(payload: bytes) -> int:
@@ -68,7 +70,8 @@ class Stage(ABC):
         self.plan, self.foundation, self.recover = plan, foundation, recover
         self.random = Random(f"world {plan.seed}")
         self.scheduler = Scheduler()
-        self.network = SimNetwork(self.scheduler, self.random, plan.links)
+        is_slow = bool(plan.delay_ms or plan.kinds & {"throttle", "delay"})
+        self.network = SimNetwork(self.scheduler, self.random, plan.links, has_wires=is_slow)
         self.referee = Referee(foundation.domain, foundation.genesis.validators, foundation.blocks, recover)
         names = {key.address: name for key, name in zip(foundation.keys, plan.nodes, strict=True)}
         self.recorder = Recorder(plan, self.scheduler, self.referee, names)
@@ -88,9 +91,9 @@ class Stage(ABC):
     def measure_quorum(self) -> None:
         """Tell the recorder whether there is a quorum now, if the run is to be reported."""
         if self.recorder.is_tracing:
-            self.recorder.note_quorum(self._has_quorum())
+            self.recorder.note_quorum(self.has_quorum())
 
-    def _has_quorum(self) -> bool:
+    def has_quorum(self) -> bool:
         """Whether a quorum of the validators can sign, and each of them hears a quorum. A liar need hear nobody."""
         validators = self.referee.validators
         needed = quorum(len(validators))
@@ -304,10 +307,16 @@ class SimProcess:
         self.is_paused = False
         self.wake()
 
+    def now_ms(self) -> int:
+        """This machine's monotonic time."""
+        return self.machine.clock.now_ms()
+
     def hear(self, event: PeerEvent) -> None:
         """Receive an event from the network."""
         if not self.is_running:
             return
+        if isinstance(event, FrameReceived) and event.transit is None:
+            event = FrameReceived(event.peer, event.kind, event.payload, Transit(self.now_ms(), self.now_ms()))
         try:
             if isinstance(event, FrameReceived) and event.kind is FrameKind.TRANSACTIONS:
                 self.submit(payloads.unpack_transactions(event.payload), lambda _outcomes: None, from_client=False)
@@ -456,7 +465,7 @@ class SimProcess:
             if height > database.head_height:
                 raise BrokenInvariant("durable before shown", f"{self.machine.name} announces unsynced block {height}")
         elif kind is FrameKind.CONSENSUS:
-            self._watch_message(decode_message(payload), payload)
+            self._watch_message(_decode_once(payload), payload)
 
     def _on_drop(self, peer: bytes, reason: str) -> None:
         """Check that an honest node drops an honest peer only because the peer did not answer in time."""

@@ -17,11 +17,13 @@ from laboratory.sim.client import Client, SteadyClient
 from laboratory.sim.clock import Clock
 from laboratory.sim.disk import MachineStorage, SimDatabase
 from laboratory.sim.faults import ISOLATED_PROPOSERS
+from laboratory.sim.filler import Filler
 from laboratory.sim.foundation import foundation
 from laboratory.sim.governor import Governor
 from laboratory.sim.injector import SimInjector
 from laboratory.sim.node import Machine, SimProcess, Stage
 from laboratory.sim.override import QuorumLoss
+from laboratory.sim.progress import ProgressWatch, has_executable
 from laboratory.sim.referee import BrokenInvariant
 from merkle import patricia, trienode
 from merkle.trienode import Node
@@ -101,6 +103,7 @@ class World(Stage):
         for index, lie in sorted(self.lies.items()):
             self._make_liar(self.machines[index], lie)
         self.clients = [self._client(number) for number in range(len(plan.gateways))]
+        self.filler = Filler(self)
         self.budget = FaultBudget(self)
         self.governor = Governor(self, self.budget)
         self.quorum_loss = QuorumLoss(self, self.budget, self.governor)
@@ -202,6 +205,8 @@ class World(Stage):
             client.start()
         self.injector.start()
         self.governor.start()
+        self.filler.start()
+        ProgressWatch(self, self._describe).start()
         if self.plan.erratic_ballots:
             self.scheduler.after(CONTRACT_CALL_US, self._call_contract)
         if self.guest is not None:
@@ -265,7 +270,7 @@ class World(Stage):
     def _check_work(self, processes: list[SimProcess], now_us: int, height: int) -> None:
         """After the recovery, a transaction that every node holds must not wait for the next empty block."""
         settled = self.reconnected_us is not None and self._all_sign and height > self._reconnected_height
-        waits = settled and all(_has_executable(process) for process in processes)
+        waits = settled and all(has_executable(process) for process in processes)
         if self._waits is None or not waits or self._waits[1] != height:
             self._waits = (now_us, height) if waits else None
         elif now_us - self._waits[0] > WORK_WAITS_US:
@@ -300,8 +305,3 @@ class World(Stage):
         ]
         owed = [f"{len(client.owed)} owed, {len(client.in_flight)} in flight" for client in self.clients]
         return "; ".join([*heads, *owed])
-
-
-def _has_executable(process: SimProcess) -> bool:
-    mempool, state = process.runtime.mempool, process.runtime.intake.state()
-    return any(mempool.select(gas_max=10**9, bytes_max=10**6, next_nonce=state.nonce))

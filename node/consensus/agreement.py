@@ -27,8 +27,8 @@ from node.consensus.messages import NOTHING_ATTACHED, Attachments, InvalidMessag
 from node.consensus.peers import PeerTable
 from node.consensus.pool import StatementPool
 from node.consensus.resumption import ROUNDS_FAR
+from node.consensus.timing import RoundTiming, backoff_ms
 
-DOUBLINGS_MAX = 3  # the round timeout doubles up to this many times, so it stops at eight times the base
 LOCKS_WAIT_DIVISOR = 4  # a proposer waits for the others' locks for at most this part of the round's timeout
 EARLY_EMPTY_BLOCKS = 6  # so many empty blocks follow the last transaction, for clients that wait for confirmations
 EARLY_EMPTY_MS = 5_000  # the time between those
@@ -43,7 +43,9 @@ class CurrentRound:
     sent_ms: int
     retry_ms: int  # no new block is requested before this time
     sent_times: int = 0
+    has_failed: bool = False
     timer_ms: int | None = None  # when the round's timer started
+    first_timer_ms: int | None = None  # when it started, if a PROPOSAL may have restarted it since
     proposal: Message | None = None  # the accepted PROPOSAL
     block: Block | None = None  # the proposed block, with the body that matches its hash
     prepared_round: int | None = None  # the earlier round in which, as the PROPOSAL proves, a quorum prepared the block
@@ -55,6 +57,10 @@ class CurrentRound:
     def fresh(self) -> bool:
         """Whether no quorum prepared the block in an earlier round. Only a fresh block's timestamp is checked."""
         return self.prepared_round is None
+
+    def running_ms(self, now_ms: int) -> int:
+        """The time since the round's timer first started; 0 if it has not."""
+        return now_ms - min(at_ms for at_ms in (self.first_timer_ms, self.timer_ms, now_ms) if at_ms is not None)
 
     def keep_own(self, message: Message) -> None:
         """Keep one of this node's messages for resending. A stored message that has attachments is never replaced."""
@@ -74,11 +80,18 @@ class Agreement:
     """Consensus on one height: begins when the parent block is durable, and ends with the decision."""
 
     def __init__(
-        self, committee: Committee, policy: Policy, signer: Signer, peers: PeerTable, now_ms: int, idle_blocks: int
+        self,
+        committee: Committee,
+        policy: Policy,
+        signer: Signer,
+        peers: PeerTable,
+        timing: RoundTiming,
+        now_ms: int,
+        idle_blocks: int,
     ) -> None:
         self.committee = committee
         self.height = committee.height
-        self._policy, self._signer, self._peers = policy, signer, peers
+        self._policy, self._signer, self._peers, self._timing = policy, signer, peers, timing
         self._has_locks = committee.domain.is_above_recovery(self.height)
         self._began_ms = now_ms
         self._interval_ms = interval_ms(policy, committee.parent.gas_used)
@@ -211,7 +224,7 @@ class Agreement:
         elif self.due_since_ms is None:
             self.due_since_ms = now_ms
         while not self.decided and (
-            self._decide(out)
+            self._decide(now_ms, out)
             or self._join_higher_round(now_ms, out)
             or self._take_early_proposal(now_ms)
             or self._expire(now_ms, out)
@@ -273,11 +286,11 @@ class Agreement:
 
     def _receive_round_change(self, message: Message, sender: bytes, out: Ready) -> None:
         statement = message.statement
-        if statement.prepared_round is not None and message.attachments.block is None:
-            return  # without the prepared block, a ROUND-CHANGE only shows which round its sender has reached
         if statement.round < self.round and self._resent_in_round.get(sender, -1) < self.round:
             self._resent_in_round[sender] = self.round  # the sender is behind: resend our messages, once per round
             self.send_own_messages(sender, out)
+        if statement.prepared_round is not None and message.attachments.block is None:
+            return  # without the prepared block, a ROUND-CHANGE only shows which round its sender has reached
         held = self._round_changes.get(sender)
         if held is None or statement.round > held.statement.round:
             check_round_change(message, self.committee)
@@ -299,7 +312,7 @@ class Agreement:
 
     # --- the rules ------------------------------------------------------------------------------------------------
 
-    def _decide(self, out: Ready) -> bool:
+    def _decide(self, now_ms: int, out: Ready) -> bool:
         """Finalise a valid block once it has a quorum of COMMITs (Algorithm 2; EEA: UponCommit).
 
         The COMMITs must all be from the same round, but that need not be the current round.
@@ -313,6 +326,7 @@ class Agreement:
                 seals = tuple(commit.signature for commit in commits)
                 out.decided = Decided(block, Certificate(self.height, round_, block_hash, seals))
                 self.decided = True
+                self._timing.note_success(self.committee.proposer(round_), self._now.running_ms(now_ms))
                 return True
         return False
 
@@ -351,10 +365,11 @@ class Agreement:
         if not self.signing or self.round >= ROUND_MAX:
             return False
         if self._now.timer_ms is None and self._timer_may_start(now_ms):
-            self._now.timer_ms = now_ms
+            self._now.timer_ms = self._now.first_timer_ms = now_ms
         if self._now.timer_ms is None or now_ms < self._now.timer_ms + self._timeout_ms():
             return False
         proposer = self.committee.proposer(self.round)
+        self._note_failure(now_ms)  # before a missed turn shortens the timeout
         if self._now.proposal is None and proposer != self._signer.address:
             if self.round == 0 and not self._peers.is_unresponsive(proposer):
                 self._peers.note_proposal(now_ms - self._now.timer_ms)
@@ -378,7 +393,7 @@ class Agreement:
         basis = tuple(message.signed for message in justification)
         if not claims:
             self._now.awaited = basis
-            out.build = Build(self.height, self.round)
+            out.build = Build(self.height, self.round, self._timing.block_bytes_max())
             return True
         attached = next(each.attachments for each in justification if each.statement == claims[0])
         if attached.block is None:
@@ -424,7 +439,18 @@ class Agreement:
     # --- helpers of the rules -------------------------------------------------------------------------------------
 
     def _begin_round(self, round_: int, now_ms: int) -> None:
+        self._note_failure(now_ms)
         self._now = CurrentRound(round_, sent_ms=now_ms, retry_ms=now_ms)
+
+    def _note_failure(self, now_ms: int) -> None:
+        """Learn, once, from the round that this node leaves. Time beyond its timeout was this process's own pause."""
+        if self._now.timer_ms is None or self._now.has_failed:
+            return
+        self._now.has_failed = True
+        validators = self.committee.validators
+        present = {each for each in validators if each == self._signer.address or self._peers.is_connected(each)}
+        waited_ms = min(self._now.running_ms(now_ms), self._timeout_ms())
+        self._timing.note_failure(self.committee.proposer(self.round), waited_ms, present, len(validators))
 
     def _change_round(self, round_: int, now_ms: int, out: Ready) -> None:
         self._begin_round(round_, now_ms)
@@ -527,6 +553,16 @@ class Agreement:
         adaptive_ms = self._interval_ms if self.has_work else self._empty_interval_ms
         return self._began_ms + (self._policy.block_time_ms or adaptive_ms)
 
+    def full_timeout_ms(self) -> int:
+        """The current round's timeout, if nothing shortens it."""
+        return max(backoff_ms(self._policy, self.round), self._needed_ms())
+
+    def _needed_ms(self) -> int:
+        """The least wait for a connected proposer. A fresh block's size is one validator's word, and does not count."""
+        blocks = [message.attachments.block for message in self._round_changes.values()]
+        blocks += [None if self._now.fresh else self._now.block, self.prepared.block if self.prepared else None]
+        return self._timing.needed_ms(max((block.bytes_count for block in blocks if block is not None), default=0))
+
     def _timeout_ms(self) -> int:
         """The current round's timeout. It is shortened if a valid proposal is unlikely to arrive."""
         if self._is_futile():
@@ -536,13 +572,15 @@ class Agreement:
             if proposer == self._signer.address:
                 if self._lost_proposal_round == self.round:
                     return 0
-            elif self._peers.is_unresponsive(proposer) or self._pool.reached.get(proposer, -1) > self.round:
+            elif not self._peers.is_connected(proposer) or self._pool.reached.get(proposer, -1) > self.round:
                 return self._policy.dead_proposer_timeout_ms
+            elif self._peers.is_unresponsive(proposer):
+                return max(self._policy.dead_proposer_timeout_ms, self._needed_ms())
             elif self.round == 0:
-                return self._peers.patience_ms
+                return max(self._peers.patience_ms, self._needed_ms())
         elif self._now.fresh and self._now.block is not None and self._blocks.refused_as_fresh(self._now.block.hash):
             return self._policy.dead_proposer_timeout_ms  # the block was refused, so end the round early
-        return backoff_ms(self._policy, self.round)
+        return self.full_timeout_ms()
 
     def _is_futile(self) -> bool:
         """Whether there is no quorum without a validator that is several rounds ahead, but within reach.
@@ -572,7 +610,7 @@ class Agreement:
         if len(self._justification()) < self.committee.quorum:
             return None
         if self._now.timer_ms is not None and self._may_miss_a_lock():
-            wait_ms = backoff_ms(self._policy, self.round) // LOCKS_WAIT_DIVISOR
+            wait_ms = self.full_timeout_ms() // LOCKS_WAIT_DIVISOR
             return max(self._now.retry_ms, self._now.timer_ms + wait_ms)
         return self._now.retry_ms
 
@@ -588,7 +626,10 @@ class Agreement:
         return any(each not in heard and not self._peers.is_unresponsive(each) for each in self.committee.validators)
 
     def _resend_due_ms(self) -> int | None:
-        return self._now.sent_ms + backoff_ms(self._policy, self._now.sent_times) if self._now.own else None
+        if not self._now.own:
+            return None
+        answered_ms = self._now.sent_ms + 2 * self._timing.measured.quorum.round_trip_ms
+        return answered_ms + backoff_ms(self._policy, self._now.sent_times)
 
     def _resend(self, now_ms: int, out: Ready) -> None:
         """Resend this node's messages if the round is slow. A full queue or a broken link may have lost them."""
@@ -596,8 +637,20 @@ class Agreement:
         if self.decided or due_ms is None or now_ms < due_ms or not self.signing:
             return
         for message in self._now.own_messages():
-            out.send.append(Send(message, None))
+            out.send += [Send(message, to) for to in self._may_lack(message)]
         self._now.sent_ms, self._now.sent_times = now_ms, self._now.sent_times + 1
+
+    def _may_lack(self, message: Message) -> list[bytes | None]:
+        """To whom to resend a message; None is everyone. A block goes to nobody who has shown that it needs none."""
+        if message.attachments.block is None:
+            return [None]
+        return [
+            each
+            for each in self.committee.validators
+            if each != self._signer.address
+            and self._pool.reached.get(each, -1) <= self.round
+            and not any(self._pool.get(kind, self.round, each) for kind in (MessageKind.PREPARE, MessageKind.COMMIT))
+        ]
 
 
 def _attachments_of(prepared: Prepared | None) -> Attachments:
@@ -616,8 +669,3 @@ def interval_ms(policy: Policy, parent_gas: int) -> int:
 def empty_interval_ms(policy: Policy, idle_blocks: int) -> int:
     """The time until a block that nothing needs, after `idle_blocks` such blocks. After the early ones, it doubles."""
     return min(EARLY_EMPTY_MS << max(idle_blocks + 1 - EARLY_EMPTY_BLOCKS, 0), policy.block_interval_empty_ms)
-
-
-def backoff_ms(policy: Policy, times: int) -> int:
-    """The base timeout multiplied by 2 ** `times`, but by no more than 8. Each height starts again at the base."""
-    return policy.round_timeout_ms << min(times, DOUBLINGS_MAX)

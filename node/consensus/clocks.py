@@ -1,4 +1,4 @@
-"""Estimates the error of this node's wall clock from the times in other validators' STATUS and fresh blocks."""
+"""Estimates the error of this node's wall clock from the times in other validators' STATUS."""
 
 from collections.abc import Sequence
 
@@ -14,11 +14,16 @@ class Clocks:
         self._ahead_s: dict[bytes, int] = {}
         self._is_wrong = False
 
-    def observe(self, validator: bytes, time_s: int, *, now_ms: int) -> None:
-        """Record that a validator's clock showed the Unix time `time_s` at the monotonic time `now_ms`."""
+    def observe(self, validator: bytes, time_s: int, wall_s: int, *, sent_after_ms: int, now_ms: int) -> None:
+        """Record that a validator's clock showed the Unix time `time_s` at some moment between two monotonic times.
+
+        Time in transit is not skew. So what was believed of that clock changes only as far as it must. At first, it is
+        believed to agree with this node's, which shows `wall_s` now.
+        """
         if len(self._ahead_s) >= TRACKED_MAX:
             self._ahead_s.clear()
-        self._ahead_s[validator] = time_s - now_ms // 1000
+        believed_s = self._ahead_s.get(validator, wall_s - now_ms // 1000)
+        self._ahead_s[validator] = min(max(believed_s, time_s - now_ms // 1000), time_s - sent_after_ms // 1000)
 
     def error_s(self, validators: Sequence[bytes], wall_s: int, *, now_ms: int) -> int:
         """The error of this node's clock in seconds: positive if ahead, negative if behind, 0 if within tolerance.

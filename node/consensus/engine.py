@@ -17,6 +17,7 @@ from node.consensus.events import (
     Head,
     HeadAdvanced,
     Lagging,
+    LinksMeasured,
     MessageReceived,
     MessageRefused,
     PeerConnected,
@@ -35,6 +36,12 @@ from node.consensus.messages import InvalidMessage, Message
 from node.consensus.peers import PeerTable
 from node.consensus.pool import FutureMessages
 from node.consensus.resumption import NO_START, Position
+from node.consensus.timing import RoundTiming
+from serving.link_estimate import PROMISED_ROUND_TRIP_S
+
+# The longest wait for echoes: two round trips to the bootnode, two to connect, two for hello and echo, and a spare one.
+ECHOES_WAIT_MS_MAX = int(7_000 * PROMISED_ROUND_TRIP_S)
+ECHOES_POLL_MS = 100
 
 
 class Engine:
@@ -58,6 +65,8 @@ class Engine:
         self._domain, self._policy, self._recover = domain, policy, recover
         self._signer = Signer(address, guard)
         self._peers = PeerTable(policy)
+        self._timing = RoundTiming(policy)
+        self._started_ms = now_ms
         self._future = FutureMessages(policy)
         self._has_work = False
         # The highest statement that this node signed, but that is missing from its guard, by the peer that sent it.
@@ -86,6 +95,11 @@ class Engine:
     def position(self) -> tuple[int, int, str]:
         """Height, round and step as in `status`, but cheap enough to read after every event."""
         return self._agreement.height, self._agreement.round, self._agreement.progress
+
+    @property
+    def round_timeout_ms(self) -> int:
+        """How long the current round may take."""
+        return self._agreement.full_timeout_ms()
 
     @property
     def may_sign(self) -> bool:
@@ -210,13 +224,18 @@ class Engine:
                 self._peers.note_status(event)
                 if event.peer in self._head.validators:
                     self._peers.heard_ms[event.peer] = now_ms
+            case LinksMeasured():
+                self._timing.measured = event
             case Tick():
                 pass
 
     def _new_agreement(self, now_ms: int) -> Agreement:
         head = self._head
         committee = Committee(self._domain, head.header, head.validators, self._recover, head.override)
-        agreement = Agreement(committee, self._policy, self._signer, self._peers, now_ms, head.idle_blocks)
+        self._timing.begin_height()
+        agreement = Agreement(
+            committee, self._policy, self._signer, self._peers, self._timing, now_ms, head.idle_blocks
+        )
         agreement.has_work = self._has_work
         return agreement
 
@@ -338,6 +357,7 @@ class Engine:
         This check runs after a start and after a change of validators. On connecting, each validator echoes the newest
         statement that it has from us, and then sends its first STATUS. At first we wait for every validator's STATUS.
         After one round timeout, a quorum (counting this node) is enough. The chain cannot advance with fewer anyway.
+        But far is not dead: while a connection to a validator is still opening, we wait up to ECHOES_WAIT_MS_MAX.
 
         Why a quorum is enough: if a quorum acted on one of our statements, then quorum - 1 of the other n - 1
         validators have that statement. We also wait for a STATUS from quorum - 1 of those n - 1 validators. These two
@@ -346,12 +366,12 @@ class Engine:
         """
         others = [each for each in self._head.validators if each != self._signer.address]
         reported_count = len(self._peers.reports(others))
-        if (
-            reported_count < len(others)
-            and self._status_wait_until_ms is not None
-            and now_ms < self._status_wait_until_ms
-        ):
-            return
+        if reported_count < len(others) and self._status_wait_until_ms is not None:
+            is_on_its_way = any(each not in self._peers.statuses for each in self._timing.measured.opening)
+            if is_on_its_way and now_ms < self._started_ms + ECHOES_WAIT_MS_MAX:
+                self._status_wait_until_ms = max(self._status_wait_until_ms, now_ms + ECHOES_POLL_MS)
+            if now_ms < self._status_wait_until_ms:
+                return
         self._status_wait_until_ms = None
         if reported_count >= self._agreement.committee.quorum - 1:
             self._signer.enabled_for = self._head.validators

@@ -8,6 +8,7 @@ from chain.finality import Certificate, MessageKind
 from chain.override import Override
 from node.consensus.evidence import Evidence
 from node.consensus.messages import Message, Unsigned
+from node.p2p.link import Link
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,7 +20,7 @@ class Policy:
     block_gas_full: int = 1_250_000  # a block with this much gas is full: about 300 ballots, or 60 transfers
     block_interval_empty_ms: int = 60_000  # the longest time between blocks while nothing needs one
     block_time_ms: int = 0  # unless 0: a fixed time between blocks, which replaces the two intervals above
-    round_timeout_ms: int = 1_000  # timeout of round 0; doubles with each round, up to eight times this value
+    round_timeout_ms: int = 1_000  # timeout of round 0 on quick links; `node.consensus.timing` lengthens it
     # The minimum wait for round 0's PROPOSAL. Normally a node waits four times as long as recent proposals took.
     patience_min_ms: int = 300
     # A shorter timeout for a proposer that seems dead: it is disconnected, or has sent nothing after missing a turn.
@@ -122,12 +123,33 @@ class PeerStatus:
 
 
 @dataclass(frozen=True, slots=True)
+class LinksMeasured:
+    """The figures of the links to the fastest quorum, and the bytes of transactions that wait for a block.
+
+    `opening` are the validators whose first messages may still be on their way.
+    """
+
+    quorum: Link = field(default_factory=Link)
+    pending_bytes: int = 0
+    opening: tuple[bytes, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class Tick:
     """Time has passed. A stale or needless tick is harmless."""
 
 
 Event: TypeAlias = (
-    MessageReceived | Built | Validated | HeadAdvanced | WorkChanged | PeerConnected | PeerGone | PeerStatus | Tick
+    MessageReceived
+    | Built
+    | Validated
+    | HeadAdvanced
+    | WorkChanged
+    | PeerConnected
+    | PeerGone
+    | PeerStatus
+    | LinksMeasured
+    | Tick
 )
 
 
@@ -141,10 +163,14 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Build:
-    """Build a block on the head now, with this node as its miner; answer with `Built`."""
+    """Build a block on the head now, with this node as its miner; answer with `Built`.
+
+    Its transactions may have `bytes_max` bytes together. One transaction may go beyond that.
+    """
 
     height: int
     round: int
+    bytes_max: int
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
 """Plans how to catch up: fetches ranges of final blocks from several peers at once, and verifies each before use."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -9,6 +9,7 @@ from chain.block import Block
 from chain.domain import Domain
 from chain.finality import Certificate, InvalidCertificate, Recover, tolerance, verify_certificate
 from node.consensus.events import Head, HeadAdvanced, PeerGone, PeerStatus, Tick
+from node.p2p.link import Link
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,8 +22,11 @@ class SyncPolicy:
     # Far behind, blocks are applied only once so many, or so many bytes, have arrived: each run costs a disk sync.
     run_blocks_min: int = 128
     run_bytes_min: int = 2 * 2**20
-    deadline_ms: int = 5_000  # time limit for an answer
+    # Time limit for an answer, beyond two round trips. It counts from when the link last carried a large frame.
+    deadline_ms: int = 5_000
+    busy_ms_max: int = 600_000  # time limit for an answer on a link that is always busy: the request may have been lost
     # After waiting this long for the first missing block, ask a second peer: no later block can be applied without it.
+    # If the second peer's last answer was slow, the wait is twice as long as that took.
     retry_after_ms: int = 500
     # Delay before fetching when this node is only slightly behind, since consensus may still deliver the block.
     grace_ms: int = 200
@@ -84,6 +88,8 @@ class _Peer:
     height: int  # the peer is believed to hold all final blocks up to this height
     asked: Fetch | None = None
     asked_ms: int = 0
+    due_ms: int = 0  # when to look whether the answer is late
+    took_ms: int = 0  # the time that its last answer took
     strikes: int = 0
 
 
@@ -94,8 +100,18 @@ class Syncer:
     Report the last stored block with `HeadAdvanced`. If a block fails to execute, report `FetchFailed`.
     """
 
-    def __init__(self, *, domain: Domain, policy: SyncPolicy, head: Head, recover: Recover = signing.recover) -> None:
-        self._domain, self._policy, self._recover = domain, policy, recover
+    def __init__(
+        self,
+        *,
+        domain: Domain,
+        policy: SyncPolicy,
+        head: Head,
+        recover: Recover = signing.recover,
+        link: Callable[[bytes], Link] = lambda _peer: Link(),
+    ) -> None:
+        """`link` tells what is known of the link to a peer."""
+        self._domain, self._policy, self._recover, self._link = domain, policy, recover, link
+        self._validators = head.validators
         self._head_height = head.header.number
         self._peers: dict[bytes, _Peer] = {}
         self._held: dict[int, tuple[bytes, Block, Certificate]] = {}
@@ -126,10 +142,11 @@ class Syncer:
             case PeerGone(peer):
                 self._peers.pop(peer, None)
             case Fetched(peer, items):
-                self._receive_blocks(peer, items)
+                self._receive_blocks(peer, items, now_ms)
             case FetchFailed(peer, reason):
                 self._expel(peer, reason)
             case HeadAdvanced(head):
+                self._validators = head.validators
                 self._advance(head.header.number, head.header.hash)
             case Tick():
                 pass
@@ -182,7 +199,7 @@ class Syncer:
         """When to call `step(Tick())`, if no other event comes first."""
         if self._drops:
             return 0  # at once: `next_to_apply` found a bad block, so its peer must be dropped and another one asked
-        deadlines = [peer.asked_ms + self._policy.deadline_ms for peer in self._peers.values() if peer.asked]
+        deadlines = [peer.due_ms for peer in self._peers.values() if peer.asked]
         deadlines.extend(at for at in (self._grace_until_ms, self._retry_at_ms) if at is not None)
         return min(deadlines, default=None)
 
@@ -193,7 +210,7 @@ class Syncer:
         elif len(self._peers) < self._policy.peers_max:
             self._peers[peer] = _Peer(height)
 
-    def _receive_blocks(self, peer: bytes, items: Sequence[tuple[Block, Certificate]]) -> None:
+    def _receive_blocks(self, peer: bytes, items: Sequence[tuple[Block, Certificate]], now_ms: int) -> None:
         known = self._peers.get(peer)
         asked = known.asked if known else None
         solicited = known is not None and asked is not None and (not items or items[0][0].number == asked.from_height)
@@ -203,7 +220,7 @@ class Syncer:
                 known.height = min(known.height, asked.from_height - 1)  # the peer lacks the blocks that it reported
                 self._strike(peer, known, "has none of the blocks that it reported")
                 return
-            known.strikes = 0
+            known.strikes, known.took_ms = 0, now_ms - known.asked_ms
         elif peer in self._misfits:
             return  # else it could fill the window again and again, and true blocks would find no room
         first = items[0][0].number if items else 0
@@ -263,9 +280,14 @@ class Syncer:
 
     def _expire(self, now_ms: int) -> None:
         for peer, known in list(self._peers.items()):
-            if known.asked is not None and now_ms >= known.asked_ms + self._policy.deadline_ms:
+            if known.asked is None or now_ms < known.due_ms:
+                continue
+            link, waited_ms = self._link(peer), now_ms - known.asked_ms
+            silent_ms = waited_ms if link.quiet_ms is None else min(waited_ms, link.quiet_ms)
+            known.due_ms = now_ms - silent_ms + self._policy.deadline_ms + 2 * link.round_trip_ms
+            if now_ms >= known.due_ms or waited_ms >= self._policy.busy_ms_max:
                 known.asked = None
-                self._strike(peer, known, f"did not answer within {self._policy.deadline_ms} ms")
+                self._strike(peer, known, f"did not answer within {waited_ms} ms")
 
     def _plan(self, now_ms: int) -> list[Fetch]:
         highest = self.highest
@@ -280,15 +302,16 @@ class Syncer:
             self._grace_until_ms = grace_until_ms
             return []
         fetches: list[Fetch] = []
-        # Peers with the fewest faults come first. The address breaks ties, so that a simulation can be repeated.
-        for peer in sorted(self._peers, key=lambda each: (self._faults.get(each, 0), each)):
+        # Peers with the fewest faults come first, then the quickest. The address breaks ties, for simulations.
+        for peer in sorted(self._peers, key=lambda each: (self._faults.get(each, 0), self._patience_ms(each), each)):
             known = self._peers[peer]
             if known.asked is None and not self._should_skip(peer):
                 fetch = self._next_range(peer, known.height, now_ms)
                 if fetch is not None:
-                    known.asked, known.asked_ms = fetch, now_ms
+                    known.asked, known.asked_ms, known.due_ms = fetch, now_ms, now_ms + self._policy.deadline_ms
                     fetches.append(fetch)
-        self._retry_at_ms = self._next_block_retry_ms(now_ms)
+        retries_ms = (self._next_block_retry_ms(peer, now_ms) for peer, known in self._peers.items() if not known.asked)
+        self._retry_at_ms = min((at_ms for at_ms in retries_ms if at_ms is not None), default=None)
         return fetches
 
     def _should_skip(self, peer: bytes) -> bool:
@@ -300,12 +323,25 @@ class Syncer:
             for each, known in self._peers.items()
         )
 
-    def _next_block_retry_ms(self, now_ms: int) -> int | None:
-        """When to ask another peer for the first missing block; None if that time has come, or if none was asked."""
+    def _patience_ms(self, peer: bytes) -> int:
+        """How long to wait for others before this peer is asked the same. They cannot lengthen it by trickling."""
+        return max(self._policy.retry_after_ms, 2 * self._peers[peer].took_ms, 2 * self._link(peer).round_trip_ms)
+
+    def _next_block_retry_ms(self, peer: bytes, now_ms: int) -> int | None:
+        """When to ask `peer`, too, for the first missing block; None if that time has come, or if none was asked."""
         missing = self._first_missing()
-        asked_ms = [known.asked_ms for known in self._peers.values() if _covers(known.asked, missing)]
-        at_ms = max(asked_ms, default=now_ms) + self._policy.retry_after_ms
-        return at_ms if asked_ms and at_ms > now_ms else None
+        asked = {each: known.asked_ms for each, known in self._peers.items() if _covers(known.asked, missing)}
+        if not asked:
+            return None
+        sending_count = sum(self._is_sending(each) for each in asked if each in self._validators)
+        if sending_count > max(1, tolerance(len(self._validators))):  # one is honest, and all may share one thin line
+            return now_ms + self._policy.retry_after_ms
+        at_ms = max(asked.values()) + self._patience_ms(peer)
+        return at_ms if at_ms > now_ms else None
+
+    def _is_sending(self, peer: bytes) -> bool:
+        quiet_ms = self._link(peer).quiet_ms
+        return quiet_ms is not None and quiet_ms < self._policy.retry_after_ms
 
     def _first_missing(self) -> int:
         height = self._head_height + 1
@@ -318,7 +354,7 @@ class Syncer:
         window = 1 if self._held_bytes >= self._policy.window_bytes_max else self._policy.window_blocks_max
         last = min(self._head_height + window, peer_height)
         asked = [known.asked for known in self._peers.values() if known.asked is not None]
-        if self._next_block_retry_ms(now_ms) is None:  # the answer is slow, so a second peer may be asked the same
+        if self._next_block_retry_ms(peer, now_ms) is None:  # the answer is slow, so this peer may be asked the same
             first = self._first_missing()
             asked = [each for each in asked if not _covers(each, first)]
         taken = {height for each in asked for height in range(each.from_height, each.from_height + each.count)}

@@ -1,12 +1,14 @@
-"""Plans the gossip of transactions: when to announce them to peers, and which ones to request."""
+"""Plans the gossip of transactions: when to announce them, which ones to request, and when to serve them."""
 
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable
+from functools import cache
 from typing import Protocol
 
 from chain.transaction import Transaction
 from node.p2p import payloads
 from node.p2p.kinds import FrameKind
+from node.p2p.link import Link
 
 # New transactions are batched for this long before they are sent.
 # Shortening this delay to 5 ms would cost 4 µs more CPU per transaction.
@@ -22,7 +24,10 @@ OFFER_EVERY_MS = 500
 OFFER_MAX = 1_024
 _LEVELS = 8  # backoff steps: the interval between a transaction's offers doubles from 0.5 s up to 64 s
 ASK_AGAIN_MS = 1_000  # the delay before a transaction is requested again; it doubles each time, up to 64 s
-ASKED_MAX = 65_536  # how many requested hashes the node remembers
+ASK_AGAIN_MS_MAX = 64_000
+ASKED_MAX = 65_536  # how many requested hashes the node remembers, and how many for each peer that has asked
+OFFERS_SHARE = 20  # offers take at most one part in so many of a thin link
+SERVE_EVERY_MS = 20  # how often to look whether a link has room for requested transactions
 
 
 class MempoolView(Protocol):
@@ -120,11 +125,10 @@ class Offers:
         """When `tick` is due."""
         return self._due_ms if any(self._levels) else None
 
-    def tick(self, *, now_ms: int) -> payloads.Messages:
-        """Return the offers that are due now. The caller sends each message to all peers."""
+    def tick(self, link: Link, *, now_ms: int) -> payloads.Messages:
+        """Return the offers that are due now. The caller sends each message to all peers. `link` is the quorum's."""
         if now_ms < self._due_ms:
             return iter(())
-        self._due_ms = now_ms + OFFER_EVERY_MS
         self._ticks += 1
         offered: list[bytes] = []
         for level in reversed(range(_LEVELS)):
@@ -137,25 +141,85 @@ class Offers:
                     self._levels[min(level + 1, _LEVELS - 1)].append(digest)
                 elif digest in self._mempool:  # retry later: OFFER_MAX is reached, or an earlier nonce is missing
                     self._levels[0].append(digest)
+        self._due_ms = now_ms + max(OFFER_EVERY_MS, OFFERS_SHARE * link.transfer_ms(32 * len(offered)))
         return payloads.announcement(offered)
 
 
 class TransactionFetches:
     """Limits repeated requests for a transaction. Many peers may offer it, even after this node has refused it."""
 
-    def __init__(self) -> None:
-        # Maps a transaction's hash to the number of requests so far and the earliest time for a retry.
-        self._asked: OrderedDict[bytes, tuple[int, int]] = OrderedDict()
+    def __init__(self, link: Callable[[bytes], Link]) -> None:
+        """`link` tells what is known of the link to a peer."""
+        self._link = link
+        # Maps a transaction's hash to the number of requests so far, and to the time and the peer of the last one.
+        self._asked: OrderedDict[bytes, tuple[int, int, bytes]] = OrderedDict()
 
-    def choose(self, hashes: Iterable[bytes], *, now_ms: int) -> list[bytes]:
-        """Select the `hashes` to request now. Hashes that were requested recently are skipped."""
-        chosen = []
+    def choose(self, hashes: Iterable[bytes], peer: bytes, *, now_ms: int) -> list[bytes]:
+        """Select the `hashes` to request from `peer` now. Those that may still be on their way are skipped."""
+        chosen, link_to = [], cache(self._link)
         for digest in hashes:
-            times, again_ms = self._asked.get(digest, (0, now_ms))
-            if now_ms >= again_ms:
-                self._asked[digest] = min(times + 1, 6), now_ms + (ASK_AGAIN_MS << times)
+            times, asked_ms, asked = self._asked.get(digest, (0, now_ms, peer))
+            if not times or now_ms >= asked_ms + _patience_ms(times, link_to(asked), link_to(peer)):
+                self._asked[digest] = min(times + 1, _LEVELS - 1), now_ms, peer
                 self._asked.move_to_end(digest)
                 chosen.append(digest)
         while len(self._asked) > ASKED_MAX:
             self._asked.popitem(last=False)
         return chosen
+
+
+def _patience_ms(times: int, asked: Link, offering: Link) -> int:
+    """How long to wait for the answer to request number `times`. No trickle holds back a peer with a quick link."""
+    is_arriving = asked.quiet_ms is not None and asked.quiet_ms < ASK_AGAIN_MS + asked.round_trip_ms
+    if is_arriving and (offering is asked or offering.thin_ms):
+        return ASK_AGAIN_MS_MAX
+    return (ASK_AGAIN_MS << times - 1) + offering.round_trip_ms
+
+
+class TransactionAnswers:
+    """Serves requested transactions as fast as each link takes them. Those that become final meanwhile are not sent."""
+
+    def __init__(
+        self,
+        find: Callable[[bytes], Transaction | None],
+        link: Callable[[bytes], Link],
+        send: Callable[[bytes, FrameKind, bytes], bool],
+    ) -> None:
+        """`find` looks a hash up in the mempool. `link` and `send` take a peer's address."""
+        self._find, self._link, self._send = find, link, send
+        self._wanted: dict[bytes, OrderedDict[bytes, None]] = {}  # by peer
+        self._due_ms = 0
+
+    def put(self, peer: bytes, hashes: Iterable[bytes], *, now_ms: int) -> None:
+        """Take a peer's request, and begin to answer it."""
+        wanted = self._wanted.setdefault(peer, OrderedDict())
+        if len(wanted) < ASKED_MAX:
+            wanted.update(dict.fromkeys(filter(self._find, hashes)))
+        self.serve(now_ms=now_ms)
+
+    def deadline_ms(self) -> int | None:
+        """When `serve` is due."""
+        return self._due_ms if self._wanted else None
+
+    def serve(self, *, now_ms: int) -> None:
+        """Send one batch to each peer that waits for some, and whose link has room."""
+        self._due_ms = now_ms + SERVE_EVERY_MS
+        for peer, wanted in list(self._wanted.items()):
+            link = self._link(peer)
+            batch = [] if link.has_backlog else self._take(wanted, link)
+            if batch and not self._send(peer, FrameKind.TRANSACTIONS, payloads.pack_transactions(batch)):
+                wanted.clear()  # the peer is gone
+            if not wanted:
+                del self._wanted[peer]
+
+    def _take(self, wanted: OrderedDict[bytes, None], link: Link) -> list[bytes]:
+        batch: list[bytes] = []
+        room = min(link.portion_bytes // 4, payloads.BATCH_BYTES_MAX)  # each step of a round may wait behind a batch
+        while wanted and len(batch) < payloads.TRANSACTIONS_MAX:
+            if (transaction := self._find(next(iter(wanted)))) is not None:
+                room -= len(transaction.raw)
+                if batch and room < 0:
+                    break
+                batch.append(transaction.raw)
+            wanted.popitem(last=False)
+        return batch

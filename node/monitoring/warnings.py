@@ -4,12 +4,13 @@ GET /ready shows the current problems.
 """
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from chain.finality import quorum
 from node.consensus.events import EngineStatus
 from node.consensus.resumption import ROUNDS_NEAR
+from node.p2p.link import Link
 from node.storage.recovery_checks import MANUAL
 from serving.shell import shell_word
 
@@ -17,6 +18,8 @@ log = logging.getLogger(__name__)
 
 TOO_FEW_SIGN = "too few validators can sign"
 OVERDUE_MS = 15_000  # a block that has been due for so long is a concern: one dead validator costs far less
+# A link is named if its round trip is so long, or if it has lately held up transfers at such a rate.
+SLOW_ROUND_TRIP_MS, SLOW_MBIT_S, LATELY_MS = 500, 20, 60_000
 
 
 def list_warnings(clock_error_s: int, own: bytes, twins: Sequence[bytes], head_ahead_s: int = 0) -> dict[str, str]:
@@ -44,6 +47,27 @@ def list_warnings(clock_error_s: int, own: bytes, twins: Sequence[bytes], head_a
         whose = "this node's key" if address == own else f"the key of 0x{address.hex()}"
         warnings[f"key 0x{address.hex()}"] = f"two processes use {whose}, which can fork the chain: stop one of them"
     return warnings
+
+
+def list_slow_links(links: Mapping[bytes, Link]) -> dict[str, str]:
+    """Name the slow ones among the links to these peers, with their figures. The result is as in `list_warnings`."""
+    warnings = {}
+    for peer, link in links.items():
+        figures, mbit_s = [], 8 * link.bytes_per_s / 1e6
+        if link.is_thin and mbit_s < SLOW_MBIT_S and (link.quiet_ms or 0) < LATELY_MS:
+            figures.append(f"it carries about {mbit_s:.2g} Mbit/s")
+        if link.round_trip_ms >= SLOW_ROUND_TRIP_MS:
+            figures.append(f"a round trip takes {link.round_trip_ms / 1000:.1f} s")
+        if figures:
+            warnings[f"the link to 0x{peer.hex()}"] = (
+                f"the link to 0x{peer.hex()} is slow, so blocks take longer: {', and '.join(figures)}"
+            )
+    return warnings
+
+
+def describe_slow_disk(sync_s: float) -> str:
+    """Name a disk on which a write has taken `sync_s` seconds."""
+    return f"this machine's disk is slow, so blocks take longer: a synced write has taken {sync_s:.1f} s"
 
 
 def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:

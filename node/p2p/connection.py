@@ -8,10 +8,10 @@ from typing import Protocol, cast
 
 from chain.domain import Domain
 from chain.errors import PeerError, describe
-from node.p2p.events import PeerInfo
+from node.p2p.events import FrameReceived, PeerInfo
 from node.p2p.identity import InvalidIdentity, PeerIdentity
-from node.p2p.kinds import URGENT_KINDS, FrameKind
-from node.p2p.outbox import Outbox
+from node.p2p.kinds import FrameKind
+from node.p2p.link import Link
 from node.p2p.policy import NetworkPolicy
 from node.p2p.session import Hello, Session
 from node.p2p.tls import identify
@@ -33,7 +33,7 @@ class Host(Protocol):
     def opened(self, connection: "PeerConnection") -> None:
         """Called when the peer's hello has arrived. This method may reject the peer by ending the connection."""
 
-    def received(self, connection: "PeerConnection", kind: FrameKind, payload: bytes) -> None:
+    def received(self, event: FrameReceived) -> None:
         """Handle a message of an open session."""
 
     def ended(self, connection: "PeerConnection", reason: str) -> None:
@@ -63,10 +63,9 @@ class PeerConnection(asyncio.Protocol):
         self.bytes_sent = 0
         self._transport: asyncio.Transport | None = None
         self._session: Session | None = None
-        self._outbox = Outbox(lane_bytes_max=host.policy.lane_bytes_max, lane_frames_max=host.policy.lane_frames_max)
         self._flush_is_due = False
         self._is_reading_paused = False
-        self._blocked_at_ms: int | None = None  # when the write buffer became full; None while it has room
+        self._is_blocked = False  # whether the write buffer is full
 
     # Methods that asyncio calls
 
@@ -81,7 +80,7 @@ class PeerConnection(asyncio.Protocol):
         policy = self._host.policy
         self._session = Session(self._host.hello(), self._host.caps, policy.session, now_ms=monotonic_ms())
         self._transport.set_write_buffer_limits(high=policy.write_buffer_bytes_max)
-        self._queue(self._session.opening(), urgent=True)
+        self._flush_soon()
 
     def _identify(self, transport: asyncio.Transport) -> PeerIdentity:
         channel = transport.get_extra_info("ssl_object")
@@ -94,7 +93,7 @@ class PeerConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         # asyncio delivers bytes that came with the handshake even after connection_made has refused the peer.
-        if self.is_over() or self._session is None:
+        if self.is_over() or self._session is None or self.identity is None:
             return
         self.bytes_received += len(data)
         try:
@@ -103,12 +102,12 @@ class PeerConnection(asyncio.Protocol):
                 self._host.opened(self)
                 if not self.open_result.done():
                     self.open_result.set_result(not self.is_over())
-            if incoming.answer:
-                self._queue(incoming.answer, urgent=True)
-            for kind, payload in incoming.messages:
+            if incoming.may_write:
+                self._flush()  # at once: the work on these messages must not count as the link's time
+            for message in incoming.messages:
                 if self.is_over():
                     return
-                self._host.received(self, kind, payload)
+                self._host.received(FrameReceived(self.identity.address, *message))
         except PeerError as error:
             self.end(str(error))
             return
@@ -120,10 +119,10 @@ class PeerConnection(asyncio.Protocol):
         self._host.released(self)
 
     def pause_writing(self) -> None:
-        self._blocked_at_ms = monotonic_ms()
+        self._is_blocked = True
 
     def resume_writing(self) -> None:
-        self._blocked_at_ms = None
+        self._is_blocked = False
         self._flush()
 
     # Methods that the network calls
@@ -149,24 +148,28 @@ class PeerConnection(asyncio.Protocol):
 
     def send_frame(self, frame: bytes, kind: FrameKind) -> bool:
         """Queue a frame. Returns False if the queue is full. Failing to queue an urgent frame ends the connection."""
-        return not self.is_over() and self._queue(frame, urgent=kind in URGENT_KINDS)
-
-    def tick(self) -> None:
-        """Check the deadlines."""
         if self.is_over() or self._session is None:
-            return
-        now_ms = monotonic_ms()
-        if self._blocked_at_ms is not None and now_ms - self._blocked_at_ms > self._host.policy.stall_ms_max:
-            self.end(
-                f"the peer has read nothing for {now_ms - self._blocked_at_ms} ms; "
-                f"{self._outbox.bytes_count} bytes are queued"
-            )
-            return
+            return False
+        self._flush_soon()
         try:
-            if ping := self._session.tick(now_ms=now_ms):
-                self._queue(ping, urgent=True)
+            return self._session.send(frame, kind, now_ms=monotonic_ms())
         except PeerError as error:
             self.end(str(error))
+            return False
+
+    def tick(self) -> None:
+        """Check the deadlines, and send a ping if one is due."""
+        if self.is_over() or self._session is None:
+            return
+        try:
+            self._session.tick(now_ms=monotonic_ms())
+        except PeerError as error:
+            self.end(str(error))
+        self._flush()
+
+    def link(self) -> Link:
+        """What the session has measured."""
+        return Link() if self._session is None else self._session.link(now_ms=monotonic_ms())
 
     def awaits_hello_from(self, address: bytes) -> bool:
         """Whether the peer has proven this address, and the connection still waits for its hello."""
@@ -191,23 +194,18 @@ class PeerConnection(asyncio.Protocol):
 
     # Writing
 
-    def _queue(self, frame: bytes, *, urgent: bool) -> bool:
-        if not self._outbox.push(frame, urgent=urgent):
-            if urgent:
-                self.end(f"the peer reads too slowly: the send queue is full ({self._outbox.bytes_count} bytes)")
-            return False
-        if not self._flush_is_due and self._blocked_at_ms is None:
+    def _flush_soon(self) -> None:
+        if not self._flush_is_due and not self._is_blocked:
             self._flush_is_due = True  # all frames queued in this turn of the loop are sent in one write
             asyncio.get_running_loop().call_soon(self._flush)
-        return True
 
     def _flush(self) -> None:
         self._flush_is_due = False
         transport = self._transport
-        if transport is None:
+        if transport is None or self._session is None:
             return
-        while not self.is_over() and self._blocked_at_ms is None:
-            data = self._outbox.take(self._host.policy.write_bytes_max)
+        while not self.is_over() and not self._is_blocked:
+            data = self._session.take(self._host.policy.write_bytes_max, now_ms=monotonic_ms())
             if not data:
                 return
             self.bytes_sent += len(data)

@@ -81,6 +81,10 @@ class Dialer:
         """Record that the session with a peer has ended, so that the peer can be dialled again."""
         self._plan.closed(peer, now_ms=monotonic_ms(), jitter=random.random())  # nosec B311 # only jitter
 
+    def is_first_attempt(self, peer: bytes) -> bool:
+        """Whether the peer is being dialled, and no attempt has failed yet."""
+        return self._plan.is_first_attempt(peer)
+
     def tick(self) -> None:
         """Begin the attempts that are due, and save a changed address book. Call this a few times a second."""
         now_ms = monotonic_ms()
@@ -95,7 +99,7 @@ class Dialer:
         endpoint = parse_endpoint(text)
         connection = self._connect(peer)
         try:
-            async with asyncio.timeout(self._policy.handshake_ms_max / 1000):
+            async with asyncio.timeout(2 * self._policy.handshake_ms_max / 1000):
                 await asyncio.get_running_loop().create_connection(
                     lambda: connection,
                     endpoint.host,

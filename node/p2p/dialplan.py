@@ -62,6 +62,11 @@ class DialPlan:
             target.attempts += 1
         return due
 
+    def is_first_attempt(self, peer: bytes) -> bool:
+        """Whether the peer is being dialled, and no attempt has failed yet."""
+        target = self._targets.get(peer)
+        return target is not None and target.busy and not target.failures
+
     def failed(self, peer: bytes, *, now_ms: int, jitter: float) -> None:
         """Record that an attempt to connect has failed, and schedule the next attempt."""
         target = self._targets.get(peer)

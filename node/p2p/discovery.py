@@ -23,6 +23,7 @@ from chain.signing import SigningKey
 from node.p2p.policy import NetworkPolicy
 from serving.authorities import HTTPS
 from serving.bounded_json import BadDocument, parse_json
+from serving.link_estimate import PROMISED_BYTES_PER_S
 from serving.tasks import wait_at_most
 
 RECORDS_MAX = 1024
@@ -63,6 +64,7 @@ class Discovery:
         self._bootnodes = tuple(url.rstrip("/") for url in bootnodes)
         self._learn = learn
         self._endpoint = ""
+        self.is_first_attempt = bool(bootnodes)  # until one bootnode has answered, or all have failed
         self._record: PeerRecord | None = None
         self._delay_ms = policy.announce_first_ms
         self._wakeup = asyncio.Event()
@@ -79,7 +81,9 @@ class Discovery:
         self._endpoint = endpoint
         if not self._bootnodes:
             return
-        timeout = aiohttp.ClientTimeout(total=self._policy.bootnode_ms_max / 1000)
+        silence_s = self._policy.bootnode_ms_max / 1000
+        total_s = 2 * silence_s + ANSWER_BYTES_MAX / PROMISED_BYTES_PER_S
+        timeout = aiohttp.ClientTimeout(total=total_s, connect=silence_s, sock_read=silence_s)
         async with aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(ssl=HTTPS),
             timeout=timeout,
@@ -89,6 +93,7 @@ class Discovery:
             while True:
                 self._wakeup.clear()
                 await asyncio.gather(*(self._ask(client, url) for url in self._bootnodes))
+                self.is_first_attempt = False
                 delay_s = self._delay_ms * (0.5 + 0.5 * random.random()) / 1000  # nosec B311 # jitter only
                 self._delay_ms = min(self._delay_ms * 2, self._policy.announce_cap_ms)
                 if await wait_at_most(delay_s, self._wakeup.wait()):
@@ -98,6 +103,7 @@ class Discovery:
         try:
             # Fetch first, to detect another process that uses our key: announcing would overwrite its record.
             await self._fetch(client, url)
+            self.is_first_attempt = False
             await self._announce(client, url)
         except Exception as error:  # a bootnode may send anything, and must not be able to end this process
             if url not in self._failing:

@@ -1,7 +1,7 @@
 """Events about peers, from the network to the runtime."""
 
-from dataclasses import dataclass
-from typing import Literal, TypeAlias
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple, TypeAlias
 
 from node.p2p.kinds import FrameKind
 
@@ -23,7 +23,7 @@ class PeerInfo:
     bytes_received: int
     bytes_sent: int
     round_trip_ms: int | None
-    """The round-trip time of the latest answered ping."""
+    """The least round-trip time of the latest answered pings."""
     newest_rules: int
     """The newest version of the ledger's rules that the peer says it knows."""
 
@@ -44,6 +44,15 @@ class Disconnected:
     reason: str
 
 
+class Transit(NamedTuple):
+    """When a message was under way, in this process's monotonic milliseconds."""
+
+    sent_after_ms: int
+    """The peer wrote it after this time. It cannot have made a small urgent message earlier, either."""
+    began_ms: int
+    """By this time, its beginning had arrived. That of a consensus message has the signed statement."""
+
+
 @dataclass(frozen=True, slots=True)
 class FrameReceived:
     """One message from a peer. If the handler raises a PeerError, the network disconnects the peer."""
@@ -51,6 +60,8 @@ class FrameReceived:
     peer: bytes
     kind: FrameKind
     payload: bytes
+    transit: Transit | None = field(default=None, compare=False)
+    """None for a message that took no time."""
 
 
 PeerEvent: TypeAlias = Connected | Disconnected | FrameReceived

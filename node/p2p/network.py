@@ -20,6 +20,7 @@ from node.p2p.discovery import Discovery
 from node.p2p.events import Connected, Disconnected, FrameReceived, PeerEvent, PeerInfo
 from node.p2p.identity import PeerIdentity
 from node.p2p.kinds import BLOCK_BYTES_MAX_DEFAULT, FrameKind, payload_bytes_max
+from node.p2p.link import Link
 from node.p2p.listener import PeerListener
 from node.p2p.policy import NetworkPolicy
 from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, message_frame
@@ -148,6 +149,12 @@ class PeerNetwork:
         for connection in list(self._peers.values()):
             connection.send_frame(frame, kind)
 
+    def link(self, peer: bytes) -> Link:
+        """What is known of the link to `peer`. Without a session, only whether the first attempt is still under way."""
+        if (connection := self._peers.get(peer)) is not None:
+            return connection.link()
+        return Link(is_opening=self._dialer.is_first_attempt(peer) or self._discovery.is_first_attempt)
+
     def peers(self) -> list[PeerInfo]:
         """The open sessions, ordered by address."""
         return [connection.info() for _, connection in sorted(self._peers.items())]
@@ -226,10 +233,9 @@ class PeerNetwork:
         self._twins = {address: seen_s for address, seen_s in self._twins.items() if seen_s > since_s}
         return sorted(self._twins)
 
-    def received(self, connection: PeerConnection, kind: FrameKind, payload: bytes) -> None:
+    def received(self, event: FrameReceived) -> None:
         """Pass a message to the runtime."""
-        assert connection.identity is not None
-        self._emit(FrameReceived(connection.identity.address, kind, payload))
+        self._emit(event)
 
     def ended(self, connection: PeerConnection, reason: str) -> None:
         """Forget a connection. If it was the peer's active session, emit a Disconnected event."""

@@ -1,11 +1,17 @@
-"""The send queue of one peer.
+"""The send queue of one peer, which decides what the link carries next.
 
-It consists of two bounded queues, called lanes: one for urgent frames, which are sent first, and one for bulk frames.
-Each write to the socket has a size limit.
+Nothing overtakes a frame once it is written. So all but small urgent frames wait here until the link has room, in this
+order: a consensus message with a large block, then final blocks and requests, then gossip.
 """
 
 from collections import deque
 from dataclasses import dataclass, field
+
+from node.p2p.framing import encode_frame
+from node.p2p.kinds import URGENT_KINDS, FrameKind
+from node.p2p.link import LARGE_BYTES, LinkMeter
+
+_GOSSIP_KINDS = (FrameKind.TRANSACTIONS, FrameKind.TRANSACTION_HASHES)
 
 
 @dataclass(slots=True)
@@ -28,42 +34,76 @@ class _Lane:
         return frame
 
 
+@dataclass(slots=True)
+class _SentBlock:
+    """The latest large consensus message that was written."""
+
+    frame: bytes
+    began_ms: int
+    end_bytes: int  # `LinkMeter.sent_bytes` after it
+    repeat_ms: int | None = None  # from when it may be sent again; None while it is under way
+
+
 class Outbox:
-    """Frames queued for the socket. A partly written frame is always finished before the next frame starts."""
+    """Frames queued for the socket, and the PINGs of `meter`. A frame that is begun is finished before the next."""
 
-    __slots__ = ("_bulk", "_rest", "_urgent")
-
-    def __init__(self, *, lane_bytes_max: int, lane_frames_max: int) -> None:
-        self._urgent = _Lane(lane_bytes_max, lane_frames_max)
-        self._bulk = _Lane(lane_bytes_max, lane_frames_max)
+    def __init__(self, meter: LinkMeter, *, lane_bytes_max: int, lane_frames_max: int) -> None:
+        self._meter = meter
+        self._urgent, self._fetches, self._gossip = (_Lane(lane_bytes_max, lane_frames_max) for _ in range(3))
+        self._block = b""  # the large consensus message that waits
+        self._sent_block = _SentBlock(b"", 0, 0, 0)
         self._rest = memoryview(b"")
 
-    def push(self, frame: bytes, *, urgent: bool) -> bool:
-        """Add a frame to the urgent queue or the bulk queue. Returns False if that queue is full."""
-        return (self._urgent if urgent else self._bulk).push(frame)
+    def push(self, frame: bytes, kind: FrameKind, *, now_ms: int) -> bool:
+        """Queue a frame. Returns False if its lane is full.
 
-    def take(self, bytes_max: int) -> bytes:
-        """The next bytes to write, at most `bytes_max`; empty if nothing is queued."""
-        parts: list[bytes | memoryview] = []
+        A large consensus message replaces the one that waits, since that is of a round which is over. It is dropped if
+        a copy is under way, or has arrived too recently for an answer.
+        """
+        if kind is FrameKind.CONSENSUS and len(frame) >= LARGE_BYTES:
+            sent = self._sent_block
+            if frame != sent.frame or (sent.repeat_ms is not None and now_ms >= sent.repeat_ms):
+                self._block = frame
+            return True
+        lane = self._urgent if kind in URGENT_KINDS else self._gossip if kind in _GOSSIP_KINDS else self._fetches
+        return lane.push(frame)
+
+    def take(self, bytes_max: int, *, now_ms: int) -> bytes:
+        """The next bytes to write, at most `bytes_max`. If there are none, ask again after a PONG, and at each tick."""
+        sent = self._sent_block
+        if sent.repeat_ms is None and self._meter.delivered_bytes >= sent.end_bytes:
+            sent.repeat_ms = now_ms + (now_ms - sent.began_ms)
+        parts: list[memoryview] = []
         room = bytes_max
-        while room > 0:
-            if not self._rest:
-                lane = self._urgent if self._urgent.frames else self._bulk
-                if not lane.frames:
-                    break
-                frame = lane.pop()
-                if len(frame) <= room:
-                    parts.append(frame)
-                    room -= len(frame)
-                    continue
-                self._rest = memoryview(frame)
-            part = self._rest[:room]
-            self._rest = self._rest[len(part) :]
-            parts.append(part)
-            room -= len(part)
+        while room > 0 and (rest := self._rest or memoryview(self._next_frame(now_ms))):
+            parts.append(rest[:room])
+            self._rest = rest[room:] if len(rest) > room else memoryview(b"")
+            room -= len(rest)
         return b"".join(parts)
+
+    def _next_frame(self, now_ms: int) -> bytes:
+        meter = self._meter
+        if (ping := meter.take_ping(now_ms=now_ms)) is not None:
+            return encode_frame(FrameKind.PING, ping)
+        if self._urgent.frames:
+            frame = self._urgent.pop()
+        elif self._block and (self._sent_block.repeat_ms is not None or meter.has_room):
+            frame, self._block = self._block, b""
+            self._sent_block = _SentBlock(frame, now_ms, meter.sent_bytes + len(frame))
+        elif (self._fetches.frames or self._gossip.frames) and meter.has_room:
+            frame = (self._fetches if self._fetches.frames else self._gossip).pop()
+        else:
+            return b""
+        meter.note_sent(len(frame), now_ms=now_ms)
+        return frame
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether gossip waits, or would have to."""
+        return bool(self._gossip.frames) or not self._meter.has_room
 
     @property
     def bytes_count(self) -> int:
         """The number of queued bytes, including the rest of a partly written frame."""
-        return len(self._rest) + self._urgent.bytes_count + self._bulk.bytes_count
+        lanes_bytes = self._urgent.bytes_count + self._fetches.bytes_count + self._gossip.bytes_count
+        return len(self._rest) + len(self._block) + lanes_bytes

@@ -3,7 +3,6 @@
 from dataclasses import dataclass, field
 
 from node.p2p.dialplan import DialPolicy
-from node.p2p.kinds import MEBIBYTE
 from node.p2p.session import SessionLimits
 
 
@@ -16,16 +15,11 @@ class NetworkPolicy:
     tick_ms: int = 250
     """How often to check deadlines, and to dial the peers whose next attempt is due."""
     handshake_ms_max: int = 5_000
-    """Time limit for the TCP connection and the TLS handshake, whichever side dials."""
+    """Time limit for the TLS handshake, which takes one round trip. Who dials allows as much again for TCP's."""
     handshakes_max: int = 128
     """Maximum number of incoming TLS handshakes in progress. Further connections are closed immediately."""
     unopened_per_peer_max: int = 4
     """Maximum number of connections per member on which no hello has arrived yet."""
-    stall_ms_max: int = 5_000
-    """A peer is dropped if writes to its socket stay blocked for this long."""
-    lane_bytes_max: int = 64 * MEBIBYTE
-    """Size limit of each of a peer's two send queues (urgent and bulk). Several maximum-size messages fit."""
-    lane_frames_max: int = 65_536
     write_bytes_max: int = 64 * 1024
     """Maximum size of one socket write. Larger writes would make urgent messages wait behind bulk data."""
     write_buffer_bytes_max: int = 128 * 1024
@@ -33,6 +27,6 @@ class NetworkPolicy:
     announce_first_ms: int = 500
     """Initial interval for polling bootnodes. It doubles up to `announce_cap_ms`, and resets when a peer is lost."""
     announce_cap_ms: int = 30_000
-    bootnode_ms_max: int = 5_000
-    """Time limit for one request to a bootnode."""
+    bootnode_ms_max: int = 10_000
+    """Time limit for the connection to a bootnode, which takes up to three round trips, and for its silence."""
     record_life_s: int = 3_600

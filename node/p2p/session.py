@@ -1,22 +1,28 @@
-"""One session with one peer: hello and protocol version, incoming frames, keep-alive and deadlines. It does no I/O.
+"""One session with one peer: hello and protocol version, frames in and out, and deadlines. It does no I/O.
 
 A PeerError is the peer's fault, and the peer is dropped. A LocalError is a bug in our own code.
 """
 
 from collections.abc import Mapping
-from dataclasses import astuple, dataclass
+from dataclasses import astuple, dataclass, replace
 
 import msgpack
 
 from bootnode.endpoint import parse_endpoint
 from chain.errors import PeerError
+from node.p2p.events import Transit
 from node.p2p.framing import FrameDecoder, encode_frame
-from node.p2p.kinds import OWN_KINDS, FrameKind
+from node.p2p.kinds import MEBIBYTE, OWN_KINDS, URGENT_KINDS, FrameKind
+from node.p2p.link import Link, LinkMeter
+from node.p2p.outbox import Outbox
+from serving.link_estimate import LEAST_BYTES_PER_S, PROMISED_ROUND_TRIP_S
 
 PROTOCOL_VERSION_MIN = 1
 PROTOCOL_VERSION_MAX = 1
 NAME_CHARACTERS_MAX = 64
 U64_MAX = 2**64 - 1
+BEGINNING_BYTES = 256  # however it is encoded, the signed statement of a consensus message ends within these
+OPENING_MS = int(2_000 * PROMISED_ROUND_TRIP_S)  # the peer's first messages follow the handshake by one round trip
 
 
 class LocalError(RuntimeError):
@@ -32,7 +38,7 @@ class WrongVersion(PeerError):
 
 
 class PeerTimeout(PeerError):
-    """The peer was silent for too long, or took too long to send its hello or to finish a frame."""
+    """The peer was silent for too long, or took too long to send its hello, to finish a frame, or to read ours."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,13 +66,15 @@ class SessionLimits:
     hello_ms_max: int = 5_000
     """Time limit from the end of the TLS handshake to the peer's hello."""
     ping_after_ms: int = 1_000
-    """Silence after which we ping the peer."""
-    measure_every_ms: int = 10_000
-    """A peer that is never silent is pinged this often, to measure the round trip."""
+    """The time between two pings. They also show a peer which is sending a long frame that we are alive."""
     silence_ms_max: int = 5_000
-    """Silence after which the peer counts as dead."""
+    """Silence, beyond the measured round trip, after which the peer counts as dead."""
     frame_ms_max: int = 30_000
-    """Time limit from the first byte of a frame to its last."""
+    """Time limit for a frame, in either direction, beyond the time that its bytes take at `bytes_per_s_min`."""
+    bytes_per_s_min: int = LEAST_BYTES_PER_S
+    lane_bytes_max: int = 64 * MEBIBYTE
+    """Size limit of each lane of the send queue. Several maximum-size messages fit."""
+    lane_frames_max: int = 65_536
     frames_per_s_max: int = 20_000
     bytes_per_s_max: int = 64 * 1024 * 1024
 
@@ -77,10 +85,10 @@ class Incoming:
 
     opened: bool
     """Whether the peer's hello arrived in the chunk that was just received."""
-    messages: list[tuple[FrameKind, bytes]]
+    messages: list[tuple[FrameKind, bytes, Transit]]
     """Messages for the handler, in order."""
-    answer: bytes
-    """Frames to send back."""
+    may_write: bool
+    """Whether a ping or its answer has arrived, so that `take` may have more."""
     wait_ms: int
     """How long to pause reading because the peer has exceeded its rate limit."""
 
@@ -94,14 +102,21 @@ class Session:
         self._caps_in = {FrameKind.HELLO: caps[FrameKind.HELLO]}
         self._limits = limits
         self._decoder = FrameDecoder()
-        self._began_ms = self._heard_ms = self._ticked_ms = self._frame_ms = now_ms
-        self._ping_ms = 0
+        self._began_ms = self._heard_ms = self._ticked_ms = self._awake_ms = now_ms
+        self._frame_ms = self._beginning_ms = now_ms  # when a frame's first byte came, and its first BEGINNING_BYTES
+        self._meter = LinkMeter(ping_every_ms=limits.ping_after_ms, silence_ms_min=limits.silence_ms_max, now_ms=now_ms)
+        self._outbox = Outbox(self._meter, lane_bytes_max=limits.lane_bytes_max, lane_frames_max=limits.lane_frames_max)
         self._frames = _Bucket(limits.frames_per_s_max, now_ms)
         self._bytes = _Bucket(limits.bytes_per_s_max, now_ms)
         self.peer_hello: Hello | None = None
         self.version = 0
         """The agreed protocol version; 0 until the peer's hello has arrived."""
-        self.round_trip_ms: int | None = None
+        self.send(encode_frame(FrameKind.HELLO, encode_hello(hello)), FrameKind.HELLO, now_ms=now_ms)
+
+    @property
+    def round_trip_ms(self) -> int | None:
+        """The link's round trip; None until it is measured."""
+        return self._meter.round_trip_ms
 
     @property
     def is_open(self) -> bool:
@@ -112,36 +127,53 @@ class Session:
         """Whether the peer has been silent for so long that a ping must have gone unanswered."""
         return now_ms - self._heard_ms > 2 * self._limits.ping_after_ms
 
-    def opening(self) -> bytes:
-        """The frame that each side sends first."""
-        return encode_frame(FrameKind.HELLO, encode_hello(self._hello))
+    def link(self, *, now_ms: int) -> Link:
+        """What is known of the link to the peer."""
+        is_opening = now_ms - self._began_ms < OPENING_MS
+        return replace(self._meter.link(now_ms=now_ms), has_backlog=self._outbox.has_backlog, is_opening=is_opening)
+
+    def send(self, frame: bytes, kind: FrameKind, *, now_ms: int) -> bool:
+        """Queue a frame. Returns False if its lane is full. For an urgent frame, that raises PeerTimeout instead."""
+        is_queued = self._outbox.push(frame, kind, now_ms=now_ms)
+        if not is_queued and kind in URGENT_KINDS:
+            raise PeerTimeout(f"the peer reads too slowly: the send queue is full ({self._outbox.bytes_count} bytes)")
+        return is_queued
+
+    def take(self, bytes_max: int, *, now_ms: int) -> bytes:
+        """Up to `bytes_max` bytes for the socket, beginning with our hello. Also call this after each `tick`."""
+        return self._outbox.take(bytes_max, now_ms=now_ms)
 
     def receive(self, data: bytes, *, now_ms: int) -> Incoming:
         """Take bytes from the socket. Raises a PeerError when the peer broke the protocol; the session is over then."""
         self._heard_ms = now_ms
-        if not self._decoder.pending_bytes:
+        pending_bytes = self._decoder.pending_bytes
+        self._meter.note_received(len(data), is_in_frame=pending_bytes > 0, now_ms=now_ms)
+        if not pending_bytes:
             self._frame_ms = now_ms
+        if pending_bytes < BEGINNING_BYTES:
+            self._beginning_ms = now_ms
         self._decoder.feed(data)
-        opened = False
-        messages: list[tuple[FrameKind, bytes]] = []
-        answers: list[bytes] = []
+        opened = may_write = False
+        messages: list[tuple[FrameKind, bytes, Transit]] = []
         frames_count = 0
         while (frame := self._decoder.next_frame(self._caps_in)) is not None:
             frames_count += 1
             kind, payload = frame
             if kind not in OWN_KINDS:
-                messages.append(frame)
+                messages.append((kind, payload, Transit(self._meter.answered_ms, self._beginning_ms)))
+                self._meter.note_arrival(len(payload), is_whole=True, began_ms=self._frame_ms, now_ms=now_ms)
             elif kind is FrameKind.HELLO:
                 self._open(payload)
                 opened = True
             elif kind is FrameKind.PING:
-                answers.append(encode_frame(FrameKind.PONG, payload))
-            elif payload == _ping_payload(self._ping_ms):
-                self.round_trip_ms = now_ms - self._ping_ms
-        if frames_count:
-            self._frame_ms = now_ms
+                may_write = self.send(encode_frame(FrameKind.PONG, payload), FrameKind.PONG, now_ms=now_ms)
+            else:
+                self._meter.note_pong(payload, now_ms=now_ms)
+                may_write = True
+            self._frame_ms = self._beginning_ms = now_ms
+        self._meter.note_arrival(self._decoder.pending_bytes, is_whole=False, began_ms=self._frame_ms, now_ms=now_ms)
         wait_ms = max(self._frames.take(frames_count, now_ms), self._bytes.take(len(data), now_ms))
-        return Incoming(opened, messages, b"".join(answers), wait_ms)
+        return Incoming(opened, messages, may_write, wait_ms)
 
     def _open(self, payload: bytes) -> None:
         """Agree on the version. From now on, the peer may send frames of all kinds except another hello."""
@@ -156,25 +188,28 @@ class Session:
         self.version = version
         self._caps_in = {kind: cap for kind, cap in self._caps.items() if kind is not FrameKind.HELLO}
 
-    def tick(self, *, now_ms: int) -> bytes:
-        """Check the deadlines. Call this a few times a second. Returns bytes to send. Raises PeerTimeout."""
+    def tick(self, *, now_ms: int) -> None:
+        """Check the deadlines. Call this a few times a second. Raises PeerTimeout."""
         limits = self._limits
         slept_ms = now_ms - self._ticked_ms
         self._ticked_ms = now_ms
         if slept_ms > limits.ping_after_ms:
             # This process was paused, so the peer's messages may still be unread. Do not count that time as silence.
             self._heard_ms = max(self._heard_ms, now_ms - limits.ping_after_ms)
+            self._awake_ms = now_ms
         if not self.is_open and now_ms - self._began_ms > limits.hello_ms_max:
             raise PeerTimeout(f"no hello within {limits.hello_ms_max} ms")
-        if now_ms - self._heard_ms > limits.silence_ms_max:
+        if now_ms - self._heard_ms > self._meter.silence_ms_max:
             raise PeerTimeout(f"silent for {now_ms - self._heard_ms} ms")
-        if self._decoder.pending_bytes and now_ms - self._frame_ms > limits.frame_ms_max:
-            raise PeerTimeout(f"a frame was not finished within {limits.frame_ms_max} ms")
-        quiet_ms = now_ms - max(self._heard_ms, self._ping_ms)
-        if not self.is_open or (quiet_ms < limits.ping_after_ms and now_ms - self._ping_ms < limits.measure_every_ms):
-            return b""
-        self._ping_ms = now_ms
-        return encode_frame(FrameKind.PING, _ping_payload(now_ms))
+        pending_bytes, frame_ms = self._decoder.pending_bytes, now_ms - self._frame_ms
+        if pending_bytes and self._is_too_slow(pending_bytes, frame_ms):
+            raise PeerTimeout(f"a frame was not finished: only {pending_bytes} bytes of it came in {frame_ms} ms")
+        waited_ms, bytes_count = self._meter.unanswered(now_ms=now_ms)
+        if self._is_too_slow(bytes_count, min(waited_ms, now_ms - self._awake_ms)):
+            raise PeerTimeout(f"the peer reads too slowly: a ping behind {bytes_count} bytes waited {waited_ms} ms")
+
+    def _is_too_slow(self, bytes_count: int, took_ms: int) -> bool:
+        return took_ms > self._limits.frame_ms_max + 1000 * bytes_count // self._limits.bytes_per_s_min
 
 
 def message_frame(kind: FrameKind, payload: bytes, caps: Mapping[FrameKind, int]) -> bytes:
@@ -238,10 +273,6 @@ def _unpack_list(payload: bytes) -> list[object]:
     if not isinstance(fields, list):
         raise InvalidHello("a hello: expected a list")
     return fields
-
-
-def _ping_payload(now_ms: int) -> bytes:
-    return now_ms.to_bytes(8, "big")
 
 
 class _Bucket:

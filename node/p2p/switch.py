@@ -20,7 +20,7 @@ class SwitchedConnection(PeerConnection):
 
     def data_received(self, data: bytes) -> None:
         self._arrive(data)
-        if self._line.held_bytes > self._host.policy.lane_bytes_max or len(self._line.held) > CHUNKS_MAX:
+        if self._line.held_bytes > self._host.policy.session.lane_bytes_max or len(self._line.held) > CHUNKS_MAX:
             self.end(f"{self._line.held_bytes} bytes wait on a link that is cut or slowed")
 
     def connection_lost(self, exc: Exception | None) -> None:

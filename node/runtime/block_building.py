@@ -1,4 +1,4 @@
-"""How a proposer fills a block: ballots and anchors go before contract calls, and the build time is limited."""
+"""How a proposer fills a block: ballots and anchors go before contract calls, and time and size are limited."""
 
 from collections.abc import Callable, Iterable, Iterator
 
@@ -68,6 +68,22 @@ class CodeThrottle:
 
     def _pause_after(self, spent_ms: int) -> None:
         self._next_ms = max(self._next_ms, self._now_ms() + spent_ms * PAUSE_FACTOR)
+
+
+def limit_bytes(transactions: Iterable[Transaction], bytes_max: int) -> Iterator[Transaction]:
+    """Yield transactions, at least one, until they have `bytes_max` bytes.
+
+    Small ones of other senders could pass a large one over for ever. So the first that does not fit is still taken, as
+    the last, if it is its sender's first.
+    """
+    senders: set[bytes] = set()
+    for transaction in transactions:
+        bytes_max -= len(transaction.raw)
+        if bytes_max >= 0 or transaction.sender not in senders:
+            yield transaction
+        if bytes_max < 0:
+            return
+        senders.add(transaction.sender)
 
 
 class BuildTimeLimit:

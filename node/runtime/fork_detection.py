@@ -97,6 +97,10 @@ class PeerChains:
         """Whether the peer has told its head, and nothing that contradicts our chain."""
         return self._peers[peer].head is not None and not self.is_apart(peer)
 
+    def head_of(self, peer: bytes) -> int:
+        """The height of the peer's latest STATUS; 0 before the first."""
+        return self._peers[peer].head or 0
+
     def may_serve(self, peer: bytes, height: int) -> bool:
         """False for a block that would make a peer of release 1.0.0 hang up before the comparison is over."""
         known = self._peers[peer]

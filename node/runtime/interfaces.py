@@ -3,6 +3,7 @@
 from typing import Protocol
 
 from node.p2p.kinds import FrameKind
+from node.p2p.link import Link
 
 
 class DurableDisk(Protocol):
@@ -22,5 +23,7 @@ class Peers(Protocol):
     def send(self, peer: bytes, kind: FrameKind, payload: bytes) -> bool: ...
 
     def broadcast(self, kind: FrameKind, payload: bytes) -> None: ...
+
+    def link(self, peer: bytes) -> Link: ...
 
     def drop(self, peer: bytes, reason: str) -> None: ...

@@ -15,7 +15,7 @@ from chain.contracts import members
 from chain.domain import RecoveryPoint
 from chain.errors import PeerError
 from chain.execution import HEADER_BYTES_MAX, NeedsNewerRules
-from chain.finality import Certificate, Statement, pack_certificate, quorum, sealers
+from chain.finality import Certificate, Statement, pack_certificate, proposer, quorum, sealers
 from chain.finality import MessageKind as Step
 from chain.fork import Fork
 from chain.genesis import Genesis
@@ -24,7 +24,6 @@ from chain.rules import NEWEST, UnknownRules
 from chain.signing import SigningKey
 from chain.transaction import Transaction
 from node.consensus import events as consensus
-from node.consensus.agreement import backoff_ms
 from node.consensus.clocks import Clocks
 from node.consensus.codec import decode_message, encode_message
 from node.consensus.engine import Engine
@@ -32,14 +31,15 @@ from node.consensus.evidence import Evidence
 from node.consensus.guard import GuardState
 from node.consensus.messages import Message, SignedStatement, authenticate
 from node.consensus.sync import Fetched, FetchFailed, Syncer, SyncEvent, SyncPolicy
-from node.mempool.gossip import Offers, TransactionFetches
+from node.mempool.gossip import Offers, TransactionAnswers, TransactionFetches
 from node.mempool.intake import CheckBallots, Intake, RecoverSenders, check_no_ballots
 from node.mempool.pool import Mempool, MempoolLimits
 from node.monitoring.trace import Trace
 from node.p2p import payloads
-from node.p2p.events import Connected, Disconnected, FrameReceived
+from node.p2p.events import Connected, Disconnected, FrameReceived, Transit
 from node.p2p.kinds import FrameKind
-from node.runtime.block_building import BuildTimeLimit, CodeThrottle
+from node.p2p.link import LARGE_BYTES, Link, slowest_needed
+from node.runtime.block_building import BuildTimeLimit, CodeThrottle, limit_bytes
 from node.runtime.block_checks import SLICE_MS, BlockChecks, Spawn, refuse, spawn_task
 from node.runtime.fork_detection import PeerChains
 from node.runtime.inbox import InboxEvent, Woken
@@ -47,6 +47,7 @@ from node.runtime.interfaces import DurableDisk, Peers
 from node.runtime.rules_upgrade import is_quorum_ready
 from node.runtime.signer_cache import SignerCache
 from node.storage.ledger import Ledger, Run
+from serving.link_estimate import PROMISED_BYTES_PER_S
 
 log = logging.getLogger(__name__)
 
@@ -56,6 +57,7 @@ CLOCK_POLL_MS = 50  # the wall clock tells whole seconds, so it is read this oft
 AWAITED_AHEAD_MAX = 3  # a recovering guard needs at most this many blocks: see `Engine._recover_guard`
 UPGRADE_AHEAD_MAX = 100  # the blocks up to a change of rules are made at once, if no more than these are left
 QUEUED_MAX = 16  # maximum number of queued statements that are added to one step of the engine
+MEASURE_EVERY_MS = 50  # the engine's figures of the links are never older than this
 STRICT_TURNS = 2  # once each validator has had so many turns at a height, a block that lags is better than none
 BUILD_SHARE = 0.25  # fraction of round 0's timeout allowed for building a block; checking it takes equally long
 
@@ -112,22 +114,18 @@ class Runtime:
         self.mempool = _new_mempool(mempool_limits, ledger.genesis)
         recover = recover_submitted or recover_senders
         self.intake = Intake(ledger, self.mempool, recover, self._on_added, check_ballots)
-        self._offers = Offers(self.mempool)
-        self._requests = TransactionFetches()
-        self._signers = SignerCache()
-        head = self._head()
-        self.syncer = Syncer(domain=ledger.domain, policy=SyncPolicy(), head=head, recover=self._signers)
+        self._offers, self._requests = Offers(self.mempool), TransactionFetches(peers.link)
+        self._answers = TransactionAnswers(self.mempool.get, peers.link, peers.send)
+        self._signers, head = SignerCache(), self._head()
+        domain, address = ledger.domain, key.address if guard else None
+        self.syncer = Syncer(domain=domain, policy=SyncPolicy(), head=head, recover=self._signers, link=peers.link)
         self.engine = Engine(
-            domain=ledger.domain,
-            address=key.address if guard else None,
-            policy=policy,
-            guard=guard,
-            head=head,
-            recover=self._signers,
+            domain=domain, address=address, policy=policy, guard=guard, head=head, recover=self._signers,
             now_ms=now_ms(),
-        )
-        self._key = key
-        self._disk, self._peers = disk, peers
+        )  # fmt: skip
+        self._key, self._disk, self._peers = key, disk, peers
+        self.quorum_link, self._measure_due_ms = Link(), now_ms()  # the figures of the links to the fastest quorum
+        self._proposed: dict[bytes, tuple[Statement, int]] = {}  # each peer's last PROPOSAL, and when it began to come
         self._now_ms, self._wall_clock_s = now_ms, wall_clock_s
         self.trace = trace or Trace(key.address, now_ms)
         self._policy, self._build_ms_max = policy, int(policy.round_timeout_ms * BUILD_SHARE)
@@ -161,6 +159,7 @@ class Runtime:
             self.engine.deadline_ms(),
             self.syncer.deadline_ms(),
             self._offers.deadline_ms(),
+            self._answers.deadline_ms(),
             self._status_due_ms,
             self._clock_due_ms,
         )
@@ -183,6 +182,7 @@ class Runtime:
                 self._greeted.pop(peer, None)
                 self._newest_rules.pop(peer, None)  # the peer may come back with other software
                 self._awaited.pop(peer, None)
+                self._proposed.pop(peer, None)
                 await self._step(consensus.PeerGone(peer), *self._work_changes())
                 await self._sync(consensus.PeerGone(peer))
             case FrameReceived(peer=peer):
@@ -201,7 +201,7 @@ class Runtime:
             case FrameKind.CONSENSUS:
                 await self._step(*self._statements_of(event), *self._queued_statements())
             case FrameKind.STATUS:
-                await self._receive_status(peer, payload)
+                await self._receive_status(peer, payload, self._transit_of(event))
             case FrameKind.GET_BLOCKS:
                 from_height, count = payloads.unpack_get_blocks(payload)
                 if self.peer_chains.may_serve(peer, from_height):
@@ -210,17 +210,21 @@ class Runtime:
                 await self._receive_blocks(peer, payload)
             case FrameKind.TRANSACTION_HASHES:
                 unknown = (digest for digest in payloads.unpack_hashes(payload) if self._is_unknown(digest))
-                if missing := self._requests.choose(unknown, now_ms=self._now_ms()):
+                if missing := self._requests.choose(unknown, peer, now_ms=self._now_ms()):
                     self._peers.send(peer, FrameKind.GET_TRANSACTIONS, payloads.pack_hashes(missing))
             case FrameKind.GET_TRANSACTIONS:
-                self._serve_transactions(peer, payloads.unpack_hashes(payload))
+                self._answers.put(peer, payloads.unpack_hashes(payload), now_ms=self._now_ms())
             case _:
                 raise payloads.BadPayload(f"unexpected message of kind {event.kind.name}")
 
-    async def _receive_status(self, peer: bytes, payload: bytes) -> None:
+    def _transit_of(self, event: FrameReceived) -> Transit:
+        return event.transit or Transit(self._now_ms(), self._now_ms())
+
+    async def _receive_status(self, peer: bytes, payload: bytes, transit: Transit) -> None:
         height, block_hash, may_sign, round_, time_s, awaited = payloads.unpack_status(payload)
         if time_s and peer in self._ledger.next_validators:
-            self._clocks.observe(peer, time_s, now_ms=self._now_ms())
+            wall_s = self._wall_clock_s()
+            self._clocks.observe(peer, time_s, wall_s, sent_after_ms=transit.sent_after_ms, now_ms=self._now_ms())
         self.peer_chains.note_head(peer, height, block_hash)
         self._awaited[peer] = awaited
         status = consensus.PeerStatus(peer, height, may_sign, round_, payloads.says_new(may_sign, awaited))
@@ -260,6 +264,8 @@ class Runtime:
             raise payloads.BadPayload(f"a statement signed by 0x{sender.hex()}, not by this peer")
         self.trace.received(message.signed, sender)
         if sender != self._key.address:
+            if message.statement.kind is Step.PROPOSAL:
+                self._proposed[sender] = message.statement, self._transit_of(event).began_ms
             yield consensus.MessageReceived(message, sender)
             return
         guard, echo = self.engine.guard, consensus.MessageReceived(message, sender, echoed_by=event.peer)
@@ -283,7 +289,8 @@ class Runtime:
         """Handle deadlines that have passed, and new work in the mempool."""
         now_ms = self._now_ms()
         self.mempool.tick(now_ms)
-        for kind, payload in self._offers.tick(now_ms=now_ms):
+        self._answers.serve(now_ms=now_ms)
+        for kind, payload in self._offers.tick(self.quorum_link, now_ms=now_ms):
             self._peers.broadcast(kind, payload)
         if now_ms >= self._status_due_ms:
             self._status_due_ms = now_ms + STATUS_EVERY_MS
@@ -343,7 +350,7 @@ class Runtime:
         unsent: list[Message] = []
         while pending:
             pending += self._checks.take_verdicts()
-            ready = self.engine.step(*pending, now_ms=self._now_ms())
+            ready = self.engine.step(*self._measure_links(), *pending, now_ms=self._now_ms())
             pending.clear()
             position = self.engine.position
             if position != self._position:
@@ -364,7 +371,7 @@ class Runtime:
                     await self._disk.append_guard(record)
                 for message in unsent:
                     self.trace.sent(message.signed)
-                    self._peers.broadcast(FrameKind.CONSENSUS, encode_message(message))
+                    self._send(consensus.Send(message, None))
                 unsent = []
             for send in ready.send:
                 self._send(send)
@@ -396,17 +403,41 @@ class Runtime:
         """The signers of a certificate's seals. Signers that are already known from COMMITs are not recovered again."""
         return sealers(certificate, self._ledger.domain, self._signers)
 
+    def _measure_links(self) -> list[consensus.LinksMeasured]:
+        """The event that renews the engine's figures of the links, if that is due."""
+        if self._now_ms() < self._measure_due_ms:
+            return []
+        self._measure_due_ms = self._now_ms() + MEASURE_EVERY_MS
+        validators = self._ledger.next_validators
+        links = {each: self._peers.link(each) for each in validators if each != self._key.address}
+        connected = [link for each, link in links.items() if each in self._greeted]
+        self.quorum_link = slowest_needed(connected, quorum(len(validators)) - (self._key.address in validators))
+        opening = tuple(each for each, link in links.items() if link.is_opening)
+        return [consensus.LinksMeasured(self.quorum_link, self.mempool.bytes_count, opening)]
+
     def _send(self, send: consensus.Send) -> None:
-        payload = encode_message(send.message)
-        if send.to is None:
+        """Send a consensus message. A large block in it goes only to those who can use it."""
+        payload, statement = encode_message(send.message), send.message.statement
+        if send.to is None and len(payload) < LARGE_BYTES:
             self._peers.broadcast(FrameKind.CONSENSUS, payload)
-        else:
-            self._peers.send(send.to, FrameKind.CONSENSUS, payload)
+            return
+        for peer in self._greeted if send.to is None else [send.to]:
+            if len(payload) < LARGE_BYTES or self._can_use_block(peer, statement):
+                self._peers.send(peer, FrameKind.CONSENSUS, payload)
+            elif statement.kind is Step.ROUND_CHANGE:
+                self._peers.send(peer, FrameKind.CONSENSUS, encode_message(send.message.bare))
+
+    def _can_use_block(self, peer: bytes, statement: Statement) -> bool:
+        """Only the proposer needs a ROUND-CHANGE's block. Who is far behind on a thin link needs final blocks first."""
+        if statement.kind is Step.ROUND_CHANGE:
+            return peer == proposer(self._ledger.next_validators, statement.height, statement.round)
+        is_near = statement.height <= self.peer_chains.head_of(peer) + 1 + self._policy.future_heights_max
+        return is_near or not ((link := self._peers.link(peer)).thin_ms or link.has_backlog)
 
     def _report(self, ready: consensus.Ready) -> None:
         for lagging in ready.lagging:
             if self.peer_chains.is_with_us(lagging.peer):
-                self._serve_blocks(lagging.peer, lagging.height, 1)
+                self._serve_blocks(lagging.peer, lagging.height, 1, if_small=True)
         for evidence in ready.evidence:
             self._on_evidence(evidence)
         for refused in ready.refused:
@@ -426,7 +457,7 @@ class Runtime:
         ready = partial(is_quorum_ready, self._newest_rules, self._ledger.next_validators)
         time = BuildTimeLimit(self._now_ms, self._build_ms_max, genesis.evm.gas if genesis.evm else 0)
         built = self._ledger.build(
-            time.limit(selected),
+            time.limit(limit_bytes(selected, request.bytes_max)),
             miner=self._key.address,
             timestamp=timestamp,
             upgrade_ready=ready,
@@ -441,30 +472,34 @@ class Runtime:
     def _validate(self, request: consensus.Validate) -> list[consensus.Validated]:
         """Begin to check a proposed block. Returns the verdict if it is known at once."""
         block = request.block
-        # A timestamp equal to the head's may have been copied from the head, so it does not show the proposer's clock.
-        if request.fresh and block.header.timestamp > self._ledger.head.timestamp:
-            self._clocks.observe(block.header.miner, block.header.timestamp, now_ms=self._now_ms())
         # Timestamps must never decrease, so the head's timestamp is allowed even if it is in the future.
         latest = max(self._ledger.head.timestamp, self._time_s() + self._clock_drift_max_s)
         if request.fresh and block.header.timestamp > latest:
             ahead = f"{block.header.timestamp - self._time_s()} s ahead of this node's clock"
             return [refuse(block, f"timestamp {block.header.timestamp} is too far in the future: {ahead}")]
-        if request.fresh and self._lags(block.header.timestamp):
+        if request.fresh and self._lags(block):
             behind = f"{self._time_s() - block.header.timestamp} s behind this node's clock"
+            behind += ". The proposer's disk or link is slow, or its clock is behind"
             return [refuse(block, f"timestamp {block.header.timestamp} is too far in the past: {behind}")]
         self._checks.begin(block)
         return []
 
-    def _lags(self, timestamp: int) -> bool:
+    def _lags(self, block: Block) -> bool:
         """Whether a block of the current round is backdated, by this node's clock and by those of a connected quorum.
 
         A validator with a slow clock refuses the others' blocks. If the quorum needs it, its own blocks must pass.
+        The block is judged as of the time when its signed hash arrived: from then on, nothing could be added to it.
         """
         validators, round_ = self._ledger.next_validators, self.engine.position[1]
         present = [each for each in validators if each in self._newest_rules]
         time_s = self._clocks.reached_s(present, quorum(len(validators)), self._time_s(), now_ms=self._now_ms())
-        lag_s_max = self._clock_drift_max_s + backoff_ms(self._policy, round_) / 1000
-        return time_s - timestamp > lag_s_max and round_ < STRICT_TURNS * len(validators)
+        lag_s_max = self._clock_drift_max_s + self.engine.round_timeout_ms / 1000
+        if self.quorum_link.is_thin:  # the block may have waited behind a frame of the largest size
+            lag_s_max += self._ledger.genesis.block_bytes_max / max(self.quorum_link.bytes_per_s, PROMISED_BYTES_PER_S)
+        proposal, began_ms = self._proposed.get(block.header.miner, (None, 0))
+        if proposal is not None and (proposal.round, proposal.block_hash) == (round_, block.hash):
+            time_s -= (self._now_ms() - began_ms) // 1000
+        return time_s - block.header.timestamp > lag_s_max and round_ < STRICT_TURNS * len(validators)
 
     @property
     def clock_error_s(self) -> int:
@@ -595,10 +630,15 @@ class Runtime:
             awaited = payloads.NEW if self.engine.is_new else payloads.NOT_NEW
         return payloads.pack_status(head.number, head.hash, may_sign, round_, self._wall_clock_s(), awaited)
 
-    def _serve_blocks(self, peer: bytes, from_height: int, count: int) -> None:
+    def _serve_blocks(self, peer: bytes, from_height: int, count: int, *, if_small: bool = False) -> None:
+        """Send what the link carries in a short time, and at least one block.
+
+        `if_small` is for a block that the peer has not asked for, and that all validators may be sending to it.
+        """
         items: list[tuple[bytes, list[bytes], object]] = []
         bytes_count = 0
-        bytes_max = min(payloads.BLOCKS_BYTES_MAX, self._ledger.genesis.block_bytes_max)  # size limit of one answer
+        portion_bytes = self._peers.link(peer).portion_bytes
+        bytes_max = min(portion_bytes, payloads.BLOCKS_BYTES_MAX, self._ledger.genesis.block_bytes_max)
         for height in range(max(from_height, 1), min(from_height + count, self._ledger.head.number + 1)):
             encoded, certificate = self._ledger.encoded_block(height), self._ledger.certificate(height)
             if encoded is None or certificate is None:
@@ -608,7 +648,8 @@ class Runtime:
             if items and bytes_count > bytes_max:
                 break
             items.append((header, raws, pack_certificate(certificate)))
-        self._peers.send(peer, FrameKind.BLOCKS, payloads.pack_blocks(items))
+        if not if_small or bytes_count < LARGE_BYTES:
+            self._peers.send(peer, FrameKind.BLOCKS, payloads.pack_blocks(items))
 
     # -- transactions --------------------------------------------------------------------------------------------
 
@@ -634,22 +675,6 @@ class Runtime:
         for kind, payload in payloads.announcement(hashes):
             self._peers.send(peer, kind, payload)
         self._offers.restart()
-
-    def _serve_transactions(self, peer: bytes, hashes: list[bytes]) -> None:
-        batch: list[bytes] = []
-        batch_bytes = 0
-        for transaction_hash in dict.fromkeys(hashes):
-            transaction = self.mempool.get(transaction_hash)
-            if transaction is None:
-                continue
-            if batch and batch_bytes + len(transaction.raw) > payloads.BATCH_BYTES_MAX:
-                if not self._peers.send(peer, FrameKind.TRANSACTIONS, payloads.pack_transactions(batch)):
-                    return  # the peer's queue is full, and would drop further transactions, too
-                batch, batch_bytes = [], 0
-            batch.append(transaction.raw)
-            batch_bytes += len(transaction.raw)
-        if batch:
-            self._peers.send(peer, FrameKind.TRANSACTIONS, payloads.pack_transactions(batch))
 
 
 def _new_mempool(limits: MempoolLimits, genesis: Genesis) -> Mempool:

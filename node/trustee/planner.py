@@ -7,7 +7,7 @@ for it. At the start, the contract's list of due elections says which ones matte
 import heapq
 import logging
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
@@ -21,6 +21,7 @@ from chain.secret.group import Draw
 from chain.state import State
 from merkle.keccak import keccak256
 from node.monitoring.warnings import Warnings
+from node.p2p.link import Link
 from node.trustee.concerns import describe_missing, describe_refusal
 from node.trustee.duties import Duty, SecondDecryption, TrusteeSecrets, key_duty, lacks_share, sums_duty
 from node.trustee.search import Search
@@ -68,8 +69,9 @@ def has_only_records(receipts: Iterable[TransactionReceipt]) -> bool:
 class Planner:
     """Plans the duties of the trustee with this `address`. It does no I/O, so the simulator can run it, too."""
 
-    def __init__(self, address: bytes, draw: Draw) -> None:
-        self._address, self._draw = address, draw
+    def __init__(self, address: bytes, draw: Draw, link: Callable[[], Link] = Link) -> None:
+        """`link` tells the figures of the links to a quorum."""
+        self._address, self._draw, self._link = address, draw, link
         self._is_started = False
         self._waiting: set[int] = set()  # the elections that need a look
         self._ends: list[tuple[int, int]] = []  # a heap of (the block time from which an election is closed, its id)
@@ -194,7 +196,9 @@ class Planner:
                 return Next()
             number, share = key.members.index(self._address) + 1, kept.shares[election.ceremony]
             if election.is_shuffled:
-                self._counts[election.id] = Shuffler(state, election, key, form, number=number, share=share)
+                self._counts[election.id] = Shuffler(
+                    state, election, key, form, number=number, share=share, link=self._link
+                )
             elif len(said := counting.decrypters(election)) >= key.threshold:
                 self._counts[election.id] = Search(state, election, key, form)
             else:

@@ -19,6 +19,7 @@ from chain.signing import SigningKey
 from chain.state import Reader, State
 from chain.transaction import intrinsic_gas_of, sign_transaction, usable_gas
 from node.mempool.pool import Mempool
+from node.p2p.link import Link
 from node.storage.ledger import Ledger
 from node.trustee.concerns import describe_missing
 from node.trustee.duties import Duty, lacks_share
@@ -47,10 +48,12 @@ class Trustee:
         mempool: Mempool,
         submit: Submit,
         is_behind: Callable[[], bool],
+        link: Callable[[], Link] = Link,
     ) -> None:
         """Load the trustee's secrets from `path`.
 
         `submit` sends raw transactions to the mempool. `is_behind` says whether the node is still catching up.
+        `link` tells the figures of the links to a quorum.
 
         Raises SecretError.
         """
@@ -61,7 +64,7 @@ class Trustee:
         self._mempool = mempool
         self._submit = submit
         self._kept = read_trustee_secrets(path)
-        self._planner = Planner(key.address, random_scalar)
+        self._planner = Planner(key.address, random_scalar, link)
         self._reader = _ClosingReader(ledger)
         # The smallest election goes first, and then the oldest, so that few are half done, and in memory, at a time.
         self._lanes: list[asyncio.PriorityQueue[Job]] = [asyncio.PriorityQueue() for _ in range(len(LANE_SIZES) + 1)]

@@ -18,8 +18,9 @@ from chain.contracts.elections import board, records, storage
 from chain.contracts.elections.storage import ABI, Election
 from chain.contracts.trustees import Ceremony
 from chain.secret.ballot import BallotForm, ciphertexts_count
-from chain.secret.board import Count, begin
+from chain.secret.board import Count, begin, upload_bytes
 from chain.state import State
+from node.p2p.link import Link
 from node.trustee.duties import Duty, TrusteeSecrets
 
 log = logging.getLogger(__name__)
@@ -28,6 +29,9 @@ log = logging.getLogger(__name__)
 PATIENCE_S, PATIENCE_ANSWER_S = 3.0, 0.0025
 SUMMED_MARKS_AN_ANSWER = 20  # so many marks of questions that choose are as much work as one shuffled answer
 CHUNKS_AT_ONCE = 4  # for one block, so that ballots do not wait behind megabytes
+# On slow links, it waits longer: so many round trips for each such block, and so many times the upload's transfer.
+# That is also twice the need, since an upload travels first as gossip and then in a block.
+PATIENCE_ROUND_TRIPS, PATIENCE_TRANSFERS = 8, 4
 
 Work = Callable[[State], None]
 
@@ -47,13 +51,26 @@ class Shuffler:
     """
 
     def __init__(
-        self, state: State, election: Election, key: Ceremony, form: BallotForm, *, number: int, share: int
+        self,
+        state: State,
+        election: Election,
+        key: Ceremony,
+        form: BallotForm,
+        *,
+        number: int,
+        share: int,
+        link: Callable[[], Link],
     ) -> None:
-        """`number` is the trustee's, from 1, among the members of `key`. The election must be ready for counting."""
+        """`number` is the trustee's, from 1, among the members of `key`. The election must be ready for counting.
+
+        `link` tells the figures of the links to a quorum.
+        """
         self._election, self._form, self._number, self._share = election, form, number, share
         self._group = trustees.group_of(state, key)
         summed = ciphertexts_count(form.questions, 0) // SUMMED_MARKS_AN_ANSWER
-        self.size = storage.read_turnout(state, election).voters * (election.shuffled + summed)
+        voters = storage.read_turnout(state, election).voters
+        self.size = voters * (election.shuffled + summed)
+        self._link, self._shuffle_bytes = link, upload_bytes(form.questions, voters, key.threshold, step=1)
         self._count: Count | None = None
         self._verified = 0  # how many of the board's uploads `_count` has seen
         self._made: tuple[int, bytes] = 0, b""  # the trustee's own upload, and its step
@@ -96,7 +113,10 @@ class Shuffler:
 
     def _in_turn(self, before: int, work: Work, now_s: float) -> Next:
         """Work once so many trustees `before` this one have had their time."""
-        at_s = self._still[1] + before * (PATIENCE_S + PATIENCE_ANSWER_S * self.size)
+        link, blocks = self._link(), 1 + self._shuffle_bytes // (CHUNKS_AT_ONCE * board.CHUNK_BYTES)
+        transit_ms = PATIENCE_ROUND_TRIPS * blocks * link.round_trip_ms
+        transit_ms += PATIENCE_TRANSFERS * link.transfer_ms(self._shuffle_bytes)
+        at_s = self._still[1] + before * (PATIENCE_S + PATIENCE_ANSWER_S * self.size + transit_ms / 1000)
         return Next(work=work) if at_s <= now_s else Next(at_s=at_s)
 
     def _post(self, count: Count, posted: board.Upload, kept: TrusteeSecrets) -> Next:

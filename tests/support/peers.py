@@ -29,7 +29,6 @@ QUICK = NetworkPolicy(
     session=SessionLimits(hello_ms_max=700, ping_after_ms=100, silence_ms_max=600, frame_ms_max=700),
     dial=DialPolicy(first_ms=20, cap_ms=200, steady_ms=500),
     tick_ms=20,
-    stall_ms_max=500,
     announce_first_ms=20,
     announce_cap_ms=200,
 )

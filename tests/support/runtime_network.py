@@ -22,6 +22,7 @@ from node.mempool.pool import MempoolLimits
 from node.p2p import payloads
 from node.p2p.events import Connected, Disconnected, FrameReceived, PeerInfo
 from node.p2p.kinds import FrameKind
+from node.p2p.link import Link
 from node.runtime.inbox import WOKEN, InboxEvent
 from node.runtime.loop import Runtime
 from node.storage.ledger import Ledger
@@ -124,6 +125,9 @@ class Node:
         for address in self.network.nodes:
             if address != self.address:
                 self.send(address, kind, payload)
+
+    def link(self, peer: bytes) -> Link:
+        return Link()
 
     def drop(self, peer: bytes, reason: str) -> None:
         self.network.drops.append((self.address, peer, reason))

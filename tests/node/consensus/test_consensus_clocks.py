@@ -18,7 +18,10 @@ def clocks(errors_s: list[int], known: int) -> tuple[Clocks, tuple[bytes, ...]]:
     validators = tuple(bytes([number]) * 20 for number in range(len(errors_s)))
     found = Clocks(validators[0], TOLERANCE_S)
     for number in range(1, known + 1):
-        found.observe(validators[number], START_S + number + errors_s[number], now_ms=number * 1000)
+        at_s, at_ms = START_S + number, number * 1000
+        found.observe(
+            validators[number], at_s + errors_s[number], at_s + errors_s[0], sent_after_ms=at_ms, now_ms=at_ms
+        )
     return found, validators
 
 
@@ -40,6 +43,18 @@ def test_a_clock_at_the_edge_of_the_tolerance_does_not_change_sides() -> None:
     found, validators = clocks([TOLERANCE_S + 1, 0, 0], 2)
     errors_s = [found.error_s(validators, START_S + 60 + ahead_s, now_ms=60_000) for ahead_s in (5, 6, 5, 3, 2, 5)]
     assert errors_s == [0, 6, 5, 3, 0, 0]
+
+
+@given(st.sampled_from([0, -60, 60]), st.lists(st.integers(0, 100), min_size=1, max_size=5))
+def test_time_in_transit_neither_makes_nor_moves_an_error(error_s: int, transits_s: list[int]) -> None:
+    found, validators = clocks([error_s, 0, 0], 2 if error_s else 0)
+    now_s = 10
+    for transit_s in transits_s:
+        sent_s, now_s = now_s, now_s + transit_s
+        wall_s = START_S + now_s + error_s
+        for peer in validators[1:]:
+            found.observe(peer, START_S + sent_s, wall_s, sent_after_ms=1000 * (sent_s - 1), now_ms=1000 * now_s)
+        assert found.error_s(validators, wall_s, now_ms=1000 * now_s) == error_s
 
 
 def test_corrected_clock_has_no_error_at_once() -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from chain.block import Block
 from chain.finality import MessageKind, Statement
-from node.consensus.engine import Engine
+from node.consensus.engine import ECHOES_WAIT_MS_MAX, Engine
 from node.consensus.events import (
     Behind,
     Build,
@@ -16,6 +16,7 @@ from node.consensus.events import (
     Head,
     HeadAdvanced,
     Lagging,
+    LinksMeasured,
     MessageReceived,
     PeerConnected,
     PeerGone,
@@ -28,6 +29,8 @@ from node.consensus.events import (
 )
 from node.consensus.guard import create_records, replay
 from node.consensus.messages import Attachments, Message, SignedStatement
+from node.consensus.timing import RoundTiming
+from node.p2p.link import PORTION_BYTES_MIN
 from tests.support.engines import GENESIS, RECOVER, Network, Signers, assert_proves_equivocation, make_header
 
 POLICY = Policy(block_interval_empty_ms=5_000)
@@ -341,11 +344,11 @@ def test_proposer_retries_when_building_yields_no_block(signers: Signers) -> Non
     assert bench.engine.deadline_ms() == POLICY.block_interval_empty_ms
     bench.step(WorkChanged(True))
     bench.now_ms = POLICY.block_interval_min_ms
-    assert bench.step(Tick()).build == Build(1, 0)
+    assert bench.step(Tick()).build == Build(1, 0, PORTION_BYTES_MIN)
     assert bench.step(Tick()).build is None, "once is enough"
     assert bench.step(Built(1, 0, None)).build is None
     bench.now_ms += POLICY.block_interval_min_ms
-    assert bench.step(Tick()).build == Build(1, 0)
+    assert bench.step(Tick()).build == Build(1, 0, PORTION_BYTES_MIN)
     assert bench.step(Built(1, 1, signers.block(0))).sign == []
     bench.step(Built(1, 0, signers.block(0)))
     assert bench.kinds() == [MessageKind.PROPOSAL, MessageKind.PREPARE]
@@ -357,7 +360,7 @@ def test_block_interval_grows_with_the_parents_gas(full: float, due_ms: int) -> 
     assert bench.step(WorkChanged(True)).build is None
     assert bench.engine.deadline_ms() == due_ms
     bench.now_ms = due_ms
-    assert bench.step(Tick()).build == Build(1, 0)
+    assert bench.step(Tick()).build == Build(1, 0, PORTION_BYTES_MIN)
 
 
 def test_equivocation_is_kept_as_evidence_once_and_only_the_first_counts(signers: Signers) -> None:
@@ -476,3 +479,53 @@ def test_non_validator_signs_nothing(signers: Signers) -> None:
     bench.wait(100_000)
     assert bench.signed == []
     assert bench.engine.status().signs is False
+
+
+def test_rounds_that_fail_with_a_quorum_grow_beyond_the_largest_blocks_transfer() -> None:
+    signers = Signers(4)
+    bench = EngineHarness(signers, 0)
+    for round_ in range(1, 10):
+        for who in (1, 2, 3):  # the others are always a little earlier
+            bench.hear(who, signers.round_change(who, round_))
+        bench.wait(bench.engine.round_timeout_ms - 10)
+    assert bench.engine.round_timeout_ms > 2 * 67_000
+
+
+def test_an_outage_and_a_far_round_lengthen_no_wait() -> None:
+    signers = Signers(4)
+    bench = EngineHarness(signers, 0)
+    bench.wait(3_600_000)
+    for who in (1, 2):
+        bench.hear(who, signers.round_change(who, 1_000))
+    assert (bench.round, bench.engine.round_timeout_ms) == (1_000, 8_000)
+
+
+def test_one_proposer_lengthens_no_wait_and_quick_rounds_undo_what_two_have_taught() -> None:
+    timing, present = RoundTiming(POLICY), {b"liar", b"a", b"b", b"c"}
+    for _ in range(9):
+        timing.note_success(b"liar", 1_999)
+        timing.note_failure(b"liar", 1_000, present, 4)
+    assert timing.block_bytes_max() < PORTION_BYTES_MIN
+    timing.begin_height()
+    assert (timing.needed_ms(), timing.block_bytes_max()) == (0, PORTION_BYTES_MIN)
+    timing.note_failure(b"a", 2_000, present, 4)
+    waits_ms = []
+    for took_ms in (3_000, 20, 20, 20, 20):
+        timing.note_success(b"b", took_ms)
+        timing.begin_height()
+        waits_ms.append(timing.needed_ms())
+    assert waits_ms == [4_000, 2_000, 1_000, 500, 0]
+
+
+@pytest.mark.parametrize(("is_opening", "wait_ms"), [(False, POLICY.round_timeout_ms), (True, ECHOES_WAIT_MS_MAX)])
+def test_a_validator_waits_for_the_echo_of_a_far_peer_but_not_of_a_dead_one(is_opening: bool, wait_ms: int) -> None:
+    signers = Signers(3)
+    own, near, far = signers.validators
+    guard, _ = replay(create_records(signers.domain, own), signers.domain, own)
+    engine = Engine(domain=signers.domain, address=own, policy=POLICY, guard=guard, head=signers.head(), now_ms=0)
+    engine.step(
+        PeerConnected(near), PeerStatus(near, 0), LinksMeasured(opening=(near, far)[: 1 + is_opening]), now_ms=0
+    )
+    for now_ms, signs in ((wait_ms - 100, False), (wait_ms, True)):
+        engine.step(Tick(), now_ms=now_ms)
+        assert engine.status().signs == signs

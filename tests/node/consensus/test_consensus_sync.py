@@ -9,6 +9,7 @@ from chain.block import Block
 from chain.finality import Certificate, MessageKind, Statement
 from node.consensus.events import Head, HeadAdvanced, PeerGone, PeerStatus, Tick
 from node.consensus.sync import Fetch, Fetched, FetchFailed, Syncer, SyncPolicy, SyncReady
+from node.p2p.link import Link
 from tests.support.engines import RECOVER, Signers, make_header
 
 Item = tuple[Block, Certificate]
@@ -274,3 +275,17 @@ def test_blocks_of_another_history_that_nobody_asked_for_do_not_crowd_out_the_tr
         follower.step(Tick())
         answers += 1
     assert answers <= length // POLICY.range_blocks_max + 3
+
+
+def test_a_peer_that_trickles_gets_one_rival_and_is_late_only_once_it_is_silent() -> None:
+    signers, link = Signers(4), Link(quiet_ms=0)
+    follower = Follower(signers, POLICY)
+    follower.syncer = Syncer(domain=signers.domain, policy=POLICY, head=follower.head, link=lambda _peer: link)
+    for peer in signers.validators[1:]:
+        follower.step(PeerStatus(peer, 2))
+    for follower.now_ms in range(POLICY.retry_after_ms, 100_000, 500):
+        follower.step(Tick())
+        assert (len(follower.asked), follower.dropped) == (2, {})
+    link = Link(quiet_ms=10_000)
+    follower.run(random.Random(0))
+    assert len(follower.dropped) == 3

@@ -15,9 +15,11 @@ from node.mempool.gossip import (
     OFFER_MAX,
     Gossip,
     Offers,
+    TransactionAnswers,
     TransactionFetches,
 )
 from node.p2p.kinds import FrameKind
+from node.p2p.link import Link
 from node.p2p.payloads import HASHES_MAX, announcement, unpack_hashes, unpack_transactions
 
 CLIENT, GATEWAY = SigningKey(bytes([3] * 32)), SigningKey(bytes([4] * 32))
@@ -97,7 +99,7 @@ def test_long_announcement_is_split_into_messages_within_the_limit() -> None:
 
 
 def offered(offers: Offers, now_ms: int) -> list[bytes]:
-    return [digest for _, payload in offers.tick(now_ms=now_ms) for digest in unpack_hashes(payload)]
+    return [digest for _, payload in offers.tick(Link(), now_ms=now_ms) for digest in unpack_hashes(payload)]
 
 
 def test_pending_transaction_is_offered_with_backoff_indefinitely() -> None:
@@ -153,12 +155,37 @@ def test_every_pending_transaction_is_offered_in_bounded_batches() -> None:
 
 
 def test_many_offers_of_one_transaction_are_one_request() -> None:
-    requests = TransactionFetches()
+    requests = TransactionFetches(lambda _peer: Link())
     first, second = b"1" * 32, b"2" * 32
-    assert requests.choose([first, second], now_ms=0) == [first, second]
-    assert requests.choose([first], now_ms=ASK_AGAIN_MS - 1) == []
-    assert requests.choose([first], now_ms=ASK_AGAIN_MS) == [first], "the answer may be lost"
-    assert requests.choose([first, second], now_ms=2 * ASK_AGAIN_MS) == [second]
-    assert requests.choose([first], now_ms=3 * ASK_AGAIN_MS) == [first]
-    requests.choose([number.to_bytes(32, "big") for number in range(ASKED_MAX)], now_ms=3 * ASK_AGAIN_MS)
-    assert requests.choose([first], now_ms=3 * ASK_AGAIN_MS) == [first], "no more than so many are remembered"
+    assert requests.choose([first, second], b"peer", now_ms=0) == [first, second]
+    assert requests.choose([first], b"peer", now_ms=ASK_AGAIN_MS - 1) == []
+    assert requests.choose([first], b"peer", now_ms=ASK_AGAIN_MS) == [first], "the answer may be lost"
+    assert requests.choose([first, second], b"peer", now_ms=2 * ASK_AGAIN_MS) == [second]
+    assert requests.choose([first], b"peer", now_ms=3 * ASK_AGAIN_MS) == [first]
+    requests.choose([number.to_bytes(32, "big") for number in range(ASKED_MAX)], b"peer", now_ms=3 * ASK_AGAIN_MS)
+    assert requests.choose([first], b"peer", now_ms=3 * ASK_AGAIN_MS) == [first], "no more than so many are remembered"
+
+
+def test_a_transaction_that_may_be_arriving_is_requested_again_only_from_a_quick_peer() -> None:
+    links = {b"asked": Link(thin_ms=5_000, quiet_ms=0), b"thin": Link(thin_ms=5_000), b"quick": Link()}
+    requests = TransactionFetches(links.__getitem__)
+    requests.choose([b"hash"], b"asked", now_ms=0)
+    assert [peer for peer in links if requests.choose([b"hash"], peer, now_ms=9_000)] == [b"quick"]
+
+
+def test_requested_transactions_wait_for_room_and_are_sent_once_unless_they_are_final() -> None:
+    key, link, sent = SigningKey(bytes([1]) * 32), Link(has_backlog=True), list[bytes]()
+    final, pending = (sign_transaction(key, chain_id=1, nonce=n, to=bytes(20), gas_limit=21_000) for n in range(2))
+    pool = {final.hash: final, pending.hash: pending}
+
+    def send(_peer: bytes, _kind: FrameKind, payload: bytes) -> bool:
+        sent.extend(unpack_transactions(payload))
+        return True
+
+    answers = TransactionAnswers(pool.get, lambda _peer: link, send)
+    for now_ms in (0, 1_000):
+        answers.put(b"peer", pool, now_ms=now_ms)
+    del pool[final.hash]
+    link = Link()
+    answers.serve(now_ms=2_000)
+    assert (sent, answers.deadline_ms()) == ([pending.raw], None)

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from node.p2p.framing import FrameDecoder, MalformedFrame, encode_frame
 from node.p2p.kinds import FrameKind, payload_bytes_max
+from node.p2p.link import LinkMeter
 from node.p2p.outbox import Outbox
 
 CAPS = dict.fromkeys(FrameKind, 300)
@@ -81,7 +82,8 @@ takes = st.tuples(st.just("take"), st.integers(1, 70))
 @given(st.lists(pushes | takes, max_size=60))
 def test_outbox_sends_urgent_frames_before_bulk_frames(steps: list[tuple[str, bool, bytes] | tuple[str, int]]) -> None:
     """A partly sent frame is finished first. Urgent frames then precede bulk frames. Each kind keeps its order."""
-    outbox = Outbox(lane_bytes_max=150, lane_frames_max=5)
+    meter = LinkMeter(ping_every_ms=1_000, silence_ms_min=5_000, now_ms=1)  # so no PING is due at time 0
+    outbox = Outbox(meter, lane_bytes_max=150, lane_frames_max=5)
     urgent: deque[bytes] = deque()
     bulk: deque[bytes] = deque()
     begun = b""
@@ -89,7 +91,7 @@ def test_outbox_sends_urgent_frames_before_bulk_frames(steps: list[tuple[str, bo
         if len(step) == 3:
             lane = urgent if step[1] else bulk
             has_room = len(lane) < 5 and sum(map(len, lane)) + len(step[2]) <= 150
-            assert outbox.push(step[2], urgent=step[1]) is has_room
+            assert outbox.push(step[2], FrameKind.STATUS if step[1] else FrameKind.BLOCKS, now_ms=0) is has_room
             if has_room:
                 lane.append(step[2])
         else:
@@ -99,5 +101,5 @@ def test_outbox_sends_urgent_frames_before_bulk_frames(steps: list[tuple[str, bo
                 part = begun[: step[1] - len(expected)]
                 begun = begun[len(part) :]
                 expected += part
-            assert outbox.take(step[1]) == expected
+            assert outbox.take(step[1], now_ms=0) == expected
         assert outbox.bytes_count == len(begun) + sum(map(len, urgent)) + sum(map(len, bulk))

@@ -180,7 +180,8 @@ async def chatter(peer: HandMadePeer) -> None:
 @pytest.mark.slow
 async def test_a_peer_that_reads_nothing_is_dropped(peer_group: PeerGroup) -> None:
     """The peer keeps sending pings but never reads. Once its send queue is full, bulk messages are refused."""
-    first = await peer_group.start(1, policy=replace(QUICK, lane_bytes_max=8 * 1024 * 1024))
+    limits = replace(QUICK.session, lane_bytes_max=8 << 20, bytes_per_s_min=1 << 20)
+    first = await peer_group.start(1, policy=replace(QUICK, session=limits))
     peer = await hand_made(peer_group, first)
     talking = asyncio.create_task(chatter(peer))
     accepted = [first.network.send(key_of(7).address, FrameKind.BLOCKS, bytes(1024 * 1024)) for _ in range(20)]
@@ -188,16 +189,16 @@ async def test_a_peer_that_reads_nothing_is_dropped(peer_group: PeerGroup) -> No
     assert accepted[-1] is False
     assert first.connected_to() == {key_of(7).address}
     await until(first.lost)
-    assert "has read nothing" in first.lost()[0]
+    assert "a ping behind" in first.lost()[0]
     talking.cancel()
     await asyncio.gather(talking, return_exceptions=True)
     peer.close()
 
 
 async def test_a_peer_that_does_not_keep_up_with_consensus_is_dropped(peer_group: PeerGroup) -> None:
-    first = await peer_group.start(1, policy=replace(QUICK, lane_bytes_max=4 * 1024 * 1024, stall_ms_max=60_000))
+    first = await peer_group.start(1, policy=replace(QUICK, session=replace(QUICK.session, lane_bytes_max=4 * 1024)))
     peer = await hand_made(peer_group, first)
-    sent = [first.network.send(key_of(7).address, FrameKind.CONSENSUS, bytes(1024 * 1024)) for _ in range(6)]
+    sent = [first.network.send(key_of(7).address, FrameKind.CONSENSUS, bytes(1024)) for _ in range(6)]
     assert sent[:3] == [True] * 3
     assert not all(sent)
     assert first.network.peers() == []

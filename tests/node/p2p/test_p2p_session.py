@@ -24,6 +24,7 @@ from node.p2p.session import (
 CAPS = payload_bytes_max(1024 * 1024)
 LIMITS = SessionLimits()
 OURS = Hello(1, 1, 7, "ours", "localhost:30303", 1)
+OPENING = encode_frame(FrameKind.HELLO, encode_hello(OURS))
 versions = st.integers(1, 9)
 
 
@@ -32,8 +33,9 @@ def session(hello: Hello = OURS, *, limits: SessionLimits = LIMITS) -> Session:
 
 
 def opened() -> Session:
-    ours = session()
-    ours.receive(session().opening(), now_ms=0)
+    ours, theirs = session(), session()
+    theirs.receive(ours.take(1000, now_ms=0), now_ms=0)
+    ours.receive(theirs.take(1000, now_ms=0), now_ms=0)
     return ours
 
 
@@ -119,35 +121,31 @@ def test_frame_before_the_hello_is_refused(kind: FrameKind) -> None:
 
 def test_messages_in_the_same_read_as_the_hello_are_delivered() -> None:
     ours = session()
-    data = session().opening() + encode_frame(FrameKind.STATUS, b"1") + encode_frame(FrameKind.BLOCKS, b"2")
+    data = OPENING + encode_frame(FrameKind.STATUS, b"1") + encode_frame(FrameKind.BLOCKS, b"2")
     incoming = ours.receive(data, now_ms=0)
     assert incoming.opened
-    assert incoming.messages == [(FrameKind.STATUS, b"1"), (FrameKind.BLOCKS, b"2")]
+    assert [message[:2] for message in incoming.messages] == [(FrameKind.STATUS, b"1"), (FrameKind.BLOCKS, b"2")]
 
 
 def test_a_second_hello_is_refused() -> None:
     with pytest.raises(MalformedFrame, match="HELLO came"):
-        opened().receive(session().opening(), now_ms=0)
+        opened().receive(OPENING, now_ms=0)
 
 
 def test_pings_are_answered_and_measured() -> None:
-    ours, theirs = opened(), opened()
-    ping = ours.tick(now_ms=LIMITS.ping_after_ms)
-    assert ping[4] == FrameKind.PING
-    pong = theirs.receive(ping, now_ms=5).answer
-    assert ours.receive(pong, now_ms=LIMITS.ping_after_ms + 40).messages == []
+    ours, theirs = session(), session()
+    assert theirs.receive(ours.take(1000, now_ms=0), now_ms=5).may_write
+    assert ours.receive(theirs.take(1000, now_ms=5), now_ms=40).messages == []
     assert ours.round_trip_ms == 40
 
 
-def test_one_ping_per_interval_and_few_while_the_peer_talks() -> None:
-    ours = opened()
-    pings = [now_ms for now_ms in range(0, 4000, 250) if ours.tick(now_ms=now_ms)]
-    assert pings == [1000, 2000, 3000]
-    talking = opened()
-    for now_ms in range(0, 10_000, 250):
-        talking.receive(encode_frame(FrameKind.STATUS, b""), now_ms=now_ms)
-        assert talking.tick(now_ms=now_ms) == b""
-    assert talking.tick(now_ms=LIMITS.measure_every_ms)[4] == FrameKind.PING
+def test_one_ping_per_interval_also_while_the_peer_talks() -> None:
+    ours, pinged_ms = opened(), []
+    for now_ms in range(0, 4000, 250):
+        ours.receive(encode_frame(FrameKind.STATUS, b""), now_ms=now_ms)
+        if ours.take(1000, now_ms=now_ms):
+            pinged_ms.append(now_ms)
+    assert pinged_ms == [0, 1000, 2000, 3000]
 
 
 def ticks_until_timeout(ours: Session, *, step_ms: int = 250, end_ms: int = 100_000) -> int:
@@ -165,7 +163,7 @@ def test_silence_ends_a_session() -> None:
 
 def test_incomplete_hello_times_out_even_while_bytes_arrive() -> None:
     ours = session()
-    hello = session().opening()
+    hello = OPENING
     for now_ms in range(0, 4000, 1000):
         ours.receive(hello[now_ms // 1000 : now_ms // 1000 + 1], now_ms=now_ms)
     ours.tick(now_ms=LIMITS.hello_ms_max)
@@ -180,14 +178,14 @@ def test_frame_that_arrives_too_slowly_ends_the_session() -> None:
         ours.receive(b"\0", now_ms=now_ms)
         ours.tick(now_ms=now_ms)
     with pytest.raises(PeerTimeout, match="not finished"):
-        ours.tick(now_ms=LIMITS.frame_ms_max + 1)
+        ours.tick(now_ms=LIMITS.frame_ms_max + 250)
 
 
 def test_local_process_pause_does_not_count_as_peer_silence() -> None:
     """If our own process is paused and resumed (SIGSTOP, SIGCONT), peers get more time before they time out."""
     ours = opened()
     ours.tick(now_ms=250)
-    assert ours.tick(now_ms=60_000)[4] == FrameKind.PING
+    ours.tick(now_ms=60_000)
     ours.receive(encode_frame(FrameKind.STATUS, b""), now_ms=60_100)
     ours.tick(now_ms=60_250)
     silent = opened()
@@ -205,7 +203,7 @@ def test_pausing_for_wait_ms_enforces_the_rate_limit(bursts: list[tuple[int, int
     A pause never exceeds the time that the latest burst would take at the permitted rate.
     """
     ours = session(limits=SessionLimits(frames_per_s_max=100))
-    ours.receive(session().opening(), now_ms=0)
+    ours.receive(OPENING, now_ms=0)
     now_ms, frames_count = 0, 1
     for burst, pause_ms in bursts:
         now_ms += pause_ms

@@ -93,7 +93,7 @@ async def test_a_throttle_lets_a_frame_trickle_until_it_ends(peer_group: PeerGro
 
 async def test_a_delay_delivers_everything_late_and_in_order(peer_group: PeerGroup) -> None:
     one, two = await pair(peer_group, LinkFault("delay", ("1",), 60))
-    sent, began_s = [(FrameKind.CONSENSUS, bytes([number]) * 20_000) for number in range(20)], time.monotonic()
+    sent, began_s = [(FrameKind.BLOCKS, bytes([number]) * 20_000) for number in range(20)], time.monotonic()
     for kind, payload in sent:
         two.network.broadcast(kind, payload)
     await until(one.received)

@@ -4,8 +4,10 @@ import pytest
 
 from chain.genesis import Genesis
 from chain.signing import SigningKey
+from node.consensus.events import Policy
+from node.p2p.events import FrameReceived, Transit
 from node.p2p.kinds import FrameKind
-from tests.support.runtime_network import RuntimeNetwork
+from tests.support.runtime_network import Node, RuntimeNetwork
 
 KEYS = sorted((SigningKey(bytes([number]) * 32) for number in range(1, 5)), key=lambda key: key.address)
 HOUR_S = 3600
@@ -82,3 +84,26 @@ async def test_a_slow_clock_that_nobody_can_tell_from_a_lie_does_not_stop_the_ch
     right, slow, silent = net.running()
     net.delivers = lambda sender, to, kind, _: sender is not silent or (to is right and kind is FrameKind.STATUS)
     assert await net.run(lambda: slow.height >= 2, within_ms=60_000)
+
+
+@pytest.mark.parametrize(("began_after_ms", "is_refused"), [(1_000, False), (29_000, True)])
+async def test_a_block_is_as_old_as_when_it_began_to_arrive(
+    began_after_ms: int, is_refused: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    net, held = network(0, 0), list[bytes]()
+    net.policy = Policy()
+    net.start()
+    receiver, proposer = net.running()
+
+    def delivers(sender: Node, _to: Node, kind: FrameKind, payload: bytes) -> bool:
+        if sender is proposer and kind is FrameKind.CONSENSUS:
+            held.append(payload)
+        return not held
+
+    net.delivers = delivers
+    assert await net.run(lambda: bool(held))
+    transit = Transit(net.now_ms, net.now_ms + began_after_ms)
+    net.now_ms += 30_000
+    await receiver.handle(FrameReceived(proposer.address, FrameKind.CONSENSUS, held[0], transit))
+    await height_after(net, 10)
+    assert ("too far in the past" in caplog.text) == is_refused

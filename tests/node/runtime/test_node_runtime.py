@@ -20,6 +20,7 @@ from node.mempool.pool import MempoolLimits
 from node.p2p import payloads
 from node.p2p.events import FrameReceived
 from node.p2p.kinds import FrameKind, payload_bytes_max
+from node.p2p.link import Link
 from node.runtime.loop import Runtime
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
@@ -48,6 +49,9 @@ class Peers:
 
     def broadcast(self, kind: FrameKind, payload: bytes) -> None:
         pass
+
+    def link(self, peer: bytes) -> Link:
+        return Link()
 
     def drop(self, peer: bytes, reason: str) -> None:
         self.dropped.append(peer)
@@ -207,7 +211,7 @@ async def test_build_time_is_limited_to_a_share_of_the_round_timeout(node: Node)
         return node.now_ms
 
     node.runtime._now_ms = now_ms
-    block = node.runtime._build(consensus.Build(1, 0)).block
+    block = node.runtime._build(consensus.Build(1, 0, 8 << 20)).block
     assert block is not None
     assert 0 < len(block.transactions) < 40
     # Allow 60 ms extra: the clock is also read before the first transaction and after the last, at 20 ms a read.

@@ -1,0 +1,71 @@
+"""Demands blocks while links are slow within the promise, and not only after they have healed."""
+
+from collections.abc import Callable
+from itertools import combinations
+
+from chain.transaction import TRANSACTION_BYTES_MAX
+from laboratory.sim.node import SimProcess, Stage
+from laboratory.sim.referee import BrokenInvariant
+from serving.link_estimate import PROMISED_BYTES_PER_S, PROMISED_ROUND_TRIP_S
+
+CHECK_US = 500_000
+WAIT_S, WAIT_ROUND_TRIPS, WAIT_TRANSFERS = 20, 10, 4  # the longest wait for a block is the sum of these
+HARMLESS = {"throttle", "delay", "kill"}  # other faults may excuse a wait even after their end
+
+
+def has_executable(process: SimProcess) -> bool:
+    """Whether this node holds a transaction that the next block could take."""
+    mempool, state = process.runtime.mempool, process.runtime.intake.state()
+    return any(mempool.select(gas_max=10**9, bytes_max=TRANSACTION_BYTES_MAX, next_nonce=state.nonce))
+
+
+class ProgressWatch:
+    """Checks that each node gains a block while it is behind or has work, and that none doubts a correct clock."""
+
+    def __init__(self, world: Stage, describe: Callable[[], str]) -> None:
+        """`describe` tells where the nodes stand, for the message of a failure."""
+        self._world, self._describe = world, describe
+        # For each node that waits: its head, since when (µs), and the worst bandwidth and round trip (s) meanwhile.
+        self._waits: dict[SimProcess, tuple[int, int, float, float]] = {}
+
+    def start(self) -> None:
+        """Watch until the faults end, if the plan has slow links, and nothing else that may stop a quorum."""
+        world, plan = self._world, self._world.plan
+        if world.network.has_wires and plan.kinds <= HARMLESS and plan.links.keeps_order and not plan.machines:
+            self._check()
+
+    def _check(self) -> None:
+        world, network = self._world, self._world.network
+        if world.faults_ended:
+            return
+        world.scheduler.after(CHECK_US, self._check)
+        pairs = list(combinations(range(len(world.machines)), 2)) or [(0, 0)]
+        bytes_per_s = min(network.mbit_s(*pair) for pair in pairs) * 1e6 / 8
+        round_trip_s = 2 * (max(network.delay_us(*pair) for pair in pairs) + network.link_quality.jitter_us) / 1e6
+        is_promised = bytes_per_s >= PROMISED_BYTES_PER_S and round(round_trip_s, 2) <= PROMISED_ROUND_TRIP_S
+        timeouts, network.timeouts = network.timeouts, []
+        if timeouts and is_promised:
+            raise BrokenInvariant("honest peers are kept", f"a session on a slow link ended: {timeouts[0]}")
+        before, self._waits = self._waits, {}
+        for process in world.honest_processes():
+            name, head = process.machine.name, process.ledger.head.number
+            if error_s := process.runtime.clock_error_s:
+                raise BrokenInvariant("transit is not skew", f"{name} takes its clock to be off by {error_s} s")
+            if not (is_promised and world.has_quorum() and (head < world.referee.height or has_executable(process))):
+                continue
+            wait = head, world.scheduler.now_us, bytes_per_s, round_trip_s
+            if (old := before.get(process)) is not None and old[0] == head:
+                wait = head, old[1], min(old[2], bytes_per_s), max(old[3], round_trip_s)
+            self._waits[process] = wait
+            self._judge(name, *wait)
+
+    def _judge(self, name: str, head: int, since_us: int, bytes_per_s: float, round_trip_s: float) -> None:
+        waited_s = (self._world.scheduler.now_us - since_us) / 1e6
+        if waited_s <= WAIT_S:
+            return
+        # A block of a recent height may still be on a link, in front of the next one.
+        lowest = head - len(self._world.machines)
+        size = max((block.bytes_count for block in self._world.proposed.values() if block.number > lowest), default=0)
+        if waited_s > WAIT_S + WAIT_ROUND_TRIPS * round_trip_s + WAIT_TRANSFERS * size / bytes_per_s:
+            detail = f"{name} has gained no block for {waited_s:.0f} s, with blocks of up to {size} bytes"
+            raise BrokenInvariant("progress on slow links", f"{detail}: {self._describe()}")
