@@ -161,9 +161,10 @@ class _ClientRuntime:
     def warn(self) -> None:
         """Log how many records are not final when the client ends. Their ids could name voters."""
         if self.pid == os.getpid():
-            for ids, what in zip(self.unknown(), ("votes", "elections' changes"), strict=True):
-                if ids:
-                    log.warning("%d %s were not final when the client ended", len(ids), what)
+            votes, elections = self.unknown()
+            for count, what in ((len(votes), "votes"), (len(elections), "elections' changes")):
+                if count:
+                    log.warning("%d %s were not final when the client ended", count, what)
 
 
 def _outcome_unknown(transaction_ids: list[str], election_ids: list[int | str]) -> ClientError:

@@ -17,6 +17,8 @@ SEVERAL_GUARDS = "lose-several-guards"
 # Faults that destroy data. At most (n - quorum) nodes may be recovering from such faults at the same time.
 DATA_LOSS_FAULTS = ("wipe", "lose-guard", "stale-guard")
 
+Whom = Literal["one", "two", "some", "all", "a gateway"]
+
 
 class SimDraw(NamedTuple):
     """A fault that can be drawn: its kind, the bounds of its duration, and whom it hits."""
@@ -24,7 +26,7 @@ class SimDraw(NamedTuple):
     kind: str
     shortest_ms: int
     longest_ms: int
-    whom: Literal["one", "two", "some", "all", "a gateway"]
+    whom: Whom
 
 
 _DRAWS = (
@@ -103,7 +105,8 @@ def draw_slow_links(seed: int, *, nodes: int | None = None) -> Plan:
     random = Random(f"slow plan {seed}")
     plan = Plan(nodes or random.choice((2, 3, 3, 4, 4, 5, 7)), seed, duration_s=150, rate=0.3)
     plan.filler_mbit_s, plan.observers = random.choice((0.2, 0.7, 1.5)), random.choice((0, 0, 1))
-    for whom in ("all", "some", "one")[random.randrange(2) :]:
+    throttled: tuple[Whom, ...] = ("all", "some", "one")
+    for whom in throttled[random.randrange(2) :]:
         throttle = _draw_fault(random, SimDraw("throttle", 40_000, 300_000, whom), plan)
         plan.faults.append(replace(throttle, at_s=round(throttle.at_s / 3, 3), mbit_s=random.choice((1, 1, 2, 10))))
     for ms in random.choice(((), (50,), (150, 850), (1_000,))):  # delays add up

@@ -228,7 +228,8 @@ class Backend:
         sites = {Gateway(one.name): one for one in sorted(self._sites, key=lambda one: one is not site)}
         pool, wait = Pool(list(sites), 5, lambda: now_s, chance.random), chance.random() < 0.5
         name = f"client-{next(self._serial)}"
-        record = chance.choice([Vote(chance.choice([*ELECTIONS]), name, 0, name), *self.votes[-2:], *self.anchors[-1:]])
+        known: list[Vote | AnchorRequest] = [*self.votes[-2:], *self.anchors[-1:]]
+        record = chance.choice([Vote(chance.choice([*ELECTIONS]), name, 0, name), *known])
         steps: Any
         if isinstance(record, AnchorRequest):
             self.anchors.append(record := record._replace(merkle_root=chance.choice(ROOTS)))

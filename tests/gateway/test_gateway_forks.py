@@ -166,7 +166,7 @@ async def test_either_memory_is_matched_before_a_jump(network: Network, gone: st
     (network.folder / "gateway" / gone).rename(network.folder / "gone")
     network.kill_all()
     async with network.gateway() as (gateway, api):
-        gateway.follower._jump_heights, head = 2, gateway.follower.head
+        gateway.follower.jump_heights, head = 2, gateway.follower.head
         network.revive_all()
         await becomes(gateway, "forked")
         # Without verified.json, the election is unknown, and so is the choice that the first ballot's marks stand for.
