@@ -449,8 +449,11 @@ class Agreement:
         self._now.has_failed = True
         validators = self.committee.validators
         present = {each for each in validators if each == self._signer.address or self._peers.is_connected(each)}
-        waited_ms = min(self._now.running_ms(now_ms), self._timeout_ms())
-        self._timing.note_failure(self.committee.proposer(self.round), waited_ms, present, len(validators))
+        proposer, running_ms = self.committee.proposer(self.round), self._now.running_ms(now_ms)
+        # The proposer's timer often ends first. That cuts this node's timeout short, but not the time it has waited.
+        gave_up = self._pool.reached.get(proposer, -1) > self.round and running_ms > self._policy.patience_min_ms
+        waited_ms = min(running_ms, self.full_timeout_ms() if gave_up else self._timeout_ms())
+        self._timing.note_failure(proposer, waited_ms, present, len(validators))
 
     def _change_round(self, round_: int, now_ms: int, out: Ready) -> None:
         self._begin_round(round_, now_ms)

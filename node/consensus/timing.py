@@ -4,7 +4,7 @@ QBFT is live only if a round can become long enough. But whoever could lengthen 
 of its turns. So nothing here follows from one validator's messages or link. See docs/adr/0014.
 """
 
-from chain.finality import quorum
+from chain.finality import quorum, tolerance
 from chain.transaction import TRANSACTION_BYTES_MAX
 from node.consensus.events import LinksMeasured, Policy
 from serving.link_estimate import PROMISED_BYTES_PER_S
@@ -25,10 +25,11 @@ class RoundTiming:
         self._learned_ms = 0
         self._failing: set[bytes] = set()  # the proposers whose latest round has failed
         self._failures = 0  # at the current height
+        self._doubts_links = False  # whether so many rounds of this height have failed that liars cannot explain it
 
     def begin_height(self) -> None:
         """Trust the measured rates again. What was learned stays."""
-        self._failures = 0
+        self._failures, self._doubts_links = 0, False
 
     def note_failure(self, proposer: bytes, waited_ms: int, present: set[bytes], validators_count: int) -> None:
         """Take a round that this node has left after `waited_ms`. `present` are it and the connected validators.
@@ -39,6 +40,7 @@ class RoundTiming:
         if proposer not in present or len(present) < needed or waited_ms <= self._policy.dead_proposer_timeout_ms:
             return
         self._failures += 1
+        self._doubts_links = self._failures > tolerance(validators_count)
         self._failing = (self._failing & present) | {proposer}
         if len(self._failing) > validators_count - needed:
             self._learned_ms = min(max(self._learned_ms, 2 * waited_ms), LEARNED_MS_MAX)
@@ -52,13 +54,13 @@ class RoundTiming:
         """The least wait for a connected proposer. It is 0 where links and disks are quick.
 
         `prepared_bytes` is the size of a block that a quorum has prepared. It travels twice: to the next proposer, and
-        from there. After a failed round, the links may have become as thin as the promise allows.
+        from there. Once an honest proposer has failed, the links may have become as thin as the promise allows.
         """
         link = self.measured.quorum
         fresh_bytes = min(self.measured.pending_bytes, max(self.block_bytes_max(), TRANSACTION_BYTES_MAX))
         bytes_count = max(fresh_bytes, 2 * prepared_bytes)
         transfer_ms = link.transfer_ms(bytes_count)
-        if self._failures:
+        if self._doubts_links:
             transfer_ms = max(transfer_ms, 1000 * bytes_count // PROMISED_BYTES_PER_S)
         needed_ms = max(self._learned_ms, int(MARGIN * (ROUND_TRIPS * link.round_trip_ms + transfer_ms)))
         return needed_ms if needed_ms > self._policy.patience_min_ms else 0

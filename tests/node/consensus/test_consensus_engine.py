@@ -517,6 +517,16 @@ def test_one_proposer_lengthens_no_wait_and_quick_rounds_undo_what_two_have_taug
     assert waits_ms == [4_000, 2_000, 1_000, 500, 0]
 
 
+@pytest.mark.parametrize(("count", "liars"), [(3, 0), (4, 1), (7, 2)])
+def test_liars_that_waste_their_turns_do_not_make_quick_links_count_as_thin(count: int, liars: int) -> None:
+    timing, validators = RoundTiming(POLICY), Signers(count).validators
+    timing.measured = LinksMeasured(pending_bytes=8 << 20)
+    for proposer in validators[: liars + 1]:
+        assert timing.needed_ms(prepared_bytes=8 << 20) == 0
+        timing.note_failure(proposer, 1_000, set(validators), count)
+    assert timing.needed_ms(prepared_bytes=8 << 20) > 2 * 67_000
+
+
 @pytest.mark.parametrize(("is_opening", "wait_ms"), [(False, POLICY.round_timeout_ms), (True, ECHOES_WAIT_MS_MAX)])
 def test_a_validator_waits_for_the_echo_of_a_far_peer_but_not_of_a_dead_one(is_opening: bool, wait_ms: int) -> None:
     signers = Signers(3)
