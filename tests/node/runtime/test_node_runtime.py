@@ -20,7 +20,8 @@ from node.mempool.pool import MempoolLimits
 from node.p2p import payloads
 from node.p2p.events import FrameReceived
 from node.p2p.kinds import FrameKind, payload_bytes_max
-from node.p2p.link import Link
+from node.p2p.link import UNLIMITED_BYTES_PER_S, Link
+from node.runtime.inbox import Woken
 from node.runtime.loop import Runtime
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
@@ -51,7 +52,7 @@ class Peers:
         pass
 
     def link(self, peer: bytes) -> Link:
-        return Link()
+        return Link(bytes_per_s=UNLIMITED_BYTES_PER_S)
 
     def drop(self, peer: bytes, reason: str) -> None:
         self.dropped.append(peer)
@@ -192,6 +193,8 @@ async def test_no_answer_exceeds_the_size_limit_of_its_frame_kind(
     assert len(node.runtime.mempool) == len(hashes)
     await node.receive(FrameKind.GET_BLOCKS, payloads.pack_get_blocks(1, 4))
     await node.receive(FrameKind.GET_TRANSACTIONS, payloads.pack_hashes(hashes))
+    for _ in range(3):  # a peer gets one batch at a time
+        await node.runtime.handle(Woken())
     caps = payload_bytes_max(block_bytes_max)
     assert [kind for _, kind, payload in node.peers.sent if len(payload) > caps[kind]] == []
     (blocks,) = [payload for _, kind, payload in node.peers.sent if kind is FrameKind.BLOCKS]
