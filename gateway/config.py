@@ -98,7 +98,9 @@ class LimitsConfig(Table):
 class ValidatorCallsConfig(Table):
     """The timing of calls to validators."""
 
-    timeout_ms: int = Field(default=2_000, ge=50, le=60_000, description="deadline of one call")
+    timeout_ms: int = Field(
+        default=2_000, ge=50, le=60_000, description="how long a call may be silent; a slow link adds to it"
+    )
     probe_interval_ms: int = Field(default=500, ge=50, le=60_000, description="how often each validator is probed")
     poll_ms: int = Field(
         default=2_000, ge=50, le=30_000, description="timeout of the long poll that asks a validator for a new block"

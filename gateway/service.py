@@ -178,11 +178,11 @@ class Gateway:
             self.loss_watch.remember(*self.journal.trails(), *self.publications.trails())
             self.journal.delete_only_if(lambda: self.pool.verdict.is_backed and self.outbox.delivery.newer is None)
         self.outbox.recover(Prerequisites(self.chain, self.elections, self.outbox, self.address).wait)
-        # Probe first: otherwise the first callers would be told that there is no quorum.
-        await wait_at_most(FIRST_PROBE_S, self.loss_watch.meet())
-        await self.pool.start()
         self.follower.watchers.append(self._note_head)
-        await self.follower.start()
+        await self.pool.start()
+        # Probe first: otherwise the first callers would be told that there is no quorum. On slow links, only a client
+        # waits for that, since it has no head of its own to answer from.
+        await asyncio.wait([self._tasks.spawn(self._join())], timeout=FIRST_PROBE_S if self.journal else None)
         if self.journal is not None:
             await self.callbacks.start()  # before the delivery starts, so that no anchor's outcome is missed
             await self.anchors.start()
@@ -193,7 +193,7 @@ class Gateway:
             endings = Endings(self.chain, self.follower, self._state, self.elections, self.outbox, self.address)
             self._tasks.spawn(endings.run(), forever=True)
         else:
-            await self.follower.wait_for(self.pool.best_height(), FIRST_HEAD_S)
+            await self.follower.wait_for(self.pool.best_height(), self.chain.allow_s(FIRST_HEAD_S))
         self.outbox.delivery.start()
         self._tasks.spawn(warn_of_shared_key(self.pool, self.sender))
         self._tasks.spawn(
@@ -206,6 +206,10 @@ class Gateway:
             # A new network is healthy only with its elections. Later, the gateway never waits for validators.
             left_s = min(NEW_NETWORK_S, self._genesis.timestamp + NEW_NETWORK_S - time.time())
             await asyncio.wait([self._tasks.spawn(self.elections.make_demos())], timeout=max(0, left_s))
+
+    async def _join(self) -> None:
+        await self.loss_watch.meet()
+        await self.follower.start()
 
     async def _warm_up(self) -> None:
         """Create the codecs and the connection that would otherwise delay the first anchor."""

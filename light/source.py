@@ -1,6 +1,7 @@
 """A light client for tools and services. It reads a network over JSON-RPC, and verifies what it reads."""
 
 import contextlib
+import time
 from collections.abc import AsyncIterator, Sequence
 
 from chain.block import Header
@@ -15,11 +16,11 @@ from light.reading.reads import ChainReader
 from light.reading.state import genesis_state
 from serving.forks import Forks
 
-TIMEOUT_S = 10.0  # a call for many large blocks may take long on a busy machine
+TIMEOUT_S = 10.0  # of silence: a validator may take long to read many large blocks on a busy machine
 PROBE_INTERVAL_S = 1.0
 POLL_S = 2.0
 RECHECK_S = 0.2
-CATCH_UP_S = 60.0
+CATCH_UP_S = 60.0  # without a new block, and without one on its way
 JUMP_HEIGHTS = 4  # if the client is behind by more blocks than this, it skips to the newest one
 NEXT_STEP = "Ask the network's operators which history stands"
 
@@ -61,10 +62,10 @@ class Source:
         """
         loss_watch = LossWatch(self.pool, self.follower, forks or Forks(None, NEXT_STEP))
         loss_watch.remember(*remembered)
-        await loss_watch.meet()
         await self.pool.start()
-        await self.follower.start()
         try:
+            await loss_watch.meet()
+            await self.follower.start()
             yield loss_watch
         finally:
             await self.follower.stop()
@@ -72,27 +73,28 @@ class Source:
             await self._rpc.close()
 
     async def head(self) -> Header:
-        """Wait until the client has caught up, and return the header of the last final block.
+        """Wait until the client has the block that is the last final one now, and return its head's header.
 
-        Raises NoValidator if the client has stopped as at a fork.
+        Raises NoValidator if no validator answers, if nothing arrives for CATCH_UP_S, or at a fork.
         """
-        while not self.pool.verdict.is_forked:
-            if self.follower.caught_up:
-                return self.follower.head.header
-            await self.follower.wait_for(self.follower.head.header.number + 1, RECHECK_S)
-        raise NoValidator(self.pool.verdict.doubt)
+        pool, follower = self.pool, self.follower
+        aim, moved_s = pool.best_height(), time.monotonic()
+        while not pool.verdict.is_forked:
+            height = follower.head.header.number
+            if aim < 0:
+                faults = "; ".join(f"{one.node.node_id}: {one.last_error}" for one in pool.validators)
+                raise NoValidator(f"no node of this network answers: {faults}")
+            if height >= aim or follower.caught_up:  # the aim may have been a boast
+                return follower.head.header
+            if await follower.wait_for(height + 1, RECHECK_S) or follower.is_receiving:
+                moved_s = time.monotonic()
+            elif time.monotonic() - moved_s > CATCH_UP_S:
+                raise NoValidator(f"could not verify the chain in time: reached block {height} of {aim}")
+        raise NoValidator(pool.verdict.doubt)
 
     @contextlib.asynccontextmanager
     async def newest(self) -> AsyncIterator[ChainReader]:
-        """Catch up to the newest block, and yield a ChainReader. Raises NoValidator if catching up takes too long."""
+        """Catch up to the newest block, and yield a ChainReader. Raises like `head`."""
         async with self.running():
-            if self.pool.verdict.is_forked:
-                raise NoValidator(self.pool.verdict.doubt)
-            height = self.pool.best_height()
-            if height < 0:
-                faults = "; ".join(f"{one.node.node_id}: {one.last_error}" for one in self.pool.validators)
-                raise NoValidator(f"no node of this network answers: {faults}")
-            if not await self.follower.wait_for(height, CATCH_UP_S):
-                verified = self.follower.head.header.number
-                raise NoValidator(f"could not verify the chain in time: reached block {verified} of {height}")
+            await self.head()
             yield ChainReader(self.pool, self.follower)

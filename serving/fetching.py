@@ -6,11 +6,9 @@ import time
 
 import httpx
 
-from serving.link_estimate import LEAST_BYTES_PER_S, PROMISED_BYTES_PER_S, PROMISED_ROUND_TRIP_S, silent_since
+from serving.link_estimate import LEAST_BYTES_PER_S, PROMISED_ROUND_TRIP_S, UPLOAD_BYTES_PER_S, silent_since
 
 CONNECTING_S = 3 * PROMISED_ROUND_TRIP_S  # TCP and TLS 1.2
-# We do not see a request's progress once buffers have taken it. So it gets the time that it needs on a shared link.
-UPLOAD_BYTES_PER_S = PROMISED_BYTES_PER_S / 4
 
 
 def fetch(client: httpx.Client, method: str, url: str, bytes_max: int, body: object = None) -> tuple[int, bytes]:

@@ -4,6 +4,8 @@
 PROMISED_ROUND_TRIP_S = 2.0
 PROMISED_BYTES_PER_S = 125_000  # 1 Mbit/s
 LEAST_BYTES_PER_S = PROMISED_BYTES_PER_S // 32  # a slower transfer may be given up; many of them can share one link
+# We do not see a request's progress once buffers have taken it. So it gets the time that it needs on a shared link.
+UPLOAD_BYTES_PER_S = PROMISED_BYTES_PER_S / 4
 
 SAMPLE_BYTES_MIN = 16 << 10  # less fits into TCP's first window, so its time says nothing about the rate
 SAMPLE_S_MIN = 0.05  # a shorter transfer may have been a burst, or have gone into a buffer

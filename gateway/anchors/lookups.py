@@ -1,9 +1,10 @@
 """Asks validators whether batches are anchored, so that a conflict is reported before an anchor is acknowledged."""
 
 import asyncio
+import contextlib
 from collections.abc import Sequence
 
-from light.following.pool import Pool
+from light.following.pool import NoValidator, Pool
 from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from serving.batcher import Batcher
 
@@ -47,15 +48,15 @@ class AnchorLookups:
         """
         batch_ids = list(dict.fromkeys(wanted))
         ids = ["0x" + batch_id.hex() for batch_id in batch_ids]
-        for validator in self._pool.ordered() if ids else ():
-            if not validator.reachable and validator.probed:
-                continue
-            try:
-                indexes = await self._pool.call(validator, "poa_getLogIndexes", ("anchors", ids))
-            except (RpcFailure, ValidatorRefusal):
-                continue
-            if isinstance(indexes, list) and len(indexes) == len(ids):
-                return {batch_id for batch_id, index in zip(batch_ids, indexes, strict=True) if index is not None}
+
+        def read(indexes: object) -> set[bytes]:
+            if not isinstance(indexes, list) or len(indexes) != len(ids):
+                raise RpcFailure(f"did not answer poa_getLogIndexes with a list of {len(ids)}")
+            return {batch_id for batch_id, index in zip(batch_ids, indexes, strict=True) if index is not None}
+
+        if ids and (self._pool.reachable_count() or not self._pool.has_heard_enough):
+            with contextlib.suppress(NoValidator, ValidatorRefusal):
+                return await self._pool.ask("poa_getLogIndexes", ("anchors", ids), read=read)
         return set()
 
 

@@ -210,7 +210,7 @@ class Elections:
     async def catch_up(self, election: ProvenElection) -> ProvenElection:
         """Read an election again before refusing a vote, since another gateway may just have changed it.
 
-        Waits at most READ_S. Concurrent callers share the requests to the validators.
+        Waits at most READ_S, and what slow links add. Concurrent callers share the requests to the validators.
         """
 
         async def read() -> None:
@@ -218,12 +218,12 @@ class Elections:
             await self.get(election.id, fresh=True)
 
         with contextlib.suppress(NoValidator):
-            await wait_at_most(READ_S, read())
+            await wait_at_most(self._chain.allow_s(READ_S), read())
         return self.known(election.id) or election
 
     async def _await_newest_block(self, _: list[None]) -> None:
         with contextlib.suppress(NoValidator):
-            await self._follower.wait_for(await self._chain.reported_height(), READ_S)
+            await self._follower.wait_for(await self._chain.reported_height(), self._chain.allow_s(READ_S))
 
     async def page(self, first: int, limit: int) -> tuple[int, list[ProvenElection]]:
         """Return the total number of elections, and up to `limit` elections starting at `first`. Raises NoValidator."""

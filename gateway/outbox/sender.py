@@ -1,6 +1,7 @@
 """Gets transactions into blocks: assigns nonces, signs, sends to every validator, and resends when needed."""
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -11,6 +12,7 @@ from typing import Any, Protocol
 from chain.domain import Domain
 from chain.errors import NotAdmitted
 from chain.finality import proposer, quorum
+from chain.hexes import data
 from chain.receipt import TransactionReceipt, decode_receipt
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
@@ -19,8 +21,9 @@ from light.checking.proofs import FinalBlock, receipt_at
 from light.checking.records import Location, Refusal
 from light.following.follower import Follower
 from light.following.pool import NoValidator, Pool, Validator
-from light.following.rpc_client import RpcFailure, ValidatorRefusal
+from light.following.rpc_client import RpcFailure, ValidatorRefusal, hex_int
 from light.reading.reads import prove_account
+from serving.link_estimate import SAMPLE_BYTES_MIN
 from serving.tasks import call_later, cancel_and_wait, spawn, wait_at_most
 
 log = logging.getLogger(__name__)
@@ -28,6 +31,7 @@ log = logging.getLogger(__name__)
 RESEND_S_MAX = 30.0
 POST_BYTES_MAX = 4 << 20
 POST_COUNT_MAX = 500
+REPEAT_BYTES_MAX = SAMPLE_BYTES_MIN  # before it sends more again, the sender asks what a validator still has
 BUSY_PAUSE_S = 0.3
 # After a request with several transactions, wait this long to collect transactions for the next request.
 # Fewer, larger requests save CPU time.
@@ -106,6 +110,7 @@ class SendQueue:
         self._again: dict[float, list[tuple[int, bytes]]] = {}
         self._times_s: list[float] = []  # the keys of `_again` as a heap; transactions sent in one request share a key
         self._intervals_s: dict[bytes, float] = {}  # the current back-off of each resent transaction, by hash
+        self.posted_below = 0  # a transaction with a lower nonce counts as a repeat
         self.wake = asyncio.Event()  # set by `put`
 
     def put(self, sent: _Sent) -> None:
@@ -150,6 +155,15 @@ class SendQueue:
             del self._fresh[sent]
         portion.sort(key=_NONCE)
         return portion
+
+    def without_held(self, portion: list[_Sent], held_below: int, now_s: float) -> list[_Sent]:
+        """Put off all repeats that the validator has, by their nonces. Returns the rest of `portion`."""
+        below = min(held_below, self.posted_below)
+        held = [sent for sent in (*portion, *self._fresh) if sent.transaction.nonce < below]
+        for sent in held:
+            self._fresh.pop(sent, None)
+        self.schedule_resend(held, now_s)
+        return [sent for sent in portion if sent.transaction.nonce >= below]
 
     def schedule_resend(self, group: Iterable[_Sent], now_s: float, pause_s: float | None = None) -> None:
         """Schedule a resend of these transactions after `pause_s`. The default is each one's current back-off."""
@@ -210,6 +224,7 @@ class Sender:
         self._holes: list[int] = []  # unused nonces below `_next_nonce`
         self._moved_at = 0.0  # when a transaction of ours was last seen in a block
         self._proposer_only: _Sent | None = None  # the transaction that only the next proposer has
+        self._proposer: Validator | None = None  # the one that has it
         self._resync = asyncio.Event()
         self._resync_at_next_block = False
         self._queues = {validator: SendQueue(resend_s) for validator in pool.validators}
@@ -278,19 +293,20 @@ class Sender:
         if first is None:
             self._broadcast(sent)
         else:
-            self._proposer_only = sent
+            self._proposer_only, self._proposer = sent, first
             self._queues[first].put(sent)
             call_later(BROADCAST_DELAY_S, lambda: self._broadcast_lone(sent))
 
-    def _broadcast(self, sent: _Sent) -> None:
-        for queue in self._queues.values():
-            queue.put(sent)
+    def _broadcast(self, sent: _Sent, but_to: Validator | None = None) -> None:
+        for validator, queue in self._queues.items():
+            if validator is not but_to:
+                queue.put(sent)
 
     def _broadcast_lone(self, sent: _Sent) -> None:
         """Broadcast a transaction that was sent only to the proposer, if it is still in flight."""
         if self._proposer_only is sent:
             self._proposer_only = None
-            self._broadcast(sent)
+            self._broadcast(sent, self._proposer)
 
     def _next_proposer(self) -> Validator | None:
         """The proposer of the next block; None if it is unreachable."""
@@ -384,7 +400,7 @@ class Sender:
 
     async def _push(self, validator: Validator) -> None:
         """Send and resend all in-flight transactions to one validator, until cancelled."""
-        queue, loop = self._queues[validator], asyncio.get_running_loop()
+        queue, link, loop = self._queues[validator], validator.link, asyncio.get_running_loop()
         while True:
             # A validator that has lost blocks would keep a transaction until its nonce is reached again. It would then
             # run among the records that are delivered anew, and a `close` could overtake its ballots.
@@ -393,12 +409,14 @@ class Sender:
                 await self._pool.changed()
                 continue
             now = loop.time()
-            due = queue.due(self._in_flight, now, count_max=POST_COUNT_MAX, bytes_max=POST_BYTES_MAX)
+            bytes_max = link.up.bytes_in(link.portion_s, 2 * POST_BYTES_MAX) // 2  # a byte takes two hex digits
+            due = queue.due(self._in_flight, now, count_max=POST_COUNT_MAX, bytes_max=bytes_max)
             if not due:
                 queue.wake.clear()
                 await wait_at_most(max(queue.next_s(now) - now, 0.01), queue.wake.wait())
                 continue
             try:
+                due = await self._still_needed(validator, due)
                 calls = [("eth_sendRawTransaction", (sent.text,)) for sent in due]
                 answers = await self._pool.batch(validator, calls)
             except RpcFailure as failure:
@@ -409,6 +427,20 @@ class Sender:
             self._note_answers(validator, due, answers)
             if len(due) > 1:
                 await asyncio.sleep(LINGER_S if len(self._in_flight) < BUSY_COUNT else LINGER_BUSY_S)
+
+    async def _still_needed(self, validator: Validator, due: list[_Sent]) -> list[_Sent]:
+        """Leave out large repeats of what the validator has, in its mempool or in a block. Raises RpcFailure."""
+        queue = self._queues[validator]
+        repeats = [sent.transaction.raw for sent in due if sent.transaction.nonce < queue.posted_below]
+        if sum(map(len, repeats)) > REPEAT_BYTES_MAX:
+            with contextlib.suppress(ValidatorRefusal):
+                told = await self._pool.call(validator, "eth_getTransactionCount", (data(self.address), "pending"))
+                due = queue.without_held(due, hex_int(told), asyncio.get_running_loop().time())
+            if validator.lacks or not self._pool.verdict.may_confirm():
+                raise RpcFailure("may have lost blocks meanwhile")
+        if due:
+            queue.posted_below = max(queue.posted_below, due[-1].transaction.nonce + 1)
+        return due
 
     def _note_answers(self, validator: Validator, due: Sequence[_Sent], answers: Sequence[object]) -> None:
         now = asyncio.get_running_loop().time()

@@ -3,6 +3,7 @@
 import contextlib
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import NamedTuple
 
 from chain.errors import PeerError, describe
@@ -13,8 +14,8 @@ from light.checking.proofs import NotProven, VerifiedHead
 from light.checking.validator_sets import ValidatorSets
 from light.following.follower import Follower
 from light.following.loss_watch import BlockId, Trail, count_shared
-from light.following.pool import NoValidator, Pool, Validator
-from light.following.rpc_client import RpcFailure, ValidatorRefusal, gather_answers
+from light.following.pool import AllFailed, NoValidator, Pool, Validator
+from light.following.rpc_client import RpcFailure
 
 
 class NeededPoint(NamedTuple):
@@ -56,7 +57,7 @@ class AgreedChain:
         """
         if height == 0:
             return self.follower.first_header.hash
-        told = await gather_answers(self.follower.reported_hash(one, height) for one in self.holders)
+        told = await self.pool.each(self.holders, partial(self.follower.reported_hash, height=height))
         named: dict[bytes, list[Validator]] = {}
         for holder, hash_ in zip(self.holders, told, strict=True):
             if isinstance(hash_, bytes) and hash_:
@@ -72,12 +73,17 @@ class AgreedChain:
     async def _is_shown_final(self, block: BlockId, nodes: Iterable[Validator]) -> bool:
         """Whether one of these nodes serves the block with a valid certificate, and no recovery point rules it out."""
         height, hash_ = block
-        for node in nodes:
-            with contextlib.suppress(RpcFailure, ValidatorRefusal, PeerError):
-                shown, _ = await self.follower.certified(node, height)
-                if shown.header.hash == hash_:
-                    return True
-        return False
+
+        async def ask(node: Validator) -> bool:
+            shown, _ = await self.follower.certified(node, height)
+            if shown.header.hash != hash_:
+                raise NotProven("it has another block")
+            return True
+
+        try:
+            return await self.pool.first(nodes, ask)
+        except AllFailed:
+            return False
 
     async def has(self, block: BlockId) -> bool:
         """Whether a block is part of this chain."""
@@ -137,19 +143,26 @@ async def find_agreed(pool: Pool, follower: Follower) -> AgreedChain:
 
     `follower` stands at block 0, and is not started.
     """
-    await pool.probe_for_quorum()
+    await pool.probe_all(is_hasty=True)
+    if not all(one.probed for one in pool.validators):
+        with contextlib.suppress(NoValidator):
+            return await _agreed_among_reachable(pool, follower)
+        await pool.probe_all()  # the quorum may need a distant validator
+    return await _agreed_among_reachable(pool, follower)
+
+
+async def _agreed_among_reachable(pool: Pool, follower: Follower) -> AgreedChain:
     present = [one for one in pool.validators if one.reachable]
     faults = [f"{one.node.node_id}: {one.last_error}" for one in pool.validators if not one.reachable]
     found: list[AgreedChain] = []
-    for validator in present:
-        try:
-            head, sets = await _head_of(follower, validator)
-        except (RpcFailure, ValidatorRefusal, PeerError, OverrideError) as error:
-            faults.append(f"{validator.node.node_id}: {describe(error)}")
+    for validator, shown in zip(present, await pool.each(present, partial(_head_of, follower)), strict=True):
+        if isinstance(shown, Exception):
+            faults.append(f"{validator.node.node_id}: {describe(shown)}")
             continue
+        head, sets = shown
         holders, height = [one for one in present if one.address in head.validators], head.header.number
         if height > 0:
-            told = await gather_answers(follower.reported_hash(one, height) for one in holders)
+            told = await pool.each(holders, partial(follower.reported_hash, height=height))
             holders = [one for one, hash_ in zip(holders, told, strict=True) if hash_ == head.header.hash]
         voices, needed = _voices(holders), quorum(len(head.validators))
         if voices >= needed:
@@ -173,7 +186,10 @@ def _voices(nodes: Iterable[Validator]) -> int:
 async def _head_of(follower: Follower, validator: Validator) -> tuple[VerifiedHead, ValidatorSets]:
     if validator.height == 0:
         return follower.head, follower.sets
-    block, sets = await follower.certified(validator, validator.height)
-    await follower.learn_next(sets, block.header, validator)
-    sets.check_overrides_fit(block.header)
+    try:
+        block, sets = await follower.certified(validator, validator.height)
+        await follower.learn_next(sets, block.header, validator)
+        sets.check_overrides_fit(block.header)
+    except (PeerError, OverrideError) as error:
+        raise RpcFailure(describe(error)) from None
     return VerifiedHead(block.header, sets.latest), sets

@@ -9,13 +9,24 @@ from typing import Any
 from chain.block import Header, decode_header
 from chain.domain import Domain
 from chain.errors import PeerError
-from chain.finality import Certificate, quorum, verify_certificate
+from chain.finality import Certificate, verify_certificate
 from chain.genesis import validators_hash
 from chain.override import override_after
 from light.checking.proofs import FinalBlock, NotProven, VerifiedHead, check_final, check_next
 from light.checking.validator_sets import ValidatorSets
+from light.following.link import Transfer
 from light.following.pool import Pool, Validator
-from light.following.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int, hex_list
+from light.following.race import SECOND_AFTER_S, Race
+from light.following.rpc_client import (
+    ANSWER_BYTES_MAX,
+    RpcFailure,
+    Silence,
+    ValidatorRefusal,
+    hex_bytes,
+    hex_int,
+    hex_list,
+)
+from serving.link_estimate import PROMISED_BYTES_PER_S
 from serving.tasks import cancel_and_wait, spawn
 
 log = logging.getLogger(__name__)
@@ -25,9 +36,7 @@ JUMP_HEIGHTS = 2_000
 PAUSE_S = 0.2
 CHANGES_MAX = 4_096  # the maximum number of validator set changes in one jump
 CLOCK_SKEW_S_MAX = 10.0  # the local clock is ignored if it differs this much from the validators' time
-# While records are pending, the follower switches to another validator if no block arrives within this time.
-SWITCH_AFTER_S = 0.3
-WITHHOLD_S_MAX = 1.0  # once any validator has a block, the polled validator must serve it within this time
+TIMELY_BYTES_MAX = PROMISED_BYTES_PER_S  # a larger block may have been long on its way, so it does not tell the time
 
 Change = tuple[Header, Certificate, tuple[bytes, ...]]  # a block that changes the validator set, and the new set
 
@@ -73,7 +82,8 @@ class Follower:
         self.head = VerifiedHead(head.header, sets.latest)
         self.sets = sets
         self.first_header = first_header  # the header of block 0
-        self.caught_up = False
+        self._steps = Race[Validator, None]()
+        self._aims: dict[Validator, int] = {}  # the height that the last step with each validator was to reach
         self.watchers: list[Callable[[FinalBlock], None]] = []  # called with each new block, maybe without its contents
         # The validators' Unix time minus time.monotonic(). None until a block has arrived as soon as it was made.
         self._offset_s: float | None = None
@@ -86,6 +96,17 @@ class Follower:
 
     async def stop(self) -> None:
         await cancel_and_wait(self._task)
+
+    @property
+    def caught_up(self) -> bool:
+        """Whether the head is the newest block. False while too few validators have answered to know that."""
+        return self._pool.has_heard_enough and 0 <= self._pool.best_height() <= self.head.header.number
+
+    @property
+    def is_receiving(self) -> bool:
+        """Whether an answer with new blocks is arriving."""
+        calls = [step.transfers[-1] for step in self._steps.attempts if step.transfers]
+        return any(call.received_bytes and call.ended_s is None for call in calls)
 
     def now_s(self) -> float:
         """The Unix time for deciding whether an election is open.
@@ -132,12 +153,12 @@ class Follower:
 
         Only their heights are checked. Raises RpcFailure, ValidatorRefusal or PeerError.
         """
-        items = await self._get_items(validator, height, count, 0)
+        items = await self._get_items(validator, height, min(count, _portion(validator)))
         return [_block(item, expected) for expected, item in enumerate(items, height)]
 
     async def bare_block(self, validator: Validator, height: int) -> FinalBlock:
         """One validator's block, unchecked and without its contents. Raises like `blocks`."""
-        items = await self._get_items(validator, height, 1, 0)
+        items = await self._get_items(validator, height, 1)
         if not items:
             raise NotProven(f"did not serve block {height}")
         return _block(items[0], height, contents=False)
@@ -179,47 +200,61 @@ class Follower:
 
     async def learn_next(self, sets: ValidatorSets, header: Header, validator: Validator) -> None:
         """Add to `sets` the validators that decide the height after a verified header. Raises like `blocks`."""
-        if override_after(header, sets.overrides) is None and validators_hash(sets.latest) != header.extra_data:
+        if _changes_validators(sets, header):
             # The validator set changes at the next height. The header has only the new set's hash: fetch its members.
             sets.record_next(header, await self.next_validators(validator, header.number))
             log.info("%d validators are active, starting at height %d", len(sets.latest), header.number + 1)
         sets.apply_override_after(header)
 
     async def _run(self) -> None:
-        while True:
-            if (validator := self._choose()) is None:
-                await self._pool.changed()
-                continue
-            try:
-                advanced = await self._step(validator)
-            except (RpcFailure, ValidatorRefusal) as error:
-                log.debug("%s: %s", validator.node.node_id, error)
-                self._avoid(validator)
-            except PeerError as error:
-                # The validator lies or is broken: from now on, ask others first, and trust its reported height less.
-                validator.faults += 1
-                self._avoid(validator)
-                if not isinstance(error, BlockWithheld):
-                    log.warning("⚠ %s serves wrong data: %s", validator.node.node_id, error)
-                elif validator.faults == 1:
-                    log.warning("⚠ %s %s", validator.node.node_id, error)
-            except Exception:
-                # Go on after any error: without the follower, no record would be confirmed.
-                validator.faults += 1
-                self._avoid(validator)
-                log.exception("processing the blocks of %s failed", validator.node.node_id)
-            else:
-                self.caught_up = self.head.header.number >= self._pool.best_height()
-                if advanced or self.caught_up:
-                    continue
-                self._avoid(validator)  # another validator claims a newer block, so poll a different one
-            await asyncio.sleep(PAUSE_S)
+        """Poll one validator. While a block is needed and that one is late, poll the next one, too."""
+        steps = self._steps
+        try:
+            while True:
+                validator, height = self._choose(), self.head.header.number
+                if steps.attempts and not (self._wants_blocks() or self._pool.best_height() > height):
+                    steps.excuse()
+                elif validator is not None and steps.is_due(validator, self._pool.spare_count + 1):
+                    for late in steps.attempts:
+                        self._avoid(late.validator)
+                    self._aims[validator] = height + 1
+                    steps.start(validator, self._follow(validator))
+                if not steps.attempts:
+                    await self._pool.changed()
+                elif await steps.wait():
+                    for step in steps.attempts:
+                        if self._aims[step.validator] <= self.head.header.number:
+                            step.task.cancel()
+        finally:
+            await steps.stop()
+
+    async def _follow(self, validator: Validator) -> None:
+        """Take one step, and judge the validator by it. Pauses if the step was in vain."""
+        try:
+            advanced = await self._step(validator)
+        except (RpcFailure, ValidatorRefusal) as error:
+            log.debug("%s: %s", validator.node.node_id, error)
+        except PeerError as error:
+            # The validator lies or is broken: from now on, ask others first, and trust its reported height less.
+            validator.faults += 1
+            if not isinstance(error, BlockWithheld):
+                log.warning("⚠ %s serves wrong data: %s", validator.node.node_id, error)
+            elif validator.faults == 1:
+                log.warning("⚠ %s %s", validator.node.node_id, error)
+        except Exception:
+            # Go on after any error: without the follower, no record would be confirmed.
+            validator.faults += 1
+            log.exception("processing the blocks of %s failed", validator.node.node_id)
+        else:
+            if advanced or self.head.header.number >= self._pool.best_height():
+                return
+        self._avoid(validator)
+        await asyncio.sleep(PAUSE_S)
 
     def _avoid(self, validator: Validator) -> None:
         """Poll others first. As many are avoided as a quorum can spare, so that liars cannot take turns."""
-        spare = max(len(self._pool.validators) - quorum(self._pool.set_size), 1)
         others = [one for one in self._avoided if one is not validator]
-        self._avoided = [*others, validator][-spare:]
+        self._avoided = [*others, validator][-self._pool.spare_count :]
 
     def _choose(self) -> Validator | None:
         """Choose the validator to poll: an active one that is not avoided, with the fewest faults, and far ahead.
@@ -232,35 +267,42 @@ class Follower:
             ahead = max(one.height - mine, 0) // BLOCKS_MAX
             return not one.reachable, one.inactive_reason is not None, one in avoided, one.faults, -ahead
 
-        return min(self._pool.ordered(), key=rank, default=None)  # among equals, the first in the pool's order
+        steps = self._steps
+        free = [one for one in self._pool.ordered() if not steps.attempts or (one.reachable and not steps.has(one))]
+        return min(free, key=rank, default=None)  # among equals, the first in the pool's order
 
     async def _step(self, validator: Validator) -> bool:
-        """Ask one validator for the blocks after the head. Returns whether to ask again at once."""
+        """Ask one validator for the blocks after the head. Returns whether to ask again at once.
+
+        Steps with other validators may move the head meanwhile.
+        """
         height = self.head.header.number
         best = self._pool.best_height()
         # A jump takes several calls, which a liar could drag out. So its own claim is no reason to try one.
         if min(validator.height, best) - height > self.jump_heights:
+            self._aims[validator] = best
             # No parent's hash will show that its chain still has our head.
             return await self._shares_history(validator) and await self._jump(validator)
-        claimed = validator.height
+        count, transfer = _portion(validator), Transfer(self._poll_s)
+        expected = min(best - height, count)
+        self._aims[validator] = height + max(expected, 1)
         is_waiting = validator.reachable and 0 <= best <= height  # the next block is not made yet
-        items = await self._poll_blocks(validator, height + 1)
-        if items is None:
-            return True
-        if not items and claimed > height:
-            raise BlockWithheld(f"says that it has block {claimed}, but does not serve block {height + 1}")
-        if len(items) < min(best - height, BLOCKS_MAX):
+        items = await self._poll(validator, height + 1, count, transfer)
+        if len(items) < expected or transfer.receiving_s > SECOND_AFTER_S:
             self._avoid(validator)  # else a liar could serve one block a second, and always be asked again
-        for item in items:
+        for number, item in enumerate(items, height + 1):
+            if number <= self.head.header.number:
+                continue
             wanted = self._wants_blocks()
-            block = _block(item, self.head.header.number + 1, contents=wanted)
+            block = _block(item, number, contents=wanted)
             if block.header.parent_hash != self.head.header.hash:
                 await self._shares_history(validator)  # a fork is not wrong data
-                if validator.is_forked or not validator.reachable:
+                if validator.is_forked or not validator.reachable or number <= self.head.header.number:
                     return False
             check_next(self.head, block, self.domain, contents=wanted)
-            await self._advance(block, validator)
-            self._note_time(block.header, is_new=is_waiting)
+            if not await self._advance(block, validator, self.sets):
+                continue
+            self._note_time(block.header, is_new=is_waiting and transfer.received_bytes <= TIMELY_BYTES_MAX)
             if wanted:
                 self._on_block(block)
             # A record became pending during `_advance`, and may be in this block, whose contents were not decoded.
@@ -292,41 +334,18 @@ class Follower:
         elif is_new and header.number >= self._pool.best_height():
             self._offset_s = offset_s
 
-    async def _poll_blocks(self, validator: Validator, height: int) -> list[Any] | None:
-        """Wait for the validator's blocks from `height` on. Returns them unchecked. Raises BlockWithheld, RpcFailure.
-
-        Returns None if records are pending and no block arrives within SWITCH_AFTER_S. The next poll then tries
-        another validator.
-        """
-        loop = asyncio.get_running_loop()
-        poll = asyncio.create_task(self._get_items(validator, height, BLOCKS_MAX, self._poll_s))
-        ahead_since_s: float | None = None
-        switch_at_s = loop.time() + SWITCH_AFTER_S
+    async def _poll(self, validator: Validator, height: int, count: int, transfer: Transfer) -> list[Any]:
+        """Wait for the validator's blocks from `height` on, unchecked. Raises like `blocks`, also BlockWithheld."""
+        claimed = validator.height
         try:
-            while not poll.done():
-                # Once any validator has the block, the polled validator has WITHHOLD_S_MAX to serve it.
-                if ahead_since_s is None and self._pool.best_height() >= height:
-                    ahead_since_s = loop.time()
-                if not validator.reachable:
-                    raise RpcFailure("cannot be reached any more")
-                if validator.inactive_reason is not None and self._pool.taking_part():
-                    raise RpcFailure(validator.inactive_reason)
-                if loop.time() > switch_at_s and self._wants_blocks():
-                    self._avoid(validator)
-                    return None
-                if ahead_since_s and loop.time() - ahead_since_s > WITHHOLD_S_MAX:
-                    if validator.height >= height:
-                        raise BlockWithheld(f"holds back block {height}")
-                    raise RpcFailure("is behind the height that another validator claims")
-                change = asyncio.create_task(self._pool.changed())
-                try:
-                    await asyncio.wait((poll, change), timeout=SWITCH_AFTER_S, return_when=asyncio.FIRST_COMPLETED)
-                finally:
-                    change.cancel()
-            return poll.result()
-        finally:
-            if not poll.done():
-                await cancel_and_wait(poll)
+            items = await self._get_items(validator, height, count, transfer)
+        except Silence:
+            if claimed >= height and self.head.header.number < height:
+                raise BlockWithheld(f"holds back block {height}") from None
+            raise
+        if not items and claimed >= height:
+            raise BlockWithheld(f"says that it has block {claimed}, but does not serve block {height}")
+        return items
 
     async def _jump(self, validator: Validator) -> bool:
         """Skip to the validator's newest block. Verifies that block and every validator set change on the way."""
@@ -339,12 +358,8 @@ class Follower:
         sets = self.sets.copy()
         await self._prove_changes(sets, validator, self.head.header.number + 1, header.number - 1)
         check_final(blocks[0], sets.resolve_sealers(header), self.domain)
-        before, self.sets = self.sets, sets
-        try:
-            await self._advance(blocks[0], validator)
-        except BaseException:
-            self.sets = before  # the head has not moved, so restore the previous validator sets
-            raise
+        if not await self._advance(blocks[0], validator, sets):
+            return False
         log.info("jumped to block %d after verifying its certificate", header.number)
         self._on_jump()
         return True
@@ -364,21 +379,43 @@ class Follower:
                 sets.prove(header, certificate, validators, self.domain)
                 height = header.number + 1
 
-    async def _advance(self, block: FinalBlock, validator: Validator) -> None:
-        await self.learn_next(self.sets, block.header, validator)
+    async def _advance(self, block: FinalBlock, validator: Validator, sets: ValidatorSets) -> bool:
+        """Make a verified block the head, unless another step has reached it. `sets` are those that lead to it."""
+        if _changes_validators(sets, block.header):
+            sets = sets.copy()  # that takes a call, during which other steps go on
+        await self.learn_next(sets, block.header, validator)
+        if block.header.number <= self.head.header.number:
+            return False
+        self.sets = sets
         self.head = VerifiedHead(block.header, self.sets.latest)
         self._pool.note_head(block.header.number, self.sets.latest)
         self._advanced.set()
         self._advanced = asyncio.Event()
         for watcher in self.watchers:
             watcher(block)
+        return True
 
-    async def _get_items(self, validator: Validator, height: int, count: int, wait_s: float) -> list[Any]:
-        parameters = (hex(height), hex(count), hex(int(wait_s * 1000)))
-        answer = await self._pool.call(validator, "poa_getBlocks", parameters, wait_s + 2.0)
+    async def _get_items(
+        self, validator: Validator, height: int, count: int, transfer: Transfer | None = None
+    ) -> list[Any]:
+        transfer = transfer or Transfer()
+        parameters = (hex(height), hex(count), hex(int(transfer.wait_s * 1000)))
+        answer = await self._pool.call(validator, "poa_getBlocks", parameters, transfer)
         if not isinstance(answer, list) or len(answer) > count:
             raise NotProven(f"did not answer poa_getBlocks with a list of at most {count} blocks")
+        if answer:
+            validator.link.block_bytes = max(transfer.received_bytes // len(answer), 1)
         return answer
+
+
+def _portion(validator: Validator) -> int:
+    """How many blocks to ask for at once: as many like the last ones as the link carries in a portion, or else one."""
+    link = validator.link
+    return min(max(link.down.bytes_in(link.portion_s, ANSWER_BYTES_MAX) // link.block_bytes, 1), BLOCKS_MAX)
+
+
+def _changes_validators(sets: ValidatorSets, header: Header) -> bool:
+    return override_after(header, sets.overrides) is None and validators_hash(sets.latest) != header.extra_data
 
 
 def _block(item: Any, height: int, *, contents: bool = True) -> FinalBlock:

@@ -20,7 +20,7 @@ from chain.override import OverrideError
 from light.checking.proofs import FinalBlock
 from light.following.follower import Follower
 from light.following.pool import Pool, Validator
-from light.following.rpc_client import RpcFailure, ValidatorRefusal, gather_answers
+from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from light.following.verdict import Evidence, FinalityVerdict, PointsClaim, Testimony, judge
 from serving.forks import Forks
 
@@ -123,13 +123,13 @@ class LossWatch:
         )
 
     async def meet(self) -> None:
-        """Probe all validators, before the follower starts. If they differ among themselves, it will join the most."""
-        await self._pool.probe_for_quorum()
+        """Wait for the started pool's first probes. If the validators differ, the follower will then join the most."""
+        await self._pool.await_first_probes()
         present = [one for one in self._pool.validators if one.reachable and not one.is_forked]
         height = min((one.height for one in present), default=0)
         if height <= self.newest or len(present) <= 2:
             return
-        hashes = await gather_answers(self._follower.reported_hash(validator, height) for validator in present)
+        hashes = await self._pool.each(present, partial(self._follower.reported_hash, height=height))
         ((commonest, count),) = Counter(hashes).most_common(1)
         if count == 1 or not commonest:
             return

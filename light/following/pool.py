@@ -3,11 +3,13 @@
 import asyncio
 import contextlib
 import logging
+import math
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
+from functools import partial
 from statistics import median_high, median_low
 from typing import Any, Protocol, TypeVar
 
@@ -16,22 +18,18 @@ from chain.errors import describe
 from chain.finality import quorum, tolerance
 from chain.genesis import RECOVERIES_MAX
 from light.checking.identifiers import JSON_SAFE_MAX
-from light.following.rpc_client import (
-    Request,
-    RpcClient,
-    RpcFailure,
-    ValidatorRefusal,
-    gather_answers,
-    hex_bytes,
-    hex_int,
-)
+from light.following.link import SILENCE_S_MIN, Link, Transfer
+from light.following.race import Race
+from light.following.rpc_client import Request, RpcClient, RpcFailure, Silence, ValidatorRefusal, hex_bytes, hex_int
 from light.following.verdict import ALL_BLOCKS, FinalityVerdict
+from serving.link_estimate import PROMISED_ROUND_TRIP_S
 from serving.settings import BLOCK_TIME_S_MAX
-from serving.tasks import cancel_and_wait, spawn
+from serving.tasks import cancel_and_wait, spawn, wait_at_most
 
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
+Ask = Callable[["Validator"], Coroutine[Any, Any, T]]
 
 LAG_S_MAX = 2.0  # a validator counts as behind if it lacks a block that was verified this long ago
 SLOW_MS = 1_000.0
@@ -39,8 +37,12 @@ REVERTED = 3  # the JSON-RPC error code for a reverted contract call
 _PRUNED = "historical state"  # how the error for a deleted state begins, as in geth
 FORKED = "has another history"
 ADDRESS_BYTES = 20
-ROUND_TRIP_S_MAX = 1.0
-PROBE_S_MAX = 1.0
+SLOW_FOR_S = 30.0  # for so long, others are asked before a validator that has kept a reader waiting
+STRAGGLER_S = 8 * PROMISED_ROUND_TRIP_S  # how long the rest may take after a quorum that does not agree
+# Their answers are short, so a validator gains no time by trickling one.
+SHORT_ANSWERS = frozenset(
+    ("poa_getCertificate", "poa_getValidators", "eth_blockNumber", "eth_getTransactionCount", "eth_sendRawTransaction")
+)
 # The number of recent probe results to keep. A validator is degraded if at least a quarter of them are failures.
 PROBE_RESULTS_KEPT = 8
 
@@ -80,6 +82,14 @@ class StatePruned(NoValidator):
     """No validator gave a proof, and at least one says that it has deleted the state that the proof needs."""
 
 
+class AllFailed(NoValidator):
+    """Each validator that was asked has raised one of these `errors`."""
+
+    def __init__(self, errors: dict["Validator", Exception]) -> None:
+        super().__init__("; ".join(f"{one.node.node_id}: {describe(error)}" for one, error in errors.items()))
+        self.errors = list(errors.values())
+
+
 @dataclass(eq=False)
 class Validator:
     """A validator's last observed state. `latency_ms` is the duration of the last successful probe."""
@@ -98,6 +108,7 @@ class Validator:
     probed: bool = False
     reachable: bool = False  # the last probe or call got a valid answer
     inactive_reason: str | None = None  # why the validator cannot take part in consensus despite being reachable
+    link: Link = field(default_factory=Link)  # from this process to it, as measured
     busy: int = 0  # calls under way
     recent: deque[bool] = field(default_factory=lambda: deque(maxlen=PROBE_RESULTS_KEPT))  # True: a probe was answered
     faults: int = 0  # how often this validator served an invalid block, or withheld a block
@@ -132,10 +143,11 @@ class Pool:
         timeout_s: float,
         probe_interval_s: float,
     ) -> None:
+        """`timeout_s` is how long a call may be silent on a quick link. A slow link adds what it needs."""
         self.validators = [Validator(node) for node in nodes]
         self._rpc = rpc
         self._domain = domain
-        self._timeout_s = timeout_s
+        self._work_s = timeout_s - SILENCE_S_MIN  # what a call may take beyond a probe
         self._probe_interval_s = probe_interval_s
         self._tasks: list[asyncio.Task[None]] = []
         self._changed = asyncio.Event()
@@ -177,6 +189,22 @@ class Pool:
         """The usual time of a round trip between two validators. A median, like `block_time_s`."""
         return median_low([one.round_trip_s for one in self.validators if one.reachable] or [0.0])
 
+    @property
+    def own_round_trip_s(self) -> float:
+        """The round trip from here to the nearest quorum of those that answer; at most the promised one."""
+        measured = sorted([one.link.round_trip_s or 0.0 for one in self.validators if one.reachable])
+        return min(max(measured[: quorum(self.set_size)], default=0.0), PROMISED_ROUND_TRIP_S)
+
+    @property
+    def spare_count(self) -> int:
+        """How many of the hosts a quorum can do without; at least one."""
+        return max(len(self.validators) - quorum(self.set_size), 1)
+
+    @property
+    def has_heard_enough(self) -> bool:
+        """Whether a quorum answers, or else all the others have failed. Until then, `best_height` may be too low."""
+        return self.reachable_count() >= quorum(self.set_size) or all(one.probed for one in self.validators)
+
     def time_s(self, own_s: float) -> float:
         """The Unix time `own_s`, moved only as far as the clocks of more than half of the validators demand."""
         now_s = time.monotonic()
@@ -198,12 +226,12 @@ class Pool:
             self._heads.popleft()
         return self._heads[0][1] if self._heads and self._heads[0][0] <= due_s else 0
 
-    def _explain_inactivity(self, height: int, connected: set[bytes]) -> str | None:
+    def _explain_inactivity(self, height: int, due: int, connected: set[bytes]) -> str | None:
         """Explain why a validator at `height` cannot take part in consensus. Returns None if it can.
 
-        `connected` holds the addresses of the validator and of its peers.
+        It had to be at `due` when it was asked. `connected` holds the addresses of the validator and of its peers.
         """
-        if height < (due := self._required_height()):
+        if height < due:
             return f"is behind: at height {height}, expected at least {due}"
         within_reach = len(connected & self._members)
         if self._members and within_reach < quorum(len(self._members)):
@@ -251,19 +279,27 @@ class Pool:
         return max(highest[-1], verified)
 
     def ordered(self) -> list[Validator]:
-        """The validators in the order in which to ask them: by status, then by fewest faults, then the least busy.
+        """The validators in the order in which to ask them: by status, faults, last delay, and calls under way.
 
         Those with another history are left out, so the list may be empty.
         """
         rank = {ValidatorStatus.HEALTHY: 0, ValidatorStatus.DEGRADED: 1, ValidatorStatus.UNREACHABLE: 2}
+        forgiven_s = time.monotonic() - SLOW_FOR_S
         return sorted(
             [] if self.verdict.is_forked else [one for one in self.validators if not one.is_forked],
-            key=lambda one: (rank[one.status], one.faults, one.busy, -one.height // 4, one.latency_ms or 0.0),
+            key=lambda one: (
+                rank[one.status],
+                one.faults,
+                max(one.link.slow_at_s, forgiven_s),
+                one.busy,
+                -one.height // 4,
+                one.latency_ms or 0.0,
+            ),
         )
 
-    def _worth_asking(self) -> Iterator[Validator]:
-        """Like `ordered`, but skips a validator that is known to be unreachable, unless all of them are."""
-        return (one for one in self.askable() if one.reachable or not one.probed or not self.reachable_count())
+    def _is_worth_asking(self, validator: Validator) -> bool:
+        """False for a validator that is known to be unreachable, unless all of them are."""
+        return validator.reachable or not validator.probed or not self.reachable_count()
 
     def askable(self) -> list[Validator]:
         """Like `ordered`, but raises NoValidator instead of returning none."""
@@ -276,82 +312,152 @@ class Pool:
         await self._changed.wait()
 
     async def call(
-        self, validator: Validator, method: str, parameters: Sequence[object], timeout_s: float | None = None
+        self, validator: Validator, method: str, parameters: Sequence[object], transfer: Transfer | None = None
     ) -> Any:
-        """Ask one validator. Raises ValidatorRefusal or RpcFailure.
+        """Ask one validator. Raises ValidatorRefusal or RpcFailure. A `transfer` shows the call's progress.
 
-        An RpcFailure also marks the validator as unreachable.
+        An RpcFailure also marks the validator as unreachable. A liar can trickle an answer for hours, so whoever needs
+        one asks through `first` or `each`.
         """
-        validator.busy += 1
-        try:
-            return await self._rpc.call(validator.node.rpc_url, method, parameters, timeout_s or self._timeout_s)
-        except RpcFailure as failure:
-            self._failed(validator, failure)
-            raise
-        finally:
-            validator.busy -= 1
+        transfer = transfer or Transfer(is_short=method in SHORT_ANSWERS)
+        with self._calling(validator, transfer) as silence_s:
+            return await self._rpc.call(validator.node.rpc_url, method, parameters, silence_s, transfer)
 
-    async def batch(
-        self, validator: Validator, requests: Sequence[Request], timeout_s: float | None = None
-    ) -> list[Any]:
+    async def batch(self, validator: Validator, requests: Sequence[Request]) -> list[Any]:
         """Send a batch of calls to one validator, and return the results. See `RpcClient.batch`. Raises RpcFailure."""
+        transfer = Transfer(is_short=all(method in SHORT_ANSWERS for method, _ in requests))
+        with self._calling(validator, transfer) as silence_s:
+            return await self._rpc.batch(validator.node.rpc_url, requests, silence_s, transfer)
+
+    @contextlib.contextmanager
+    def _calling(self, validator: Validator, transfer: Transfer) -> Iterator[float]:
+        """Keep account of a call. Yields the seconds for which it may be silent."""
+        link = validator.link
+        # In an outage, the probes grow patient. Callers need not wait with them.
+        is_lost = validator.probed and not validator.reachable
+        silence_s = SILENCE_S_MIN + 3 * (link.round_trip_s or 0.0) if is_lost else link.silence_s
         validator.busy += 1
+        link.begin(transfer)
         try:
-            return await self._rpc.batch(validator.node.rpc_url, requests, timeout_s or self._timeout_s)
+            yield silence_s + self._work_s
         except RpcFailure as failure:
             self._failed(validator, failure)
             raise
         finally:
             validator.busy -= 1
+            link.end(transfer)
+
+    async def first(self, validators: Iterable[Validator], ask: Ask[T]) -> T:
+        """The first result of `ask`. The next validator is asked when the others have failed, or are late: see `Race`.
+
+        Raises AllFailed. Any error counts, since a validator may send anything, and must not end this process.
+        """
+        waiting, errors, race = list(validators), dict[Validator, Exception](), Race[Validator, T]()
+        try:
+            while True:
+                following = next(filter(self._is_worth_asking, waiting), None)
+                if following is not None and race.is_due(following, self.spare_count + 1):
+                    waiting.remove(following)
+                    race.start(following, ask(following))
+                if not race.attempts:
+                    raise AllFailed(errors)
+                attempts, ended = race.attempts.copy(), await race.wait()
+                for attempt in attempts:
+                    if attempt.delay_s(0.0) > 0 and attempt.delay_s(self.own_round_trip_s) > 0:
+                        attempt.validator.link.slow_at_s = time.monotonic()
+                results = []
+                for attempt in ended:
+                    try:
+                        results.append(attempt.task.result())
+                    except asyncio.CancelledError:
+                        waiting.append(attempt.validator)  # it was no quicker, but the other may still fail
+                    except Exception as error:
+                        errors[attempt.validator] = error
+                if results:
+                    return results[0]
+        finally:
+            await race.stop()
+
+    async def each(self, validators: Sequence[Validator], ask: Ask[T]) -> list[T | RpcFailure | ValidatorRefusal]:
+        """Ask all these validators at once. Returns the result of each, or the RpcFailure or ValidatorRefusal.
+
+        Once a quorum has answered, the rest have as long again, and STRAGGLER_S more. If a quorum has even said the
+        same, they have only a second more.
+        """
+
+        async def outcome(validator: Validator) -> None:
+            try:
+                outcomes[validator] = await ask(validator)
+            except (RpcFailure, ValidatorRefusal) as error:
+                outcomes[validator] = error
+
+        outcomes: dict[Validator, T | RpcFailure | ValidatorRefusal] = {}
+        began_s, end_s, needed = time.monotonic(), math.inf, quorum(self.set_size)
+        pending = {asyncio.create_task(outcome(validator)) for validator in validators}
+        try:
+            while pending and (left_s := end_s - time.monotonic()) > 0:
+                timeout_s = None if left_s == math.inf else left_s
+                done, _ = await asyncio.wait(pending, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    task.result()
+                pending -= done
+                said = [_comparable(one) for one in outcomes.values() if not isinstance(one, RpcFailure)]
+                if len(said) >= needed:
+                    more_s = SILENCE_S_MIN if max(map(said.count, said)) >= needed else STRAGGLER_S
+                    end_s = min(end_s, 2 * time.monotonic() - began_s + more_s)
+        finally:
+            await cancel_and_wait(*pending)
+        return [outcomes.get(one, RpcFailure("has not answered, long after a quorum")) for one in validators]
 
     async def ask(
         self, method: str, parameters: Sequence[object], *, read: Callable[[Any], T] = lambda answer: answer
     ) -> T:
-        """Ask the validators in turn, and return `read(answer)` for the first usable answer.
+        """Ask the validators as `first` does, and return `read(answer)` for the first usable answer.
 
         `read` rejects an answer by raising RpcFailure. A contract revert (code 3) is raised immediately. After any
         other error, the next validator is asked. If no answer is usable, this raises the last ValidatorRefusal, or
         NoValidator if there was no refusal.
         """
-        faults = []
-        refusal: ValidatorRefusal | None = None
-        for validator in self._worth_asking():
+
+        async def ask_one(validator: Validator) -> T | ValidatorRefusal:
             try:
                 return read(await self.call(validator, method, parameters))
-            except RpcFailure as failure:
-                faults.append(f"{validator.node.node_id}: {failure}")
             except ValidatorRefusal as error:
                 if error.code == REVERTED:
-                    raise
-                refusal = error
-        if refusal is not None:
-            raise refusal
-        raise NoValidator("no validator answers: " + "; ".join(faults))
+                    return error
+                raise
 
-    async def first_proof(self, what: str, ask: Callable[[Validator], Awaitable[T]]) -> T:
-        """Call `ask` with each validator in turn, and return the first result. `ask` raises if a proof is invalid.
+        try:
+            result = await self.first(self.askable(), ask_one)
+        except AllFailed as failed:
+            refusals = [error for error in failed.errors if isinstance(error, ValidatorRefusal)]
+            raise refusals[-1] if refusals else NoValidator(f"no validator answers: {failed}") from None
+        if isinstance(result, ValidatorRefusal):
+            raise result
+        return result
+
+    async def first_proof(self, what: str, ask: Ask[T]) -> T:
+        """Ask the validators as `first` does, and return the first result. `ask` raises if a proof is invalid.
 
         Raises NoValidator if no validator gives a valid proof. `what` describes the requested item in that error.
         """
-        faults, is_pruned = [], False
-        for validator in self._worth_asking():
-            try:
-                return await ask(validator)
-            except Exception as error:  # a validator may send anything, and must not be able to end this process
-                faults.append(f"{validator.node.node_id}: {describe(error)}")
-                is_pruned |= isinstance(error, ValidatorRefusal) and str(error).startswith(_PRUNED)
-        raise (StatePruned if is_pruned else NoValidator)(f"no validator proves {what}: " + "; ".join(faults))
+        try:
+            return await self.first(self.askable(), ask)
+        except AllFailed as failed:
+            is_pruned = any(isinstance(one, ValidatorRefusal) and str(one).startswith(_PRUNED) for one in failed.errors)
+            raise (StatePruned if is_pruned else NoValidator)(f"no validator proves {what}: {failed}") from None
 
     async def ask_all(self, method: str, parameters: Sequence[object]) -> list[Any]:
-        """The answers of all validators; a refusal is a ValidatorRefusal. Raises NoValidator if none answers.
+        """The answers that `each` gets of all validators; a refusal is a ValidatorRefusal. Raises NoValidator if none.
 
         Reachable validators are asked first. If fewer than a quorum answer, the unreachable validators are tried too.
         """
+        ask = partial(self.call, method=method, parameters=parameters)
         asked = sorted(self.askable(), key=self.validators.index)
         rest = [one for one in asked if one.probed and not one.reachable]
-        answers = await gather_answers(self.call(one, method, parameters) for one in asked if one not in rest)
+        answers = await self.each([one for one in asked if one not in rest], ask)
         if sum(not isinstance(answer, RpcFailure) for answer in answers) < quorum(self.set_size):
-            answers += await gather_answers(self.call(one, method, parameters) for one in rest)
+            answers += await self.each(rest, ask)
         given = [answer for answer in answers if not isinstance(answer, RpcFailure)]
         if not given:
             raise NoValidator("no validator answers: " + "; ".join(map(str, answers)))
@@ -367,22 +473,38 @@ class Pool:
             )
         return given
 
-    async def probe_all(self) -> None:
-        """Probe every validator now."""
-        await asyncio.gather(*(self.probe(validator) for validator in self.validators))
+    async def probe_all(self, *, is_hasty: bool = False) -> None:
+        """Probe every validator now. Waits as `each` does for answers that differ, or if `is_hasty`, that agree."""
 
-    async def probe_for_quorum(self) -> None:
-        """Probe every validator. If no quorum answers, probe the others again, and give them the timeout of a call."""
-        await self.probe_all()
-        if self.reachable_count() < quorum(self.set_size):
-            await asyncio.gather(*(self.probe(one, is_patient=True) for one in self.validators if not one.reachable))
+        async def probe(validator: Validator) -> Validator | None:
+            await self.probe(validator)
+            if not validator.reachable:
+                raise RpcFailure("does not count towards the quorum")
+            return None if is_hasty else validator
 
-    async def probe(self, validator: Validator, *, is_patient: bool = False) -> None:
+        await self.each(self.validators, probe)
+
+    async def await_first_probes(self) -> None:
+        """After `start`, wait until this pool `has_heard_enough`. The rest get as long again, and a second more."""
+
+        async def until(condition: Callable[[], bool]) -> None:
+            while not condition():
+                await self.changed()
+
+        began_s = time.monotonic()
+        await until(lambda: self.has_heard_enough)
+        more_s = time.monotonic() - began_s + SILENCE_S_MIN
+        await wait_at_most(more_s, until(lambda: all(one.probed for one in self.validators)))
+
+    async def probe(self, validator: Validator) -> None:
         """Ask one validator for its status, and update what the pool knows of it."""
-        timeout_s = self._timeout_s if is_patient else min(self._timeout_s, PROBE_S_MAX)
         begin, due, newest = time.monotonic(), self._required_height(), self.witness.newest if self.witness else 0
         try:
-            status = await self._rpc.call(validator.node.rpc_url, "poa_status", (), timeout_s)
+            status = await self._ask_briefly(validator, "poa_status")
+            took_s = time.monotonic() - begin
+            # An answer that ends an outage may have waited for its end. So only the next one counts (RFC 6298, 3).
+            if validator.reachable or validator.link.round_trip_s is None:
+                validator.link.note_round_trip(took_s)
             if not isinstance(status, dict) or "height" not in status:
                 raise RpcFailure("answered poa_status with something other than a status")
             genesis_hash = hex_bytes(status.get("genesisHash"))
@@ -396,8 +518,7 @@ class Pool:
             validator.block_time_s = min(hex_int(status.get("blockTimeMs", "0x0")), BLOCK_TIME_S_MAX * 1000) / 1000
             others = [peer for peer in status["peers"] if hex_bytes(peer["address"]) in self._members]
             trips_ms = [hex_int(told) for peer in others if (told := peer.get("roundTripMs")) is not None]
-            validator.round_trip_s = min(median_low(trips_ms or [0]), ROUND_TRIP_S_MAX * 1000) / 1000
-            took_s = time.monotonic() - begin
+            validator.round_trip_s = min(median_low(trips_ms or [0]), PROMISED_ROUND_TRIP_S * 1000) / 1000
             if self.witness is not None:
                 await self.witness.compare(validator, (height, hex_bytes(status.get("blockHash"))), due, newest)
             validator.height = height
@@ -418,7 +539,7 @@ class Pool:
         validator.last_seen_at = time.time()
         validator.recent.append(True)
         validator.reachable = True
-        validator.inactive_reason = FORKED if validator.is_forked else self._explain_inactivity(height, connected)
+        validator.inactive_reason = FORKED if validator.is_forked else self._explain_inactivity(height, due, connected)
         partly = validator.recent.count(False) * 4 >= PROBE_RESULTS_KEPT
         slow = validator.latency_ms > SLOW_MS
         degraded = validator.inactive_reason is not None or partly or slow
@@ -426,11 +547,19 @@ class Pool:
             validator.last_error = validator.inactive_reason
         self._set(validator, ValidatorStatus.DEGRADED if degraded else ValidatorStatus.HEALTHY)
 
+    async def _ask_briefly(self, validator: Validator, method: str, *parameters: object) -> Any:
+        """Make a call that takes no work, and has a short answer. Its failure does not mark the validator."""
+        link, transfer = validator.link, Transfer(is_short=True)
+        link.begin(transfer)
+        try:
+            return await self._rpc.call(validator.node.rpc_url, method, parameters, link.silence_s, transfer)
+        finally:
+            link.end(transfer)
+
     async def _read_clock(self, validator: Validator) -> None:
         """Learn a validator's time from the block that it would make now. Validators of every version show that."""
-        url, timeout_s = validator.node.rpc_url, min(self._timeout_s, PROBE_S_MAX)
         with contextlib.suppress(RpcFailure, ValidatorRefusal):
-            block = await self._rpc.call(url, "eth_getBlockByNumber", ("pending", False), timeout_s)
+            block = await self._ask_briefly(validator, "eth_getBlockByNumber", "pending", False)
             if isinstance(block, dict):
                 validator.clock_offset_s = hex_int(block.get("timestamp")) - time.monotonic()
 
@@ -444,6 +573,8 @@ class Pool:
             await asyncio.sleep(pause_s)
 
     def _failed(self, validator: Validator, failure: RpcFailure) -> None:
+        if isinstance(failure, Silence):
+            validator.link.back_off()
         validator.last_error = str(failure)
         validator.recent.append(False)
         validator.reachable = False
@@ -473,6 +604,10 @@ class Pool:
         if summary != self._summary and all(one.probed for one in self.validators):
             self._summary = summary
             log.info("Validator health check: %s healthy", summary)
+
+
+def _comparable(outcome: object) -> object:
+    return (outcome.code, outcome.message, outcome.data) if isinstance(outcome, ValidatorRefusal) else outcome
 
 
 def _recoveries(status: dict[str, Any]) -> frozenset[RecoveryPoint]:

@@ -1,4 +1,4 @@
-"""A JSON-RPC 2.0 client with a pool of connections. Every call has a timeout."""
+"""A JSON-RPC 2.0 client with a pool of connections. Every call has a limit on its silence."""
 
 import asyncio
 import itertools
@@ -14,6 +14,7 @@ import aiohttp
 import orjson
 
 from chain.errors import NotAdmitted, describe
+from light.following.link import Transfer
 from serving.authorities import HTTPS
 from serving.bounded_json import BadDocument, parse_json
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
@@ -26,6 +27,10 @@ class RpcFailure(RuntimeError):
     def __init__(self, message: str, status: int = 0) -> None:
         super().__init__(message)
         self.status = status
+
+
+class Silence(RpcFailure):
+    """An answer did not begin in time, stopped, or trickled."""
 
 
 class ValidatorRefusal(RuntimeError):
@@ -86,9 +91,15 @@ class RpcClient:
         if self._relays is not None:
             await self._relays.close()
 
-    async def call(self, url: str, method: str, parameters: Sequence[object], timeout_s: float) -> Any:
-        """The result of one call. Raises RpcFailure or ValidatorRefusal."""
-        answer = await self._post(url, rpc_call(method, *parameters), timeout_s)
+    async def call(
+        self, url: str, method: str, parameters: Sequence[object], silence_s: float, transfer: Transfer | None = None
+    ) -> Any:
+        """The result of one call. Raises RpcFailure or ValidatorRefusal.
+
+        The server may be silent for `silence_s`. The call may take longer while its answer keeps the least rate.
+        A `transfer` shows its progress.
+        """
+        answer = await self._post(url, rpc_call(method, *parameters), silence_s, transfer or Transfer())
         if not isinstance(answer, dict):
             raise RpcFailure(f"answered a call of {method} with something other than an object")
         outcome = _outcome(answer)
@@ -96,7 +107,9 @@ class RpcClient:
             raise outcome
         return outcome
 
-    async def batch(self, url: str, requests: Sequence[Request], timeout_s: float) -> list[Any]:
+    async def batch(
+        self, url: str, requests: Sequence[Request], silence_s: float, transfer: Transfer | None = None
+    ) -> list[Any]:
         """Send several calls in one request, and return their results in order. Raises RpcFailure.
 
         If the server refuses a call, the list holds a ValidatorRefusal in place of that call's result.
@@ -104,7 +117,7 @@ class RpcClient:
         if not requests:  # JSON-RPC refuses an empty batch
             return []
         body = [rpc_call(method, *parameters, number=number) for number, (method, parameters) in enumerate(requests)]
-        answers = await self._post(url, body, timeout_s)
+        answers = await self._post(url, body, silence_s, transfer or Transfer())
         if isinstance(answers, dict):  # the whole batch was refused
             raise RpcFailure(f"refused a batch of {len(requests)}: {_outcome(answers)}")
         if not isinstance(answers, list):
@@ -115,26 +128,29 @@ class RpcClient:
             raise RpcFailure(f"answered {len(by_id)} calls of a batch of {len(requests)}")
         return [by_id[number] for number in range(len(requests))]
 
-    async def _post(self, url: str, body: object, timeout_s: float) -> Any:
+    async def _post(self, url: str, body: object, silence_s: float, transfer: Transfer) -> Any:
         if self._relays is not None:
             url = await self._relays.route(url)
         # A call made on behalf of a client reuses the client's request id. Any other call gets a new id.
         request_id = REQUEST_ID.get() or f"{self._name}-{next(self._numbers)}"
+        sent = orjson.dumps(body)
         try:
-            return await self._exchange(url, orjson.dumps(body), request_id, timeout_s)
-        except RpcFailure as failure:
-            log.debug("request %s to %s: %s", request_id, url, failure)
-            raise
+            async with transfer.limit(len(sent), silence_s):
+                return await self._exchange(url, sent, request_id, transfer)
+        except TimeoutError:
+            stopped = f"its answer stopped or trickled after {transfer.received_bytes} bytes"
+            failure: RpcFailure = Silence(stopped if transfer.answered_s else f"no answer within {silence_s:.3g} s")
+        except RpcFailure as error:
+            failure = error
+        log.debug("request %s to %s: %s", request_id, url, failure)
+        raise failure
 
-    async def _exchange(self, url: str, body: bytes, request_id: str, timeout_s: float) -> Any:
+    async def _exchange(self, url: str, body: bytes, request_id: str, transfer: Transfer) -> Any:
         session = self._session or self._open()
         headers = {"Content-Type": "application/json", REQUEST_ID_HEADER: request_id}
-        timeout = aiohttp.ClientTimeout(total=timeout_s)
         try:
-            async with session.post(url, data=body, headers=headers, timeout=timeout, allow_redirects=False) as answer:
-                status, content = answer.status, await _content(answer, self._answer_bytes_max)
-        except TimeoutError:
-            raise RpcFailure(f"no answer within {timeout_s:g} s") from None
+            async with session.post(url, data=body, headers=headers, allow_redirects=False) as answer:
+                status, content = answer.status, await _content(answer, self._answer_bytes_max, transfer)
         except aiohttp.ClientConnectorError as error:
             reason = f"cannot connect: {error.os_error.strerror or error.os_error}"
             raise RpcFailure(_without_address(reason, url)) from None
@@ -152,6 +168,7 @@ class RpcClient:
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=self._connections_max, limit_per_host=self._per_host_max, ssl=HTTPS),
             headers=self._headers,
+            timeout=aiohttp.ClientTimeout(),  # none: each `Transfer` has its own
             cookie_jar=aiohttp.DummyCookieJar(),
             auto_decompress=False,  # guards against decompression bombs; compression is never requested
             skip_auto_headers=("Accept-Encoding", "User-Agent"),
@@ -165,13 +182,14 @@ def _without_address(text: str, url: str) -> str:
     return re.sub(rf"\w+://[^\s']+|\('[^']*', \d[^)]*\)|\b{host}\b(:\d+)?", "…", text)
 
 
-async def _content(response: aiohttp.ClientResponse, bytes_max: int) -> bytes:
+async def _content(response: aiohttp.ClientResponse, bytes_max: int, transfer: Transfer) -> bytes:
     """The body of an answer. Raises RpcFailure if it is longer than `bytes_max`."""
-    parts, size = [], 0
+    transfer.note_answer(response.content_length)
+    parts = []
     while part := await response.content.readany():
         parts.append(part)
-        size += len(part)
-        if size > bytes_max:
+        transfer.note_bytes(len(part))
+        if transfer.received_bytes > bytes_max:
             response.close()
             raise RpcFailure(f"answered with more than {bytes_max} bytes")
     return b"".join(parts)

@@ -1,15 +1,18 @@
 """Fetches and verifies blocks in batches, from the validators in turn."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+import time
 from functools import partial
+from typing import TypeVar
 
 from chain.block import Header
 from chain.errors import PeerError
 from light.checking.proofs import FinalBlock, NotProven, VerifiedHead, check_next
 from light.following.follower import BLOCKS_MAX, Follower
-from light.following.pool import NoValidator, Pool, Validator
+from light.following.pool import SLOW_FOR_S, AllFailed, Ask, NoValidator, Pool, Validator
 from light.following.rpc_client import RpcFailure, ValidatorRefusal
+
+T = TypeVar("T")
 
 
 class Rotation:
@@ -21,29 +24,40 @@ class Rotation:
         self.distrusted: dict[str, str] = {}  # validators whose blocks failed a check, and why
         self._turn = 0
 
-    async def ask(self, what: str, fetch: Callable[[Validator], Awaitable[list[FinalBlock]]]) -> list[FinalBlock]:
-        """Return at least one block from `fetch`, which raises PeerError if a block fails its check.
+    async def ask(self, what: str, fetch: Ask[T]) -> T:
+        """Return the first result of `fetch`, which raises PeerError if a block fails its check. See `Pool.first`.
 
-        Raises NoValidator when the chosen validator does not serve `what`. The next call tries the next validator.
-        Raises NotProven when the blocks of every validator fail a check.
+        Raises NoValidator when no validator serves `what`, and NotProven when the blocks of each fail a check.
         """
-        while True:
-            trusted = [one for one in self._pool.askable() if one.node.node_id not in self.distrusted]
-            if not trusted:
-                raise NotProven("; ".join(f"{name}: {fault}" for name, fault in self.distrusted.items()))
-            asked = [one for one in trusted if one.reachable] or trusted
-            validator = asked[self._turn % len(asked)]
-            self._turn += 1
+
+        async def ask_one(validator: Validator) -> T:
             try:
-                if not (blocks := await fetch(validator)):
-                    raise RpcFailure("serves no blocks")
-            except (RpcFailure, ValidatorRefusal) as error:
-                raise NoValidator(f"{validator.node.node_id} does not serve {what}: {error}") from None
+                result = await fetch(validator)
             except PeerError as error:
                 self.distrusted[validator.node.node_id] = str(error)
-                continue
+                raise
             self.served[validator.node.node_id] = None
-            return blocks
+            return result
+
+        try:
+            return await self._pool.first(self._in_turn(), ask_one)
+        except AllFailed as failed:
+            for error in failed.errors:
+                if not isinstance(error, (RpcFailure, ValidatorRefusal, PeerError)):
+                    raise error from None
+            if not self._trusted():
+                raise NotProven("; ".join(f"{name}: {fault}" for name, fault in self.distrusted.items())) from None
+            raise NoValidator(f"no validator serves {what}: {failed}") from None
+
+    def _trusted(self) -> list[Validator]:
+        return [one for one in self._pool.askable() if one.node.node_id not in self.distrusted]
+
+    def _in_turn(self) -> list[Validator]:
+        """The trusted validators, beginning with another one each time. Those that were slow of late come last."""
+        trusted, forgiven_s = self._trusted(), time.monotonic() - SLOW_FOR_S
+        first = self._turn % (sum(one.reachable for one in trusted) or 1)
+        self._turn += 1
+        return sorted(trusted[first:] + trusted[:first], key=lambda one: max(one.link.slow_at_s, forgiven_s))
 
 
 class Walk(Rotation):
@@ -64,14 +78,16 @@ class Walk(Rotation):
         return blocks
 
     async def _fetch(self, target: int, validator: Validator) -> list[FinalBlock]:
-        height = self.head.number
+        parent, height = self.head, self.head.number
         blocks = await self._follower.blocks(validator, height + 1, min(BLOCKS_MAX, target - height))
-        await asyncio.to_thread(self._check, blocks)
+        if not blocks:
+            raise RpcFailure("serves no blocks")
+        await asyncio.to_thread(self._check, parent, blocks)
         return blocks
 
-    def _check(self, blocks: list[FinalBlock]) -> None:
-        """Check that the blocks are final, and follow `head` without a gap. Raises PeerError."""
-        parent, follower = self.head, self._follower
+    def _check(self, parent: Header, blocks: list[FinalBlock]) -> None:
+        """Check that the blocks are final, and follow `parent` without a gap. Raises PeerError."""
+        follower = self._follower
         for block in blocks:
             check_next(VerifiedHead(parent, follower.validators_at(parent.number + 1)), block, follower.domain)
             parent = block.header

@@ -71,6 +71,7 @@ ROLL_ENTRIES_KEPT = 2_000_000  # of all rolls together, at about 200 bytes each
 _BY_NULLIFIER = "ballotByNullifier"
 _BY_RECORD = "ballotByRecordId"
 HEAD_WAIT_S = 3.0  # how long our head may take to reach a block that a validator already has
+READ_ROUND_TRIPS = 6  # for a few calls, one after the other
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +113,7 @@ class ChainReader:
         self._pool = pool
         self._follower = follower
         self._blocks: OrderedDict[int, FinalBlock] = OrderedDict()
+        self._fetches: dict[int, asyncio.Task[FinalBlock]] = {}  # under way, by height
         self._tallies: dict[tuple[int, bytes], asyncio.Task[ProvenTally]] = {}  # reads under way, by election and block
         self._rolls: OrderedDict[int, tuple[Voters, asyncio.Lock]] = OrderedDict()  # the one read longest ago is first
         self._roll_entries = 0  # in all of them
@@ -125,8 +127,12 @@ class ChainReader:
 
     @property
     def round_trip_s(self) -> float:
-        """The usual time of a round trip between two validators, as they report it. It is not proven."""
-        return self._pool.round_trip_s
+        """The usual time of a round trip between two validators, as they report it, or to them if that is longer."""
+        return max(self._pool.round_trip_s, self._pool.own_round_trip_s)
+
+    def allow_s(self, quick_s: float) -> float:
+        """How long to wait for a few calls or the next block, if `quick_s` is enough on quick links."""
+        return quick_s + READ_ROUND_TRIPS * self._pool.own_round_trip_s
 
     @property
     def verdict(self) -> FinalityVerdict:
@@ -141,7 +147,7 @@ class ChainReader:
         quorum denies it; and its subclass NewerElection.
         """
         loop = asyncio.get_running_loop()
-        end_s = loop.time() + HEAD_WAIT_S
+        end_s = loop.time() + self.allow_s(HEAD_WAIT_S)
         while True:
             header = self._follower.head.header
             found = await read_election(id_, header, partial(self._slots, header), self._document, known)
@@ -298,15 +304,14 @@ class ChainReader:
             ("eth_call", (_call(ELECTIONS, ELECTIONS_ABI.encode_call(_BY_RECORD, *one)), "latest"))
             for one in record_ids.items()
         ]
-        validator = self._pool.askable()[0]
-        try:
-            answers = await self._pool.batch(validator, requests)
-            told = [
+
+        async def ask(validator: Validator) -> list[bool]:
+            return [
                 not isinstance(one, ValidatorRefusal) and _decoded(ELECTIONS_ABI, _BY_RECORD, hex_bytes(one))[0]
-                for one in answers
+                for one in await self._pool.batch(validator, requests)
             ]
-        except RpcFailure as failure:
-            raise NoValidator(f"{validator.node.node_id}: {failure}") from None
+
+        told = await self._pool.first_proof("which elections have the ballot", ask)
         return [election for election, is_there in zip(record_ids, told, strict=True) if is_there]
 
     async def find_transaction(self, transaction_hash: bytes) -> tuple[FinalBlock, int] | None:
@@ -573,8 +578,22 @@ class ChainReader:
             self._blocks.move_to_end(height)
             return cached
         # A validator may be a block ahead of us. That block is final, too, and will arrive here soon.
-        if not await self._follower.wait_for(height, HEAD_WAIT_S):
+        if not await self._follower.wait_for(height, self.allow_s(HEAD_WAIT_S)):
             raise NoValidator(f"block {height} has not been seen here yet")
+        # Callers share a fetch. It outlasts them, or an impatient one would begin a large block again and again.
+        if height not in self._fetches:
+            if height in self._blocks or len(self._fetches) >= BLOCKS_KEPT:
+                return self._blocks.get(height) or await self._fetch(height)
+            self._fetches[height] = asyncio.create_task(self._fetch(height))
+            self._fetches[height].add_done_callback(partial(self._end_fetch, height))
+        return await asyncio.shield(self._fetches[height])
+
+    def _end_fetch(self, height: int, fetch: asyncio.Task[FinalBlock]) -> None:
+        del self._fetches[height]
+        if not fetch.cancelled():
+            fetch.exception()  # or asyncio would log it if every caller has left
+
+    async def _fetch(self, height: int) -> FinalBlock:
         block = await self._follower.fetch(height)
         self._blocks[height] = block
         while len(self._blocks) > BLOCKS_KEPT:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from itertools import groupby
-from typing import Literal
+from typing import Literal, TypeVar
 
 from chain.block import Header
 from chain.contracts.elections.roll import next_hash, pack_entries, unpack_entries
@@ -32,7 +32,7 @@ from light.checking.receipt_check import leaf_data
 from light.checking.records import Ballot
 from light.following.follower import Follower
 from light.following.pool import NoValidator, Pool, Validator
-from light.following.rpc_client import hex_int
+from light.following.rpc_client import RpcFailure, hex_int
 from light.following.walk import Rotation, Walk
 from light.reading.contents import accepted_ballots, read_cast, read_roll_change
 from light.reading.definitions import ProvenElection, ProvenTally
@@ -41,6 +41,8 @@ from merkle.log import Frontier, leaf_hash
 from serving.tasks import BackgroundTasks
 
 log = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 JOBS_MAX = 2
 JOBS_KEPT = 64
@@ -295,16 +297,16 @@ class Auditor:
         rotation = Rotation(self._pool)
         audit.distrusted = rotation.distrusted
         while (first := recount.log.size) < tally.log_size:
-            ballots: list[tuple[int, Ballot]] = []
-            fetch = partial(self._fetch, audit.election, tally, first, ballots)
-            audit.blocks += len(await _patiently(partial(rotation.ask, f"ballot {first}", fetch)))
+            fetch = partial(self._fetch, audit.election, tally, first)
+            blocks_count, ballots = await _patiently(partial(rotation.ask, f"ballot {first}", fetch))
+            audit.blocks += blocks_count
             await asyncio.to_thread(recount.add_ballots, ballots)
             audit.ballots, audit.validators = recount.log.size, list(rotation.served)
 
     async def _fetch(
-        self, id_: int, tally: ProvenTally, first: int, ballots: list[tuple[int, Ballot]], validator: Validator
-    ) -> list[FinalBlock]:
-        """Fetch and check the blocks that hold the log's ballots from `first` on, and put these into `ballots`."""
+        self, id_: int, tally: ProvenTally, first: int, validator: Validator
+    ) -> tuple[int, list[tuple[int, Ballot]]]:
+        """Fetch and check the blocks that hold the log's ballots from `first` on. Returns how many, and those."""
         count, blocks = min(LEAVES_AT_ONCE, tally.log_size - first), list[FinalBlock]()
         page = await self._pool.call(validator, "poa_getLogLeaves", (hex(id_), hex(first), hex(count), "latest"))
         try:
@@ -316,8 +318,9 @@ class Auditor:
             blocks += (served := await self._follower.blocks(validator, wanted[0], len(wanted)))
             if len(served) < len(wanted):  # an answer's size is limited
                 break
-        ballots[:] = await asyncio.to_thread(self._ballots_in, blocks, id_, first, tally.block_number)
-        return blocks
+        if not blocks:
+            raise RpcFailure("serves no blocks")
+        return len(blocks), await asyncio.to_thread(self._ballots_in, blocks, id_, first, tally.block_number)
 
     def _ballots_in(self, blocks: list[FinalBlock], id_: int, first: int, height_max: int) -> list[tuple[int, Ballot]]:
         """The accepted ballots. Raises PeerError unless each block is final, and continues the log."""
@@ -332,7 +335,7 @@ class Auditor:
         return ballots
 
 
-async def _patiently(fetch: Callable[[], Awaitable[list[FinalBlock]]]) -> list[FinalBlock]:
+async def _patiently(fetch: Callable[[], Awaitable[T]]) -> T:
     """Call `fetch` again while it raises NoValidator, up to FAILURES_MAX times."""
     for _ in range(FAILURES_MAX):
         with contextlib.suppress(NoValidator):

@@ -117,7 +117,7 @@ async def test_follower_applies_an_override_when_it_reaches_its_height() -> None
         assert certificate is not None
         block = FinalBlock(header, (), (), certificate)  # another test covers transactions
         assert block.header.parent_hash == follower.head.header.hash
-        await follower._advance(block, validator_of(world))
+        await follower._advance(block, validator_of(world), follower.sets)
     assert follower.head.validators == override.validators
     assert [height for height, _ in sets.entries()] == [1, override.height + 1]
 

@@ -49,7 +49,7 @@ async def test_lone_transaction_goes_to_the_next_proposer_and_to_all_if_not_incl
     sender.submit(PendingTransaction(bytes(20), b"", 21_000))
     assert told() == [0, 1, 0], "height 4 is the second one's"
     sender.on_block(cast(Any, SimpleNamespace(transactions=[])))
-    assert told() == [1, 1, 1]
+    assert told() == [1, 0, 1], "the proposer gets no second copy"
     sender.submit(PendingTransaction(bytes(20), b"", 21_000))
     assert told() == [1, 1, 1], "it is not alone"
 

@@ -1,6 +1,5 @@
 """Every header is checked, but a block's content is decoded and checked only if somebody reads it."""
 
-import asyncio
 from collections.abc import Callable
 from itertools import chain, repeat
 
@@ -10,20 +9,20 @@ from chain.errors import PeerError
 from light.checking.proofs import FinalBlock, NotProven, VerifiedHead
 from light.checking.validator_sets import ValidatorSets
 from light.following.follower import Follower
+from light.following.link import Link
 from tests.support.receipt_world import World, make_anchor
 
 
 class OneValidator:
     """A fake pool with a single validator. It serves block 1, which contains an anchor."""
 
-    set_size, validators = 1, ("itself",)
-
+    spare_count = 1
     reachable = True
-    inactive_reason = None
 
     def __init__(self) -> None:
         self.world = World()
         self.height = 1
+        self.link = Link()
         self.members: tuple[bytes, ...] = ()
         self.world.anchor(make_anchor(1))
         certificate = self.world.certificates[1]
@@ -45,9 +44,6 @@ class OneValidator:
 
     def best_height(self) -> int:
         return self.height
-
-    async def changed(self) -> None:
-        await asyncio.Event().wait()
 
     async def call(self, *_: object) -> object:
         return [self.block]
@@ -92,23 +88,6 @@ async def test_jump_is_reported_if_contents_become_wanted_during_a_step() -> Non
     follower, told = validator.follow(lambda: next(answers))
     assert await follower._step(validator)  # type: ignore[arg-type]
     assert (follower.head.header.number, told) == (1, [None])
-
-
-async def test_follower_leaves_a_slow_validator_only_if_records_are_pending(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("light.following.follower.SWITCH_AFTER_S", 0.01)
-    validator = OneValidator()
-
-    async def hang(*_: object) -> object:
-        return await asyncio.Event().wait()
-
-    monkeypatch.setattr(validator, "call", hang)
-    follower, _ = validator.follow(lambda: True)
-    async with asyncio.timeout(30):
-        assert await follower._step(validator), "the next one is asked at once"  # type: ignore[arg-type]
-    follower, _ = validator.follow(lambda: False)
-    with pytest.raises(TimeoutError):
-        async with asyncio.timeout(0.1):
-            await follower._step(validator)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("is_wanted", [False, True])

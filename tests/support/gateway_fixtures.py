@@ -16,7 +16,6 @@ from gateway import casting, service
 from gateway.api import anchors
 from gateway.api.fast_records import FastRecords
 from gateway.elections import registry
-from light.following import pool
 from tests.support.gateway_network import Network
 from tests.support.peers import DOMAIN
 
@@ -59,4 +58,3 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lengthen the timeouts. On a shared test machine, a step that normally takes milliseconds may take seconds."""
     monkeypatch.setattr(anchors, "LOOK_UP_S", 5.0)
     monkeypatch.setattr(service, "CHECK_S", 5.0)
-    monkeypatch.setattr(pool, "PROBE_S_MAX", 5.0)

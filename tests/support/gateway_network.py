@@ -247,7 +247,7 @@ class Network:
         defaults: dict[str, Any] = {
             "validators": validators_at(self.proxies),
             "elections": ElectionsConfig(auto_create=True),
-            "rpc": ValidatorCallsConfig(probe_interval_ms=50, poll_ms=300, resend_ms=150, timeout_ms=5000),
+            "rpc": ValidatorCallsConfig(probe_interval_ms=50, poll_ms=300, resend_ms=150),
         }
         return GatewayConfig(
             name=name,

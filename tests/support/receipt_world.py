@@ -24,6 +24,7 @@ from chain.transaction import Transaction, sign_transaction
 from light.checking.receipt import LogHead, PaperProof, Receipt, SlotProof, StorageProof, ValidatorSet
 from light.checking.receipt_check import leaf_data, log_contract
 from light.checking.records import Anchor, Ballot
+from light.following.link import Link
 from merkle import log
 from tests.support.elections import document
 
@@ -197,6 +198,7 @@ class OneValidator:
         self.height = len(world.headers) - 1
         self.changes = [self._change(one.header.number) for one in world.sets[1:]]
         self.members: tuple[bytes, ...] = ()
+        self.link = Link()
 
     def best_height(self) -> int:
         return self.height

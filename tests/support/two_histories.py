@@ -10,6 +10,7 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
@@ -23,6 +24,7 @@ from gateway.blockchain_client import BlockchainClient, ClientConfig
 from gateway.config import ElectionsConfig, GatewayConfig, ValidatorConfig
 from gateway.outbox.journal import open_journal
 from gateway.service import Gateway
+from light.following.link import Transfer
 from light.following.pool import ValidatorNode
 from light.following.rpc_client import RpcClient, RpcFailure
 from light.source import Source
@@ -31,6 +33,7 @@ from node.rpc.dispatch import Dispatcher
 from node.rpc.limits import Limits
 from serving.tasks import cancel_and_wait, spawn
 from tests.support.fake_time import EPOCH_S, run_on_fake_time
+from tests.support.lines import Line
 from tests.support.lone_node import ALICE, GATEWAY_KEY, LoneNode
 
 T = TypeVar("T")
@@ -81,6 +84,8 @@ class TwoHistories:
         self.genesis: Genesis = self.node.chain.genesis  # that of the readers
         self.liars: dict[int, Conduct] = {}
         self.down: set[int] = set()
+        self.lines: dict[int, Line] = {}  # a host without one is near
+        self.is_mining = True
         self.stalled_until_s = 0.0  # no host answers before this time.monotonic()
         self.block_every_s: float | None = None  # if set, the chain grows also without transactions
         self._turns: Counter[tuple[int, str]] = Counter()
@@ -123,25 +128,25 @@ class TwoHistories:
         while True:
             await asyncio.sleep(0.05)
             is_due = self.block_every_s is not None and time.monotonic() - made_s >= self.block_every_s
-            if is_due or len(self.node.mempool):
+            if self.is_mining and (is_due or len(self.node.mempool)):
                 self.node.mine(int(time.time()))
                 made_s = time.monotonic()
 
     # -- the transport
 
-    async def exchange(self, url: str, body: bytes, _request_id: str, timeout_s: float) -> Any:
+    async def exchange(self, url: str, body: bytes, _request_id: str, transfer: Transfer) -> Any:
         """Take the place of `RpcClient._exchange`."""
         document = orjson.loads(body)
-        try:
-            async with asyncio.timeout(timeout_s):
-                if url.startswith(PUBLIC_URL):
-                    return await _ask(self._public, document)
-                host = int(url.rpartition("-")[2])
-                if isinstance(document, list):
-                    return await asyncio.gather(*(self._answer(host, call) for call in document))
-                return await self._answer(host, document)
-        except TimeoutError:
-            raise RpcFailure(f"no answer within {timeout_s:g} s") from None
+        if url.startswith(PUBLIC_URL):
+            return await _ask(self._public, document)
+        host = int(url.rpartition("-")[2])
+        answer = partial(self._answer_all, host, document)
+        return await (self.lines[host].carry(body, transfer, answer) if host in self.lines else answer())
+
+    async def _answer_all(self, host: int, document: Any) -> Any:
+        if isinstance(document, list):
+            return await asyncio.gather(*(self._answer(host, call) for call in document))
+        return await self._answer(host, document)
 
     def _next(self, host: int, what: str, choices: Sequence[T]) -> T:
         self._turns[host, what] += 1

@@ -1,0 +1,115 @@
+"""What a reader measures of its link to one validator, and of each call on it. Its time limits and sizes follow."""
+
+import asyncio
+import math
+import time
+from typing import Any
+
+from serving.link_estimate import PROMISED_ROUND_TRIP_S, UPLOAD_BYTES_PER_S, Rate, RoundTrips, silent_since
+
+SILENCE_S_MIN = 1.0
+SILENCE_S_MAX = 3 * PROMISED_ROUND_TRIP_S
+CONNECTING_ROUND_TRIPS = 2  # any call may need a new connection: TCP and TLS 1.3
+PORTION_S = 2.0  # how long the bytes of one call should take, if the round trip is short
+
+
+class Transfer:
+    """The progress of one call. Times are those of `time.monotonic`."""
+
+    def __init__(self, wait_s: float = 0.0, *, is_short: bool = False) -> None:
+        """`wait_s` is a poll's agreed wait. If the answer `is_short` by its nature, trickling it gains no time."""
+        self.wait_s, self._is_short = wait_s, is_short
+        self.began_s = time.monotonic()
+        self.answered_s: float | None = None  # when the answer began
+        self.ended_s: float | None = None
+        self.sent_bytes = self.received_bytes = 0
+        self.announced_bytes: int | None = None  # the answer's length, as its server claims
+
+    def limit(self, sent_bytes: int, silence_s: float) -> asyncio.Timeout:
+        """The timeout for the call. It runs out once the answer has been silent, or has trickled, for `silence_s`."""
+        self.sent_bytes, self._silence_s = sent_bytes, silence_s
+        excused_s = self.wait_s + sent_bytes / UPLOAD_BYTES_PER_S
+        self._silent_since_s = time.monotonic() + excused_s
+        self._timeout = asyncio.timeout(excused_s + silence_s)
+        return self._timeout
+
+    def note_answer(self, announced_bytes: int | None) -> None:
+        """The answer's headers have arrived."""
+        self.answered_s, self.announced_bytes = time.monotonic(), announced_bytes
+
+    def note_bytes(self, count: int) -> None:
+        """A part of the answer's body has arrived."""
+        self.received_bytes += count
+        if not self._is_short and self.received_bytes != self.announced_bytes:
+            now_s = time.monotonic()
+            self._silent_since_s = silent_since(self._silent_since_s, count, now_s)
+            left_s = self._silent_since_s + self._silence_s - now_s
+            self._timeout.reschedule(asyncio.get_running_loop().time() + left_s)
+
+    @property
+    def took_s(self) -> float:
+        """The call's duration so far."""
+        return (self.ended_s or time.monotonic()) - self.began_s
+
+    @property
+    def receiving_s(self) -> float:
+        """How long the answer has been arriving."""
+        return 0.0 if self.answered_s is None else (self.ended_s or time.monotonic()) - self.answered_s
+
+    @property
+    def left_s(self) -> float:
+        """How long the rest of the answer will take at its rate so far; infinite if that is not known."""
+        if self.announced_bytes is None or not self.received_bytes or self.ended_s is not None:
+            return math.inf
+        return self.receiving_s * (self.announced_bytes / self.received_bytes - 1)
+
+
+class Link:
+    """The estimates for the link to one validator.
+
+    `down` is the rate of its answers. `up` is that of requests, and includes the validator's work on them.
+    """
+
+    def __init__(self) -> None:
+        self.round_trip_s: float | None = None  # None until a probe is answered
+        self.down, self.up = Rate(), Rate()
+        self.block_bytes = 1  # the mean size of a block in its last answer with blocks
+        self.slow_at_s = -math.inf  # when it last kept a reader waiting
+        self.watched: dict[asyncio.Task[Any] | None, list[Transfer]] = {}  # the calls of each task that is in a race
+        self._round_trips = RoundTrips(floor_s=SILENCE_S_MIN, ceiling_s=SILENCE_S_MAX)
+
+    @property
+    def assumed_round_trip_s(self) -> float:
+        """The round trip; the promised one until it is measured."""
+        return PROMISED_ROUND_TRIP_S if self.round_trip_s is None else self.round_trip_s
+
+    @property
+    def silence_s(self) -> float:
+        """How long to wait for an answer that takes the validator no work."""
+        return self._round_trips.limit_s + CONNECTING_ROUND_TRIPS * self.assumed_round_trip_s
+
+    @property
+    def portion_s(self) -> float:
+        """How long the bytes of one call should take. Long enough that the round trip does not idle the link."""
+        return PORTION_S + 2 * min(self.assumed_round_trip_s, PROMISED_ROUND_TRIP_S)
+
+    def note_round_trip(self, took_s: float) -> None:
+        """Take the time of a probe. `round_trip_s` rises smoothly, but falls at once, so that a stall is soon over."""
+        self._round_trips.note(took_s)
+        self.round_trip_s = min(self._round_trips.smoothed_s or 0.0, took_s)
+
+    def back_off(self) -> None:
+        """Lengthen `silence_s` after it has run out."""
+        self._round_trips.back_off()
+
+    def begin(self, transfer: Transfer) -> None:
+        """Show a call to the race in which the current task takes part, if there is one."""
+        if (transfers := self.watched.get(asyncio.current_task())) is not None:
+            transfers.append(transfer)
+
+    def end(self, transfer: Transfer) -> None:
+        """Learn from a call, also if it has failed or was dropped."""
+        transfer.ended_s = time.monotonic()
+        if transfer.answered_s is not None:
+            self.down.note(transfer.received_bytes, transfer.receiving_s)
+            self.up.note(transfer.sent_bytes, transfer.answered_s - transfer.began_s - (self.round_trip_s or 0.0))
