@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.essential]
 # The commands in ELSEWHERE are tested by test_e2e_up.py and tests/laboratory/bench/test_bench_run.py instead.
 # The network in docker-compose.yml is checked by scripts/compose-check.sh.
 BENCH = ".venv/bin/psephos bench votes --clients 2048"
-ELSEWHERE = {"make up", BENCH}
+ELSEWHERE = {"make up", "docker compose up", "make test", BENCH}
 
 
 def blocks() -> list[tuple[str, str]]:
@@ -63,14 +63,14 @@ def test_readme_commands_work(cluster: Cluster) -> None:
     assert anchor["status"] in ("pending", "processing", "completed")
     assert "validator-3" in next(output for line, output in outputs.items() if line.endswith("status"))
     until(lambda: all(row["healthy"] for row in cluster.status().values()), 60, "all five are well again")
+    run_python_examples(cluster)
 
 
-def test_readme_python_examples_work(running: Cluster) -> None:
+def run_python_examples(cluster: Cluster) -> None:
     examples = [body for language, body in blocks() if language == "python"]
-    assert examples
-    for example in examples:
+    for example, printed in zip(examples, ("(confirmed|pending) [12]", "gasLimit"), strict=True):
         done = subprocess.run(
-            [sys.executable, "-c", with_cluster_ports(running, example)],
+            [sys.executable, "-c", with_cluster_ports(cluster, example)],
             env=ENVIRONMENT,
             capture_output=True,
             text=True,
@@ -78,7 +78,7 @@ def test_readme_python_examples_work(running: Cluster) -> None:
             check=False,
         )
         assert done.returncode == 0, done.stderr
-        assert "gasLimit" in done.stdout
+        assert re.search(printed, done.stdout), done.stdout
 
 
 def test_readme_still_has_the_commands_that_other_tests_cover() -> None:
@@ -89,5 +89,5 @@ def test_readme_still_has_the_commands_that_other_tests_cover() -> None:
 
 def test_each_kind_of_user_finds_a_first_command_on_two_screens() -> None:
     top = "\n".join((ROOT / "README.md").read_text().splitlines()[:60])
-    for first in ("make up", "docker compose up", "/api/votes/submit", "w3.eth.get_block", "psephos kill"):
+    for first in ("make up", "docker compose up", "make test", "psephos_client", "w3.eth.get_block", "psephos kill"):
         assert first in top
