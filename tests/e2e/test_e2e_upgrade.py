@@ -2,6 +2,7 @@
 
 import json
 import re
+import secrets
 import shutil
 import sqlite3
 import sys
@@ -10,6 +11,8 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
+from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import Any
 from uuid import UUID
@@ -17,6 +20,7 @@ from uuid import UUID
 import httpx
 import pytest
 
+from serving.version import VERSION
 from tests.support.kept_network import CHOOSE, TREES, done
 from tests.support.organiser import Organiser, in_process
 from tests.support.processes import ROOT, Cluster, until
@@ -28,7 +32,9 @@ NEEDS_OLDER_PYTHON = pytest.mark.skipif(
     sys.version_info >= (3, 14), reason="NOT RUN: release 1.0.0 needs Python 3.11 to 3.13"
 )
 
-LOAD, BACKEND, RANKED, EARLIER, LATER = range(11, 16)
+LOAD, BACKEND, RANKED, EARLIER, LATER, LARGE = range(11, 17)
+SEALED_BYTES, SEALED_AT_ONCE = 4_000, 1_000
+LARGE_BLOCK_BYTES = 1 << 20
 VALIDATORS = ("validator-1", "validator-2", "validator-3")
 
 
@@ -160,8 +166,8 @@ class Upgrade:
         http, height = self.cluster.http, self.cluster.height(2)
         if name in self.nodes:
             wait(f"{name} is ready", lambda: http.get(f"{self.nodes[name]}/ready").is_success)
-            status = http.post(self.nodes[name], json={"jsonrpc": "2.0", "id": 1, "method": "poa_status"}).json()
-            assert ("recoveries" in status["result"]) == (release is CHECKOUT)
+            told = http.post(self.nodes[name], json={"jsonrpc": "2.0", "id": 1, "method": "web3_clientVersion"}).json()
+            assert told["result"].split("/")[1] == (VERSION if release is CHECKOUT else release.name)
         elif name == "gateway":
             votes = self.votes
             wait("the gateway delivers", lambda: self.api.results().get("total", 0) > votes)
@@ -270,7 +276,7 @@ class Upgrade:
         say(f"{sum(totals.values())} ballots and {self.anchors} anchors count once")
 
 
-@pytest.mark.parametrize("version", [pytest.param("1.0.0", marks=NEEDS_OLDER_PYTHON), "1.1.0"])
+@pytest.mark.parametrize("version", [pytest.param("1.0.0", marks=NEEDS_OLDER_PYTHON), "1.1.0", "1.2.0"])
 def test_a_running_network_is_upgraded_and_loses_nothing(
     cluster: Cluster, tmp_path: Path, public_url: str, version: str
 ) -> None:
@@ -303,6 +309,56 @@ def test_a_running_network_is_upgraded_and_loses_nothing(
         assert [name for name, one in network.services.running.items() if one.poll() is not None] == ["backend"]
     for command in network.documents:
         in_process(None, *command)
+
+
+def cast_sealed(network: Upgrade, first: int) -> None:
+    """Cast four megabytes of ballots at once, and wait until they count."""
+    election, numbers = Organiser(network.cluster, LARGE), range(first, first + SEALED_AT_ONCE)
+    texts = {f"v{number}": secrets.token_hex(SEALED_BYTES // 2) for number in numbers}
+    votes = [
+        {"election_id": LARGE, "voter_id": name, "transaction_id": name, "encrypted_vote": text}
+        for name, text in texts.items()
+    ]
+    summary = network.acknowledge("/api/votes/batch", votes=votes).json()["summary"]
+    assert (summary["rejected"], summary["not_taken"]) == (0, 0), summary
+    wait("the sealed ballots count", lambda: election.results().get("total") == numbers.stop)
+
+
+def test_large_blocks_pass_while_the_releases_are_mixed(cluster: Cluster, tmp_path: Path, public_url: str) -> None:
+    """Each release must agree on large blocks with the other one alone, and fetch those that it has missed."""
+    old = install_release("1.2.0")
+    network, firsts = Upgrade(cluster, tmp_path, old), count(0, SEALED_AT_ONCE)
+    with closing(network.services):
+        network.begin(public_url)
+        done(network.api.post("/api/elections", election_id=LARGE, kinds="sealed", **CHOOSE), 201)
+        with network.load():
+            network.replace(CHECKOUT, "validator-1")
+            for away, release in (("validator-2", CHECKOUT), ("validator-1", CHECKOUT), ("validator-3", old)):
+                say(f"large blocks without {away}, which then catches up as {release.name}")
+                began = cluster.height(VALIDATORS.index(away) + 1)
+                network.services.stop(away)
+                cast_sealed(network, next(firsts))
+                network.services.start(away, release)
+                network.await_work(away, release)
+                wait(f"{away} has caught up", partial(has_block, cluster, away, max(map(cluster.height, (1, 2, 3)))))
+                sizes = [size_of(cluster, height) for height in range(began, cluster.height(1) + 1)]
+                say(f"the largest block had {max(sizes):,} bytes")
+                assert max(sizes) > LARGE_BLOCK_BYTES
+                if away == "validator-2":
+                    network.replace(CHECKOUT, "gateway", "mirror")
+            cast_sealed(network, total := next(firsts))
+        assert Organiser(cluster, LARGE).final()["total"] == (total := total + SEALED_AT_ONCE)
+        query = f"SELECT count(*) FROM ballots WHERE CAST(election AS integer) = {LARGE}"
+        wait("the mirror has them all", lambda: network.mirrored(query) == [(total,)])
+        wait("all other votes count", lambda: network.api.results().get("total") == network.votes)
+
+
+def has_block(cluster: Cluster, validator: str, height: int) -> bool:
+    return cluster.height(VALIDATORS.index(validator) + 1) >= height
+
+
+def size_of(cluster: Cluster, height: int) -> int:
+    return int(cluster.call(1, "eth_getBlockByNumber", hex(height), False)["size"], 16)
 
 
 def confirm(api: Organiser, voter: str) -> None:

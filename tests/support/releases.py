@@ -11,7 +11,11 @@ import pytest
 from tests.support.environments import BUILD, install
 from tests.support.processes import ENVIRONMENT, ROOT
 
-COMMITS = {"1.0.0": "ea1944b77f0014f80d57e5d11bff03f96807aab3", "1.1.0": "2c5e5a0841c2e5915642ed4f73b231ce2d1cad5f"}
+COMMITS = {
+    "1.0.0": "ea1944b77f0014f80d57e5d11bff03f96807aab3",
+    "1.1.0": "2c5e5a0841c2e5915642ed4f73b231ce2d1cad5f",
+    "1.2.0": "6138e1d137c63a56d045961e67ce2e3ef61f8d8c",
+}
 WITHIN_S = 180
 
 
