@@ -212,7 +212,7 @@ async def _secret_election(trial: Trial, count: int) -> None:
 
 
 class Load(NamedTuple):
-    """What `run` does with `ballots`, and whose links are `slow` besides those of readers.
+    """A load: `run` casts `ballots`, while the links of readers and of those in `slow` are limited.
 
     A backlog has `ballot_bytes` for each ballot, as encoded on those links. They must cross a link `crossings` times
     one after the other, and `copies` times in all.

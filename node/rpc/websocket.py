@@ -1,6 +1,7 @@
 """JSON-RPC over one WebSocket: answers calls as they finish, and sends notifications of the client's subscriptions."""
 
 import asyncio
+import contextlib
 import logging
 
 import orjson
@@ -15,7 +16,7 @@ from serving.tasks import cancel_and_wait
 
 logger = logging.getLogger(__name__)
 
-HEARTBEAT_S = 30.0  # time between pings, which detect clients that left without closing the connection
+HEARTBEAT_S = 30.0  # a client that is quiet so long gets pings, since it may have left without closing the connection
 CLOSING_S = 5.0  # how long a client may take to read why its connection is closed
 
 
@@ -29,9 +30,7 @@ class WebSocketCaller:
         self._subscriptions = subscriptions
         self._limits = limits
         self._guard = guard
-        self._socket = web.WebSocketResponse(
-            max_msg_size=limits.body_bytes_max, heartbeat=HEARTBEAT_S, timeout=CLOSING_S, compress=False
-        )
+        self._socket = web.WebSocketResponse(max_msg_size=limits.body_bytes_max, timeout=CLOSING_S, compress=False)
         self._call_slots = asyncio.Semaphore(limits.calls_at_once_max)
         self._calls: set[asyncio.Task[None]] = set()
         self._end: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
@@ -41,7 +40,7 @@ class WebSocketCaller:
         await self._socket.prepare(request)
         reader = asyncio.create_task(self._read())
         teller = asyncio.create_task(self._run_subscriptions())
-        watcher = asyncio.create_task(self._watch_reading(request))
+        watcher = asyncio.create_task(self._watch_client(request))
         try:
             await asyncio.wait((reader, teller, self._end), return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -98,13 +97,19 @@ class WebSocketCaller:
         """Hand a message to the socket; waits while the client reads more slowly than we write."""
         await self._socket.send_frame(message, WSMsgType.TEXT)
 
-    async def _watch_reading(self, request: web.Request) -> None:
-        """End the connection once the client has stopped reading, however long it takes while it reads."""
-        limit_s = self._limits.send_timeout_s
-        while (silent_s := self._guard.not_reading_s(request)) is None or silent_s < limit_s:
-            if silent_s is not None:
-                self._socket._reset_heartbeat()  # the client cannot answer a ping that waits behind a large message
-            await asyncio.sleep(min(limit_s - (silent_s or 0), HEARTBEAT_S / 3))
+    async def _watch_client(self, request: web.Request) -> None:
+        """End the connection once the client has stopped reading, or has left, however long it takes while it reads.
+
+        aiohttp's own heartbeat would give up on a ping that waits behind a large message.
+        """
+        limit_s, step_s = self._limits.send_timeout_s, HEARTBEAT_S / 3
+        while (not_reading_s := self._guard.not_reading_s(request)) < limit_s:
+            if (quiet_s := self._guard.quiet_s(request)) > 2 * HEARTBEAT_S:
+                self.end(WSCloseCode.GOING_AWAY, f"the client has answered no ping for {HEARTBEAT_S:g} s")
+            elif quiet_s > HEARTBEAT_S:
+                with contextlib.suppress(TimeoutError, ConnectionError):
+                    await asyncio.wait_for(self._socket.ping(), step_s)
+            await asyncio.sleep(min(limit_s - not_reading_s, step_s))
         reason = f"too slow: the client has read nothing for {limit_s:g} s"
         self.end(WSCloseCode.POLICY_VIOLATION, reason + setting("send_timeout_s"))
 

@@ -51,8 +51,9 @@ class GuardedConnection(asyncio.Protocol):
     """Wraps the HTTP protocol of one connection, and records when the connection last made progress."""
 
     __slots__ = (
-        "_body_bytes_left", "_feed", "_guard", "_inner", "_parsing", "_unsent_bytes", "address", "frames", "is_aborted",
-        "paused_at", "received_bytes", "requests", "since", "started", "transport", "unpacked_bytes", "unparsed",
+        "_body_bytes_left", "_feed", "_guard", "_inner", "_parsing", "_unsent_bytes", "address", "frames", "heard_at",
+        "is_aborted", "paused_at", "received_bytes", "requests", "since", "started", "transport", "unpacked_bytes",
+        "unparsed",
     )  # fmt: skip
 
     def __init__(self, guard: "ConnectionGuard", inner: asyncio.Protocol, feed: Feed) -> None:
@@ -72,6 +73,7 @@ class GuardedConnection(asyncio.Protocol):
         self.is_aborted = False  # the connection was aborted, and is not closed yet
         # Set only for a WebSocket. Slow readers of a WebSocket are disconnected by its handler, not by this guard.
         self.frames: Frames | None = None
+        self.heard_at = self.since  # when a WebSocket's client last sent anything, or had read all that waited here
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)  # uvloop's class is compatible, but not a subclass
@@ -142,7 +144,7 @@ class GuardedConnection(asyncio.Protocol):
 
     def _track_frames(self, frames: Frames, data: bytes) -> None:
         """Track a WebSocket's message boundaries, and record when the current message began to arrive."""
-        messages = frames.messages
+        messages, self.heard_at = frames.messages, time.monotonic()
         if not frames.feed(data):
             self._guard.abort(self)
             return
@@ -167,7 +169,7 @@ class GuardedConnection(asyncio.Protocol):
         self._inner.pause_writing()
 
     def resume_writing(self) -> None:
-        self.paused_at = None
+        self.paused_at, self.heard_at = None, time.monotonic()
         if not self.started:
             self.since = time.monotonic()  # it was not idle while it read
         self._inner.resume_writing()
@@ -359,10 +361,15 @@ class ConnectionGuard:
         connection = self._by_transport.get(request.transport)
         return self._sender_s - (time.monotonic() - connection.since if connection is not None else 0)
 
-    def not_reading_s(self, request: web.Request) -> float | None:
-        """For how many seconds the request's client counts as not reading; None unless answers wait for it."""
+    def not_reading_s(self, request: web.Request) -> float:
+        """For how many seconds the request's client counts as not reading; 0 unless answers wait for it."""
         connection = self._by_transport.get(request.transport)
-        return None if connection is None or connection.paused_at is None else time.monotonic() - connection.paused_at
+        return 0 if connection is None or connection.paused_at is None else time.monotonic() - connection.paused_at
+
+    def quiet_s(self, request: web.Request) -> float:
+        """For how many seconds a WebSocket's client has sent nothing; 0 while answers wait for it."""
+        connection = self._by_transport.get(request.transport)
+        return 0 if connection is None or connection.paused_at is not None else time.monotonic() - connection.heard_at
 
     def mark_websocket(self, request: web.Request, early: bytes) -> None:
         """Treat the connection as a WebSocket from now on. Each message has the same timeout as a request.

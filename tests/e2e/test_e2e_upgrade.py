@@ -346,8 +346,9 @@ def test_large_blocks_pass_while_the_releases_are_mixed(cluster: Cluster, tmp_pa
                 assert max(sizes) > LARGE_BLOCK_BYTES
                 if away == "validator-2":
                     network.replace(CHECKOUT, "gateway", "mirror")
-            cast_sealed(network, total := next(firsts))
-        assert Organiser(cluster, LARGE).final()["total"] == (total := total + SEALED_AT_ONCE)
+            cast_sealed(network, next(firsts))
+        total = next(firsts)
+        assert Organiser(cluster, LARGE).final()["total"] == total
         query = f"SELECT count(*) FROM ballots WHERE CAST(election AS integer) = {LARGE}"
         wait("the mirror has them all", lambda: network.mirrored(query) == [(total,)])
         wait("all other votes count", lambda: network.api.results().get("total") == network.votes)

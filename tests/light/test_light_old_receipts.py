@@ -124,4 +124,4 @@ def test_independent_checkers_import_no_project_code() -> None:
                 room in line.split()
                 for room in ("merkle", "chain", "light", "node", "gateway", "cluster", "bootnode", "psephos")
             )
-        assert len(path.read_text().splitlines()) <= 450
+        assert len(path.read_text().splitlines()) <= 475

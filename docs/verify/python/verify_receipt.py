@@ -31,7 +31,6 @@ from eth_utils import keccak
 from trie import HexaryTrie
 
 Say = Callable[[str], None]  # gets a line for each step
-
 Join = Callable[[bytes, bytes], bytes]  # hashes two nodes into their parent
 
 # A seal (a secp256k1 signature) is valid only if its s value does not exceed this limit.

@@ -17,6 +17,7 @@ pytestmark = [
 ]
 both_ways = pytest.mark.parametrize("is_websocket", [False, True])
 STEPS, STEP_S = 80, 0.05
+PING, PONG_OPCODE = b"\x89\x00", 10
 
 
 @pytest.fixture
@@ -73,3 +74,16 @@ async def test_a_quick_beginning_buys_a_body_no_time(caller: socket.socket) -> N
     request = await request_for(caller, bytes(1_000_000), False)
     await asyncio.get_running_loop().sock_sendall(caller, request[:-1])
     assert b" 408 " in await receive(caller, 1_000)
+
+
+async def test_a_quiet_client_stays_while_it_answers_pings(
+    caller: socket.socket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.rpc.websocket.HEARTBEAT_S", 0.6)
+    await request_for(caller, b"", is_websocket=True)
+    for _ in range(3):  # together they outlast the limit
+        assert set(await receive(caller, 1_000)) == set(PING)
+        caller.sendall(frame(b"", opcode=PONG_OPCODE))
+    async with asyncio.timeout(30):
+        while b"has answered no ping" not in await receive(caller, 1_000):
+            pass
