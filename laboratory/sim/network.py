@@ -149,7 +149,7 @@ class SimNetwork:
         return sum(added_us for machines, added_us in self.delays if first in machines or second in machines)
 
     def link(self, process: SimEndpoint, peer: bytes) -> measured.Link:
-        """What a process has measured of its link to a peer."""
+        """The figures that a process has measured of its link to a peer."""
         for session in self._sessions_of(process) if self.has_wires else ():
             if session.other(process).process.address == peer and (wire := session.side_of(process).wire):
                 return wire.link()

@@ -23,7 +23,7 @@ _HELLO = Hello(PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, 0, "", "", NEWEST)
 
 
 class Line(NamedTuple):
-    """What both ends of a connection share. `on_timeout` gets the reason for which a session gives up."""
+    """The part that both ends of a connection share. `on_timeout` gets the reason for which a session gives up."""
 
     scheduler: Scheduler
     mbit_s: Callable[[], float]
@@ -57,7 +57,7 @@ class WireEnd:
         return is_queued
 
     def link(self) -> Link:
-        """What the session has measured."""
+        """The figures that the session has measured."""
         return self._session.link(now_ms=self._now_ms())
 
     def _tick(self) -> None:

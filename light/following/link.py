@@ -1,4 +1,4 @@
-"""What a reader measures of its link to one validator, and of each call on it. Its time limits and sizes follow."""
+"""Measures a reader's link to one validator, and each call on it. The reader's time limits and sizes follow."""
 
 import asyncio
 import math

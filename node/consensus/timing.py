@@ -17,7 +17,7 @@ LEARNED_MS_MAX = 1_800_000  # enough for 8 MiB to each of 25 peers, over one lin
 
 
 class RoundTiming:
-    """What a node has learned about its rounds, across heights. All times are milliseconds."""
+    """A node's experience of its rounds, across heights. All times are milliseconds."""
 
     def __init__(self, policy: Policy) -> None:
         self._policy = policy

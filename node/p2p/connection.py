@@ -168,7 +168,7 @@ class PeerConnection(asyncio.Protocol):
         self._flush()
 
     def link(self) -> Link:
-        """What the session has measured."""
+        """The figures that the session has measured."""
         return Link() if self._session is None else self._session.link(now_ms=monotonic_ms())
 
     def awaits_hello_from(self, address: bytes) -> bool:

@@ -150,7 +150,7 @@ class PeerNetwork:
             connection.send_frame(frame, kind)
 
     def link(self, peer: bytes) -> Link:
-        """What is known of the link to `peer`. Without a session, only whether the first attempt is still under way."""
+        """The figures of the link to `peer`. Without a session, only whether the first attempt is still under way."""
         if (connection := self._peers.get(peer)) is not None:
             return connection.link()
         return Link(is_opening=self._dialer.is_first_attempt(peer) or self._discovery.is_first_attempt)

@@ -128,7 +128,7 @@ class Session:
         return now_ms - self._heard_ms > 2 * self._limits.ping_after_ms
 
     def link(self, *, now_ms: int) -> Link:
-        """What is known of the link to the peer."""
+        """The figures of the link to the peer."""
         is_opening = now_ms - self._began_ms < OPENING_MS
         return replace(self._meter.link(now_ms=now_ms), has_backlog=self._outbox.has_backlog, is_opening=is_opening)
 

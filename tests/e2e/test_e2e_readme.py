@@ -68,7 +68,7 @@ def test_readme_commands_work(cluster: Cluster) -> None:
 
 def run_python_examples(cluster: Cluster) -> None:
     examples = [body for language, body in blocks() if language == "python"]
-    for example, printed in zip(examples, ("(confirmed|pending) [12]", "gasLimit"), strict=True):
+    for example, printed in zip(examples, ("confirmed 3|pending", "gasLimit"), strict=True):
         done = subprocess.run(
             [sys.executable, "-c", with_cluster_ports(cluster, example)],
             env=ENVIRONMENT,
