@@ -5,7 +5,7 @@ A process uses it in this order:
 - **Starting.** `settings` reads a TOML file and the environment. `keyfiles` and `keystore` load keys and secrets.
   `logs` sets up log lines, and `interpreter` the garbage collector. `fallbacks` warns of unfit libraries.
 - **Listening.** `http/` is the HTTP server and its guards. `fairness` keeps one caller from taking everything, and
-  `pacing` splits long work into slices.
+  `pacing` splits long work into slices. `overload` queues requests for the CPU, and refuses what waits too long.
 - **Working.** `tasks` and `workers` run things in the background, `files` writes durably, and `memory` returns what is
   freed. `histogram` and `metrics` measure. `forks` names and remembers forks.
   `csv_escaping` keeps formulas out of CSV files, and `shell` quotes values in suggested commands.

@@ -4,9 +4,10 @@ import asyncio
 import math
 import time
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
 from contextvars import ContextVar
+from itertools import chain
 from typing import Generic, TypeVar
 
 Item = TypeVar("Item")
@@ -83,19 +84,54 @@ class FairQueue(Generic[Item]):
     def __bool__(self) -> bool:
         return bool(self._by_client)
 
-    def put(self, item: Item) -> None:
-        """Add an item of the current client."""
-        items = self._by_client.setdefault(CLIENT.get(), deque())
+    def __contains__(self, client: str) -> bool:
+        return client in self._by_client
+
+    def __iter__(self) -> Iterator[Item]:
+        return chain.from_iterable(self._by_client.values())
+
+    def put(self, item: Item, client: str | None = None) -> None:
+        """Add an item of a client, by default of the current one."""
+        client = CLIENT.get() if client is None else client
+        if (items := self._by_client.get(client)) is None:
+            items = self._by_client[client] = deque()
         items.insert(AHEAD_MAX if ANSWER_STARTED.get() else len(items), item)
 
     def take(self) -> Item:
         """Remove and return the next item. Raises StopIteration if there is none."""
-        client = next(iter(self._by_client))
-        items = self._by_client.pop(client)
-        item = items.popleft()
-        if items:
-            self._by_client[client] = items  # moves the client to the back of the queue
+        client, item = self.next_client(), self.take_in_turn()
+        self.end_turn(client)
         return item
+
+    def next_client(self) -> str:
+        """The client whose turn it is. Raises StopIteration if there is none."""
+        return next(iter(self._by_client))
+
+    def take_in_turn(self, *, newest: bool = False) -> Item:
+        """Remove and return the oldest or newest item of the next client, whose turn goes on if it has more."""
+        client = next(iter(self._by_client))
+        items = self._by_client[client]
+        if len(items) == 1:
+            del self._by_client[client]
+        return items.pop() if newest else items.popleft()
+
+    def end_turn(self, client: str) -> None:
+        """Move a client to the back of the queue."""
+        if (items := self._by_client.pop(client, None)) is not None:
+            self._by_client[client] = items
+
+    def remove(self, is_unwanted: Callable[[Item], bool]) -> list[Item]:
+        """Remove and return the unwanted items. Clients keep their places."""
+        removed: list[Item] = []
+        for client, items in list(self._by_client.items()):
+            kept: deque[Item] = deque()
+            for item in items:
+                (removed if is_unwanted(item) else kept).append(item)
+            if kept:
+                self._by_client[client] = kept
+            else:
+                del self._by_client[client]
+        return removed
 
 
 class FairLock:

@@ -9,7 +9,8 @@ from typing import ParamSpec, TypeVar
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_WORKERS = ThreadPoolExecutor(os.cpu_count(), thread_name_prefix="worker")  # starts a thread when it needs one
+THREADS = os.cpu_count() or 1
+_WORKERS = ThreadPoolExecutor(THREADS, thread_name_prefix="worker")  # starts a thread when it needs one
 
 
 async def compute(function: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:

@@ -8,12 +8,13 @@ A body or an answer may take as long as it moves at the least rate of `serving.l
 import asyncio
 import contextlib
 import fcntl
+import heapq
 import logging
 import sys
 import termios
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import cast
 
 from aiohttp import web
@@ -28,6 +29,7 @@ log = logging.getLogger(__name__)
 
 SWEEP_S = 0.5
 LOOP_TURNS_TO_CLOSE = 4  # event loop iterations needed to refuse and close a new connection
+SEARCHED_PER_EVICTION = 64  # one search of all connections chooses enough of them to cost only this much for each
 BYTES_MAX = 256 << 20
 # Each line of HTTP, such as a chunk's length, costs the parser microseconds, however short it is. A read with more
 # lines than a request's headers have is parsed in slices, and all such reads together get only a share of a core.
@@ -52,8 +54,8 @@ class GuardedConnection(asyncio.Protocol):
 
     __slots__ = (
         "_body_bytes_left", "_feed", "_guard", "_inner", "_parsing", "_unsent_bytes", "address", "frames", "heard_at",
-        "is_aborted", "paused_at", "received_bytes", "requests", "since", "started", "transport", "unpacked_bytes",
-        "unparsed",
+        "is_aborted", "is_queued", "paused_at", "received_bytes", "requests", "since", "started", "transport",
+        "unpacked_bytes", "unparsed",
     )  # fmt: skip
 
     def __init__(self, guard: "ConnectionGuard", inner: asyncio.Protocol, feed: Feed) -> None:
@@ -71,6 +73,7 @@ class GuardedConnection(asyncio.Protocol):
         self._unsent_bytes = 0  # at the last `note_reading`
         self.address = ""  # the peer's IP address
         self.is_aborted = False  # the connection was aborted, and is not closed yet
+        self.is_queued = False  # its request waits for the CPU, and nothing of it is done: see `serving.overload`
         # Set only for a WebSocket. Slow readers of a WebSocket are disconnected by its handler, not by this guard.
         self.frames: Frames | None = None
         self.heard_at = self.since  # when a WebSocket's client last sent anything, or had read all that waited here
@@ -249,11 +252,17 @@ class ConnectionGuard:
         self._connections: dict[GuardedConnection, None] = {}
         self._counts: Counter[str] = Counter()  # by address
         self._by_transport: dict[asyncio.BaseTransport | None, GuardedConnection] = {}
+        # The next to evict, last first, each with its `since`: by address, and for all. Each sweep forgets them.
+        self._to_evict: dict[str | None, list[tuple[GuardedConnection, float]]] = {}
         self._task: asyncio.Task[None] | None = None
         self._is_stopped = False
 
     def __len__(self) -> int:
         return len(self._connections)
+
+    def room(self) -> int:
+        """How many more connections the limit allows."""
+        return max(0, self._max - len(self._connections))
 
     @property
     def is_stopping(self) -> bool:
@@ -289,27 +298,37 @@ class ConnectionGuard:
         if self._is_stopped:
             return False
         if self._counts[connection.address] >= self._per_address_max:
-            if not self._evict_idle(one for one in self._connections if one.address == connection.address):
+            if not self._evict_idle(connection.address):
                 return False
-        elif len(self._connections) >= self._max and not self._evict_idle(self._connections):
+        elif len(self._connections) >= self._max and not self._evict_idle(None):
             return False
         self._connections[connection] = None
         self._counts[connection.address] += 1
         self._by_transport[connection.transport] = connection
         return True
 
-    def _evict_idle(self, connections: Iterable[GuardedConnection]) -> bool:
-        """Evict one idle connection. Returns False if none is idle.
+    def _evict_idle(self, address: str | None) -> bool:
+        """Evict one idle connection of an address, or of any. Returns False if none is idle.
 
         Picks the address with the most connections, and then its connection that has been idle the longest. Connections
-        that are already closing are skipped, so that each new connection evicts a different one.
+        that are already closing are skipped, so that each new connection evicts a different one. One whose request is
+        queued counts as idle, after those that are: or one caller could fill all places with waiting requests.
         """
-        waiting = (one for one in connections if not one.requests and not one.is_aborted)
-        idle = min(waiting, key=lambda one: (-self._counts[one.address], one.since), default=None)
-        if idle is None:
+        chosen = self._to_evict.setdefault(address, [])
+        while chosen and not (chosen[-1][0].since == chosen[-1][1] and self._may_evict(chosen[-1][0])):
+            chosen.pop()
+        if not chosen:
+            idle = (one for one in self._connections if address in (None, one.address) and self._may_evict(one))
+            count = 1 + len(self._connections) // SEARCHED_PER_EVICTION
+            first = heapq.nsmallest(count, idle, key=lambda one: (-self._counts[one.address], one.is_queued, one.since))
+            chosen += ((one, one.since) for one in reversed(first))
+        if not chosen:
             return False
-        self.abort(idle)
+        self.abort(chosen.pop()[0])
         return True
+
+    def _may_evict(self, one: GuardedConnection) -> bool:
+        return (not one.requests or one.is_queued) and not one.is_aborted and one in self._connections
 
     def is_admitted(self, connection: GuardedConnection) -> bool:
         return connection in self._connections
@@ -332,6 +351,10 @@ class ConnectionGuard:
         if connection is not None:
             connection.requests += 1
         return connection
+
+    def connection_of(self, request: web.Request) -> GuardedConnection | None:
+        """A request's connection; None if it is closed."""
+        return self._by_transport.get(request.transport)
 
     def count_received(self, connection: GuardedConnection, count: int) -> None:
         """Count received bytes. If the total exceeds `bytes_max`, close the connection that holds the most bytes."""
@@ -400,6 +423,7 @@ class ConnectionGuard:
     async def _sweep(self) -> None:
         while True:
             await asyncio.sleep(SWEEP_S)
+            self._to_evict.clear()
             now, unread_bytes = time.monotonic(), 0
             for connection in sorted(
                 self._connections, key=lambda one: (one.unread_bytes, now - (one.paused_at or now))
@@ -408,18 +432,6 @@ class ConnectionGuard:
                 if unread_bytes > self._bytes_max or connection.is_timed_out(now, self._sender_s, self.idle_s):
                     self.abort(connection)
                 unread_bytes += connection.unread_bytes
-
-
-async def stop_listening(server: asyncio.Server) -> None:
-    """Close a listening socket, but first let asyncio finish setting up the connections that it has just accepted.
-
-    Otherwise asyncio leaks the sockets of those connections (python/cpython, gh-109564).
-    """
-    loop = asyncio.get_running_loop()
-    for listening in server.sockets:
-        loop.remove_reader(listening.fileno())  # stops accepting; has no effect on uvloop
-    await asyncio.sleep(0)
-    server.close()
 
 
 def raise_file_limit() -> int:

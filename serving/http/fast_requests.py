@@ -22,7 +22,7 @@ from aiohttp.http import SERVER_SOFTWARE, HttpVersion11, RawRequestMessage
 from serving.http.connections import ConnectionGuard
 
 JSON = "application/json"
-_REASONS = {200: "OK", 202: "Accepted", 204: "No Content"}
+_REASONS = {200: "OK", 202: "Accepted", 204: "No Content", 503: "Service Unavailable"}
 # The private names of aiohttp's `RequestHandler` that this file uses. A test keeps the list complete.
 PRIVATE_NAMES = (
     "_close", "_handler_waiter", "_keepalive_handle", "_keepalive_timeout", "_loop", "_message_tail", "_messages",
@@ -71,6 +71,11 @@ class PendingRequest:
         self.message = message
         self.connection = handler.guard.begin_request(handler.transport)
         self.task: asyncio.Task[None] | None = None  # the task that answers this request, if any
+
+    def release(self) -> None:
+        """Stop counting the request, because whoever goes on with it does. Its bytes still count."""
+        if self.connection is not None:
+            self.connection.requests -= 1
 
 
 class FastHandler(web.RequestHandler):
@@ -161,13 +166,15 @@ class FastHandler(web.RequestHandler):
         if self._reading_paused:
             super().resume_reading(resume_parser)
 
-    def answer(self, pending: PendingRequest, status: int, body: bytes, headers: str = "") -> None:
+    def answer(
+        self, pending: PendingRequest, status: int, body: bytes, headers: str = "", media_type: str = JSON
+    ) -> None:
         """Send a response with a JSON body or no body. `headers` holds extra header lines, each ending in CRLF."""
         self._pending = None
         self.guard.end_request(pending.connection)
         if self.transport is not None:
             if status != web.HTTPNoContent.status_code:
-                headers = f"Content-Type: {JSON}\r\n{headers}Content-Length: {len(body)}\r\n"
+                headers = f"Content-Type: {media_type}\r\n{headers}Content-Length: {len(body)}\r\n"
             head = f"HTTP/1.1 {status} {_REASONS[status]}\r\n{headers}{_final_headers(int(time.time()))}"
             self.transport.write(head.encode() + body)
         self._request_in_progress = False
@@ -176,13 +183,18 @@ class FastHandler(web.RequestHandler):
             self._handler_waiter.set_result(None)
         self._continue_serving()
 
-    def hand_over(self, pending: PendingRequest) -> None:
-        """Let aiohttp finish this request, unless the client has disconnected."""
+    def replace(self, pending: PendingRequest, successor: PendingRequest) -> None:
+        """Let `successor` answer the request that `pending` has stood for."""
+        self._pending = successor
+        pending.release()
+
+    def hand_over(self, pending: PendingRequest, body: bytes = b"") -> None:
+        """Let aiohttp finish this request, unless the client has disconnected. Pass `body` if it must be read again."""
         self._pending = None
         is_there = self.transport is not None and not self.transport.is_closing()
         if is_there and self._waiter is not None and not self._waiter.done():
             self.handed_over = pending
-            self._messages.appendleft((pending.message, _body_stream(b"", self)))
+            self._messages.appendleft((pending.message, _body_stream(body, self)))
             self._waiter.set_result(None)
             return
         self.guard.end_request(pending.connection)

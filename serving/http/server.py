@@ -8,7 +8,8 @@ from functools import partial
 import aiohttp
 from aiohttp import web
 
-from serving.http.connections import ConnectionGuard, stop_listening
+from serving.http.accepting import Acceptor
+from serving.http.connections import ConnectionGuard
 from serving.http.fast_requests import FastHandler, feed_handler, missing_names
 
 log = logging.getLogger(__name__)
@@ -39,7 +40,7 @@ class HttpServer:
     ) -> None:
         self._guard, self._backlog, self._handler, self._fast_lane = guard, backlog, handler, fast_lane
         self._runner = web.AppRunner(app, shutdown_timeout=shutdown_s)
-        self._server: asyncio.Server | None = None
+        self._server: Acceptor | None = None
 
     async def start(self, host: str, port: int) -> tuple[str, int]:
         """Start to listen. Returns the host and port that were bound. Raises OSError if the port is taken."""
@@ -54,12 +55,13 @@ class HttpServer:
             auto_decompress=False,  # `read_body` decompresses
             keepalive_timeout=self._guard.idle_s,
         )
-        guarded = self._guard.factory(connection, feed_handler)
+        acceptor = Acceptor(self._guard.factory(connection, feed_handler), self._guard.room)
         try:
-            self._server = await loop.create_server(guarded, host, port, backlog=self._backlog)
+            await acceptor.listen(host, port, self._backlog)
         except OSError:
             await self._runner.cleanup()
             raise
+        self._server = acceptor
         await self._guard.start()
         bound_host, bound_port = self._server.sockets[0].getsockname()[:2]
         return bound_host, bound_port
@@ -81,6 +83,6 @@ class HttpServer:
         """Stop listening, and end all requests. Does nothing if the server is not listening."""
         server, self._server = self._server, None
         if server is not None:
-            await stop_listening(server)
+            await server.close()
             await self._runner.cleanup()
             await self._guard.stop()

@@ -37,7 +37,7 @@ from gateway.server import make_app, make_server
 from gateway.service import Gateway
 from node.rpc.server import RpcServer
 from portal.mount import PORTAL
-from serving.http.connections import stop_listening
+from serving.http.accepting import stop_listening
 from tests.support.lone_node import ALICE, GATEWAY_KEY, VALIDATOR_KEYS, LoneNode
 
 OPERATIONS = (*gateway_server.OPERATIONS, *PORTAL.operations)  # all that `psephos gateway` serves by default

@@ -17,7 +17,7 @@ from bootnode.server import Bootnode
 from chain.domain import Domain
 from chain.genesis import Genesis, domain_of, genesis_document
 from node.p2p.discovery import ANSWER_BYTES_MAX
-from serving.http.connections import stop_listening
+from serving.http.accepting import stop_listening
 from tests.support.peers import DOMAIN, QUICK, PeerGroup, key_of, until
 
 Respond = Callable[[web.Request], Awaitable[web.StreamResponse]]

@@ -8,7 +8,8 @@ import socket
 import pytest
 from aiohttp import web
 
-from serving.http.connections import SLICE_BYTES, ConnectionGuard, GuardedConnection, fit_connections, stop_listening
+from serving.http.accepting import stop_listening
+from serving.http.connections import SLICE_BYTES, ConnectionGuard, GuardedConnection, fit_connections
 from serving.http.server import HttpServer
 from tests.support.gateway_network import until
 

@@ -1,0 +1,295 @@
+"""Lets complete requests wait for the CPU where their wait can be seen, and refuses those that have waited too long.
+
+The models are controlled delay and adaptive LIFO (Maurer, "Fail at Scale", ACM Queue 13(8), 2015), and deficit round
+robin (Shreedhar and Varghese, 1995). docs/adr/0015 gives the reasons for the constants.
+"""
+
+import asyncio
+import enum
+import math
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from contextvars import Context, ContextVar
+from functools import partial
+
+from serving.fairness import FairQueue
+from serving.http.connections import GuardedConnection
+from serving.tasks import call_later
+from serving.workers import THREADS
+
+PATIENCE_S = 1.0  # how long a request may queue, unless its caller asks for longer
+SHORT_PATIENCE_S = 0.25  # the same for small requests, once one of their caller has been refused
+GRACE_S = 0.5  # this much longer if another caller has over twice as much work waiting
+# A process that the system starves is not overloaded, as long as its callers stay. So a caller's first refusal also
+# needs this much of the process's CPU time to have gone to others.
+CPU_S_MIN = 0.2
+HANG_UP_S = 0.2  # a caller who leaves after queueing this long has given up
+LASTS_S = 3.0  # an overload is over after this long without a refusal
+RETRY_AFTER_S = 1
+
+TICK_S = 0.1
+TICK_S_MAX = 0.25  # a longer gap is a pause, or one long step, and adds only this to a wait, unless it recurs
+PAUSE_S = 0.5
+CATCH_UP_S_MAX = 10.0
+
+# Work on the event loop is weighed in bytes of request bodies.
+SLICE_BYTES = 64 << 10  # some 10 ms of work
+SMALL_BYTES_MAX = 4 << 10
+REQUEST_BYTES = 1_024  # what aiohttp's part of a request costs
+# Between two slices, the loop makes so many passes for new connections, monitoring and the delivery, unless fewer
+# have taken so much CPU time.
+PASSES_BETWEEN, BETWEEN_S = 8, 0.01
+# Work for the worker threads is weighed in places. Threads slow the event loop down, so they get little at once.
+THREAD_PLACES = 400
+THREAD_WEIGHT_MAX = THREAD_PLACES // 2  # so that one long request never makes another one wait
+JOB_WEIGHT = max(
+    1, THREAD_WEIGHT_MAX // (THREADS + 1)
+)  # for a job of some milliseconds: enough of them fill all threads
+
+
+class Overloaded(Exception):
+    """A request has waited too long for its turn. Nothing of it was done."""
+
+
+class Verdict(enum.Enum):
+    """How a wait ends."""
+
+    SERVE = enum.auto()
+    REFUSE = enum.auto()
+    GONE = enum.auto()  # the caller has hung up
+
+
+class Ticket:
+    """One request's place in the queues. Its waits in all of them add up.
+
+    Args:
+        caller: whose work it is.
+        patience_s: how long it may wait in all.
+    """
+
+    __slots__ = ("caller", "connection", "cpu_s", "on_verdict", "patience_s", "waited_s", "weight")
+
+    on_verdict: Callable[[Verdict], None] | None
+
+    def __init__(self, caller: str, connection: GuardedConnection | None, patience_s: float = PATIENCE_S) -> None:
+        # A caller's patient requests have a lane of their own, where its newer ones do not overtake them.
+        self.caller = caller + " patient" if patience_s > PATIENCE_S else caller
+        self.connection, self.patience_s = connection, max(patience_s, PATIENCE_S)
+        self.waited_s = self.cpu_s = 0.0
+        self.weight = 0
+        self.on_verdict = None
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether nobody would get the answer."""
+        return self.connection is None or self.connection.transport is None or self.connection.transport.is_closing()
+
+    def end_wait(self, verdict: Verdict) -> None:
+        """Tell the request."""
+        on_verdict, self.on_verdict = self.on_verdict, None  # breaks a reference cycle
+        if self.connection is not None:
+            self.connection.is_queued = False
+        if on_verdict is not None:
+            on_verdict(verdict)
+
+
+TICKET: ContextVar[Ticket | None] = ContextVar("ticket", default=None)
+"""The ticket of the request that is being served, if it may queue."""
+
+
+class WorkQueue:
+    """Admits work until its weight has reached `places`. More work waits, and callers take turns of equal weight.
+
+    `shed_patience_s` replaces PATIENCE_S for a caller who has been refused, until none of its work waits.
+    """
+
+    def __init__(self, places: int, shed_patience_s: float = PATIENCE_S) -> None:
+        self._places, self._used, self._shed_patience_s = places, 0, shed_patience_s
+        self._begun: FairQueue[Ticket] = FairQueue()  # those that come back for their next step go first
+        self._new: FairQueue[Ticket] = FairQueue()
+        self._turn_weight = self._turn_left = 0  # a turn weighs as much as the heaviest request that has queued
+        self._shed: dict[str, float] = {}  # the patience of each caller who was refused or gave up, while it has work
+
+    def take(self, weight: int) -> bool:
+        """Admit work at once, if there is room and nobody waits."""
+        if self._used >= self._places or self._new or self._begun:
+            return False
+        self._used += weight
+        return True
+
+    def put(
+        self, ticket: Ticket, weight: int, on_verdict: Callable[[Verdict], None], *, is_begun: bool = False
+    ) -> None:
+        """Queue work that `take` has not admitted. `on_verdict` is called once, and must not raise."""
+        ticket.weight, ticket.on_verdict = weight, on_verdict
+        if ticket.connection is not None:
+            ticket.connection.is_queued = True
+        if weight > self._turn_weight:
+            self._turn_weight = weight
+        (self._begun if is_begun else self._new).put(ticket, ticket.caller)
+
+    async def wait(self, ticket: Ticket, weight: int, *, is_begun: bool = False) -> None:
+        """Wait until the work is admitted. Raises Overloaded, or ConnectionError if the caller has hung up."""
+        if self.take(weight):
+            return
+        future: asyncio.Future[Verdict] = asyncio.get_running_loop().create_future()
+        self.put(ticket, weight, future.set_result, is_begun=is_begun)
+        try:
+            verdict = await future
+        except asyncio.CancelledError:
+            ticket.on_verdict = ticket.connection = None  # so it counts as gone
+            if not future.cancelled() and future.result() is Verdict.SERVE:
+                self.give_back(weight)
+            raise
+        if verdict is not Verdict.SERVE:
+            raise Overloaded if verdict is Verdict.REFUSE else ConnectionResetError
+
+    def give_back(self, weight: int) -> None:
+        """Free the places of work that is done, and admit waiting work."""
+        self._used = max(0, self._used - weight)
+        while self._used < self._places and (self._begun or self._new):
+            ticket = self._begun.take() if self._begun else self._next_new()
+            if ticket.is_gone:
+                self._drop(ticket)
+            else:
+                self._used += ticket.weight
+                ticket.end_wait(Verdict.SERVE)
+
+    def _next_new(self) -> Ticket:
+        """A caller that is being shed gets its newest request served: the oldest would be answered too late."""
+        if self._turn_left <= 0:
+            self._turn_left = self._turn_weight
+        ticket = self._new.take_in_turn(newest=self._new.next_client() in self._shed)
+        self._turn_left -= ticket.weight
+        if self._turn_left <= 0 or ticket.caller not in self._new:
+            self._new.end_turn(ticket.caller)
+            self._turn_left = 0
+        return ticket
+
+    def _drop(self, ticket: Ticket) -> None:
+        if ticket.waited_s >= HANG_UP_S:
+            self._shed.setdefault(ticket.caller, PATIENCE_S)
+        ticket.end_wait(Verdict.GONE)
+
+    def age(self, step_s: float, cpu_s: float, *, is_catching_up: bool) -> int:
+        """Add time to each wait, and end those that are too long, or for nobody. Returns the number of refusals."""
+        weights: Counter[str] = Counter()
+        for ticket in (*self._begun, *self._new):
+            ticket.waited_s += step_s
+            ticket.cpu_s += cpu_s
+            weights[ticket.caller] += ticket.weight
+        self._shed = {caller: patience_s for caller, patience_s in self._shed.items() if caller in weights}
+        if not weights:
+            self._turn_weight = 0
+            return 0
+        heaviest, refused = max(weights.values()), 0
+
+        def is_over(ticket: Ticket) -> bool:
+            if ticket.is_gone:
+                return True
+            is_patient = ticket.patience_s > PATIENCE_S
+            patience_s = ticket.patience_s if is_patient else self._shed.get(ticket.caller, PATIENCE_S)
+            if ticket.waited_s < patience_s + GRACE_S * (2 * weights[ticket.caller] < heaviest):
+                return False
+            return ticket.caller in self._shed or (ticket.cpu_s >= CPU_S_MIN and not is_catching_up)
+
+        for ticket in (*self._begun.remove(is_over), *self._new.remove(is_over)):
+            if ticket.is_gone:
+                self._drop(ticket)
+            else:
+                refused += 1
+                self._shed[ticket.caller] = self._shed_patience_s
+                ticket.end_wait(Verdict.REFUSE)
+        return refused
+
+
+class LoopQueue(WorkQueue):
+    """Admits one slice of work for the event loop, lets the loop make a few passes, and admits the next slice."""
+
+    def __init__(self, shed_patience_s: float = PATIENCE_S) -> None:
+        super().__init__(SLICE_BYTES, shed_patience_s)
+        self._is_due = False
+        self._rests_since_s = 0.0
+
+    def put(
+        self, ticket: Ticket, weight: int, on_verdict: Callable[[Verdict], None], *, is_begun: bool = False
+    ) -> None:
+        super().put(ticket, weight, on_verdict, is_begun=is_begun)
+        if not self._is_due:
+            self._is_due = True
+            # The context is empty, so that this request's id and caller do not label the work of others.
+            Context().run(call_later, 0, partial(self._count_down, PASSES_BETWEEN))
+
+    def _count_down(self, passes: int) -> None:
+        if passes == PASSES_BETWEEN:
+            self._rests_since_s = time.process_time()
+        elif not passes or time.process_time() - self._rests_since_s > BETWEEN_S:
+            passes = 0
+            self.give_back(self._used)
+        self._is_due = bool(self._new or self._begun)
+        if self._is_due:
+            call_later(0, partial(self._count_down, passes - 1 if passes else PASSES_BETWEEN))
+
+
+class Overload:
+    """The queues of one process. Small requests have their own, so that they never wait behind all large ones.
+
+    Nothing is refused unless `run` is running. It calls `on_tick` every TICK_S, after it has updated `is_on`.
+    """
+
+    def __init__(self, on_tick: Callable[[], None]) -> None:
+        self._small, self._large = LoopQueue(SHORT_PATIENCE_S), LoopQueue()
+        self._threads = {
+            False: WorkQueue(THREAD_PLACES, SHORT_PATIENCE_S),
+            True: WorkQueue(THREAD_PLACES),
+        }  # by `is_batch`
+        self._on_tick = on_tick
+        self.is_on = False  # whether a request was refused within LASTS_S
+        self.refused_count = 0
+
+    def on_loop(self, body_bytes: int) -> WorkQueue:
+        """The queue in which a request with a body of this size waits for the event loop."""
+        return self._small if body_bytes <= SMALL_BYTES_MAX else self._large
+
+    async def wait_for_loop(self, body_bytes: int, *, is_begun: bool = False) -> None:
+        """Wait for the current request's turn on the event loop, if it has a TICKET. Raises as `WorkQueue.wait`."""
+        if (ticket := TICKET.get()) is not None:
+            await self.on_loop(body_bytes).wait(ticket, REQUEST_BYTES + body_bytes, is_begun=is_begun)
+
+    @asynccontextmanager
+    async def threads(self, weight: int, *, is_batch: bool) -> AsyncIterator[None]:
+        """Hold places in the worker threads, if the current request has a TICKET. Raises as `WorkQueue.wait`.
+
+        The holder must not give the threads more than THREAD_WEIGHT_MAX of work at a time.
+        """
+        ticket, queue, weight = TICKET.get(), self._threads[is_batch], min(weight, THREAD_WEIGHT_MAX)
+        if ticket is None or not weight:
+            yield
+            return
+        await queue.wait(ticket, weight)
+        try:
+            yield
+        finally:
+            queue.give_back(weight)
+
+    async def run(self) -> None:
+        """Measure the waits, and refuse what has waited too long, until cancelled."""
+        queues = (self._small, self._large, *self._threads.values())
+        now_s, cpu_s = time.monotonic(), time.process_time()
+        refused_s = caught_up_s = -math.inf
+        step_s_max = TICK_S_MAX
+        while True:
+            await asyncio.sleep(TICK_S)
+            gap_s, used_s = time.monotonic() - now_s, time.process_time() - cpu_s
+            now_s, cpu_s = now_s + gap_s, cpu_s + used_s
+            if gap_s > PAUSE_S and used_s < gap_s / 10:  # all that was sent during a pause arrives at once
+                caught_up_s = max(caught_up_s, now_s + min(2 * gap_s, CATCH_UP_S_MAX))
+            step_s, step_s_max = min(gap_s, step_s_max), max(gap_s, TICK_S_MAX)
+            used_s = min(used_s, step_s * THREADS)
+            if refused := sum(one.age(step_s, used_s, is_catching_up=now_s < caught_up_s) for one in queues):
+                self.refused_count += refused
+                refused_s = now_s
+            self.is_on = now_s - refused_s < LASTS_S
+            self._on_tick()

@@ -1,0 +1,208 @@
+"""The queues for the CPU, on fake time: whom they serve, whom they refuse, and what they take for no overload."""
+
+import asyncio
+import time
+from collections import Counter
+from collections.abc import Callable, Coroutine
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from serving.http.connections import GuardedConnection
+from serving.overload import LASTS_S, PATIENCE_S, SLICE_BYTES, THREAD_PLACES, TICKET, Overload, Overloaded, Ticket
+from tests.support.fake_time import run_on_fake_time
+
+BATCH, VOTE = 50_000, 100  # bytes
+BYTE_S = 0.02 / BATCH
+
+
+class Server:
+    """Works on requests in their turn. Work and pauses move the clock, and only work moves the CPU's."""
+
+    def __init__(self) -> None:
+        self.overload = Overload(lambda: None)
+        self.cpu_s, self.share = 0.0, 1.0
+        self.tasks = asyncio.TaskGroup()
+        self.ends: list[tuple[str, str, float]] = []  # caller, outcome, and seconds until then
+
+    def block(self, seconds: float) -> None:
+        cast(Any, asyncio.get_running_loop())._jumping.now_s += seconds
+
+    def work(self, cpu_s: float) -> None:
+        self.cpu_s += cpu_s
+        self.block(cpu_s / self.share)
+
+    def send(
+        self, caller: str, size: int = BATCH, *, stays_s: float = 99, patience_s: float = 0, cost_s: float = 0
+    ) -> None:
+        began_s = time.monotonic()
+        transport = SimpleNamespace(is_closing=lambda: time.monotonic() > began_s + stays_s)
+        connection = cast(GuardedConnection, SimpleNamespace(transport=transport))
+
+        async def serve() -> None:
+            TICKET.set(Ticket(caller, connection, patience_s))
+            try:
+                await self.overload.wait_for_loop(size)
+                self.work(cost_s or size * BYTE_S)
+                outcome = "late" if transport.is_closing() else "served"
+            except Overloaded:
+                outcome = "refused"
+            except ConnectionError:
+                outcome = "gone"
+            self.ends.append((caller, outcome, time.monotonic() - began_s))
+
+        self.tasks.create_task(serve())
+
+    async def offer(self, caller: Callable[[int], str] | str, per_s: float, seconds: float, **more: Any) -> None:
+        began_s = time.monotonic()
+        for number in range(int(per_s * seconds)):
+            if (early_s := began_s + number / per_s - time.monotonic()) > 0:
+                await asyncio.sleep(early_s)
+            self.send(caller if isinstance(caller, str) else caller(number), **more)
+
+    def outcomes(self, caller: str = "") -> Counter[str]:
+        return Counter(outcome for name, outcome, _ in self.ends if name.startswith(caller))
+
+
+def play(*scripts: Callable[[Server], Coroutine[Any, Any, None]]) -> Server:
+    """Run the scripts side by side, until all requests have ended."""
+    server = Server()
+
+    async def main() -> None:
+        clock = asyncio.create_task(server.overload.run())
+        await asyncio.sleep(0)
+        async with server.tasks:
+            for script in scripts:
+                server.tasks.create_task(script(server))
+        clock.cancel()
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("time.process_time", lambda: server.cpu_s)
+        run_on_fake_time(main())
+    return server
+
+
+async def flood(server: Server) -> None:
+    await server.offer("flood", 200, 5, stays_s=2)  # four times the capacity
+
+
+def test_four_times_the_capacity_is_answered_in_time_without_idling_and_is_soon_over() -> None:
+    async def then(server: Server) -> None:
+        await flood(server)
+        assert server.overload.is_on
+        await asyncio.sleep(PATIENCE_S + LASTS_S + 0.5)
+        assert not server.overload.is_on
+
+    server = play(then)
+    assert server.outcomes().keys() == {"served", "refused"}
+    assert server.outcomes()["served"] >= 5 * 50
+    assert server.outcomes()["refused"] == server.overload.refused_count
+    assert max(took_s for *_, took_s in server.ends) < 1.3
+
+
+@pytest.mark.parametrize("patience_s", [0, 30])
+def test_callers_who_give_up_early_get_their_newest_requests_served(patience_s: float) -> None:
+    server = play(lambda one: one.offer("hasty", 200, 5, stays_s=0.5, patience_s=patience_s))
+    assert server.outcomes()["served"] >= 0.9 * 5 * 50
+    assert not server.overload.refused_count
+
+
+@pytest.mark.parametrize(
+    ("caller", "size", "per_s"), [("flood", VOTE, 20), ("other", BATCH, 20), ("other", BATCH // 10, 150)]
+)
+def test_a_lone_vote_and_a_caller_below_half_of_the_capacity_are_not_refused(
+    caller: str, size: int, per_s: int
+) -> None:
+    server = play(flood, lambda one: one.offer(caller, per_s, 5, size=size))
+    assert server.outcomes("other")["refused"] == 0
+    assert server.outcomes(caller)["served"] >= 5 * per_s + (caller == "flood") * 240
+    assert server.outcomes("flood")["refused"] > 500
+
+
+def test_a_vote_does_not_wait_for_the_batches_of_many_addresses() -> None:
+    server = play(lambda one: one.offer(str, 200, 5), lambda one: one.offer("voter", 10, 5, size=VOTE))
+    assert max(took_s for name, _, took_s in server.ends if name == "voter") < 0.2
+
+
+def test_the_caller_with_most_work_waiting_is_refused_first() -> None:
+    async def bursts(server: Server) -> None:
+        for caller, count in (("light", 30), ("heavy", 300)):
+            for _ in range(count):
+                server.send(caller)
+
+    server = play(bursts)
+    assert server.outcomes("light") == {"served": 30}
+    assert max(took_s for name, _, took_s in server.ends if name == "light") > PATIENCE_S
+    assert server.outcomes("heavy")["refused"] > 200
+
+
+def test_a_patient_burst_queues_as_long_as_it_asks_and_no_longer() -> None:
+    async def burst(server: Server) -> None:
+        for _ in range(400):
+            server.send("patient", patience_s=5)
+
+    assert 245 <= play(burst).outcomes()["served"] <= 260
+
+
+def test_a_pause_and_all_that_arrives_after_it_cause_no_refusal() -> None:
+    async def pause(server: Server) -> None:
+        await asyncio.sleep(1)
+        server.block(4)
+
+    assert play(pause, lambda one: one.offer("steady", 25, 8)).outcomes() == {"served": 200}
+
+
+def test_one_long_request_causes_no_refusal() -> None:
+    async def behind_a_long_one(server: Server) -> None:
+        server.send("one", cost_s=3)
+        for _ in range(20):
+            server.send("one")
+
+    assert play(behind_a_long_one).outcomes() == {"served": 21}
+
+
+def test_a_starved_process_refuses_no_burst_whose_callers_stay() -> None:
+    async def burst(server: Server) -> None:
+        server.share = 0.07
+        for _ in range(40):
+            server.send("one", cost_s=0.004)
+
+    server = play(burst)
+    assert server.outcomes() == {"served": 40}
+    assert server.ends[-1][2] > 2
+
+
+def test_the_loop_makes_passes_between_two_slices() -> None:
+    served_in: list[int] = []
+
+    async def count_passes(server: Server) -> None:
+        for _ in range(5):
+            server.send("one", SLICE_BYTES)
+        while len(server.ends) < 5:
+            served_in.append(len(server.ends))
+            await asyncio.sleep(0)
+
+    play(count_passes)
+    assert all(served_in.count(done) >= 5 for done in range(1, 5))
+
+
+def test_a_long_batch_blocks_no_other_in_the_threads_and_a_cancelled_one_leaves_no_place_taken() -> None:
+    async def script(server: Server) -> None:
+        transport = SimpleNamespace(is_closing=lambda: False)
+
+        async def hold(seconds: float) -> None:
+            TICKET.set(Ticket("one", cast(GuardedConnection, SimpleNamespace(transport=transport))))
+            async with server.overload.threads(100 * THREAD_PLACES, is_batch=True):
+                await asyncio.sleep(seconds)
+
+        began_s = time.monotonic()
+        long, short, queued = (asyncio.create_task(hold(seconds)) for seconds in (9, 0.5, 0))
+        await asyncio.sleep(0.2)
+        queued.cancel()
+        await short
+        await hold(0.5)
+        assert time.monotonic() - began_s < 1.1
+        await long
+
+    play(script)
