@@ -11,7 +11,7 @@ from chain.election.content import KIND_OPEN, KIND_SECRET, KIND_SIGNED
 from chain.election.state import ElectionState
 from gateway.answers import Repetition, VoteAnswer
 from gateway.elections.ballots import REPEATS
-from gateway.elections.contents import KIND_CHOICE, Admit, Content, signed_content
+from gateway.elections.contents import KIND_CHOICE, Admit, Content, signed_content, weight_of
 from gateway.elections.registry import READ_S, state_name, state_now
 from gateway.elections.voter_limits import require_room
 from gateway.outbox.entry import Entry, wait_until_final
@@ -25,6 +25,7 @@ from light.checking.records import Ballot, Refusal, same_ballot
 from light.following.pool import NewerElection, NoValidator
 from light.reading.definitions import ProvenElection
 from light.reading.reads import ChainRecord
+from serving.overload import THREAD_WEIGHT_MAX
 
 T = TypeVar("T")
 
@@ -32,6 +33,7 @@ T = TypeVar("T")
 # ballot is accepted without being checked against the election's definition.
 CREATE_S = 1.0
 ROLL_S = 5.0  # a vote waits at most this long for the roll. After that, only the chain checks a `voter_id`
+VOTE_BYTES = 100  # what storing a vote of a batch costs, in the weights of `serving.overload`
 ALREADY_CAST = "This voter has already cast a different ballot in this election; only the first counts."
 MAY_BE_THIS = (
     "A ballot of this voter stands in this election, and only that counts. It is encrypted: without a transaction_id "
@@ -62,7 +64,8 @@ async def cast_vote(
 ) -> Cast:
     """Add a vote's ballot to the outbox. Await the entry before answering the client. `admit` may refuse the voter.
 
-    A vote that `is_keyless` is subject to `voter_limits`. Raises Problem if the vote is certain not to count.
+    A vote that `is_keyless` is subject to `voter_limits`. Raises Problem if the vote is certain not to count, or
+    what `WorkQueue.wait` raises. Then nothing is stored.
     """
     try:
         try:
@@ -77,7 +80,10 @@ async def cast_vote(
 
 async def _cast(gateway: Gateway, vote: VoteRequest, admit: Admit, is_keyless: bool, *, doubt_roll: bool) -> Cast:
     box = _BallotBox(gateway, vote.election_id, await _election(gateway, vote.election_id, doubt_roll), admit)
-    return box.store(await box.signed(vote) if box.is_signed else box.plain(vote), is_keyless)
+    if not box.is_signed:
+        return box.store(box.plain(vote), is_keyless)
+    async with gateway.overload.threads(box.weight(vote), is_batch=False):
+        return box.store(await box.signed(vote), is_keyless)
 
 
 def cast_at_once(gateway: Gateway, vote: VoteRequest, admit: Admit = _admit_all) -> Cast | None:
@@ -164,6 +170,11 @@ class _BallotBox:
         assert self._election is not None
         checks = self._gateway.elections.packed_checks
         return await signed_content(self._key, self._election.paper, checks, vote, partial(self._admit_listed, vote))
+
+    def weight(self, vote: VoteRequest) -> int:
+        """The work that `signed` gives the worker threads, as `weight_of` counts it."""
+        assert self._election is not None
+        return weight_of(self._election.paper, vote)
 
     def _admit_listed(self, vote: VoteRequest, key: bytes, signature: bytes) -> None:
         if self._voters is not None and not self._voters.weight_of(key):
@@ -348,10 +359,17 @@ class Casting:
     repeats: bool = False  # True if this vote repeats an earlier vote in the same request
 
 
-async def cast_votes(gateway: Gateway, votes: Sequence[VoteRequest], admit: Admit, wait_s: float) -> list[Casting]:
-    """Cast a batch of votes: store their ballots durably, and wait up to `wait_s` for the outcomes."""
+async def cast_votes(
+    gateway: Gateway, votes: Sequence[VoteRequest], admit: Admit, wait_s: Callable[[], float]
+) -> list[Casting]:
+    """Cast a batch of votes: store their ballots durably, and then wait up to `wait_s()` seconds for the outcomes.
+
+    Raises what `WorkQueue.wait` raises, but only before any ballot is stored.
+    """
     ids = list({vote.election_id: None for vote in votes})
     found = await asyncio.gather(*(_or_problem(_election, gateway, id_, True) for id_ in ids))
+    # Without a second turn, all batches that have waited for the same election would be stored in one pass.
+    await gateway.overload.wait_for_loop(VOTE_BYTES * len(votes), is_begun=True)
     boxes: dict[int, _BallotBox | Problem] = {}
     # Do not `await` anything while creating the boxes: an election's key could change during the wait.
     for id_, one in zip(ids, found, strict=True):
@@ -359,9 +377,12 @@ async def cast_votes(gateway: Gateway, votes: Sequence[VoteRequest], admit: Admi
             boxes[id_] = one if isinstance(one, Problem) else _BallotBox(gateway, id_, one, admit)
         except Problem as problem:
             boxes[id_] = problem
-    castings = await _store_ballots([(boxes[vote.election_id], vote) for vote in votes])
+    boxed = [(boxes[vote.election_id], vote) for vote in votes]
+    weights = [box.weight(vote) for box, vote in boxed if isinstance(box, _BallotBox) and box.is_signed]
+    async with gateway.overload.threads(sum(weights), is_batch=True):
+        castings = await _store_ballots(boxed, at_once=max(1, THREAD_WEIGHT_MAX // max(weights, default=1)))
     await _find_late(gateway, castings)
-    await wait_until_final([casting.cast.entry for casting in castings if casting.cast is not None], wait_s)
+    await wait_until_final([casting.cast.entry for casting in castings if casting.cast is not None], wait_s())
     seen: set[bytes] = set()
     for casting in castings:
         if casting.cast is not None:
@@ -376,15 +397,20 @@ async def cast_votes(gateway: Gateway, votes: Sequence[VoteRequest], admit: Admi
     return castings
 
 
-async def _store_ballots(votes: Sequence[tuple[_BallotBox | Problem, VoteRequest]]) -> list[Casting]:
+async def _store_ballots(votes: Sequence[tuple[_BallotBox | Problem, VoteRequest]], at_once: int) -> list[Casting]:
     """Store the ballots in request order, which decides between those of one voter.
 
-    Signed and secret ballots are made or checked in parallel.
+    Signed and secret ballots are made or checked in parallel, `at_once` at a time.
     """
-    castings = []
+    castings, places = [], asyncio.Semaphore(at_once)
+
+    async def make(box: _BallotBox, vote: VoteRequest) -> Content | Problem:
+        async with places:
+            return await _or_problem(box.signed, vote)
+
     async with asyncio.TaskGroup() as tasks:
         signed = {
-            place: tasks.create_task(_or_problem(box.signed, vote))
+            place: tasks.create_task(make(box, vote))
             for place, (box, vote) in enumerate(votes)
             if isinstance(box, _BallotBox) and box.is_signed
         }

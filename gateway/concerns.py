@@ -8,22 +8,28 @@ from collections import Counter
 from light.following.follower import Follower
 from light.following.pool import NoValidator, Pool
 from light.reading.reads import ChainReader
+from serving.overload import Overload
 
 log = logging.getLogger(__name__)
 
 INTERVAL_S = 2.0
+OVERLOADED = (
+    "this gateway is overloaded: requests come faster than its CPU can take them, so it answers some with "
+    "`overloaded`. Add a gateway or CPU, and let callers obey `Retry-After`"
+)
 
 
 class Concerns:
     """The `concerns` of `/ready`, for the gateway whose account is `address`."""
 
-    def __init__(self, pool: Pool, follower: Follower, chain: ChainReader, address: bytes) -> None:
+    def __init__(self, pool: Pool, follower: Follower, chain: ChainReader, address: bytes, overload: Overload) -> None:
+        self._overload = overload
         self._pool, self._follower, self._chain, self._address = pool, follower, chain, address
         self._is_voted_in = True  # until a proof shows the opposite
 
     def sentences(self) -> list[str]:
         """Each present concern, and what to do about it. This asks no validator."""
-        found = []
+        found = [OVERLOADED] if self._overload.is_on else []
         if not self._is_voted_in:
             found.append(
                 "this gateway is not voted in, so it cannot anchor, and casts ballots only where it is a registrar: "

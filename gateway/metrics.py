@@ -47,11 +47,12 @@ PUBLISHED = Metric(
 CONNECTIONS = Metric("psephos_gateway_connections", "gauge", "Open connections of callers.")
 HTTP = Metric("psephos_gateway_http_seconds", "histogram", "Time to answer a request, waits included.", ("route",))
 HTTP_FAILED = Metric("psephos_gateway_http_failed_total", "counter", "Requests answered with 5xx.", ("route",))
+OVERLOADED = Metric("psephos_gateway_overloaded_total", "counter", "Requests refused for lack of CPU time.")
 
 METRICS = (
     *COMMON, LEVEL, HEIGHT, HEAD_TIME, UP, TAKING_PART, LATENCY, VALIDATOR_HEIGHT, DEPTH, BYTES, AGE, DURABLE, RECORDS,
     FINALITY, FAILED_ANCHORS, IN_FLIGHT, IN_FLIGHT_AGE, CALLBACKS, FAILED_CALLBACKS, PUBLISHED, CONNECTIONS, HTTP,
-    HTTP_FAILED, FORK_DETECTED,
+    HTTP_FAILED, OVERLOADED, FORK_DETECTED,
 )  # fmt: skip
 
 
@@ -87,6 +88,7 @@ async def fill(page: Page, gateway: Gateway, calls: Calls, guard: ConnectionGuar
     page.put(FAILED_CALLBACKS, gateway.callbacks.failed_count())
     page.put(PUBLISHED, gateway.publications.last_published_at)
     page.put(CONNECTIONS, len(guard))
+    page.put(OVERLOADED, gateway.overload.refused_count)
     page.put_histograms(HTTP, calls.seconds)
     page.put_counts(HTTP_FAILED, {route: calls.failed[route] for route, _ in calls.seconds})
     for what, folder in (("journal", gateway.config.journal), ("spool", gateway.config.spool)):

@@ -26,6 +26,7 @@ from gateway.elections.keys import ElectionKeys
 from gateway.elections.prerequisites import Prerequisites
 from gateway.elections.registry import Elections
 from gateway.outbox.disk import FileLock, shut_out_first_release
+from gateway.outbox.entry import end_short_waits
 from gateway.outbox.journal import Journal, Storage
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import Sender
@@ -44,6 +45,7 @@ from light.reading.state import VerifiedState, genesis_state, load_state
 from serving.fairness import Budget
 from serving.forks import Forks
 from serving.logs import fields
+from serving.overload import Overload
 from serving.relays import Relays
 from serving.stopping import StopSignal
 from serving.switch import Switch
@@ -64,6 +66,8 @@ WARM_UP_S = 0.5
 # The fraction of a CPU core for Merkle tree requests. It is small, since callers can build trees themselves.
 LONG_WORK_SHARE = 0.2
 TALLIES_AT_ONCE = 32
+# The delivery is behind if so many records are pending, and the oldest has been for this share of the usual wait.
+BACKLOG_MIN, BEHIND_SHARE = 200, 0.7
 LEVELS = {
     1: "all validators",
     2: "a quorum of validators",
@@ -99,13 +103,7 @@ class Gateway:
         self._state = state = self._load_state(genesis) if journal else genesis_state(None, self.domain, genesis)
         relays = Relays(Switch(config.faults_file, key.address)) if journal and config.faults_file else None
         self._rpc = RpcClient(connections_max=CONNECTIONS_MAX, hosts=len(config.validators), relays=relays)
-        self.pool = Pool(
-            tuple(ValidatorNode(one.name, one.rpc_url, one.p2p_url) for one in config.validators),
-            self._rpc,
-            self.domain,
-            timeout_s=config.rpc.timeout_ms / 1000,
-            probe_interval_s=config.rpc.probe_interval_ms / 1000,
-        )
+        self.pool = self._make_pool(config)
         self.follower = Follower(
             self.pool,
             self.domain,
@@ -145,7 +143,9 @@ class Gateway:
         )
         self.counts = Counts(self.pool, self.follower, self.chain)
         self.ballots = self.outbox.register(BallotKind(self.chain, self.elections, config.batch))
-        self.concerns = Concerns(self.pool, self.follower, self.chain, self.address)
+        self.overload = Overload(self._decide_on_hurry)
+        self.is_hurried = False  # whether callers without `Prefer: wait` get their answer once a record is durable
+        self.concerns = Concerns(self.pool, self.follower, self.chain, self.address, self.overload)
         self.gatekeeper = Gatekeeper(config.api_keys, config.rates)
         self.long_work = Budget(LONG_WORK_SHARE)
         self.touched: set[int] = set()  # elections with new ballots since their tallies were last read
@@ -161,6 +161,15 @@ class Gateway:
     def genesis_json(self) -> bytes:
         """The network's genesis.json."""
         return orjson.dumps(genesis_document(self._genesis), option=orjson.OPT_INDENT_2 | orjson.OPT_APPEND_NEWLINE)
+
+    def _make_pool(self, config: GatewayConfig) -> Pool:
+        return Pool(
+            tuple(ValidatorNode(one.name, one.rpc_url, one.p2p_url) for one in config.validators),
+            self._rpc,
+            self.domain,
+            timeout_s=config.rpc.timeout_ms / 1000,
+            probe_interval_s=config.rpc.probe_interval_ms / 1000,
+        )
 
     def _load_state(self, genesis: Genesis) -> VerifiedState:
         overrides = load_overrides(self.config.overrides, self.domain.genesis_hash)
@@ -188,6 +197,7 @@ class Gateway:
             await self.anchors.start()
             self._tasks.spawn(self._maintain_periodically(), forever=True)
             self._tasks.spawn(self.concerns.run(), forever=True)
+            self._tasks.spawn(self.overload.run(), forever=True)
             if self._genesis.rules == 1:
                 self._tasks.spawn(self._await_later_rules())
             endings = Endings(self.chain, self.follower, self._state, self.elections, self.outbox, self.address)
@@ -242,8 +252,9 @@ class Gateway:
         if self.journal is not None and self.journal.storage is not Storage.JOURNAL:
             return 4 if self.journal.storage is Storage.SPOOL else 5
         # A stalled sender also means level 3. Validators that cannot reach each other still answer this gateway's
-        # probes, although they cannot finalise blocks.
-        return 3 if self.sender.stalled or not self.pool.verdict.may_confirm() else self.pool.level()
+        # probes, although they cannot finalise blocks. Under overload, the delay may be this gateway's own.
+        is_stalled = self.sender.stalled and not self.overload.is_on
+        return 3 if is_stalled or not self.pool.verdict.may_confirm() else self.pool.level()
 
     def meaning(self, level: int) -> str:
         """The present level in words."""
@@ -260,10 +271,27 @@ class Gateway:
     def default_wait_s(self) -> float:
         """How long a request without `Prefer: wait` waits for its record to become final.
 
-        This is 0 at degradation level 3 and above (no quorum, or a failing disk).
+        This is 0 at degradation level 3 and above (no quorum, or a failing disk), and while the gateway `is_hurried`.
         """
+        return 0.0 if self.is_hurried or self.level() > 2 else self._usual_wait_s()
+
+    def _decide_on_hurry(self) -> None:
+        """Hurry under overload, and while a backlog would keep a new record from becoming final within the usual wait.
+
+        A caller whose timeout is the usual wait would otherwise get no answer at all, and send the record again.
+        """
+        assert self.journal is not None
+        oldest_ms = (
+            self.journal.oldest_received_at_ms(skip_failed=True) if self.outbox.pending_count >= BACKLOG_MIN else None
+        )
+        is_behind = oldest_ms is not None and time.time() - oldest_ms / 1000 > BEHIND_SHARE * self._usual_wait_s()
+        was_hurried, self.is_hurried = self.is_hurried, self.overload.is_on or is_behind
+        if self.is_hurried and not was_hurried:
+            end_short_waits(self._usual_wait_s())
+
+    def _usual_wait_s(self) -> float:
         limits = self.config.limits
-        if not limits.wait_s or self.level() > 2:
+        if not limits.wait_s:
             return 0.0
         # With a fixed block time, a record may just miss a block, or need one in which its election is created first.
         return max(limits.wait_s, min(limits.wait_s + 2 * self.pool.block_time_s, limits.wait_s_max))

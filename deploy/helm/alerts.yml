@@ -146,8 +146,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has given up {{ $value }} callbacks"
+      - alert: PsephosGatewayOverloaded
+        expr: rate(psephos_gateway_overloaded_total[1m]) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is overloaded, and refuses {{ $value | humanize }} requests a second"
       - alert: PsephosGatewayErrors
-        expr: sum by (instance) (rate(psephos_gateway_http_failed_total[5m])) > 0.1
+        expr: >-
+          sum by (instance) (rate(psephos_gateway_http_failed_total[5m])) > 0.1
+          unless on (instance) rate(psephos_gateway_overloaded_total[5m]) > 0
         for: 2m
         labels: {severity: warning}
         annotations:

@@ -43,7 +43,16 @@ _EXAMPLE = {"batch_id": answers.BATCH, "merkle_root": answers.ROOT, "product_cou
 _PAGE = Reply(answers.AnchorPage, "One page.")
 
 
-@operation("POST /v1/anchor", "anchor", "anchors", _RECEIVED, problems=(409, 503), body=AnchorBody, example=_EXAMPLE)
+@operation(
+    "POST /v1/anchor",
+    "anchor",
+    "anchors",
+    _RECEIVED,
+    problems=(409, 503),
+    body=AnchorBody,
+    example=_EXAMPLE,
+    queues=True,
+)
 async def submit(request: web.Request) -> Json[answers.AnchorReceived]:
     """Submit an anchor. The status is 202 if the anchor is new, and 200 if the same anchor is already known.
 

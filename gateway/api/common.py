@@ -17,7 +17,7 @@ from gateway.api.callers import address_of, api_key_of
 from gateway.api.csrf import CORS, refuse_cross_site, require_json
 from gateway.api.operations import Handler, Operation, Parameter
 from gateway.bodies import Body
-from gateway.problems import SHOWN_MAX, Problem, not_valid, unknown_name
+from gateway.problems import SHOWN_MAX, Problem, Unavailable, not_valid, unknown_name
 from gateway.service import Gateway
 from light.checking.identifiers import ELECTION_ID_EXPECTED, HASH_EXPECTED, election_id_of_text, parse_hash
 from light.following.pool import NoValidator
@@ -26,8 +26,9 @@ from serving.fairness import CLIENT
 from serving.histogram import Calls
 from serving.http.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused, BodyTooLarge
 from serving.http.bodies import read_body as read_body_bytes
-from serving.http.connections import ConnectionGuard
+from serving.http.connections import ConnectionGuard, GuardedConnection
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
+from serving.overload import RETRY_AFTER_S, TICKET, Overloaded, Ticket
 
 log = logging.getLogger(__name__)
 
@@ -36,6 +37,8 @@ LOGS: web.AppKey[Logs] = web.AppKey("logs", Logs)
 OPERATIONS: web.AppKey[Mapping[object, Operation]] = web.AppKey("operations")  # by handler
 GUARD: web.AppKey[ConnectionGuard] = web.AppKey("connections", ConnectionGuard)
 CALLS: web.AppKey[Calls] = web.AppKey("calls", Calls)  # number and duration of answers, by route
+
+PROBLEM_JSON = "application/problem+json"
 
 _NUMBER = re.compile(r"\d{1,16}", re.ASCII)
 _WAIT = re.compile(r"(?:^|[,;\s])wait\s*=\s*\"?(\d{1,6}(?:\.\d{1,3})?)\"?\s*(?:$|[,;])", re.ASCII | re.IGNORECASE)
@@ -61,8 +64,39 @@ async def read_body(request: web.Request, model: type[Model]) -> Model:
 
 
 async def read_raw(request: web.Request) -> bytes:
-    """The body's bytes, within the limit of the route's model. Raises Problem 400, 408, 413, 415 or 429."""
-    guard, model = request.app[GUARD], request.app[OPERATIONS][request.match_info.handler].body or Body
+    """The body's bytes, within the limit of the route's model. Raises Problem 400, 408, 413, 415 or 429.
+
+    If the operation `queues`, this then waits for the request's turn, and may raise Overloaded or ConnectionError.
+    """
+    operation, gateway = request.app[OPERATIONS][request.match_info.handler], request.app[GATEWAY]
+    raw = await _receive(request, operation.body or Body)
+    if operation.queues:
+        if not (is_begun := TICKET.get() is not None):  # it is begun if it has had a turn in the fast lane
+            TICKET.set(ticket_for(operation.path, request.headers, request.app[GUARD].connection_of(request), gateway))
+        await gateway.overload.wait_for_loop(len(raw), is_begun=is_begun)
+    return raw
+
+
+def ticket_for(
+    route: str, headers: CIMultiDictProxy[str], connection: GuardedConnection | None, gateway: Gateway
+) -> Ticket:
+    """A request's ticket. The work is that of its API key, if that is one of ours, and else that of its address.
+
+    Each route counts as a caller of its own, so that a backend's anchors do not have its votes refused.
+    """
+    keeper, config = gateway.gatekeeper, gateway.config
+    if keeper.requires_keys and (key := keeper.find(api_key_of(headers, keeper))) is not None:
+        caller = route + key.sha256
+    else:
+        caller = route + address_of("" if connection is None else connection.address, headers, config.trusted_proxies)
+    wanted_s = _wanted_s(headers)
+    if wanted_s is None or wanted_s <= config.limits.wait_s:
+        return Ticket(caller, connection)
+    return Ticket(caller, connection, min(wanted_s, config.limits.wait_s_max))
+
+
+async def _receive(request: web.Request, model: type[Body]) -> bytes:
+    guard = request.app[GUARD]
     bytes_max = min(model.bytes_max, request.client_max_size)
     try:
         return await read_body_bytes(request, guard, bytes_max)
@@ -102,11 +136,25 @@ def hash_of(text: str, name: str, expected: str = HASH_EXPECTED) -> bytes:
 
 def wait_s(headers: CIMultiDictProxy[str], gateway: Gateway) -> float:
     """Seconds that the caller is willing to wait (RFC 7240, `Prefer: wait=SECONDS`), within the configured bounds."""
-    preferences = headers.getall("Prefer", None)
-    wanted_s = _preferred_s(",".join(preferences)) if preferences else None
+    wanted_s = _wanted_s(headers)
     if wanted_s is None:
         return gateway.default_wait_s()
     return min(wanted_s, gateway.config.limits.wait_s_max)
+
+
+def wait_left_s(headers: CIMultiDictProxy[str], gateway: Gateway, ticket: Ticket | None) -> float:
+    """The rest of `wait_s`, after the request has queued.
+
+    Without `Prefer: wait`, that time counts twice: a busy gateway is late, and its caller may be about to leave.
+    """
+    if ticket is None or not ticket.waited_s:
+        return wait_s(headers, gateway)
+    return max(0.0, wait_s(headers, gateway) - ticket.waited_s * (2 if _wanted_s(headers) is None else 1))
+
+
+def _wanted_s(headers: CIMultiDictProxy[str]) -> float | None:
+    preferences = headers.getall("Prefer", None)
+    return _preferred_s(",".join(preferences)) if preferences else None
 
 
 @lru_cache(maxsize=64)  # a backend usually sends the same `Prefer` header with every request
@@ -171,12 +219,17 @@ def _check_query(request: web.Request, operation: Operation) -> None:
 
 @web.middleware
 async def problems(
-    request: web.Request, handler: Handler, began_s: float | None = None, request_id: str = ""
+    request: web.Request,
+    handler: Handler,
+    began_s: float | None = None,
+    request_id: str = "",
+    ticket: Ticket | None = None,
 ) -> web.StreamResponse:
     """Turn every failure into a problem document with a request id; no stack trace leaves the process.
 
-    `began_s` (from time.perf_counter) and `request_id` are set if the fast lane has handed the request over.
+    `began_s` (from time.perf_counter) and the rest are set if the fast lane has handed the request over.
     """
+    TICKET.set(ticket)
     connection = request.app[GUARD].begin_request(request.transport)
     began_s = time.perf_counter() if began_s is None else began_s
     status = 500
@@ -212,6 +265,8 @@ async def _run_handler(request: web.Request, handler: Handler, request_id: str) 
         response = web.Response(status=204) if request.app[CORS].is_preflight(request) else await handler(request)
     except Problem as problem:
         response = problem_answer(problem, request_id)
+    except Overloaded:
+        response = problem_answer(overloaded(), request_id)
     except NoValidator as error:
         detail = f"The request cannot be completed now: {error}."
         response = problem_answer(Problem(503, "no-validator", detail), request_id)
@@ -231,11 +286,17 @@ async def _run_handler(request: web.Request, handler: Handler, request_id: str) 
     return response
 
 
+def overloaded() -> Problem:
+    """Build the error for a request that has waited too long for the gateway's CPU."""
+    detail = "The gateway is overloaded, and has kept nothing of this attempt. Send it again later, or to another."
+    return Unavailable("overloaded", detail, retry_after_s=RETRY_AFTER_S)
+
+
 def problem_answer(problem: Problem, request_id: str) -> web.Response:
     """A problem document as an answer."""
     log.debug("answered %d %s", problem.status, problem.code)
     body = orjson.dumps(problem.document(request_id))
-    response = web.Response(body=body, status=problem.status, content_type="application/problem+json")
+    response = web.Response(body=body, status=problem.status, content_type=PROBLEM_JSON)
     if problem.status == 401:
         response.headers["WWW-Authenticate"] = "Bearer"
     if problem.status in (408, 413):

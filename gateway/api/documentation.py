@@ -36,7 +36,7 @@ _WAIT = Parameter(
     "Prefer",
     {"type": "string"},
     "wait=5",
-    "`wait=SECONDS`: how long to wait for finality; other preferences are ignored (RFC 7240)",
+    "`wait=SECONDS`: how long to wait for finality, including any queue; other preferences are ignored (RFC 7240)",
     where="header",
 )
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
@@ -55,6 +55,10 @@ _PROBLEM_TEXTS = {
     429: "Too many requests; `Retry-After` says when to try again.",
     503: "No validator can answer the request at the moment, or the gateway cannot store records.",
 }
+_OVERLOADED = (
+    " Or the `code` is `overloaded`: the request has waited too long for the gateway's CPU, and nothing of this "
+    "attempt is kept. Send it again after `Retry-After`."
+)
 _CODES = {
     400: ("not-json", "The body is not JSON: unexpected end of data."),
     401: ("no-api-key", "Send an API key: `Authorization: Bearer KEY`, or `X-API-Key`."),
@@ -162,7 +166,7 @@ def _operation(one: Operation, schemas: _Schemas, body_bytes_max: int) -> dict[s
         *((408, 413, 415) if one.method == "POST" else ()),
     )
     for status in (400, 422, *one.problems, *guards):  # any request can be unreadable, or have an unknown parameter
-        problem = _problem(status, schemas)
+        problem = _problem(status, schemas, queues=one.queues)
         known = shown["responses"].setdefault(str(status), problem)
         known["content"] |= problem["content"]
     shown["responses"] = dict(sorted(shown["responses"].items()))
@@ -199,16 +203,18 @@ def _reply(reply: Reply, schemas: _Schemas) -> dict[str, Any]:
     }
 
 
-def _problem(status: int, schemas: _Schemas) -> dict[str, Any]:
+def _problem(status: int, schemas: _Schemas, *, queues: bool) -> dict[str, Any]:
     code, detail = _CODES[status]
     example = Problem(status, code, detail).document(example_of(ProblemDocument)["request_id"])
-    headers = dict(_HEADERS)
-    if status == 429:
+    headers, text = dict(_HEADERS), _PROBLEM_TEXTS[status]
+    if status == 503 and queues:
+        text += _OVERLOADED
+    if status == 429 or (status == 503 and queues):
         headers["Retry-After"] = _header("integer", "seconds")
     if status == 401:
         headers["WWW-Authenticate"] = _header("string", "Bearer")
     content = {"application/problem+json": {"schema": dict(schemas[ProblemDocument]), "example": example}}
-    return {"description": _PROBLEM_TEXTS[status], "headers": headers, "content": content}
+    return {"description": text, "headers": headers, "content": content}
 
 
 class Documentation:

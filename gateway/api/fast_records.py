@@ -4,6 +4,7 @@ These requests fall back to the regular `submit` handlers: requests from web pag
 already final, and anchors that are already known or have a callback.
 """
 
+import contextlib
 import logging
 import time
 from abc import abstractmethod
@@ -20,13 +21,23 @@ from gateway.anchors.lookups import LOOKUPS_MAX
 from gateway.answers import AnchorReceived, VoteAnswer
 from gateway.api import anchors
 from gateway.api.callers import api_key_of
-from gateway.api.common import CALLS, GATEWAY, GUARD, answer, problems, wait_s
+from gateway.api.common import (
+    CALLS,
+    GATEWAY,
+    GUARD,
+    PROBLEM_JSON,
+    answer,
+    overloaded,
+    problems,
+    ticket_for,
+    wait_left_s,
+)
 from gateway.api.csrf import HOSTS, is_from_web_page
 from gateway.api.operations import Handler
 from gateway.api.unreadable import RequestHandler
 from gateway.api.votes import with_status
 from gateway.casting import Cast, answer_for, cast_at_once
-from gateway.outbox.entry import Entry
+from gateway.outbox.entry import Entry, NotDurable
 from gateway.problems import Problem
 from gateway.requests import BALLOT_BODY_BYTES_MAX, AnchorBody, VoteBody, read_plain_vote
 from gateway.service import Gateway
@@ -35,11 +46,14 @@ from light.checking.records import Anchor
 from serving.batcher import UNLIMITED, Batcher
 from serving.http.fast_requests import FastHandler, PendingRequest
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
+from serving.overload import RETRY_AFTER_S, Ticket, Verdict
 
 log = logging.getLogger(__name__)
 
 SUBMIT = "/api/votes/submit"
 ANCHOR = "/v1/anchor"
+# What a request costs besides its body, in the weights of `serving.overload`. Each anchor is a transaction.
+WEIGHTS = {SUBMIT: 256, ANCHOR: 1_024}
 # Header keys are `istr`. A plain `str` would be case-folded at each lookup.
 _REQUEST_ID = istr(REQUEST_ID_HEADER)
 
@@ -53,6 +67,7 @@ class FastRecords:
         most = self.gateway.config.limits.body_bytes_max
         self.bytes_max = {SUBMIT: min(BALLOT_BODY_BYTES_MAX, most), ANCHOR: min(AnchorBody.bytes_max, most)}
         self.anchor_groups = AnchorGroups(self.gateway)
+        self.hurried = Batcher(_answer_once_durable, calls_max=UNLIMITED)
 
     def admits(self, headers: CIMultiDictProxy[str], need: Need) -> bool:
         """Whether a request with these headers may use the fast lane."""
@@ -206,15 +221,15 @@ class PendingVote(PendingRecord):
     def on_record_final(self) -> None:
         """Answer the request, now that the ballot's outcome is known."""
         self.due.discard(self)
-        self._end()
+        self.end()
 
     def on_timeout(self) -> None:
         """Answer the request, because the caller's wait has timed out."""
         self.due = set()  # breaks a reference cycle: the old set contains `self`
         self.found.entry.waiters.remove(self)
-        self._end()
+        self.end()
 
-    def _end(self) -> None:
+    def end(self) -> None:
         """Answer the vote, or hand it over to aiohttp if its ballot was refused or is not durable yet."""
         entry, transaction_id, _ = self.found
         handler = self.handler
@@ -234,6 +249,42 @@ class PendingVote(PendingRecord):
         return answer(*with_status(shown))
 
 
+async def _answer_once_durable(votes: list[PendingVote]) -> None:
+    """Answer votes whose callers do not wait for the outcome."""
+    for vote in votes:
+        with contextlib.suppress(NotDurable):  # `end` lets aiohttp report that
+            await vote.found.entry.durable()
+        vote.end()
+
+
+class QueuedRecord(PendingRequest):
+    """A vote or anchor that waits for its turn. Its body is not parsed yet, so nothing of it is stored."""
+
+    __slots__ = ("began_s", "body", "caller", "handler", "ticket")
+
+    def __init__(self, handler: "FastRecordHandler", message: RawRequestMessage, began_s: float, body: bytes) -> None:
+        super().__init__(handler, message)
+        self.handler, self.began_s, self.body, self.caller = handler, began_s, body, CALLER.get()
+        self.ticket = ticket_for(message.path, message.headers, self.connection, handler.records.gateway)
+
+    def on_verdict(self, verdict: Verdict) -> None:
+        """Begin the request, or refuse it. If its caller has hung up, `hand_over` only ends it."""
+        handler = self.handler
+        CALLER.set(self.caller)
+        try:
+            if verdict is Verdict.REFUSE:
+                handler.refuse(self)
+            elif verdict is Verdict.SERVE and (
+                begun := handler.begin_in_turn(self.message, self.body, self.began_s, self.ticket)
+            ):
+                handler.replace(self, begun)
+            else:
+                handler.hand_over(self, self.body)
+        except Exception:  # do not re-raise, because the queue must go on
+            log.exception("a request failed")
+            handler.force_close()
+
+
 class FastRecordHandler(RequestHandler, FastHandler):
     """Extends aiohttp's connection handler with a fast lane for typical vote and anchor requests."""
 
@@ -243,22 +294,47 @@ class FastRecordHandler(RequestHandler, FastHandler):
         super().__init__(records.guard, (SUBMIT, ANCHOR), *arguments, **settings)
         self.records = records
 
-    def begin(self, message: RawRequestMessage, body: bytes) -> PendingRecord | None:
-        """Start processing a vote or an anchor. Returns None if aiohttp has to handle the request."""
+    def begin(self, message: RawRequestMessage, body: bytes) -> PendingRequest | None:
+        """Start processing a vote or an anchor, or queue it. Returns None if aiohttp has to handle the request."""
         began_s, records = time.perf_counter(), self.records
         if len(body) > records.bytes_max[message.path]:
             return None
+        if not records.admits(message.headers, "anchor" if message.path == ANCHOR else "vote"):
+            return None
+        queue, weight = records.gateway.overload.on_loop(len(body)), WEIGHTS[message.path] + len(body)
+        if queue.take(weight):
+            return self.begin_in_turn(message, body, began_s, None)
+        queued = QueuedRecord(self, message, began_s, body)
+        queue.put(queued.ticket, weight, queued.on_verdict)
+        return queued
+
+    def begin_in_turn(
+        self, message: RawRequestMessage, body: bytes, began_s: float, ticket: Ticket | None
+    ) -> PendingRecord | None:
+        """Do the work of `begin` for a request that is admitted, and whose turn has come."""
         if message.path == ANCHOR:
             return self._begin_anchor(message, body, began_s)
-        timeout_s = wait_s(message.headers, records.gateway)
-        if timeout_s <= 0 or not records.admits(message.headers, "vote") or (found := records.take(body)) is None:
+        records = self.records
+        timeout_s = wait_left_s(message.headers, records.gateway, ticket)
+        if (timeout_s <= 0 and not records.gateway.is_hurried) or (found := records.take(body)) is None:
             return None
         vote = PendingVote(self, message, began_s, found)
-        vote.due = found.entry.add_waiter(vote, timeout_s)
+        if timeout_s > 0:
+            vote.due = found.entry.add_waiter(vote, timeout_s)
+        else:
+            vote.task = records.hurried.add(vote).task
         return vote
 
+    def refuse(self, queued: QueuedRecord) -> None:
+        """Answer that the gateway is overloaded. Through aiohttp, this would cost more than to accept a vote."""
+        request_id = read_request_id(queued.message.headers.get(_REQUEST_ID)) or new_request_id()
+        headers = f"{REQUEST_ID_HEADER}: {request_id}\r\n{hdrs.RETRY_AFTER}: {RETRY_AFTER_S}\r\n"
+        self.answer(queued, 503, orjson.dumps(overloaded().document(request_id)), headers, PROBLEM_JSON)
+        route = f"{hdrs.METH_POST} {queued.message.path}"
+        self.records.calls.note(route, time.perf_counter() - queued.began_s, failures=1)
+
     def _begin_anchor(self, message: RawRequestMessage, body: bytes, began_s: float) -> PendingAnchor | None:
-        if not self.records.admits(message.headers, "anchor") or (anchor := self.records.read_anchor(body)) is None:
+        if (anchor := self.records.read_anchor(body)) is None:
             return None
         if self.records.gateway.anchors.entry(anchor.batch_id) is not None:
             return None  # leave a known batch to `anchors.submit`, which usually needs no chain lookup for it
@@ -276,11 +352,14 @@ class FastRecordHandler(RequestHandler, FastHandler):
 def handle_or_finish(request: web.Request, handler: Handler) -> Awaitable[web.StreamResponse]:
     """Run the handler inside the `problems` middleware.
 
-    If the fast lane has handed the request over to aiohttp, `PendingRecord.finish` runs instead of the handler.
+    If the fast lane has begun the request, `PendingRecord.finish` runs instead of the handler, and never queues.
     """
     connection = request.protocol
-    if not isinstance(connection, FastRecordHandler) or not isinstance(record := connection.handed_over, PendingRecord):
+    if not isinstance(connection, FastRecordHandler) or (record := connection.handed_over) is None:
         return problems(request, handler)
     connection.handed_over = None
-    connection.guard.end_request(record.connection)  # the fast lane had marked the connection as busy to keep it open
+    record.release()  # `problems` marks the connection as busy again
+    if isinstance(record, QueuedRecord):
+        return problems(request, handler, record.began_s, ticket=record.ticket)
+    assert isinstance(record, PendingRecord)
     return problems(request, record.finish, record.began_s, record.request_id)

@@ -125,6 +125,7 @@ class Operation:
     body: type[Body] | None
     body_example: Mapping[str, Any] | None
     waits: bool  # whether the call accepts the header `Prefer: wait=SECONDS`
+    queues: bool  # whether it waits for the CPU once its body is read, and so may be answered `overloaded`
 
     @property
     def needs_key(self) -> bool:
@@ -153,6 +154,7 @@ def operation(
     body: type[Body] | None = None,
     example: Mapping[str, Any] | None = None,
     waits: bool = False,
+    queues: bool = False,
 ) -> Callable[[H], H]:
     """Declare a function as the handler of a route such as "GET /health".
 
@@ -164,7 +166,7 @@ def operation(
     replies = {200: answer} if isinstance(answer, Reply) else answer
 
     def mark(handler: H) -> H:
-        one = Operation(method, path, handler, need, tag, replies, parameters, problems, body, example, waits)
+        one = Operation(method, path, handler, need, tag, replies, parameters, problems, body, example, waits, queues)
         setattr(handler, _ATTRIBUTE, one)
         return handler
 

@@ -3,12 +3,24 @@
 import asyncio
 import contextlib
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from aiohttp import web
 
 from gateway import answers
-from gateway.api.common import GATEWAY, LOGS, Json, answer, election_id_of, hash_in, read_body, read_raw, wait_s
+from gateway.api.common import (
+    GATEWAY,
+    LOGS,
+    Json,
+    answer,
+    election_id_of,
+    hash_in,
+    read_body,
+    read_raw,
+    wait_left_s,
+    wait_s,
+)
 from gateway.api.elections import ELECTION_PARAMETER
 from gateway.api.operations import Parameter, Reply, election_in, in_query, operation
 from gateway.casting import Cast, Casting, answer_for, cast_vote, cast_votes, rejection, repetition
@@ -24,6 +36,7 @@ from gateway.views import (
 from light.checking.identifiers import HASH_PATTERN, parse_hash, show_election_id
 from light.checking.receipt import receipt_document
 from light.following.pool import NoValidator
+from serving.overload import TICKET
 
 _ID = "7d0c4b1e-6d0f-4a36-9a53-0b6f9b1f2f11"
 ELECTION_QUERY = election_in("query")
@@ -66,6 +79,7 @@ _VOTE = {"voter_id": "voter-17", "election_id": 1, "choice": 0, "transaction_id"
     body=VoteBody,
     example=_VOTE,
     waits=True,
+    queues=True,
 )
 async def submit(request: web.Request) -> Json[answers.VoteAnswer]:
     """Cast one vote. The answer is 200 `confirmed`, 202 `pending`, or an error that says why the vote was refused."""
@@ -83,6 +97,7 @@ async def submit(request: web.Request) -> Json[answers.VoteAnswer]:
     body=BallotBody,
     example={"code": "7KQ4R-2MXWPA-9TCHD-3VNEJF", "transaction_id": _ID, "answers": [["Ada"]]},
     waits=True,
+    queues=True,
 )
 async def ballot(request: web.Request) -> Json[answers.CodedVoteAnswer]:
     """Cast the ballot of a voter who has a code. This needs no API key. A retry returns that ballot's outcome."""
@@ -113,7 +128,7 @@ async def cast(request: web.Request, body: VoteRequest, *, is_keyless: bool = Fa
     """Cast one vote. Returns the answer and its HTTP status. Raises Problem if the vote does not count."""
     gateway = request.app[GATEWAY]
     made = await cast_vote(gateway, body, gateway.gatekeeper.admit_voter, is_keyless=is_keyless)
-    await made.entry.final(wait_s(request.headers, gateway))
+    await made.entry.final(wait_left_s(request.headers, gateway, TICKET.get()))
     return with_status(await answer_for(gateway, made))
 
 
@@ -131,13 +146,15 @@ def with_status(shown: answers.VoteAnswer) -> tuple[answers.VoteAnswer, int]:
     body=VoteBatchBody,
     example={"votes": [_VOTE]},
     waits=True,
+    queues=True,
 )
 async def batch(request: web.Request) -> Json[answers.VoteBatch]:
     """Cast up to 1,000 votes. Each is accepted or refused on its own, and the answer has an outcome for each."""
     gateway = request.app[GATEWAY]
     rows = read_votes(VoteBatchBody.parse(await read_raw(request)))
     votes = [row for row in rows if isinstance(row, VoteRequest)]
-    castings = await cast_votes(gateway, votes, gateway.gatekeeper.admit_voter, wait_s(request.headers, gateway))
+    left_s = partial(wait_left_s, request.headers, gateway, TICKET.get())
+    castings = await cast_votes(gateway, votes, gateway.gatekeeper.admit_voter, left_s)
     results = await _outcomes(gateway, rows, castings)
     summary: answers.VoteSummary = {
         "total": len(results),

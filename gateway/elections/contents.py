@@ -19,12 +19,16 @@ from light.checking.records import Ballot
 from light.reading.definitions import option_number
 from serving.batcher import Batcher
 from serving.keyfiles import random_scalar
+from serving.overload import JOB_WEIGHT
 from serving.workers import compute
 
 # The number of an option, accepted while the election could not be read. It is only in the journal: see `completed`.
 KIND_CHOICE = 255
 AT_ONCE = 200  # maximum number of packed ballots checked in one batch, which takes about 0.1 s
 GATHER_S = 0.08  # after a check of several ballots, the next ones gather for this long
+PACKED_BYTES = 2 << 10  # a packed ballot weighs one place in the threads, and one more for each so many bytes
+SIGNED_SHARE = 4  # a signature weighs this many times less than a ballot's encryption
+CODED_WEIGHT = 4  # a packed ballot weighs this many times more if its signature is checked on its own first
 
 # Takes a voter's key, and a ballot's signature if the voter has made one. Raises Problem to refuse the voter.
 Admit = Callable[[bytes, bytes], None]
@@ -193,6 +197,18 @@ async def _check_batch(ballots: list[tuple[Paper, bytes]]) -> dict[int, Exceptio
         return dict(await compute(list, ballots[0][0].faults([packed for _, packed in ballots])))
     except Exception as error:  # pass the error to every caller in this batch
         return dict.fromkeys(range(len(ballots)), error)
+
+
+def weight_of(paper: Paper, vote: VoteRequest) -> int:
+    """The places in the worker threads that `signed_content` needs: see `serving.overload`.
+
+    Packed ballots are light, since many are checked together.
+    """
+    if paper.form is None:
+        return 1 + JOB_WEIGHT // SIGNED_SHARE
+    if vote.encrypted_vote is None or len(vote.encrypted_vote) > 2 * paper.signed_bytes:  # the latter is JSON
+        return JOB_WEIGHT
+    return (1 + paper.signed_bytes // PACKED_BYTES) * (CODED_WEIGHT if paper.definition.has_codes else 1)
 
 
 async def signed_content(

@@ -190,8 +190,13 @@ class _Deadlines:
         return due
 
     def _expire(self, tick: int) -> None:
-        for waiter in self._due.pop(tick):
+        for waiter in self._due.pop(tick, ()):
             waiter.on_timeout()
+
+    def expire_until(self, at_s: float) -> None:
+        """Time out now all waiters whose deadline is the loop time `at_s` or earlier."""
+        for tick in [tick for tick in self._due if tick <= at_s / TICK_S + 1]:
+            self._expire(tick)
 
 
 _DEADLINES: WeakKeyDictionary[asyncio.AbstractEventLoop, _Deadlines] = WeakKeyDictionary()
@@ -204,6 +209,13 @@ def _schedule_timeout(waiter: Waiter, timeout_s: float) -> set[Waiter]:
     if deadlines is None:
         deadlines = _DEADLINES[loop] = _Deadlines()
     return deadlines.add(waiter, loop.time() + min(timeout_s, FOREVER_S))
+
+
+def end_short_waits(within_s: float) -> None:
+    """End now each wait for a record's outcome that would time out within `within_s` seconds."""
+    loop = asyncio.get_running_loop()
+    if (deadlines := _DEADLINES.get(loop)) is not None:
+        deadlines.expire_until(loop.time() + within_s)
 
 
 async def wait_until_final(entries: Sequence[Entry[Any]], timeout_s: float) -> None:

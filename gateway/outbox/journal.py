@@ -81,9 +81,9 @@ class Journal:
         self.last_error: str | None = None
         self.accepted_count = 0  # records synced since this process started
 
-    def oldest_received_at_ms(self) -> int | None:
+    def oldest_received_at_ms(self, *, skip_failed: bool = False) -> int | None:
         """When the oldest pending record arrived (Unix milliseconds); None if no record is pending."""
-        oldest = next(iter(self._unsettled), None)
+        oldest = next((one for one in self._unsettled if not (skip_failed and one.failed)), None)
         return None if oldest is None else oldest.received_at_ms
 
     def trails(self) -> list[Trail]:

@@ -271,6 +271,22 @@ def test_voting_page_waits_for_a_ballot_that_another_gateway_may_hold(network: C
     expect(voter.get_by_text(COUNTED)).to_be_visible()
 
 
+def test_voter_is_told_of_an_overload_and_of_an_end_that_comes_first(network: Cluster, open_page: OpenPage) -> None:
+    links = create(open_page(f"{network.gateway_url}/elections/new"), "Soup?", ["yes", "no"], 2, secret=False)
+    busy = {"code": "overloaded", "detail": ""}
+    lucky, late = (open_page(link) for link in links)
+    for voter in (lucky, late):
+        voter.route("**/ballot", lambda route: route.fulfill(status=503, json=busy))
+        vote(voter, "yes")
+        expect(voter.get_by_text(ENGLISH["busy"])).to_be_visible()
+        expect(voter.get_by_text(ENGLISH["keep_open"])).to_be_visible()
+    lucky.unroute("**/ballot")
+    expect(lucky.get_by_text(COUNTED)).to_be_visible()
+    over = {"code": "election-not-open", "detail": "", "state": "delivering"}
+    late.route("**/ballot", lambda route: route.fulfill(status=409, json=over))
+    expect(late.get_by_text(ENGLISH["ended_first"])).to_be_visible()
+
+
 def test_organiser_sees_a_strange_voter_and_can_extend_and_cancel(network: Cluster, open_page: OpenPage) -> None:
     organiser = open_page(f"{network.gateway_url}/elections/new")
     links = create(organiser, "Cake?", ["yes", "no"], 2, secret=False)

@@ -31,6 +31,11 @@ export class Refusal extends Error {
     return !this.status || this.status >= 500 || this.status === 429
   }
 
+  /** Whether the gateway had no time for this attempt, and has kept nothing of it. */
+  get isOverloaded() {
+    return this.code === 'overloaded'
+  }
+
   /** Whether the request lacks an API key that permits it. */
   get needsKey() {
     return this.status === 401 || this.status === 403
@@ -85,18 +90,20 @@ export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms))
  * @returns {Promise<any>}
  */
 export async function settle(path, body, waits) {
-  for (let isRepeat = false; ; isRepeat = true) {
+  for (let mayBeKept = false; ; ) {
     try {
       const answer = await ask(path, { body, wait: WAIT_S })
       if (answer.status !== 'pending') return answer
+      mayBeKept = true
       waits(null)
     } catch (error) {
       if (!(error instanceof Refusal)) throw error
       // Behind a load balancer, another gateway may hold the first copy of a ballot until the election is closed.
-      const mayBeHeld = isRepeat && path.endsWith('/ballot') && error.problem?.state === 'delivering'
+      const mayBeHeld = mayBeKept && path.endsWith('/ballot') && error.problem?.state === 'delivering'
       if (error.isPassing) waits(error)
       else if (!mayBeHeld) throw error
+      if (!error.isOverloaded) mayBeKept = true
     }
-    await pause(AGAIN_MS)
+    await pause(AGAIN_MS * (0.5 + Math.random())) // so that those who were refused together do not return together
   }
 }

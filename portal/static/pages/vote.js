@@ -323,10 +323,13 @@ async function cast(ballot, name) {
   tell('', said('sending'))
   keepBallot(name, ballot)
   askBeforeLeaving(true)
+  let state = ''
   try {
-    const found = await settle(`${path}/ballot`, ballot.body, (fault) =>
-      tell('warn', said(fault ? 'not_sent' : 'kept'), said('keep_open')),
-    ).finally(() => askBeforeLeaving(false))
+    const found = await settle(`${path}/ballot`, ballot.body, (fault) => {
+      // `overloaded` says nothing of earlier attempts
+      state = fault?.isOverloaded ? state || 'busy' : fault ? 'not_sent' : 'kept'
+      tell('warn', said(state), said('keep_open'))
+    }).finally(() => askBeforeLeaving(false))
     if (found.status === 'confirmed' && found.tracker === ballot.tracker && !found.superseded) {
       keepBallot(name, { ...ballot, isCounted: true })
       return await showCounted(ballot, found)
@@ -337,7 +340,8 @@ async function cast(ballot, name) {
   } catch (error) {
     if (!(error instanceof Refusal)) throw error
     if (error.code === 'already-cast') tell('warn', said('used'), said('used_help'))
-    else if (error.code === 'election-not-open') tell('warn', said('over'), said('late'))
+    else if (error.code === 'election-not-open')
+      tell('warn', said('over'), said(state === 'busy' ? 'ended_first' : 'late'))
     else if (error.code === 'unlisted-code' || error.code === 'not-on-roll')
       tell('bad', said('not_taken'), said('code_unknown'))
     else tell('bad', said('not_taken'), h('span', { lang: 'en' }, error.message))
