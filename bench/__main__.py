@@ -4,17 +4,19 @@ import argparse
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import uvloop
 from rich.console import Console
 
-from bench import age, catchup, growth, links, ranked
+from bench import age, catchup, growth, links, overload, ranked
 from chain.contracts.elections.lifecycle import BALLOTS_MIN
 from chain.errors import CommandError, OperatorError, describe
 from chain.evm.settings import EvmSettings
 from cluster.console import make_console
 from laboratory.bench import report
+from laboratory.bench.overload import KINDS
 from laboratory.bench.run import reserve_files
 from laboratory.bench.testbed import Testbed, fresh_network
 from psephos.helpers import benchmarks
@@ -66,6 +68,16 @@ def build_parser() -> Parser:
     of_ranked.set_defaults(prepare=_ranked)
     add_common_options(of_ranked)
 
+    of_overload = names.add_parser("overload", help="offer a gateway 0.5, 1, 2 and 4 times its capacity")
+    of_overload.set_defaults(prepare=_overload)
+    add_common_options(of_overload, records=False)
+    of_overload.add_argument("--of", choices=KINDS, default="batches", help="default: batches")
+    of_overload.add_argument("--keep", action="store_true", help="keep connections (default: one for each request)")
+    of_overload.add_argument(
+        "--seconds", type=float, default=overload.SECONDS, metavar="S", help="of each load (default: 20)"
+    )
+    of_overload.add_argument("--plot", type=Path, metavar="FILE", help="draw the last run in a PNG file")
+
     of_links = names.add_parser("links", help="measure time and bytes on slow links, behind toxiproxy")
     of_links.set_defaults(run=links.run)
     links.add_options(of_links)
@@ -101,12 +113,18 @@ def _ranked(options: argparse.Namespace, _console: Console) -> Benchmark:
     return Benchmark(run_once, ranked.show, ranked.plot, has_gateway=True)
 
 
+def _overload(options: argparse.Namespace, _console: Console) -> Benchmark:
+    check_range("--seconds", options.seconds, 1, 120)
+    run_once = partial(overload.run, kind=options.of, seconds=options.seconds, keeps=options.keep)
+    return Benchmark(run_once, overload.show, overload.plot, has_gateway=True)
+
+
 def run(options: argparse.Namespace) -> int:
     """Run the benchmark and show its figures. Returns exit code 1 if a run fails its checks. Raises CommandError."""
     console = make_console(stderr=options.json)
     benchmark: Benchmark = options.prepare(options, console)
     benchmarks.check_common_options(options)
-    reserve_files(ranked.OTHER_CLIENTS)  # no other of these benchmarks opens more connections
+    reserve_files(ranked.OTHER_CLIENTS)  # only `overload` opens more connections, and reserves them itself
     machine = report.describe_machine(options.scratch)
     new_testbed = partial(
         fresh_network,

@@ -23,6 +23,7 @@ from cluster.links import LinkFault
 from cluster.network import Process
 from cluster.probe import wait_for_start
 from laboratory.bench import machine, secretvotes, transactions, votes
+from laboratory.bench.generator import OVERLOADED
 from laboratory.bench.run import SendingPace, measure
 from laboratory.bench.testbed import CHAIN_ID, Testbed, is_ready
 from laboratory.bench.wire import RpcFailed
@@ -296,7 +297,9 @@ class _Trial:
         return times_ms
 
     async def _ask(self, method: str, path: str, body: object = None) -> Any:
-        answer = await self._client.request(method, self._bed.gateway_url + path, json=body)
+        url = self._bed.gateway_url + path
+        while OVERLOADED in (answer := await self._client.request(method, url, json=body)).content:  # noqa: ASYNC110
+            await asyncio.sleep(float(answer.headers["Retry-After"]))
         _require(answer.is_success, f"{method} {path} answers {answer.status_code}: {answer.text[:300]}")
         return answer.json()
 

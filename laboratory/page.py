@@ -132,7 +132,8 @@ time before any attack. <code>together</code> is all at once: it has the same go
         rows = [
             (
                 f"`{one['attack']}`",
-                *(shown(one[name], "ms") for name in ("p50_ms", "p99_ms", "goal_p99_ms")),
+                *(shown(one[name], "ms") for name in ("p50_ms", "p99_ms")),
+                "none" if one["goal_p99_ms"] is None else shown(one["goal_p99_ms"], "ms"),
                 one["lost"],
                 shown(max(one["peak_mib"].values(), default=0), "MiB"),
                 shown(one["well_after_s"], "s"),
@@ -142,6 +143,8 @@ time before any attack. <code>together</code> is all at once: it has the same go
         ]
         heads = ("median", "99th percentile", "its goal", "records lost", "largest process", "well again after")
         yield _table(("attack", *heads, "verdict"), rows)
+        if goals := attacks[-1].get("goals"):
+            yield _table(("goal", "found", "verdict"), [(*one[:2], "kept" if one[2] else "missed") for one in goals])
 
 
 def _heights(record: RunRecord) -> Iterator[str]:

@@ -10,7 +10,8 @@ load generator takes little of the CPU that it measures.
 Begin with `measure` in `run.py`. `testbed.py` supplies the network; `votes.py`, `anchors.py` and `transactions.py`
 build the workloads; `generator.py` sends them, `follower.py` watches them become final, and `report.py` shows the
 figures, which `figures.py` computes and `chart.py` draws. `workloads.py` chooses a workload by name, `secretvotes.py`
-encrypts ballots, `wire.py` speaks HTTP cheaply, and `machine.py` reads what a process uses.
+encrypts ballots, `wire.py` speaks HTTP cheaply, and `machine.py` reads what a process uses. `impatient.py` has
+callers who give up, and `overload.py` watches a gateway under their load.
 
 The repository's folder `bench/` has our own long benchmarks, and the tables of figures. It is not installed.
 """

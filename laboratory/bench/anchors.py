@@ -9,6 +9,7 @@ from laboratory.bench.follower import FinalityWatcher, log_reader
 from laboratory.bench.generator import Generator, Requests
 from laboratory.bench.run import Workload
 from laboratory.bench.testbed import Testbed
+from laboratory.bench.votes import WAIT
 from laboratory.bench.wire import HttpTarget, RpcFailed
 
 WARMUP_SHARE, WARMUP_MAX = 0.1, 500
@@ -39,7 +40,7 @@ def prepare(gateway_url: str, name: str, count: int) -> Requests:
         )
         for number in range(count)
     )
-    return Requests([endpoint.post(body) for body in bodies], 1)
+    return Requests([endpoint.post(body, headers=WAIT) for body in bodies], 1)
 
 
 def judge(status: int, _body: bytes) -> int:

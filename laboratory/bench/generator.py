@@ -11,15 +11,17 @@ import asyncio
 import contextlib
 import time
 from array import array
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
 
 from laboratory.bench.wire import CONNECT_AT_ONCE, HttpConnection, HttpTarget, connect
+from serving.overload import RETRY_AFTER_S
 
 TICK_S = 0.001
 FAILURES_SHOWN = 3
 RECONNECT_S = 0.2
 ATTEMPTS_MAX = 50
+OVERLOADED = b'"code":"overloaded"'
 
 Judge = Callable[[int, bytes], int]  # takes an answer's status and body, returns the number of accepted records
 
@@ -79,6 +81,7 @@ class Generator:
         self.answered = array("d", bytes(8 * count))  # the time of each answer; 0 if there is none
         self.accepted = array("l", bytes(8 * count))  # for each request, how many of its records were accepted
         self.failures: list[str] = []
+        self.overloaded = 0  # how often the gateway answered that, and got the request again later
         self.final_count = 0  # the number of final records, set by `set_final_count`; needed to enforce `in_flight_max`
         self.began_s = 0.0
         self.left = count  # the number of unanswered requests
@@ -155,6 +158,10 @@ class Generator:
         connection.send(number, self._requests.data[number])
 
     def _on_answer(self, connection: HttpConnection, status: int, body: bytes) -> None:
+        if status == 503 and OVERLOADED in body:
+            self.overloaded += 1
+            self._start(self._send_again(connection))
+            return
         now = time.perf_counter()
         number, connection.request = connection.request, -1
         self.answered[number] = now
@@ -176,7 +183,15 @@ class Generator:
         lane = self._lanes[connection.lane]
         if connection in lane.idle:
             lane.idle.remove(connection)
-        task = asyncio.get_running_loop().create_task(self._replace(connection))
+        self._start(self._replace(connection))
+
+    async def _send_again(self, connection: HttpConnection) -> None:
+        await asyncio.sleep(RETRY_AFTER_S)
+        if not connection.is_lost:  # else `_replace` sends it
+            connection.send(connection.request, self._requests.data[connection.request])
+
+    def _start(self, work: Coroutine[None, None, None]) -> None:
+        task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

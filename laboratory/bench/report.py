@@ -69,6 +69,7 @@ def show(console: Console, results: dict[str, Any]) -> None:
     if median.get("death"):
         _show_failover(console, median["death"])
     console.print(f"  longest time without a final record: {median['longest_gap_s'] * 1e3:,.0f} ms")
+    console.print(f"  requests answered `overloaded`, and sent again: {max(run['overloaded'] for run in runs):,}")
     console.print(_processes(median))
     _show_limits(console, median)
 

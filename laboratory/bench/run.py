@@ -215,6 +215,7 @@ async def _result(
         "records_a_request": work.requests.records,
         "final": final,
         "refused": work.records - sum(generator.accepted),
+        "overloaded": generator.overloaded,
         "seconds": spent_s,
         "per_second": final / spent_s if spent_s else 0.0,
         "latency_ms": figures.latencies_ms(seconds),

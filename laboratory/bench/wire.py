@@ -67,6 +67,11 @@ class HttpConnection(asyncio.Protocol):
         self.request = request
         self._transport.write(data)
 
+    @property
+    def is_lost(self) -> bool:
+        """Whether nothing can be sent any more."""
+        return self._transport is None or self._transport.is_closing()
+
     def close(self) -> None:
         """Close the connection without calling `on_lost`."""
         self._on_lost = lambda _: None

@@ -16,7 +16,7 @@ from cluster.control import Control
 from cluster.network import NetworkLayout
 from cluster.probe import Prober
 from gateway.elections.nullifier import ElectionKey, election_key
-from laboratory.chaos.disks import read_disk
+from laboratory.chaos.disks import count_record_ids, read_disk
 from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import OPTIONS, WAITS_S, Load
 from laboratory.chaos.record import ChaosRecord
@@ -64,6 +64,7 @@ class Chaos:
         table.keep_settings(network)  # or a gateway would come back from a kill without its API keys
         self.network, self.table = network, table
         self._console, self._gateway = console, gateway
+        self.api_key = api_key
         self._headers = {} if api_key is None else {"X-API-Key": api_key}
         self.record: ChaosRecord | None = None  # that of the latest run, also if it was cancelled or has failed
         with table.copy(gateway, "genesis.json") as file:
@@ -100,7 +101,7 @@ class Chaos:
 
         However it ends, even by cancellation, it heals the network, waits until that is ready, and leaves `record`.
         """
-        key = self._key(time.time_ns() // 1_000_000)
+        key = self.election_key(time.time_ns() // 1_000_000)
         urls = tuple(gateway.url for gateway in self.network.of_kind("gateway"))
         load = Load(urls, key, plan.seed, plan.rate or RATE, clients, waits_s, revote, self._headers)
         injector = Injector(self.network, self.table, load.now_s, self.print_progress)
@@ -222,7 +223,7 @@ class Chaos:
                 await asyncio.sleep(0.5)
         raise CommandError(f"{self._gateway.name} did not create the election within {CREATE_TIMEOUT_S:.0f} s: {told}")
 
-    def _key(self, election: int) -> ElectionKey:
+    def election_key(self, election: int) -> ElectionKey:
         """Derive the election's key, which lets us compute a ballot's id even if the gateway never answered."""
         with self.table.copy(self._gateway, f"{secrets_folder(self.network, self._gateway)}master.secret") as file:
             secret = read_secret(file, "master secret")
@@ -266,5 +267,7 @@ class Chaos:
             self.print_progress(f"reading the database of {validator.name} after killing it …")
             with self.table.copy(validator, "chain") as folder:
                 disk = await in_thread(read_disk, validator.name, folder, self.genesis, election)
+                if record.other_election is not None:
+                    record.other_ids[disk.name] = await in_thread(count_record_ids, folder, record.other_election)
             record.contents.append(disk)
             record.disks[disk.name] = len(disk.hashes) - 1, len(disk.ballots)

@@ -3,6 +3,8 @@
 `history.py` uses the contents for its own checks.
 """
 
+from collections import Counter
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -59,6 +61,24 @@ def read_disk(name: str, folder: Path, genesis: Genesis, election: int) -> DiskC
         return DiskContents(name, (), (), (), (f"the chain cannot be read: {error}",))
     finally:
         database.close()
+
+
+def count_record_ids(folder: Path, election: int) -> Counter[bytes]:
+    """How often the blocks in a LevelDB folder accept each record id of an election. It suits very many ballots.
+
+    It checks nothing: `read_disk` reports what cannot be read.
+    """
+    counts: Counter[bytes] = Counter()
+    with suppress(DatabaseError, LedgerError, PeerError), closing(LevelDB(folder)) as database:
+        store = Store(database)
+        for height in range(store.head_height() + 1):
+            if (block := store.block(height)) is None:
+                break
+            for transaction, receipt in zip(block.transactions, store.receipts(height) or (), strict=False):
+                cast = read_cast(transaction, receipt, block.header.timestamp)
+                if cast is not None and cast.election == election:
+                    counts.update(ballot.record_id for _, ballot in cast.accepted())
+    return counts
 
 
 def _read(name: str, scan: _DiskScan) -> DiskContents:

@@ -89,13 +89,21 @@ class Load:
         await self._http.close()
 
     async def _ask(self, gateway: int, method: str, path: str, **request: Any) -> tuple[int, dict[str, Any]]:
-        """Send a request, and return the status and JSON body. Raises aiohttp.ClientError or TimeoutError."""
-        async with self._http.request(method, self.gateway_urls[gateway] + path, **request) as answer:
-            try:
-                document = orjson.loads(await answer.read())
-            except orjson.JSONDecodeError:
-                document = None
-        return answer.status, document if isinstance(document, dict) else {}
+        """Send a request, and return the status and JSON body. Raises aiohttp.ClientError or TimeoutError.
+
+        A request that is answered `overloaded` has left no trace, so it is sent again, up to ATTEMPTS_MAX times in all.
+        """
+        for _ in range(ATTEMPTS_MAX):
+            async with self._http.request(method, self.gateway_urls[gateway] + path, **request) as answer:
+                try:
+                    parsed = orjson.loads(await answer.read())
+                except orjson.JSONDecodeError:
+                    parsed = None
+            document = parsed if isinstance(parsed, dict) else {}
+            if document.get("code") != "overloaded":
+                break
+            await asyncio.sleep(float(answer.headers["Retry-After"]))
+        return answer.status, document
 
     def vote(self, name: str, voter: str, choice: int) -> SentBallot:
         """Make a ballot. Its transaction id is derived from `name`, which must differ for each ballot."""

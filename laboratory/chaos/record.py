@@ -7,12 +7,15 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 from chain.finality import quorum
+from gateway.elections.nullifier import ElectionKey
 from laboratory.chaos.attacks import verdict
+from laboratory.chaos.attacks.retries import Retries
 from laboratory.chaos.attacks.runner import AttackPhase
 from laboratory.chaos.load import Load
 from laboratory.chaos.sampler import SAMPLES_MAX, Usage
 from laboratory.history import NO_DISK, DiskContents, Violation, check
 from laboratory.record import InjectedFault, Period, RunRecord
+from laboratory.report import BOUND
 
 
 @dataclass(slots=True, kw_only=True)
@@ -23,6 +26,8 @@ class ChaosRecord(RunRecord):
     usages: list[Usage]
     contents: list[DiskContents] = field(default_factory=list)
     replayed: int = 0  # records that the gateways sent again, from old copies of their journals
+    other_election: int | None = None  # one with too many ballots for a history, whose record ids are only counted
+    other_ids: dict[str, Counter[bytes]] = field(default_factory=dict)  # by validator
 
     def conclude(self, deaths: Sequence[str]) -> None:
         """Judge all that was seen. `deaths` has a sentence for each process that ended by itself."""
@@ -56,6 +61,17 @@ class ChaosRecord(RunRecord):
                 row["verdict"] = "kept, but losses were not checked"
             self.attacks.append(row)
         self.violations += verdict.violations(self.attacks)
+
+    def judge_retries(self, attack: Retries, key: ElectionKey) -> None:
+        """Add the rows of an attack `retries` that has ended, and a violation for each of its goals that is missed."""
+        control, phase = attack.phases
+        self.judge_attacks([control])
+        row = verdict.judge(phase, self.requests, self.load.anchors, self.usages, self.contents)
+        goals = attack.goals(key, self.other_ids)
+        missed = {words: found for words, found, is_met in goals if not is_met}
+        own = {"goals": goals, "figures": attack.figures, "goal_p99_ms": None, "breaches": list(missed)}
+        self.attacks.append(row | own | {"verdict": f"missed: {'; '.join(missed)}" if missed else "kept"})
+        self.violations += [Violation(BOUND + words, f"{phase.name}: {found}") for words, found in missed.items()]
 
     def own_figures(self) -> dict[str, Any]:
         return {

@@ -22,12 +22,14 @@ from cluster.creation import KEY_FILES
 from cluster.network import LOCAL, NODES, NetworkLayout
 from cluster.processes import ProcessTable
 from laboratory import folder, report
-from laboratory.chaos.attacks import verdict
+from laboratory.bench.overload import Watched
+from laboratory.bench.run import reserve_files
+from laboratory.chaos.attacks import retries, verdict
 from laboratory.chaos.attacks.admission import admitted
 from laboratory.chaos.attacks.attacker import Attackers
-from laboratory.chaos.attacks.catalogue import BALLOTS, OBSERVER, TOGETHER, parse_attacks
+from laboratory.chaos.attacks.catalogue import BALLOTS, OBSERVER, RETRIES, TOGETHER, parse_attacks
 from laboratory.chaos.attacks.runner import AttackRunner
-from laboratory.chaos.attacks.target import attack_target_of
+from laboratory.chaos.attacks.target import attack_target_of, random_source_address
 from laboratory.chaos.chaos import SCOPES, Chaos
 from laboratory.chaos.faults import DRAWS, draw_faults, parse_kinds
 from laboratory.chaos.injector import Injector
@@ -88,7 +90,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--attack",
         metavar="LIST",
         help="run attacks instead of faults: `all`, or a comma-separated list of names from docs/OPERATIONS.md. "
-        "The attacks run one by one, and then all at once. --duration is the total time",
+        "The attacks run one by one, and then all at once. --duration is the total time. `retries` runs only alone: "
+        "400 honest clients overload the gateway for --duration (at least, and by default, 20 s)",
     )
     parser.add_argument("--api-key-file", type=Path, metavar="F", help=f"file with an API key of the {SCOPES}")
     add_json(parser)
@@ -121,6 +124,8 @@ def run(options: argparse.Namespace) -> int:
         raise CommandError(f"{remote[0]} is on another host: chaos needs all processes on this machine")
     seed = secrets.randbelow(1 << 32) if options.seed is None else options.seed
     names = parse_attacks(options.attack) if options.attack else ()
+    if RETRIES in names:
+        options.duration = max(options.duration or 0, retries.SECONDS)
     plan = given or _draw(options, seed, network)
     plan.seed, plan.rate = seed, options.rate or plan.rate
     _check(plan, network)
@@ -134,14 +139,19 @@ def run(options: argparse.Namespace) -> int:
         if options.compose:
             chaos.print_progress(FOREGROUND)
         try:
-            if names:
+            if RETRIES in names:
+                _run_retries(chaos, options, plan)
+            elif names:
                 _run_attacks(chaos, options, plan, names)
             else:
                 _run_faults(chaos, options, plan)
         finally:
             if chaos.record is not None:  # also after Ctrl-C or an error: it is the evidence
                 document = folder.finish(out, chaos.record, _replay(options, plan, out))
-                verdict.show(console, document["attacks"])
+                if RETRIES not in names:
+                    verdict.show(console, document["attacks"])
+                elif document["attacks"]:
+                    retries.show(console, document["attacks"][-1])
                 report.show(console, document, out)
                 if options.json:
                     print(json.dumps(document))
@@ -214,6 +224,33 @@ def _run_faults(chaos: Chaos, options: argparse.Namespace, plan: Plan) -> None:
         lambda injector, _: injector.play(plan), plan, clients=options.clients or CLIENTS, revote=options.revote
     )
     uvloop.run(_heal_if_cancelled(chaos, work))
+
+
+def _run_retries(chaos: Chaos, options: argparse.Namespace, plan: Plan) -> None:
+    """Overload the first gateway, beside the usual load."""
+    table = cast(ProcessTable, chaos.table)  # `run` has refused --compose
+    attack_target_of(chaos.network, chaos.genesis, b"")  # refuses addresses other than loopback
+    reserve_files(retries.CLIENTS + (options.clients or ATTACKED_CLIENTS))
+    process = chaos.network.of_kind("gateway")[0]
+    if (identity := table.alive(process.name)) is None:
+        raise CommandError(f"{process.name} does not run")
+    metrics_url = table.places(process)["metrics"] or ""
+    gateway = Watched(process.url, identity.pid, metrics_url, random_source_address(), chaos.api_key)
+    attack = retries.Retries(gateway, plan.duration_s, chaos.print_progress)
+    chaos.print_progress(f"chaos: seed {plan.seed}, {plan.duration_s:g} s, attacks: {RETRIES}")
+
+    async def disturb(_: Injector, load: Load) -> None:
+        await attack.run(load)
+        assert chaos.record is not None
+        chaos.record.other_election = attack.election
+
+    clients = options.clients or ATTACKED_CLIENTS
+    played = replace(plan, rate=plan.rate or ATTACKED_RATE)
+    work = chaos.run(disturb, played, clients=clients, waits_s=ATTACKED_WAITS_S, revote=options.revote)
+    uvloop.run(_heal_if_cancelled(chaos, work))
+    assert chaos.record is not None
+    assert attack.election is not None
+    chaos.record.judge_retries(attack, chaos.election_key(attack.election))
 
 
 def _run_attacks(chaos: Chaos, options: argparse.Namespace, plan: Plan, names: Sequence[str]) -> None:

@@ -46,6 +46,18 @@ def test_catch_up_benchmark_measures_and_checks_a_wiped_validator(tmp_path: Path
 
 
 @pytest.mark.e2e
+def test_overload_benchmark_offers_four_loads_and_draws_them(tmp_path: Path) -> None:
+    picture = tmp_path / "run.png"
+    done = bench("overload", "--seconds", "1", "--json", "--plot", str(picture))
+    assert done.returncode == 0, done.stdout + done.stderr
+    steps = json.loads(done.stdout)["median"]["steps"]
+    assert [step["factor"] for step in steps] == [0.5, 1, 2, 4]
+    assert steps[0]["offered"] < steps[-1]["offered"]
+    assert sum(step["acknowledged"] for step in steps) > 0
+    assert picture.read_bytes().startswith(b"\x89PNG")
+
+
+@pytest.mark.e2e
 def test_ranked_benchmark_times_the_count_and_the_votes_beside_it(tmp_path: Path) -> None:
     picture = tmp_path / "run.png"
     done = bench("ranked", "--count", "30", "--validators", "1", "--json", "--plot", str(picture))

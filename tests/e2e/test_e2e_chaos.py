@@ -16,6 +16,7 @@ from rich.console import Console
 
 from cluster.network import require
 from cluster.processes import ProcessTable, stop_all
+from laboratory.chaos.attacks.retries import EXACT
 from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import Load
@@ -117,6 +118,21 @@ def test_attacks_cause_no_lost_record_and_no_unbounded_memory_use(cluster: Clust
     assert report["anchors"] > 5
     assert report["violations"] == [], told
     assert {row["state"] for row in cluster.status().values()} == {"running"}
+
+
+@pytest.mark.e2e
+@pytest.mark.long
+def test_clients_who_give_up_and_retry_are_served_and_refused_exactly(cluster: Cluster) -> None:
+    """The goals for times and shares are not checked, because they depend on the machine."""
+    cluster.up()
+    options = ("--attack", "retries", "--data-dir", str(cluster.data_dir))
+    told = cluster.psephos("chaos", *options, check=False, timeout_s=600).stdout
+    report = json.loads((cluster.data_dir / "chaos" / "report.json").read_text())
+    _, attacked = report["attacks"]
+    assert attacked["seconds"] >= 20
+    assert min(attacked["sent"]["accepted"], attacked["sent"]["overloaded"]) > 0, told
+    assert [is_met for words, _, is_met in attacked["goals"] if words == EXACT] == [True], told
+    assert all(one["rule"].startswith("bound: ") for one in report["violations"]), told
 
 
 @pytest.mark.e2e

@@ -9,6 +9,7 @@ from laboratory.chaos.attacks.target import AttackTarget
 
 ALL = "all"  # run each attack alone, then all together
 TOGETHER = "together"  # run all attacks together, and none alone
+RETRIES = "retries"  # see `retries.py`
 OBSERVER = "observer"
 BALLOTS = "ballots"
 
@@ -44,13 +45,15 @@ ATTACKS: Mapping[str, Callable[[AttackTarget], Awaitable[None]]] = MappingProxyT
 def parse_attacks(text: str) -> tuple[str, ...]:
     """Parse a list of attack names, such as `logs,gas`. Raises CommandError for an unknown name.
 
-    The values ALL and TOGETHER both select every attack.
+    The values ALL and TOGETHER both select every attack but RETRIES, which only runs alone.
     """
     names = tuple(dict.fromkeys(part.strip() for part in text.split(",") if part.strip()))
     if names in ((ALL,), (TOGETHER,)):
         return tuple(ATTACKS)
+    if names == (RETRIES,):
+        return names
     if not names or not set(names) <= set(ATTACKS):
         raise CommandError(
-            f"--attack {text}: expected {ALL}, {TOGETHER}, or a comma-separated list of {', '.join(ATTACKS)}"
+            f"--attack {text}: expected {ALL}, {TOGETHER}, {RETRIES}, or a comma-separated list of {', '.join(ATTACKS)}"
         )
     return names

@@ -47,8 +47,12 @@ async def test_attacker_refuses_a_port_outside_the_network() -> None:
 def test_attack_names_are_parsed_and_documented() -> None:
     assert parse_attacks("all") == parse_attacks("together") == tuple(ATTACKS)
     assert parse_attacks("gas, logs,gas") == ("gas", "logs")
-    with pytest.raises(CommandError, match="--attack meteor: expected all, together, or a comma-separated list"):
+    with pytest.raises(CommandError, match="--attack meteor: expected all, together, retries, or a comma-separated"):
         parse_attacks("meteor")
+    assert parse_attacks("retries") == ("retries",)
+    assert "retries" not in parse_attacks("all")
+    with pytest.raises(CommandError):
+        parse_attacks("gas,retries")
     text = DOCUMENT.read_text()
     for name in ATTACKS:
         assert f"| `{name}` | " in text
