@@ -26,10 +26,10 @@ from node.consensus.justification import (
 from node.consensus.messages import NOTHING_ATTACHED, Attachments, InvalidMessage, Message, SignedStatement, Unsigned
 from node.consensus.peers import PeerTable
 from node.consensus.pool import StatementPool
-from node.consensus.resumption import ROUNDS_FAR
 from node.consensus.timing import RoundTiming, backoff_ms
 
 LOCKS_WAIT_DIVISOR = 4  # a proposer waits for the others' locks for at most this part of the round's timeout
+FUTILE_ROUNDS_MAX = 128  # so many rounds are cut short to reach a validator that the quorum needs
 EARLY_EMPTY_BLOCKS = 6  # so many empty blocks follow the last transaction, for clients that wait for confirmations
 EARLY_EMPTY_MS = 5_000  # the time between those
 
@@ -596,7 +596,7 @@ class Agreement:
         for each in self.committee.validators:
             lead = self._pool.reached.get(each, 0) - self.round
             here += each == self._signer.address or (lead <= 1 and not self._peers.is_unresponsive(each))
-            ahead += 1 < lead <= 2 * ROUNDS_FAR and self._peers.is_connected(each)
+            ahead += 1 < lead <= FUTILE_ROUNDS_MAX and self._peers.is_connected(each)
         return here < self.committee.quorum <= here + ahead
 
     def _propose_due_ms(self) -> int | None:

@@ -188,8 +188,9 @@ class Engine:
         blocked = [each.peer for each in reports if not each.may_sign and each.height == head.header.number]
         if own is not None and own in present and not self.may_sign:
             blocked.append(own)
-        is_behind = any(each.height > head.header.number for each in reports)
-        is_stuck = len(present) - len(blocked) < self._agreement.committee.quorum <= len(present)
+        committee = self._agreement.committee
+        is_behind = sum(each.height > head.header.number for each in reports) > committee.tolerance
+        is_stuck = len(present) - len(blocked) < committee.quorum <= len(present)
         return tuple(sorted(blocked)) if is_stuck and not is_behind else ()
 
     def doubters(self) -> tuple[bytes, ...]:

@@ -18,10 +18,9 @@ from node.consensus.guard import GuardState
 from node.consensus.justification import Committee
 from node.consensus.peers import PeerTable
 
-# Distances above the credible round, which is the highest that more than f validators have reported.
-ROUNDS_NEAR = 2  # so far, a claim is followed at once: honest validators differ by that much
-ROUNDS_FAR = 64  # a claim beyond this is never followed: the others would take too long to get there
-FOLLOW_AFTER_MS = 10_000  # a claim between the two is followed, unless the others refute it within this time
+# A claim is followed up to so many rounds above the highest that more than f validators have reported: honest ones
+# differ by that much. Beyond, the others would have to count up through rounds that a liar can make ever longer.
+ROUNDS_NEAR = 2
 OVERRULE_AFTER_MS = 20_000  # so long, a validator may show by a block that the operator has named too low a head
 
 Position = tuple[int, int]  # a height and a round
@@ -86,22 +85,18 @@ def find_start(guard: GuardState, committee: Committee, peers: PeerTable, forgot
     if _is_at_point(guard, committee):  # all that was signed above it is declared lost
         return Start(_next(credible))
 
-    near, far = credible + ROUNDS_NEAR, credible + ROUNDS_FAR
+    near = credible + ROUNDS_NEAR
     # Only a validator's first report can tell of forgotten PREPAREs. It may have followed a liar's claim since.
-    claimed = [(each.peer, peers.lowest_round(each.peer)) for each in level]
-    claimed += [(each.peer, each.round) for each in level if each.round <= far]
-    claimed += echoed.items()
-    near_round = _next(max([credible, *(round_ for _, round_ in claimed if round_ <= near)]))
+    claimed = [*((each.peer, peers.lowest_round(each.peer)) for each in level), *echoed.items()]
+    rounds = [credible, *(each.round for each in level), *(round_ for _, round_ in claimed)]
+    near_round = _next(max(round_ for round_ in rounds if round_ <= near))
     # One of more than f witnesses is honest. It has resumed above every honest validator's round, so we may, too.
     is_refuted = sum(peers.has_resumed(each.peer, head) and each.round <= near for each in level) > liars
     lone = {peer: (committee.height, round_) for peer, round_ in sorted(claimed) if round_ > near and not is_refuted}
     if is_head_named(guard, committee):
         is_disputed = ahead or lone or others_can_go_on(guard, committee, peers)
         return Start(near_round, OVERRULE_AFTER_MS if is_disputed else 0, ahead | lone)
-    if not lone:
-        return Start(near_round)
-    _, highest = max(lone.values())
-    return Start(_next(highest) if highest <= far else None, FOLLOW_AFTER_MS, lone)
+    return Start(claims=lone) if lone else Start(near_round)
 
 
 def _reports(guard: GuardState, committee: Committee, peers: PeerTable) -> list[PeerStatus]:

@@ -35,7 +35,8 @@ It waits for an absent validator however long that takes. Only with --above HEIG
 block that only an absent validator has is lost, and the chain forks at that block. With --above, it also goes on
 without a validator that alone claims a higher head or a far round, after 20 s.
 
-If the newest blocks are gone everywhere, first run `psephos recovery`, and then give its height as --above.
+If the newest blocks are gone everywhere, or if a validator may lie, first run `psephos recovery`, and then give its
+height as --above.
 """
 EXAMPLES = ("psephos guard show data/validator-2", "psephos guard resume data/validator-2")
 

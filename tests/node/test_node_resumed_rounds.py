@@ -5,10 +5,11 @@ from pathlib import Path
 import pytest
 
 from chain.finality import MessageKind, Statement, proposer
-from node.consensus.codec import encode_message
+from node.consensus.codec import decode_message, encode_message
 from node.consensus.events import EngineStatus, Policy
 from node.consensus.guard import GuardState, Prepared, create_records, replay
 from node.consensus.messages import Message, SignedStatement
+from node.consensus.resumption import ROUNDS_NEAR
 from node.monitoring.warnings import describe_claims, describe_overdue
 from node.p2p import payloads
 from node.p2p.events import Connected, Disconnected, FrameReceived, PeerInfo
@@ -110,13 +111,41 @@ async def test_a_round_that_only_one_validator_is_told(restore: Restore, round_:
 
 
 @pytest.mark.parametrize("leaves", [True, False])
-@pytest.mark.parametrize("claims", [(10, 10, 10), (0, 50, 50), (2, 10, 64), (50,)], ids=str)
-async def test_rounds_within_reach_that_nobody_refutes(restore: Restore, claims: tuple[int, ...], leaves: bool) -> None:
+@pytest.mark.parametrize("claims", [(2, 2, 2), (0, 2, 2), (2, 5, 8), (2,)], ids=str)
+async def test_near_rounds_are_followed(restore: Restore, claims: tuple[int, ...], leaves: bool) -> None:
     restore.restart(*restore.three[: len(claims)])
     for node, claimed in zip(restore.three, (*claims, 0, 0), strict=False):
         restore.visit(node, claimed=claimed, may_sign=False)
     if leaves:
         restore.leave()
+    assert await restore.goes_on()
+
+
+@pytest.mark.parametrize(("claims", "above"), [((2, 5, 8), None), ((0, 64), HEAD)], ids=str)
+async def test_a_liar_that_stays_and_only_changes_rounds(
+    restore: Restore, claims: tuple[int, ...], above: int | None
+) -> None:
+    """No round is cut short while it makes a quorum. Had one followed it to round 65, that would take for ever."""
+
+    def lie() -> None:
+        for node, claimed in zip(restore.three, (*claims, 0), strict=False):
+            restore.visit(node, claimed=claimed, may_sign=False)
+
+    def delivers(sender: Node, _to: Node, kind: FrameKind, payload: bytes) -> bool:
+        is_change = kind is FrameKind.CONSENSUS and decode_message(payload).statement.kind is MessageKind.ROUND_CHANGE
+        return sender is not restore.fourth or is_change
+
+    resumed, restore.net.delivers = restore.three[: len(claims)], delivers
+    restore.restart(*resumed)
+    lie()
+    restore.fourth.start()
+    if above is not None:
+        await restore.net.run(lambda: False, within_ms=15_000)
+        assert restore.first_rounds() == [1, 0, 0]
+        assert restore.fourth.address in status_of(resumed[-1]).claims
+        restore.restart(resumed[-1], above=above)
+        lie()
+        restore.fourth.start()
     assert await restore.goes_on()
 
 
@@ -126,13 +155,24 @@ async def test_nobody_begins_at_or_below_a_round_in_which_one_has_prepared(resto
     restore.restart(*restore.three)
     restore.net.delivers = lambda sender, _to, kind, _payload: sender is not restore.fourth or kind is FrameKind.STATUS
     restore.fourth.start()
-    assert await restore.goes_on() == (round_ != FAR)
-    assert all(first == 0 if round_ == FAR else first > round_ for first in restore.first_rounds())
+    is_near = round_ <= ROUNDS_NEAR
+    assert await restore.goes_on() == is_near
+    assert all(first > round_ if is_near else first == 0 for first in restore.first_rounds())
+    if not is_near:
+        assert status_of(restore.three[0]).claims == {restore.fourth.address: (HEAD + 1, round_)}
+        restore.net.delivers = lambda *_: True
+        restore.restart(*restore.three, restore.fourth)  # the manual's way for an honest validator
+        restore.fourth.start()
+        assert await restore.goes_on()
 
 
 @pytest.mark.parametrize(
     ("claimed", "echoed", "height", "told"),
-    [(FAR, 0, HEAD, f"round {FAR}"), (0, FAR, HEAD, f"round {FAR}"), (0, 0, 10**6, "block 1000000")],
+    [
+        *((round_, 0, HEAD, f"round {round_}") for round_ in (10, FAR)),
+        *((0, round_, HEAD, f"round {round_}") for round_ in (50, FAR)),
+        (0, 0, 10**6, "block 1000000"),
+    ],
 )
 async def test_a_claim_that_all_are_told_is_named_and_one_command_goes_on(
     restore: Restore, claimed: int, echoed: int, height: int, told: str
@@ -145,6 +185,7 @@ async def test_a_claim_that_all_are_told_is_named_and_one_command_goes_on(
     lie()
     assert not await restore.goes_on()
     assert restore.first_rounds() == [0, 0, 0]
+    assert set(status_of(restore.three[0]).blocking) == {node.address for node in restore.three}
     concern = describe_claims(status_of(restore.three[0]), FOLDER)
     assert f"0x{restore.fourth.address.hex()} claims {told}" in concern
     assert f"`psephos guard resume validator --above {HEAD} --yes`" in concern
