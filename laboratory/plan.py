@@ -12,7 +12,7 @@ from serving.links import DELAY_MS_MAX, MBIT_S_MAX, MBIT_S_MIN
 
 Runner = Literal["sim", "chaos"]
 VALIDATORS_MAX = 31
-LIES = ("twin", "equivocate", "bad-justification", "replay", "foreign", "bad-blocks", "backdate")
+LIES = ("twin", "equivocate", "bad-justification", "replay", "foreign", "bad-blocks", "backdate", "lost-history")
 SECONDS_MAX = 30 * 86_400
 
 
@@ -105,9 +105,16 @@ KINDS: Mapping[str, FaultKind] = {
     ),
     "lose-several-guards": FaultKind(
         "all nodes lose power for a quarter of `for_s`, and these lose their sign guards; after `for_s`, an operator "
-        "stops these for 0.2 s, and resumes their guards",
+        "stops these for 0.2 s, and resumes their guards; again with `--above`, if a liar or a claim holds them up",
         "sim",
         (*_TIMED, "after_signing", "wipe", "staggered"),
+    ),
+    "restore": FaultKind(
+        "all nodes stop, lose their sign guards, and get the newest chain with a recovery point at its head; after "
+        "`for_s`, they start with guards that are resumed above it",
+        "sim",
+        ("for_s", "lose_blocks"),
+        stops=True,
     ),
     "stale-guard": FaultKind(
         "the nodes are killed, and get old copies of their sign guards", "sim", (*_TIMED, "lag_ms"), stops=True
@@ -145,6 +152,7 @@ class Fault:
     lag_ms: Milliseconds = 0
     slow_one: Switch = False
     liar: Switch = False
+    lose_blocks: Switch = False
 
     @property
     def strength(self) -> str:

@@ -6,14 +6,17 @@ another network. Twins (two honest nodes that share one key) need no code here.
 
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import count, takewhile
 
 from chain.block import Block, pack_block
 from chain.domain import Domain
 from chain.finality import Certificate, Statement, pack_certificate, proposer
 from chain.finality import MessageKind as Step
 from chain.signing import SigningKey
+from laboratory.sim.faults import LOST_HISTORY
 from laboratory.sim.node import SimProcess, Stage
 from laboratory.sim.override import OLD_PREPARES_LIE, Prepares
+from laboratory.sim.restore import LostHistory
 from node.consensus.codec import decode_message, encode_message
 from node.consensus.messages import NOTHING_ATTACHED, Attachments, Message, SignedStatement, Unsigned
 from node.p2p import payloads
@@ -22,6 +25,8 @@ from node.p2p.link import Link
 from node.runtime.interfaces import Peers
 
 REPLAY_US = 60_000
+QUOTE_US = 200_000
+FALSE_ROUNDS = (2, 10, 50, 2**31)
 
 
 class Liar:
@@ -190,8 +195,8 @@ class Liar:
         block = self._own_block(self._key.address)
         statement = Statement(Step.ROUND_CHANGE, height, max(1, round_), None)
         change = SignedStatement(statement, self._key.sign(statement.digest(self._domain)))
-        count = self._random.choice((0, 1, len(self._world.foundation.keys)))
-        return Statement(Step.PROPOSAL, height, round_, block.hash), Attachments(block, (change,) * count)
+        times = self._random.choice((0, 1, len(self._world.foundation.keys)))
+        return Statement(Step.PROPOSAL, height, round_, block.hash), Attachments(block, (change,) * times)
 
     def _claim(self, height: int, round_: int) -> tuple[Statement, Attachments]:
         """Return a false statement, chosen at random.
@@ -268,3 +273,89 @@ class Liar:
                 self._peers.broadcast(FrameKind.CONSENSUS, payload)
             elif self._random.random() < 0.1:
                 self._peers.send(key.address, FrameKind.CONSENSUS, payload)
+
+
+class HistoryLiar(Liar):
+    """Lies in its STATUS, and after a restore uses the `lost` history. At each start, it draws how.
+
+    Nobody knows how far a lost history went. So above a recovery point, it has everybody's ROUND-CHANGE of any round.
+    """
+
+    def __init__(self, world: Stage, process: SimProcess, peers: Peers, lost: LostHistory) -> None:
+        super().__init__(world, process, peers, LOST_HISTORY, {})
+        self._lost, random = lost, world.random
+        others = [key.address for key in world.foundation.keys if key is not self._key]
+        deceived = random.sample(others, min(len(others), random.choice((1, 1, 2, len(others)))))
+        self._rounds = {peer: random.choice(FALSE_ROUNDS) for peer in deceived}
+        self._boasts = random.random() < 0.2  # it also tells these of a higher head
+        self._may_sign = random.choice((None, True, False))  # None is the truth
+        self._only_changes_rounds = random.random() < 0.5  # so it keeps rounds open, and the others need each other
+        world.scheduler.after(QUOTE_US, self._use_lost_history)
+
+    def send(self, peer: bytes, kind: FrameKind, payload: bytes) -> bool:
+        if kind is FrameKind.STATUS:
+            self._echo(peer)
+            payload = self._false_status(peer, payload)
+        elif kind is FrameKind.BLOCKS and (blocks := payloads.unpack_blocks(payload)) and self._random.random() < 0.5:
+            payload = self._lost_blocks(blocks[0][0].number) or payload
+        elif kind is FrameKind.CONSENSUS and self._withholds(decode_message(payload)):
+            return True
+        return self._peers.send(peer, kind, payload)
+
+    def _say(self, message: Message, payload: bytes) -> None:
+        if not self._withholds(message):
+            super()._say(message, payload)
+
+    def _withholds(self, message: Message) -> bool:
+        return self._only_changes_rounds and message.statement.kind is not Step.ROUND_CHANGE
+
+    def _false_status(self, peer: bytes, payload: bytes) -> bytes:
+        height, block_hash, may_sign, round_, time_s, awaited = payloads.unpack_status(payload)
+        if self._boasts and peer in self._rounds:
+            height, block_hash = max(self._lost.hashes.items(), default=(10**6, bytes(32)))
+        may_sign = may_sign if self._may_sign is None else self._may_sign
+        return payloads.pack_status(height, block_hash, may_sign, self._rounds.get(peer, round_), time_s, awaited)
+
+    def _use_lost_history(self) -> None:
+        if not self._process.is_running:
+            return
+        self._world.scheduler.after(self._random.randint(1, 2 * QUOTE_US), self._use_lost_history)
+        if peers := sorted(self._world.network.peers_of(self._process)):
+            self._random.choice((self._echo, self._repeat, self._quote, self._serve))(self._random.choice(peers))
+
+    def _echo(self, peer: bytes) -> None:
+        """Send a validator one of the statements that it has forgotten."""
+        if forgotten := self._lost.messages.get(peer):
+            self._peers.send(peer, FrameKind.CONSENSUS, encode_message(self._random.choice(forgotten).bare))
+
+    def _repeat(self, peer: bytes) -> None:
+        """Send again what the liar said at this height in the lost history, with the lost blocks in it."""
+        for message in self._lost.messages.get(self._key.address, ()):
+            if message.statement.height == self._process.runtime.engine.height:
+                self._peers.send(peer, FrameKind.CONSENSUS, encode_message(message))
+
+    def _serve(self, peer: bytes) -> None:
+        if payload := self._lost_blocks(self._process.runtime.engine.height):
+            self._peers.send(peer, FrameKind.BLOCKS, payload)
+
+    def _lost_blocks(self, first: int) -> bytes | None:
+        kept = takewhile(self._lost.blocks.__contains__, range(first, first + payloads.BLOCKS_MAX))
+        items = [self._lost.blocks[height] for height in kept]
+        return payloads.pack_blocks(items) if items else None
+
+    def _quote(self, peer: bytes) -> None:
+        """Propose a new block in the liar's next turn or in a far one, justified by lost ROUND-CHANGEs."""
+        ledger, (height, now, _) = self._process.ledger, self._process.runtime.engine.position
+        validators, points = ledger.next_validators, ledger.domain.recoveries
+        is_able = height == ledger.head.number + 1 and self._key.address in validators
+        if not is_able or not ledger.domain.is_above_recovery(height):
+            return
+        first = self._random.choice((max(now, 1), *FALSE_ROUNDS))
+        round_ = next(each for each in count(first) if proposer(validators, height, each) == self._key.address)
+        change = Statement(Step.ROUND_CHANGE, height, round_, None)
+        keys = [key for key in self._world.foundation.keys if key.address in validators]
+        changes = tuple(SignedStatement(change, key.sign(change.digest(self._domain))) for key in keys)
+        timestamp = max(ledger.head.timestamp, self._process.machine.clock.wall_s(), *(one.timestamp for one in points))
+        block = ledger.build((), miner=self._key.address, timestamp=timestamp).executed.block
+        proposal = self._sign(Statement(Step.PROPOSAL, height, round_, block.hash), Attachments(block, changes))
+        self._peers.send(peer, FrameKind.CONSENSUS, proposal)

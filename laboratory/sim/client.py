@@ -88,6 +88,14 @@ class Client:
         for ballot in self.owed:
             ballot.sent_s = self._now_s()
 
+    def rewind(self, voters: set[bytes]) -> None:
+        """Forget the transactions that were sent, and the ballots of these voters: their lost ones must come first."""
+        was_dead = self.is_dead
+        self.kill()
+        self.owed = [ballot for ballot in self.owed if ballot.nullifier not in voters]
+        if not was_dead:
+            self.revive()
+
     def hear_of_block(self) -> None:
         """Ignore that an honest node has a new block: this gateway asks."""
 

@@ -14,6 +14,9 @@ SLOW_LINKS_SHARE = 0.02  # of all seeds. Such a run costs as much as several oth
 CHANGES = ("set-change", "quorum-lost")
 ISOLATED_PROPOSERS = "lonely-proposers"
 SEVERAL_GUARDS = "lose-several-guards"
+RESTORE = "restore"
+RESTORES_SHARE = 0.2  # of all seeds
+*_PLAIN_LIES, _BACKDATE, LOST_HISTORY = LIES
 # Faults that destroy data. At most (n - quorum) nodes may be recovering from such faults at the same time.
 DATA_LOSS_FAULTS = ("wipe", "lose-guard", "stale-guard")
 
@@ -61,6 +64,10 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
     if loses_quorum and changes.random() < 0.5:
         # If three of seven validators fail, the quorum is lost. The other four form a new set that tolerates one liar.
         drawn = NODES_MAX
+    restores = Random(f"restore {seed}")
+    is_restored = not twins and restores.random() < RESTORES_SHARE
+    if is_restored and restores.random() < 0.6:
+        drawn = 4  # here one liar and one validator that is led astray stop the chain
     count = nodes or (max(4, drawn) if twins else drawn)
     plan = Plan(count, seed, duration_s=random.choice((4, 8, 12, 20)), cold_start=True)
     validators = plan.nodes
@@ -69,9 +76,9 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
     plan.erratic_ballots = random.choice((6, 12, 20))
     if tolerance(count) and (twins or random.random() < 0.5):
         for liar in random.sample(validators, random.randint(1, tolerance(count))):
-            plan.liars[liar] = "twin" if twins else random.choice(("twin", *LIES[:-1]))
+            plan.liars[liar] = "twin" if twins else random.choice(("twin", *_PLAIN_LIES))
             if not twins and Random(f"backdate {seed} {liar}").random() < 0.1:  # apart, so that seeds keep their faults
-                plan.liars[liar] = LIES[-1]
+                plan.liars[liar] = _BACKDATE
     draws = random.sample(_DRAWS, random.randint(1, len(_DRAWS)))  # each seed uses only some kinds
     for _ in range(random.choice((0, 2, 4, 8, 16))):
         draw = random.choice(draws)
@@ -95,6 +102,8 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
         throttle = _draw_fault(thin, SimDraw("throttle", 200, 8_000, "some"), plan)
         plan.faults.append(replace(throttle, mbit_s=thin.choice((0.1, 1, 10))))
         plan.filler_mbit_s = thin.choice((0, 1))
+    if is_restored:
+        _draw_restores(restores, plan)
     plan.faults = [one for one in plan.faults if one.kind != "partition" or len(one.nodes) < len(plan.nodes)]
     plan.faults.sort(key=lambda fault: fault.at_s)
     return plan
@@ -115,6 +124,30 @@ def draw_slow_links(seed: int, *, nodes: int | None = None) -> Plan:
     plan.faults += [_draw_fault(random, SimDraw("kill", 100, 60_000, "one"), plan) for _ in range(random.randrange(3))]
     plan.faults.sort(key=lambda fault: fault.at_s)
     return plan
+
+
+def _draw_restores(random: Random, plan: Plan) -> None:
+    """Let the whole network be restored, mostly beside a liar that keeps the lost history.
+
+    A quarter of these plans have no other fault, and last so long that the chain must go on while the liar is there.
+    """
+    count, validators = plan.validators, plan.nodes[: plan.validators]
+    if tolerance(count) and random.random() < 0.8:
+        plan.liars = dict.fromkeys(random.sample(validators, tolerance(count)), LOST_HISTORY)
+    plan.faults = [one for one in plan.faults if one.kind not in (*CHANGES, SEVERAL_GUARDS, "stale-guard")]
+    at_ms = 2_000 + _moment(random, plan, 0.5)
+    plan.duration_s += 8
+    if is_calm := random.random() < 1 / 4:
+        plan.faults, plan.links, plan.machines = [], LinkQuality(), {}
+        plan.duration_s, plan.erratic_ballots, plan.rate, plan.filler_mbit_s = 90, 0, 0.3, 0
+    for_ms = random.randint(50, 3_000)
+    if random.random() < 1 / 3:
+        victims = random.sample(validators, random.randint(count - quorum(count) + 1, count))
+        plan.faults.append(_fault(SEVERAL_GUARDS, victims, at_ms, for_ms))
+        return
+    plan.faults.append(_fault(RESTORE, (), at_ms, for_ms))
+    if not is_calm and random.random() < 0.2:
+        plan.faults.append(_fault(RESTORE, (), at_ms + random.randint(1, 6_000), for_ms))
 
 
 def _draw_changes(random: Random, plan: Plan, *, loses_quorum: bool) -> None:
@@ -183,5 +216,6 @@ def _fault(kind: str, nodes: Iterable[str], at_ms: int, for_ms: int, amount: int
         "lag_ms": dice.choice((0, 400, 800, 1_200)),
         "slow_one": dice.random() < 1 / 3,
         "liar": dice.random() < 0.8,
+        "lose_blocks": dice.random() < 0.7,
     }
     return Fault(kind, at_s=at_ms / 1000, **{name: values[name] for name in values if name in KINDS[kind].fields})

@@ -18,11 +18,13 @@ from laboratory.record import LIE, NOT_REACHED, InjectedFault, SkippedFault
 from laboratory.sim.budget import FaultBudget
 from laboratory.sim.client import Client
 from laboratory.sim.disk import SimDatabase
-from laboratory.sim.faults import ISOLATED_PROPOSERS, SEVERAL_GUARDS
+from laboratory.sim.faults import CHANGES, ISOLATED_PROPOSERS, RESTORE, SEVERAL_GUARDS
 from laboratory.sim.governor import Governor
 from laboratory.sim.network import DEAD_PEER_US, Link
 from laboratory.sim.node import Machine, Stage
 from laboratory.sim.override import QuorumLoss
+from laboratory.sim.progress import RestoreWatch
+from laboratory.sim.restore import Restore
 from node.consensus.codec import decode_message
 from node.consensus.guard import create_records, replay
 
@@ -35,6 +37,7 @@ SLOW_CHANGE_S = 3
 RESTART_S = (0.001, 0.2)  # the bounds of a quick restart
 RESUME_S = 0.2  # how long an operator stops a node to resume its guard
 POLL_US = 10_000
+OPERATOR_US = 12_000_000  # so long an operator watches a chain stand, before giving `--above`
 Action = Callable[[], None]
 _GONE = "the node was gone for ever"
 _TOO_MANY = "the node lies or has yet to recover, or too many others do"
@@ -57,8 +60,16 @@ class SimInjector:
     """Injects the faults of one run. Skips a loss of data while too many nodes are still recovering."""
 
     def __init__(
-        self, world: Stage, clients: list[Client], budget: FaultBudget, governor: Governor, quorum_loss: QuorumLoss
+        self,
+        world: Stage,
+        clients: list[Client],
+        budget: FaultBudget,
+        governor: Governor,
+        quorum_loss: QuorumLoss,
+        restore: Restore,
     ) -> None:
+        self._restore, self._watch = restore, RestoreWatch(world)
+        self.may_lose_blocks = True  # false if somebody besides the gateways would have to send work again
         self._world, self._budget, self._governor, self._quorum_loss = world, budget, governor, quorum_loss
         self._record, self._now_s = world.recorder.record, world.recorder.now_s
         self._undo: list[Action] = []
@@ -90,6 +101,7 @@ class SimInjector:
             "wipe": self._wipe,
             "lose-guard": self._lose_guard,
             SEVERAL_GUARDS: self._lose_several_guards,
+            RESTORE: self._restore_all,
             "stale-guard": self._stale_guard,
             "set-change": self._change_set,
             "quorum-lost": self._lose_quorum,
@@ -505,8 +517,12 @@ class SimInjector:
 
     def _lose_several_guards_now(self, order: Order) -> None:
         world, fault = self._world, order.fault
-        if self._budget.unhealthy() or self._budget.proposed_set or self._quorum_loss.happened:
-            self._skip(order, fault.nodes, "a node lies or has yet to recover, or the validators were changing")
+        is_recovering = any(world.machines[index].honest for index in self._budget.unhealthy())
+        if is_recovering or self._budget.proposed_set or self._quorum_loss.happened:
+            self._skip(order, fault.nodes, "a node has yet to recover, or the validators were changing")
+            return
+        if world.referee.may_liar_hold_next_block():
+            self._skip(order, fault.nodes, "a liar may be the only one with the newest block, which needs a `restore`")
             return
         for_s, victims = self._finite_s(order), [self._machines[name] for name in fault.nodes]
 
@@ -514,8 +530,11 @@ class SimInjector:
             present = [victim for victim in victims if not victim.is_gone]
             self._take_down(order, present, RESUME_S, "kill")
             self.resume_guards(present)
+            self._watch.begin()
+            self._attend(order, present)
 
         self._all_lose_power(order, for_s / 4, "power-loss")
+        self._restore.keep_history(world.referee.height)
         for victim in victims:
             self._budget.recovering[victim.index] = world.referee.height
             world.referee.forgets(victim.key.address)
@@ -526,7 +545,7 @@ class SimInjector:
             self._wipe_all_but_the_newest(order, victims)
 
     def _wipe_all_but_the_newest(self, order: Order, victims: list[Machine]) -> None:
-        newest = max(victims, key=lambda machine: machine.storage.database.head_height)
+        newest = max(victims, key=lambda machine: (machine.honest, machine.storage.database.head_height))
         others = [victim for victim in victims if victim is not newest]
         if "set-change" in self._world.plan.kinds:
             self._skip(order, _names(others), "the plan also changes the validators", "wipe")
@@ -534,6 +553,54 @@ class SimInjector:
         for victim in others:
             victim.storage.database = SimDatabase(self._world.foundation.image)
         self._note(order, _names(others), 0, "wipe")
+
+    def _attend(self, order: Order, victims: list[Machine], named: int | None = None) -> None:
+        """Watch resumed guards until they sign. If a liar or a claim holds them up, name the head, once for each."""
+        world, before = self._world, self._restore.newest_copy().head_height
+
+        def look() -> None:
+            waiting = [one for one in victims if one.honest and not one.is_gone and not self._has_recovered(one)]
+            statuses = [one.process.runtime.engine.status() for one in waiting if one.process is not None]
+            is_held_up = world.plan.liars or any(status.claims for status in statuses)
+            head = self._restore.newest_copy().head_height
+            if waiting and is_held_up and head == before != named:
+                self._take_down(order, waiting, RESUME_S, "kill")
+                for machine in waiting:
+                    self._until(RESUME_S, machine.start)  # also after the end of the faults
+                self.resume_guards(waiting, head)
+                self._watch.begin()
+                self._attend(order, waiting, head)
+            elif waiting:
+                self._attend(order, waiting, named)
+
+        world.scheduler.after(OPERATOR_US, look)
+
+    def _has_recovered(self, machine: Machine) -> bool:
+        records = machine.storage.guard
+        return (
+            records is not None and replay(records, self._world.foundation.domain, machine.key.address)[0].has_recovered
+        )
+
+    def _restore_all(self, order: Order) -> None:
+        world, machines, for_s = self._world, self._remaining(), self._finite_s(order)
+        if world.plan.kinds & {*CHANGES} or (order.fault.lose_blocks and not self.may_lose_blocks):
+            self._skip(order, (), "the plan also changes the validators, or has work that nobody would send again")
+            return
+        timestamp = self._restore.choose_timestamp(world.plan.duration_s - self._now_s())
+        if timestamp is None:
+            self._skip(order, (), "a fast clock has dated a block after the end of the plan")
+            return
+
+        def resume() -> None:
+            self.resume_guards(machines, self._restore.newest_copy().head_height)
+            self._watch.begin()
+
+        self._until(for_s, resume)  # before the machines start
+        self._take_down(order, machines, for_s)
+        backup = self._restore.choose_backup(is_old=order.fault.lose_blocks)
+        self._restore.restore(machines, backup, timestamp)
+        self._budget.recovering = {machine.index: backup.head_height for machine in machines}
+        self._old_guards.clear()  # a node refuses to start with a guard that holds a lost block
 
     def resume_guards(self, victims: list[Machine], above: int | None = None) -> None:
         """Do what `psephos guard resume FOLDER [--above HEIGHT] --yes` does, on each of these machines."""
@@ -577,5 +644,7 @@ class SimInjector:
             if machine.storage.guard is not None:
                 old.append(machine.storage.guard)
                 del old[:-SNAPSHOTS_MAX]
+        if RESTORE in self._world.plan.kinds:
+            self._restore.back_up()
         if not self._stopped:
             self._world.scheduler.after(SNAPSHOT_US, self._snapshot)

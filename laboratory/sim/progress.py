@@ -1,9 +1,10 @@
-"""Demands blocks while links are slow within the promise, and not only after they have healed."""
+"""Demands blocks while the faults last: on slow links that keep the promise, and beside a liar after a restore."""
 
 from collections.abc import Callable
 from itertools import combinations
 
 from chain.transaction import TRANSACTION_BYTES_MAX
+from laboratory.sim.faults import LOST_HISTORY, RESTORE, SEVERAL_GUARDS
 from laboratory.sim.node import SimProcess, Stage
 from laboratory.sim.referee import BrokenInvariant
 from serving.link_estimate import PROMISED_BYTES_PER_S, PROMISED_ROUND_TRIP_S
@@ -11,6 +12,7 @@ from serving.link_estimate import PROMISED_BYTES_PER_S, PROMISED_ROUND_TRIP_S
 CHECK_US = 500_000
 WAIT_S, WAIT_ROUND_TRIPS, WAIT_TRANSFERS = 20, 10, 4  # the longest wait for a block is the sum of these
 HARMLESS = {"throttle", "delay", "kill"}  # other faults may excuse a wait even after their end
+RESTORED_WAIT_S = 60  # the longest wait for a block after an operator's last step
 
 
 def has_executable(process: SimProcess) -> bool:
@@ -69,3 +71,32 @@ class ProgressWatch:
         if waited_s > WAIT_S + WAIT_ROUND_TRIPS * round_trip_s + WAIT_TRANSFERS * size / bytes_per_s:
             detail = f"{name} has gained no block for {waited_s:.0f} s, with blocks of up to {size} bytes"
             raise BrokenInvariant("progress on slow links", f"{detail}: {self._describe()}")
+
+
+class RestoreWatch:
+    """Checks that a restored chain goes on while a liar is there, if the plan has no other fault."""
+
+    def __init__(self, world: Stage) -> None:
+        self._world = world
+        self._wait: tuple[int, int] | None = None  # the height, and since when (µs) work has waited there
+
+    def begin(self) -> None:
+        """Watch from now on, or anew: an operator has resumed guards."""
+        world, plan = self._world, self._world.plan
+        is_calm = len(plan.faults) == 1 and plan.kinds <= {RESTORE, SEVERAL_GUARDS, LOST_HISTORY}
+        is_sound = plan.links.keeps_order and not (plan.machines or plan.delay_ms or plan.is_beyond_tolerance)
+        if self._wait is None and is_calm and is_sound:
+            world.scheduler.after(CHECK_US, self._check)
+        self._wait = world.referee.height, world.scheduler.now_us
+
+    def _check(self) -> None:
+        world, processes = self._world, self._world.honest_processes()
+        if world.faults_ended or self._wait is None:
+            return
+        world.scheduler.after(CHECK_US, self._check)
+        height, since_us = self._wait
+        if height != world.referee.height or not any(map(has_executable, processes)):
+            self._wait = world.referee.height, world.scheduler.now_us
+        elif world.scheduler.now_us - since_us > RESTORED_WAIT_S * 1_000_000:
+            states = "; ".join(f"{process.machine.name}: {process.describe()}" for process in processes)
+            raise BrokenInvariant("liveness", f"no block for {RESTORED_WAIT_S} s after a restore: {states}")

@@ -9,7 +9,7 @@ from chain.contracts import members
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections.records import ballot_by_nullifier
 from chain.contracts.elections.storage import LOG_ROOT, read_sums, require_election
-from chain.domain import Domain
+from chain.domain import Domain, RecoveryPoint
 from chain.errors import InvalidSignature
 from chain.finality import Certificate, MessageKind, Recover, Statement
 from chain.fork import Fork
@@ -57,6 +57,7 @@ class Referee:
         self.domain = domain
         self._recover = recover
         self.blocks = list(first)
+        self._points: list[RecoveryPoint] = []
         self.on_new_block: Callable[[], None] = lambda: None
         self._receipts: list[tuple[TransactionReceipt, ...]] = []  # of the blocks after `first`
         self.forks = ForkModel(block.header for block in first)
@@ -125,6 +126,8 @@ class Referee:
         if durable_height < block.number or ledger.head.hash != block.hash:
             raise BrokenInvariant("durable before shown", f"{name} shows {block.number}; on disk is {durable_height}")
         self._check_certificate(name, block, certificate)
+        if any(block.number > point.height and block.header.timestamp < point.timestamp for point in self._points):
+            raise BrokenInvariant("agreement", f"{name} takes the lost block {block.number} for final", block.number)
         if block.number < len(self.blocks):
             if self.blocks[block.number].hash != block.hash:
                 ours, theirs = (f"0x{one.hash.hex()[:16]}…" for one in (block, self.blocks[block.number]))
@@ -237,6 +240,12 @@ class Referee:
         for block, receipts in kept:
             self._append_block("the restored chain", block, receipts)
 
+    def declare(self, point: RecoveryPoint) -> None:
+        """Record a recovery point. What was signed above it is void, and its lost blocks are no fork."""
+        self._points.append(point)
+        self._said = {key: signers for key, signers in self._said.items() if key[1] <= point.height}
+        self.forks = ForkModel(block.header for block in self.blocks)
+
     def shown(self, name: str, head: bytes, peers_head: bytes, now_us: int) -> None:
         """Check a node that gets a STATUS after the faults: if that shows a fork, it must name it in time."""
         fork = self.forks.between(head, peers_head)
@@ -284,6 +293,11 @@ class Referee:
         signers = (self._said.get((kind, height, round_, block_hash), set()) | self.faulty) & validators
         return 3 * len(signers) >= 2 * len(validators)
 
+    def may_liar_hold_next_block(self) -> bool:
+        """Whether faulty validators could complete a certificate for a block that no honest node has."""
+        seals = (key for key in self._said if key[0] is MessageKind.COMMIT and key[1] > self.height)
+        return bool(self.faulty) and any(self._quorum_may_have_signed(*key) for key in seals)
+
     def _proposer(self, statement: Statement) -> bytes:
         validators = self.set_model.at(statement.height)
         return validators[(statement.height + statement.round) % len(validators)]
@@ -296,7 +310,8 @@ class Referee:
             raise BrokenInvariant("proposers", f"{name} signs {prepare}, which the proposer did not propose")
         if round_ == 0:
             return
-        if not self._quorum_may_have_signed(MessageKind.ROUND_CHANGE, height, round_):
+        may_be_lost = any(height > point.height for point in self._points)  # the ROUND-CHANGEs of a lost history
+        if not may_be_lost and not self._quorum_may_have_signed(MessageKind.ROUND_CHANGE, height, round_):
             raise BrokenInvariant(
                 "justified rounds", f"{name} signs {prepare}, and no quorum has changed to that round"
             )

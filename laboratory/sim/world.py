@@ -12,11 +12,11 @@ from chain.genesis import Genesis
 from laboratory.plan import Hardware, LinkQuality, Plan
 from laboratory.sim import researcher
 from laboratory.sim.budget import FaultBudget
-from laboratory.sim.byzantine import Liar
+from laboratory.sim.byzantine import HistoryLiar, Liar
 from laboratory.sim.client import Client, SteadyClient
 from laboratory.sim.clock import Clock
 from laboratory.sim.disk import MachineStorage, SimDatabase
-from laboratory.sim.faults import ISOLATED_PROPOSERS
+from laboratory.sim.faults import ISOLATED_PROPOSERS, LOST_HISTORY
 from laboratory.sim.filler import Filler
 from laboratory.sim.foundation import foundation
 from laboratory.sim.governor import Governor
@@ -25,6 +25,7 @@ from laboratory.sim.node import Machine, SimProcess, Stage
 from laboratory.sim.override import QuorumLoss
 from laboratory.sim.progress import ProgressWatch, has_executable
 from laboratory.sim.referee import BrokenInvariant
+from laboratory.sim.restore import Restore
 from merkle import patricia, trienode
 from merkle.trienode import Node
 from node.consensus.guard import create_records
@@ -99,6 +100,7 @@ class World(Stage):
     def __init__(self, plan: Plan, guest: type[Guest] | None = None) -> None:
         super().__init__(plan, foundation(plan.validators, plan.observers, guest.amend if guest else None), recover)
         self._has_replayer = "replay" in plan.liars.values()
+        self._keeps_history = LOST_HISTORY in plan.liars.values()
         self.machines = [self._machine(index, of=index) for index in range(len(plan.nodes))]
         for index, lie in sorted(self.lies.items()):
             self._make_liar(self.machines[index], lie)
@@ -107,7 +109,9 @@ class World(Stage):
         self.budget = FaultBudget(self)
         self.governor = Governor(self, self.budget)
         self.quorum_loss = QuorumLoss(self, self.budget, self.governor)
-        self.injector = SimInjector(self, self.clients, self.budget, self.governor, self.quorum_loss)
+        self.restore = Restore(self, self.clients)
+        self.injector = SimInjector(self, self.clients, self.budget, self.governor, self.quorum_loss, self.restore)
+        self.injector.may_lose_blocks = guest is None
         self.contract_calls = 0
         self.guest = guest(self) if guest else None
         self.has_recovered = False
@@ -157,6 +161,8 @@ class World(Stage):
         lie = self.lies.get(process.machine.index)
         if lie is None or lie == "twin":
             return peers
+        if lie == LOST_HISTORY:
+            return HistoryLiar(self, process, peers, self.restore.lost)
         return Liar(self, process, peers, lie, self.quorum_loss.prepares)
 
     def overhear(self, payload: bytes, signer: bytes, message: Message) -> None:
@@ -169,6 +175,8 @@ class World(Stage):
             self.proposed[block.hash] = block
         statement = signed.statement
         self.quorum_loss.overhear(signer, signed)
+        if self._keeps_history:
+            self.restore.overhear(signer, message)
         if statement.kind is MessageKind.ROUND_CHANGE and statement.block_hash is None:
             self.round_changes.setdefault((statement.height, statement.round), {})[signer] = signed
         if self._has_replayer and (len(self.overheard) < OVERHEARD_MAX or self.random.random() < 0.05):

@@ -1,20 +1,21 @@
 """The mutation gate: the simulator must catch each of these planted bugs within a limited number of seeds."""
 
 import argparse
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import count, islice
 
 from rich.console import Console
 
 from laboratory.plan import Plan
-from laboratory.sim.faults import ISOLATED_PROPOSERS, draw_plan
+from laboratory.sim.faults import ISOLATED_PROPOSERS, LOST_HISTORY, draw_plan
 from laboratory.sim.run import SeedResult, run_plan
 from laboratory.workers import CORES, workers
 from tests.laboratory.sim.meeting import Meeting
 from tests.laboratory.sim.mutation import Change
 from tests.laboratory.sim.rollback import Rollback, draw_rollback
 from tests.laboratory.sim.tellers import SecretElection
+from tests.search.schedules import Schedule
 
 SEEDS_MAX = 500
 
@@ -282,7 +283,21 @@ ROLLBACK: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a ru
         Change("node.runtime.fork_detection:PeerChains._prove", "theirs.hash,", "theirs.state_root,"),
     ),
 }
-MUTANTS |= SECRET | MEETING | ROLLBACK
+RESTORED: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a restore beside a liar
+    "one STATUS sets the round of a resumed guard": (Change(FIND_START, "credible + ROUNDS_NEAR", "ROUND_MAX"),),
+    "quoted ROUND-CHANGEs of a lost history set the round": (
+        Change(f"{AGREEMENT}._receive_proposal", "if self._trusts_quotes():", "if True:"),
+    ),
+}
+LOCK: dict[str, tuple[Change, ...]] = {  # catching these bugs requires `tests.search.schedules`
+    "PREPAREs of any round open the lock": (
+        Change(f"{AGREEMENT}._is_locked_against", " or self._now.prepared_round <= self.prepared.round", ""),
+    ),
+    "the lock is not obeyed after a restart": (
+        Change(f"{AGREEMENT}.__init__", "= guard.prepared", "= guard.prepared; self._has_locks &= not self.prepared"),
+    ),
+}
+MUTANTS |= SECRET | MEETING | ROLLBACK | RESTORED | LOCK
 
 
 # The fault or lie that exposes each of these mutants. Seeds without it are skipped, because they rarely catch the bug.
@@ -295,6 +310,7 @@ NEEDS = {
     "certificates of fetched blocks are not checked": "bad-blocks",
     "messages of heights to come are kept of validators alone": "set-change",
     "a node signs before it has heard the others": "stale-guard",
+    **dict.fromkeys(RESTORED, LOST_HISTORY),
 }
 
 
@@ -311,15 +327,21 @@ def hunt(mutant: str, seeds_max: int = SEEDS_MAX) -> Verdict:
     """Plant the bug permanently in this process, and run seeds until one fails."""
     for change in MUTANTS[mutant]:
         change.apply()
+    for played, result in enumerate(islice(_runs(mutant), seeds_max), 1):
+        if result.invariant:
+            return Verdict(mutant, result, played)
+    return Verdict(mutant, None, seeds_max)
+
+
+def _runs(mutant: str) -> Iterator[SeedResult]:
+    """The results, seed by seed, of those runs that can catch this mutant."""
+    if mutant in LOCK:
+        return (SeedResult(seed, 4, Schedule(seed).play(), "", 0, 0, 0) for seed in count())
     needed = NEEDS.get(mutant)
     draw: Callable[[int], Plan] = draw_rollback if mutant in ROLLBACK else draw_plan
     plans = (plan for plan in map(draw, count()) if not needed or needed in plan.kinds)
     guest = SecretElection if mutant in SECRET else Meeting if mutant in MEETING else None
-    for played, plan in enumerate(islice(plans, seeds_max), 1):
-        result = run_plan(plan, Rollback if mutant in ROLLBACK else guest)
-        if result.invariant:
-            return Verdict(mutant, result, played)
-    return Verdict(mutant, None, seeds_max)
+    return (run_plan(plan, Rollback if mutant in ROLLBACK else guest) for plan in plans)
 
 
 def _hunt_job(job: tuple[str, int]) -> Verdict:

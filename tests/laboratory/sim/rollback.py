@@ -8,7 +8,6 @@ from collections.abc import Iterator
 
 from chain.genesis import Genesis
 from laboratory.plan import Plan
-from laboratory.sim.client import OwedBallot
 from laboratory.sim.disk import SimDatabase
 from laboratory.sim.faults import draw_plan
 from laboratory.sim.node import Machine, SimProcess
@@ -62,7 +61,7 @@ class Rollback:
         _stop(world.machines)
         for machine in late:
             machine.honest = False  # its chain is no longer the referee's
-        self._give_up_blocks(height)
+        world.restore.give_up_blocks(height)
         world.injector.resume_guards(restored, above=height)
         _start([behind, *restored])
         yield from self._grow([behind, *restored], height + 2)
@@ -87,16 +86,6 @@ class Rollback:
             if self._world.clients[0].is_done:
                 self._world.clients[0].cast_another()
             yield POLL_US
-
-    def _give_up_blocks(self, height: int) -> None:
-        """Send the ballots of the lost blocks again, before newer ones. The referee still demands each of them."""
-        referee, (client,) = self._world.referee, self._world.clients
-        ballots = referee.election_model.ballots
-        referee.roll_back(height)
-        client.kill()
-        lost = [each for each in ballots if each not in referee.election_model.ballots]
-        client.owed[:0] = [OwedBallot(nullifier, *ballots[nullifier], sent_s=0) for nullifier in lost]
-        client.revive()
 
 
 def _stop(machines: list[Machine]) -> None:

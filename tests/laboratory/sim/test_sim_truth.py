@@ -24,7 +24,7 @@ from laboratory.sim.world import World
 from tests.laboratory.sim.mutation import Change
 
 PLAYED = [name for name, kind in KINDS.items() if kind.only != "chaos"]
-SWITCHES = ("after_signing", "restart_others", "wipe", "staggered", "slow_one", "liar")
+SWITCHES = ("after_signing", "restart_others", "wipe", "staggered", "slow_one", "liar", "lose_blocks")
 VARIANTS: dict[str, Any] = {**dict.fromkeys(SWITCHES, True), "lag_ms": 400}
 Fact = tuple[str, Any]  # what holds or happens, and of which process or link
 Line = dict[str, Any]
@@ -50,6 +50,7 @@ MEANINGS = {
     "wipe": Meaning("down", ("loses chain",)),
     "lose-guard": Meaning("down", ("loses guard",)),
     "lose-several-guards": Meaning(happens=("loses guard",)),
+    "restore": Meaning("down", ("loses chain", "loses guard")),
     "stale-guard": Meaning("down", ("gets old guard",)),
     "set-change": Meaning(happens=("joins or leaves",)),
     "quorum-lost": Meaning("down", ("goes for ever",)),
@@ -338,8 +339,14 @@ def test_a_drawn_plan_does_what_its_history_says(seed: int) -> None:
 
 @pytest.mark.slow
 def test_a_fault_that_is_spared_beside_a_liar_is_only_skipped() -> None:
-    record = play(replace(plan_of("lose-several-guards"), liars={"validator-4": "replay"}))
+    record = play(replace(plan_of("lose-guard"), liars={"validator-4": "replay"}))
     assert (record.injected, len(record.skipped)) == ([], 1)
+
+
+@pytest.mark.slow
+def test_the_history_tells_of_an_operator_who_goes_on_without_a_liar() -> None:
+    record = play(replace(plan_of("lose-several-guards", for_s=math.inf), liars={"validator-4": "lost-history"}))
+    assert [one.began_s for one in record.injected if one.fault.kind == "kill"] == [3, 15]
 
 
 @pytest.mark.slow
