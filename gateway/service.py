@@ -58,6 +58,7 @@ FIRST_PROBE_S = 1.0
 FIRST_HEAD_S = 5.0  # how long a start without a journal waits for the newest block
 FIRST_JUMP_HEIGHTS = 4  # a few blocks are read in fewer calls than a jump takes
 CHECK_S = 0.1  # how long a request waits for the chain lookup in `check_gateway`
+RECHECK_S = 5.0  # the same, if the last lookup has shown that this account is no gateway
 CHECK_AGAIN_S = 30.0
 CONNECTIONS_MAX = 256
 LATE_LOOKUPS_MAX = 16  # limit on concurrent lookups of ballots that arrive after their election has ended
@@ -155,6 +156,7 @@ class Gateway:
         self._locks: list[FileLock] = []
         self._tasks = BackgroundTasks()
         self._gateway_until_s = 0.0
+        self._was_no_gateway = False  # at the last check
         self._membership_check: asyncio.Task[bool | None] | None = None
 
     @cached_property
@@ -311,7 +313,8 @@ class Gateway:
         check = self._membership_check
         if check is None or check.done():  # concurrent requests share one check, which outlives their timeout
             check = self._membership_check = asyncio.create_task(self._read_membership())
-        await asyncio.wait((check,), timeout=CHECK_S)
+        # On a slow link, no check ends in time. So after one that has failed, callers wait for the next.
+        await asyncio.wait((check,), timeout=self.chain.allow_s(RECHECK_S) if self._was_no_gateway else CHECK_S)
         if check.done() and check.result() is False:
             raise refused(Refusal.of_error("NotGateway", self.address))
 
@@ -321,6 +324,7 @@ class Gateway:
             is_listed = await self.chain.is_gateway(self.address)
         except NoValidator:
             return None
+        self._was_no_gateway = not is_listed
         if is_listed:
             self._gateway_until_s = time.monotonic() + CHECK_AGAIN_S
         return is_listed

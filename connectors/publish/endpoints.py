@@ -1,14 +1,18 @@
 """Several JSON-RPC endpoints of one public chain: an answer counts if more than half of them agree."""
 
+import asyncio
 from collections import Counter
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
+from light.following.link import Transfer
 from light.following.rpc_client import RpcClient, RpcFailure, gather_answers, hex_int
+from serving.link_estimate import PROMISED_BYTES_PER_S
 
 TIMEOUT_S = 10.0
 ANSWER_BYTES_MAX = 32 << 20  # the largest blocks, with their transactions, are a few megabytes in size
+LARGE_WITHIN_S = TIMEOUT_S + ANSWER_BYTES_MAX / PROMISED_BYTES_PER_S
 
 T = TypeVar("T", bound=Hashable)
 
@@ -37,6 +41,14 @@ class Endpoints:
     async def ask(self, url: str, method: str, *parameters: object) -> Any:
         """One endpoint's answer. Raises RpcFailure or ValidatorRefusal."""
         return await self._rpc.call(url, method, parameters, TIMEOUT_S)
+
+    async def ask_large(self, url: str, method: str, *parameters: object) -> Any:
+        """Like `ask`, for an answer that may need long on a thin link."""
+        try:
+            async with asyncio.timeout(LARGE_WITHIN_S):
+                return await self._rpc.call(url, method, parameters, TIMEOUT_S, Transfer())
+        except TimeoutError:
+            raise RpcFailure(f"has not finished its answer within {LARGE_WITHIN_S:.0f} s") from None
 
     async def ask_all(self, method: str, *parameters: object) -> list[Any]:
         """Call all endpoints. Returns the answer of each, or the RpcFailure or ValidatorRefusal that it caused."""

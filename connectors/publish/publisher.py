@@ -316,7 +316,7 @@ class Publisher:
 async def read_publication(endpoints: Endpoints, url: str, chain_id: int, settled: FinalTransaction) -> Publication:
     """Fetch the public block from one endpoint, and build the transaction's evidence. Raises BadEvidence."""
     try:
-        block = await endpoints.ask(url, "eth_getBlockByHash", settled.block_hash, True)
+        block = await endpoints.ask_large(url, "eth_getBlockByHash", settled.block_hash, True)
         if not isinstance(block, dict) or block["hash"] != settled.block_hash:
             raise BadEvidence("the endpoint does not serve the block")
         transactions = []

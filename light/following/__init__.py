@@ -1,6 +1,7 @@
 """Follows the chain: asks the validators, keeps a verified head, and notices when the network has lost blocks.
 
 - `pool` chooses a validator, and `rpc_client` calls it.
+- `link` measures the way to a validator, and `race` decides when to ask a second one.
 - `follower` keeps a verified head; `walk` visits every block instead. `overrides` reads the files that replace a set
   of validators.
 - `loss_watch` notices a lost block: it compares the blocks that this process remembers with the validators'. `verdict`

@@ -13,7 +13,7 @@ from typing import Any, Generic, Protocol, TypeVar
 from light.following.link import Link, Transfer
 from serving.tasks import cancel_and_wait
 
-SECOND_AFTER_S = 0.3  # without a byte of an answer, if round trips are short
+SECOND_AFTER_S = 0.25  # without a byte of an answer, if round trips are short
 ROUND_TRIPS_MAX = 8  # that are granted to an attempt of several calls
 TICK_S = 0.1
 TRIAL_S = 0.5  # so long does an answer arrive, besides two round trips, before its rate is judged

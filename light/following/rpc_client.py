@@ -96,10 +96,10 @@ class RpcClient:
     ) -> Any:
         """The result of one call. Raises RpcFailure or ValidatorRefusal.
 
-        The server may be silent for `silence_s`. The call may take longer while its answer keeps the least rate.
-        A `transfer` shows its progress.
+        The server may be silent for `silence_s`. With a `transfer` that is not short, the call may take longer while
+        its answer keeps the least rate. The caller must then see to it that a server which trickles holds nobody.
         """
-        answer = await self._post(url, rpc_call(method, *parameters), silence_s, transfer or Transfer())
+        answer = await self._post(url, rpc_call(method, *parameters), silence_s, transfer or Transfer(is_short=True))
         if not isinstance(answer, dict):
             raise RpcFailure(f"answered a call of {method} with something other than an object")
         outcome = _outcome(answer)
@@ -117,7 +117,7 @@ class RpcClient:
         if not requests:  # JSON-RPC refuses an empty batch
             return []
         body = [rpc_call(method, *parameters, number=number) for number, (method, parameters) in enumerate(requests)]
-        answers = await self._post(url, body, silence_s, transfer or Transfer())
+        answers = await self._post(url, body, silence_s, transfer or Transfer(is_short=True))
         if isinstance(answers, dict):  # the whole batch was refused
             raise RpcFailure(f"refused a batch of {len(requests)}: {_outcome(answers)}")
         if not isinstance(answers, list):

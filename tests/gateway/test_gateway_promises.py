@@ -9,7 +9,6 @@ import uuid
 import pytest
 
 from gateway import casting
-from gateway.api import anchors
 from gateway.config import ValidatorCallsConfig
 from gateway.elections.contents import Content
 from gateway.outbox.disk import Disk
@@ -96,9 +95,8 @@ async def test_root_that_was_not_stored_causes_no_conflict(network: Network, mon
 
 
 @pytest.mark.slow
-async def test_validators_that_hang_keep_no_caller_waiting(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_validators_that_hang_keep_no_caller_waiting(network: Network) -> None:
     """If validators accept calls but never answer, the gateway asks other validators or relies on its journal."""
-    monkeypatch.setattr(anchors, "LOOK_UP_S", 0.03)
     loop = asyncio.get_running_loop()
     rpc = ValidatorCallsConfig(probe_interval_ms=50, poll_ms=300, resend_ms=150, timeout_ms=1000)
     async with network.gateway(rpc=rpc) as (gateway, api):

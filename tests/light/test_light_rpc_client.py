@@ -1,6 +1,7 @@
 """Tests the RPC client: its limits on validators' answers, and its behaviour when one validator hangs."""
 
 import asyncio
+import contextlib
 import gzip
 from typing import Any, cast
 
@@ -8,8 +9,9 @@ import orjson
 import pytest
 from aiohttp import web
 
+from light.following.link import Transfer
 from light.following.pool import REVERTED, NoValidator, Pool, ValidatorNode
-from light.following.rpc_client import MESSAGE_CHARS_MAX, RpcClient, RpcFailure, ValidatorRefusal, hex_int
+from light.following.rpc_client import MESSAGE_CHARS_MAX, RpcClient, RpcFailure, Silence, ValidatorRefusal, hex_int
 from light.reading.reads import ChainReader
 from tests.support.gateway_network import until
 from tests.support.records import DOMAIN
@@ -61,6 +63,26 @@ async def test_hanging_validator_uses_only_its_share_of_connections() -> None:
         await asyncio.gather(*stuck, return_exceptions=True)
         assert await client.call(good.url, "m", (), 20) == 7, "who gives up leaves nothing behind"
         await client.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("part_bytes", "parts", "passes"), [(20_000, 30, True), (1, 600, False)])
+async def test_an_answer_may_outlast_the_limit_unless_it_trickles(part_bytes: int, parts: int, passes: bool) -> None:
+    async def slowly(request: web.Request) -> web.StreamResponse:
+        await (answer := web.StreamResponse()).prepare(request)
+        with contextlib.suppress(ConnectionError):
+            for _ in range(parts):
+                await answer.write(b" " * part_bytes)
+                await asyncio.sleep(0.1)
+            await answer.write(b'{"id": 1, "result": 7}')
+        return answer
+
+    client, server = RpcClient(connections_max=2), Server({})
+    server._post = slowly  # type: ignore[method-assign]
+    async with server:
+        with contextlib.nullcontext() if passes else pytest.raises(Silence, match="stopped or trickled"):
+            assert await client.call(server.url, "m", (), 2, Transfer()) == 7
+    await client.close()
 
 
 async def test_unrequested_compression_is_not_decoded() -> None:

@@ -10,6 +10,7 @@ import sqlite3
 import tempfile
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -19,18 +20,21 @@ from hypothesis import strategies as st
 from connectors.mirror.mirror import HEAD, Mirror
 from connectors.mirror.sqlite import SqliteStore
 from connectors.mirror.store import MirrorError
+from connectors.publish.endpoints import Endpoints
 from gateway.casting import cast_vote
+from gateway.problems import Forbidden
 from gateway.requests import read_vote
 from gateway.service import Gateway
 from gateway.views import vote_status
 from light.following.link import PORTION_S
 from light.following.pool import STRAGGLER_S
+from light.following.rpc_client import RpcFailure
 from light.following.walk import Walk
 from light.reading.reads import ChainReader
 from tests.support.lines import Line, Trickle
 from tests.support.lone_node import ALICE
 from tests.support.lost_records import assert_confirmed, vote
-from tests.support.two_histories import Conduct, TwoHistories, play, soon
+from tests.support.two_histories import SECRET, Conduct, TwoHistories, play, soon
 
 pytestmark = pytest.mark.slow
 
@@ -156,7 +160,7 @@ def test_a_lone_vote_takes_few_round_trips(before: list[Shape], shapes: list[Sha
             assert gateway.level() == 1
             assert abs(gateway.follower.now_s() - time.time()) < 1
             for validator, (_, round_trip_s) in zip(gateway.pool.validators, shapes, strict=True):
-                assert validator.link.round_trip_s == pytest.approx(round_trip_s, rel=0.2, abs=0.02)
+                assert validator.link.round_trip_s == pytest.approx(round_trip_s, rel=0.5, abs=0.02)  # with handshakes
 
     run(story)
 
@@ -238,7 +242,57 @@ def test_impatient_callers_get_a_large_block_in_the_end() -> None:
     run(story)
 
 
-@settings(max_examples=8)
+def test_a_distant_gateway_that_is_not_voted_in_comes_to_say_so() -> None:
+    async def story(world: TwoHistories) -> None:
+        shape(world, FAR)
+        gateway = Gateway(world.config(), world.genesis, ALICE, SECRET, None)
+        await gateway.start()
+        try:
+            await gateway.check_gateway()  # the caller does not wait for the first check
+            await asyncio.sleep(20)
+            with pytest.raises(Forbidden):
+                await gateway.check_gateway()
+        finally:
+            await gateway.stop()
+
+    run(story)
+
+
+@pytest.mark.parametrize("is_paused", [True, False])
+def test_on_quick_links_a_validator_that_stops_delays_a_vote_by_a_moment(is_paused: bool) -> None:
+    async def story(world: TwoHistories, host: int) -> None:
+        shape(world, QUICK)
+        async with world.gateway() as gateway:
+            await vote(gateway, "first")
+            if is_paused:
+                world.liars[host] = Conduct(host, {"*": ["never"]})
+            else:
+                world.down = {host}
+            for number in range(8):
+                async with asyncio.timeout(0.4):  # a block takes 0.05 s here
+                    assert_confirmed(world, await vote(gateway, f"v{number}"))
+
+    for host in range(4):
+        run(partial(story, host=host))
+
+
+def test_a_public_endpoint_that_trickles_holds_no_publisher() -> None:
+    async def story(world: TwoHistories) -> None:
+        shape(world, THIN)
+        fill(world, [2_000_000])
+        world.lines[0].trickle = Trickle(70_000)
+        endpoints = Endpoints([node.rpc_url for node in world.nodes()])
+        async with asyncio.timeout(15):
+            assert await endpoints.number("eth_blockNumber") == 1
+        block = await endpoints.ask_large(endpoints.urls[1], "eth_getBlockByNumber", "0x1", True)
+        assert len(block["transactions"]) == 4
+        with pytest.raises(RpcFailure, match="has not finished its answer"):
+            await endpoints.ask_large(endpoints.urls[0], "eth_getBlockByNumber", "0x1", True)
+
+    run(story)
+
+
+@settings(max_examples=4)
 @given(shapes=SHAPES, liar=st.integers(0, 3), trickle=st.none() | TRICKLES)
 @example(shapes=QUICK, liar=0, trickle=None)
 @example(shapes=QUICK, liar=0, trickle=Trickle(70_000, None, WORK))

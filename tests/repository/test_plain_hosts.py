@@ -16,7 +16,7 @@ import pytest
 
 from psephos.cli import build_parser
 from serving.http.connections import ConnectionGuard, GuardedConnection
-from tests.support.gateway_fixtures import network, patient  # noqa: F401
+from tests.support.gateway_fixtures import network  # noqa: F401
 from tests.support.gateway_network import Network, key_for
 from tests.support.processes import ROOT, free_ports, until
 from tests.support.system import needs_loopback_addresses

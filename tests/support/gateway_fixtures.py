@@ -1,4 +1,4 @@
-"""Fixtures for gateway tests: a network of validators, and longer timeouts that suit a shared machine."""
+"""Fixtures for gateway tests: a network of validators, and a view of the fast lane."""
 
 from __future__ import annotations
 
@@ -12,8 +12,7 @@ import pytest
 
 from chain.domain import Domain
 from chain.rules import NEWEST
-from gateway import casting, service
-from gateway.api import anchors
+from gateway import casting
 from gateway.api.fast_records import FastRecords
 from gateway.elections import registry
 from tests.support.gateway_network import Network
@@ -51,10 +50,3 @@ def fast_lane(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 @pytest.fixture
 def domain() -> Domain:
     return DOMAIN
-
-
-@pytest.fixture(autouse=True)
-def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Lengthen the timeouts. On a shared test machine, a step that normally takes milliseconds may take seconds."""
-    monkeypatch.setattr(anchors, "LOOK_UP_S", 5.0)
-    monkeypatch.setattr(service, "CHECK_S", 5.0)
