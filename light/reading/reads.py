@@ -181,8 +181,10 @@ class ChainReader:
         return await self._pool.first_proof("the election's definition", ask)
 
     async def _is_election_reported(self, id_: int) -> bool:
-        """Ask a validator whether the election exists. The answer is not proven."""
+        """Ask a validator whether the election exists, or all if our head may be old. The answer is not proven."""
         call = _call(ELECTIONS, ELECTIONS_ABI.encode_call("election", id_))
+        if not self._follower.caught_up:  # the first to answer may lag, too
+            return not all(map(_denies_election, await self._pool.ask_all("eth_call", (call, "latest"))))
         try:
             result = await self._pool.ask("eth_call", (call, "latest"), read=hex_bytes)
         except ValidatorRefusal as error:

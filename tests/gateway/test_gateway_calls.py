@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Sequence
-from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -14,10 +13,11 @@ from chain.receipt import EventLog, decode_receipt, make_receipt
 from gateway.anchors.lookups import AnchorLookups
 from light.checking import records
 from light.checking.records import Anchor
-from light.following.pool import Pool
+from light.following.pool import Pool, ValidatorNode
 from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from light.reading.contents import read_anchored
 from tests.support.gateway_network import until
+from tests.support.records import DOMAIN
 
 PATIENCE_S = 60.0
 words = st.binary(min_size=32, max_size=32)
@@ -30,7 +30,7 @@ def test_anchor_calldata_matches_the_abi_encoding(batch: bytes, root: bytes, cou
     assert records.anchor_call(Anchor(batch, root, count, algorithm)) == expected
 
 
-class FakePool:
+class FakeValidators:
     """Fake validators that know the anchors in `anchored`.
 
     Each item of `faults` is one validator's failure: an exception, or True for an answer of the wrong length.
@@ -38,34 +38,32 @@ class FakePool:
 
     def __init__(self, anchored: set[bytes], faults: Sequence[Exception | bool] = (False,)) -> None:
         self.anchored = anchored
-        self.validators = [SimpleNamespace(reachable=True, probed=True, fault=one) for one in faults]
+        self.faults = {str(number): fault for number, fault in enumerate(faults)}  # by URL
         self.asked: list[int] = []
         self.hold = asyncio.Event()  # while cleared, no validator answers
         self.hold.set()
 
-    def ordered(self) -> list[Any]:
-        return self.validators
-
-    async def call(self, validator: Any, method: str, parameters: Sequence[Any]) -> Any:
+    async def call(self, url: str, method: str, parameters: Sequence[Any], *_: object) -> Any:
         log, ids = parameters
         assert (method, log) == ("poa_getLogIndexes", "anchors")
         self.asked.append(len(ids))
         await self.hold.wait()
         await asyncio.sleep(0)
-        if isinstance(validator.fault, Exception):
-            raise validator.fault
-        if validator.fault:
+        if isinstance(fault := self.faults[url], Exception):
+            raise fault
+        if fault:
             return ["0x0"] * (len(ids) + 1)  # one result too many
         return ["0x7" if bytes.fromhex(id_[2:]) in self.anchored else None for id_ in ids]
 
 
-def lookups_of(pool: FakePool) -> AnchorLookups:
-    return AnchorLookups(cast(Pool, pool))
+def lookups_of(validators: FakeValidators) -> AnchorLookups:
+    nodes = [ValidatorNode(url, url, "") for url in validators.faults]
+    return AnchorLookups(Pool(nodes, cast(Any, validators), DOMAIN, timeout_s=1, probe_interval_s=1))
 
 
 async def test_concurrent_lookups_are_batched_and_each_gets_its_answer() -> None:
     batches = [number.to_bytes(32, "big") for number in range(600)]
-    pool = FakePool(set(batches[::3]))
+    pool = FakeValidators(set(batches[::3]))
     lookups = lookups_of(pool)
     groups = [batches[:1], *(batches[first : first + 6] for first in range(0, 600, 6))]
     found = await asyncio.gather(*(lookups.find_anchored(group, PATIENCE_S) for group in groups))
@@ -76,7 +74,7 @@ async def test_concurrent_lookups_are_batched_and_each_gets_its_answer() -> None
 async def test_pause_after_a_large_lookup_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gateway.anchors.lookups.LOOKUP_PAUSE_S", PATIENCE_S)
     batches = [number.to_bytes(32, "big") for number in range(10)]
-    lookups = lookups_of(FakePool(set(batches)))
+    lookups = lookups_of(FakeValidators(set(batches)))
     for asked in (batches[1:], batches[:1]):
         assert await lookups.find_anchored(asked, PATIENCE_S) == set(asked)
 
@@ -84,15 +82,15 @@ async def test_pause_after_a_large_lookup_is_limited(monkeypatch: pytest.MonkeyP
 async def test_lookup_tries_the_next_validator_and_finds_nothing_if_all_fail() -> None:
     batch = b"\x01" * 32
     faults = RpcFailure("no answer"), ValidatorRefusal(-32601, "the method does not exist"), True
-    pool = FakePool({batch}, faults=(*faults, False))
+    pool = FakeValidators({batch}, faults=(*faults, False))
     assert await lookups_of(pool).find_anchored([batch], PATIENCE_S) == {batch}
     assert pool.asked == [1, 1, 1, 1]
-    assert await lookups_of(FakePool({batch}, faults)).find_anchored([batch], PATIENCE_S) == set()
+    assert await lookups_of(FakeValidators({batch}, faults)).find_anchored([batch], PATIENCE_S) == set()
 
 
 async def test_abandoned_lookup_does_not_affect_other_waiters() -> None:
     batch = b"\x02" * 32
-    pool = FakePool({batch})
+    pool = FakeValidators({batch})
     pool.hold.clear()
     lookups = lookups_of(pool)
     cancelled = asyncio.create_task(lookups.find_anchored([batch], PATIENCE_S))
@@ -105,7 +103,7 @@ async def test_abandoned_lookup_does_not_affect_other_waiters() -> None:
 
 
 async def test_lookup_is_cancelled_even_if_its_answer_has_just_arrived() -> None:
-    pool = FakePool(set())
+    pool = FakeValidators(set())
     pool.hold.clear()
     lookups = lookups_of(pool)
     lookup = asyncio.create_task(lookups.find_anchored([bytes(32)], PATIENCE_S))
@@ -120,7 +118,7 @@ async def test_lookup_is_cancelled_even_if_its_answer_has_just_arrived() -> None
 
 
 async def test_lookup_abandoned_before_it_is_sent_is_dropped() -> None:
-    pool = FakePool(set())
+    pool = FakeValidators(set())
     pool.hold.clear()
     lookups = lookups_of(pool)
     batches = [number.to_bytes(32, "big") for number in range(5)]

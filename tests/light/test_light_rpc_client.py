@@ -78,7 +78,7 @@ async def test_an_answer_may_outlast_the_limit_unless_it_trickles(part_bytes: in
         return answer
 
     client, server = RpcClient(connections_max=2), Server({})
-    server._post = slowly  # type: ignore[method-assign]
+    server._post = slowly  # type: ignore[assignment]
     async with server:
         with contextlib.nullcontext() if passes else pytest.raises(Silence, match="stopped or trickled"):
             assert await client.call(server.url, "m", (), 2, Transfer()) == 7

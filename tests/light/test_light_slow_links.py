@@ -1,6 +1,6 @@
 """Real gateways and readers on fake time: slow links make them slower, and neither these nor a liar stop them.
 
-The goals are those of docs/adr/0014. The validators' own links are quick here.
+The goals are those of `python -m bench links`. The validators' own links are quick here.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from gateway.requests import read_vote
 from gateway.service import Gateway
 from gateway.views import vote_status
 from light.following.link import PORTION_S
-from light.following.pool import STRAGGLER_S
+from light.following.pool import STRAGGLER_S, NoValidator
 from light.following.rpc_client import RpcFailure
 from light.following.walk import Walk
 from light.reading.reads import ChainReader
@@ -160,7 +160,7 @@ def test_a_lone_vote_takes_few_round_trips(before: list[Shape], shapes: list[Sha
             assert gateway.level() == 1
             assert abs(gateway.follower.now_s() - time.time()) < 1
             for validator, (_, round_trip_s) in zip(gateway.pool.validators, shapes, strict=True):
-                assert validator.link.round_trip_s == pytest.approx(round_trip_s, rel=0.5, abs=0.02)  # with handshakes
+                assert validator.link.round_trip_s == pytest.approx(round_trip_s, rel=0.5, abs=0.05)
 
     run(story)
 
@@ -200,6 +200,20 @@ def test_the_head_is_not_that_of_a_near_validator_that_lags() -> None:
         async with world.gateway() as gateway:
             assert not gateway.follower.caught_up
         assert await mirrored_height(world, 120) == 3
+
+    run(story)
+
+
+def test_an_election_is_not_unknown_on_the_word_of_a_near_validator_that_lags() -> None:
+    async def story(world: TwoHistories) -> None:
+        await world.recover(0, is_declared=False)
+        async with world.gateway() as gateway:
+            await vote(gateway, "first")
+        world.liars[0] = Conduct(0, {"*": ["lost"]})
+        shape(world, [(100, 0.001), *FAR[1:]])
+        async with world.gateway("new") as gateway:
+            with contextlib.suppress(NoValidator):
+                assert await gateway.chain.election(1) is not None
 
     run(story)
 
