@@ -93,6 +93,8 @@ class Prober:
             return Health(detail="no connection")
         told = _object(ready)
         detail = "" if ready.is_success else str(told.get("detail") or told.get("reason") or "not ready")
+        if told.get("cause") and told.get("level") not in (1, 2):  # a gateway at which records wait
+            detail = str(told.get("meaning"))
         concerns = tuple(map(str, told["concerns"])) if isinstance(told.get("concerns"), list) else ()
         detail = "; ".join(dict.fromkeys(each for each in (detail, *concerns) if each))
         return Health(

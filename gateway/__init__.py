@@ -12,7 +12,7 @@ trusts no single validator: it reads the chain through `light/`, and says `confi
 - `requests` and `bodies` validate requests, `views` formats answers, and `problems` has the errors. HTTP and the client
   share them. `access` checks API keys and rates.
 
-`config` has the settings, `concerns` and `metrics` what an operator should know, and `timestamps` the format of times.
+`config` has the settings, and `timestamps` the format of times. `concerns`, `diagnosis` and `metrics` inform operators.
 `rewind` prepares a stopped gateway to deliver the records of lost blocks again.
 
 Only `server` and `api/` itself may import `api/`. Begin with "The way of a ballot" in docs/ARCHITECTURE.md.

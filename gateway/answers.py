@@ -48,6 +48,15 @@ ElectionIdOut = Annotated[
     Field(description="a number up to 2^53 - 1; a larger id is a string (a UUID or decimal digits)", examples=[1]),
 ]
 Level = Annotated[int, Field(ge=1, le=5, description="degradation level, from 1 (healthy) to 5", examples=[1])]
+Cause = Literal["no_quorum", "undecided", "lagging", "undelivered", "history"]
+CauseOfWaiting = Annotated[
+    Cause | None,
+    Field(
+        description="why records wait: no quorum answers; the validators answer but decide nothing; this gateway lags "
+        "behind them; they have not taken its records; or they lack final blocks. null if nothing holds records up",
+        examples=[None],
+    ),
+]
 Warning_ = Annotated[str, Field(examples=["no quorum of validators: records wait in the journal"])]
 Uuid = Annotated[str, Field(examples=["0f8e7d6c-5b4a-5f3e-8d2c-1b0a9f8e7d6c"])]
 BatchId = Annotated[str, Field(examples=[BATCH])]
@@ -939,13 +948,14 @@ class ReadyAnswer(Answer):
     status: Annotated[Literal["ready", "not_ready", "forked", "ahead"], Field(examples=["ready"])]
     level: Level
     meaning: Annotated[str, Field(examples=["all validators"])]
+    cause: CauseOfWaiting
     validators: Annotated[
         int, Field(description="number of validators that take part in deciding blocks", examples=[3])
     ]
     height: Height
     block_hash: BlockHash
     journal_depth: Annotated[int, Field(description="number of records that are not final yet", examples=[0])]
-    concerns: Annotated[list[str], Field(description="what the operator should mend, and how", examples=[[]])]
+    concerns: Annotated[list[str], Field(description="what the operator should mend, and what is slow", examples=[[]])]
 
 
 @with_config(extra="allow")

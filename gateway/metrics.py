@@ -2,6 +2,7 @@
 
 import time
 
+from gateway.diagnosis import CAUSES
 from gateway.service import Gateway
 from light.following.pool import ValidatorStatus
 from serving.histogram import Calls
@@ -12,8 +13,9 @@ from serving.version import VERSION
 LEVEL = Metric(
     "psephos_gateway_level",
     "gauge",
-    "Service level. 1: all validators take part; 2: a quorum does; 3: no quorum; 4: only the spool works; 5: no disk.",
+    "Service level. 1: all validators; 2: a quorum; 3: records wait; 4: only the spool works; 5: no disk.",
 )
+CAUSE = Metric("psephos_gateway_waiting", "gauge", "1 if this cause holds records up, else 0.", ("cause",))
 HEIGHT = Metric("psephos_gateway_height", "gauge", "Height of the newest block that this gateway has verified.")
 HEAD_TIME = Metric("psephos_gateway_head_timestamp_seconds", "gauge", "Unix time of the newest verified block.")
 UP = Metric(
@@ -52,7 +54,7 @@ OVERLOADED = Metric("psephos_gateway_overloaded_total", "counter", "Requests ref
 METRICS = (
     *COMMON, LEVEL, HEIGHT, HEAD_TIME, UP, TAKING_PART, LATENCY, VALIDATOR_HEIGHT, DEPTH, BYTES, AGE, DURABLE, RECORDS,
     FINALITY, FAILED_ANCHORS, IN_FLIGHT, IN_FLIGHT_AGE, CALLBACKS, FAILED_CALLBACKS, PUBLISHED, CONNECTIONS, HTTP,
-    HTTP_FAILED, OVERLOADED, FORK_DETECTED,
+    HTTP_FAILED, OVERLOADED, FORK_DETECTED, CAUSE,
 )  # fmt: skip
 
 
@@ -62,6 +64,9 @@ async def fill(page: Page, gateway: Gateway, calls: Calls, guard: ConnectionGuar
     head, now_s = gateway.follower.head.header, time.time()
     page.put(INFO, 1, VERSION, "gateway", gateway.config.name, "0x" + gateway.address.hex())
     page.put(LEVEL, gateway.level())
+    cause = gateway.diagnosis.cause()
+    for each in CAUSES:
+        page.put(CAUSE, int(each == cause), each)
     page.put(FORK_DETECTED, bool(gateway.loss_watch.forks.open) or gateway.pool.verdict.is_forked)
     page.put(HEIGHT, head.number)
     page.put(HEAD_TIME, head.timestamp)

@@ -17,6 +17,7 @@ from gateway.anchors.service import AnchorService
 from gateway.answers import Degradation
 from gateway.concerns import Concerns
 from gateway.config import GatewayConfig
+from gateway.diagnosis import CAUSES, Diagnosis
 from gateway.elections.ballots import BallotKind
 from gateway.elections.boards import Boards
 from gateway.elections.calls import CallKind
@@ -50,6 +51,7 @@ from serving.relays import Relays
 from serving.stopping import StopSignal
 from serving.switch import Switch
 from serving.tasks import BackgroundTasks, cancel_and_wait, in_thread, wait_at_most
+from serving.warnings import Warnings
 
 log = logging.getLogger(__name__)
 
@@ -69,14 +71,13 @@ LONG_WORK_SHARE = 0.2
 TALLIES_AT_ONCE = 32
 # The delivery is behind if so many records are pending, and the oldest has been for this share of the usual wait.
 BACKLOG_MIN, BEHIND_SHARE = 200, 0.7
-LEVELS = {
+LEVELS = {  # level 3 has one of the CAUSES
     1: "all validators",
     2: "a quorum of validators",
-    3: "no quorum of validators: records wait in the journal",
     4: "the journal's disk has failed: records wait in the spool",
     5: "neither the journal nor the spool can be written: new records are refused",
 }
-NO_QUORUM_IN_MEMORY = "no quorum of validators: pending records are only in this process's memory"
+IN_JOURNAL, IN_MEMORY = "records wait in the journal", "pending records are only in this process's memory"
 STOPPED = {
     "forked": "the validators have another history: records wait until `psephos rewind` has accepted it",
     "ahead": "the validators lack blocks that were final: records wait until they have them, or for `psephos rewind`",
@@ -99,7 +100,6 @@ class Gateway:
         """
         self.config, self.journal, self._genesis = config, journal, genesis
         self.domain, self.address = domain_of(genesis), key.address
-        self._levels = LEVELS if journal else LEVELS | {3: NO_QUORUM_IN_MEMORY}  # a description of each level
         self.stop_signal: StopSignal | None = None  # None until the gateway starts serving requests
         self._state = state = self._load_state(genesis) if journal else genesis_state(None, self.domain, genesis)
         relays = Relays(Switch(config.faults_file, key.address)) if journal and config.faults_file else None
@@ -147,6 +147,7 @@ class Gateway:
         self.overload = Overload(self._decide_on_hurry)
         self.is_hurried = False  # whether callers without `Prefer: wait` get their answer once a record is durable
         self.concerns = Concerns(self.pool, self.follower, self.chain, self.address, self.overload)
+        self.diagnosis = Diagnosis(self.pool, self.follower, self.sender, journal)
         self.gatekeeper = Gatekeeper(config.api_keys, config.rates)
         self.long_work = Budget(LONG_WORK_SHARE)
         self.touched: set[int] = set()  # elections with new ballots since their tallies were last read
@@ -261,9 +262,11 @@ class Gateway:
     def meaning(self, level: int) -> str:
         """The present level in words."""
         verdict = self.pool.verdict
-        if level != 3 or not verdict.status:
-            return self._levels[level]
-        return NEEDS_GENESIS if verdict.missing_point else STOPPED[verdict.status]
+        if level != 3:
+            return LEVELS[level]
+        if verdict.status:
+            return NEEDS_GENESIS if verdict.missing_point else STOPPED[verdict.status]
+        return f"{CAUSES[self.diagnosis.cause() or 'no_quorum']}: {IN_JOURNAL if self.journal else IN_MEMORY}"
 
     def level_fields(self) -> Degradation:
         """The `level` of degradation for an answer. At level 3 and above, there is also a `warning`."""
@@ -330,17 +333,19 @@ class Gateway:
         return is_listed
 
     async def _watch_level(self) -> None:
-        """Log each change of the degradation level (see LEVELS)."""
+        """Log each change of the degradation level (see LEVELS) and of its cause, and each delay."""
         before: int | None = None
-        said = ""
+        said, delays = "", Warnings()
         while True:
+            self.diagnosis.look()
             level = self.level()
             if (meaning := self.meaning(level)) != said:
                 changed = f" (before: {before})" if before else ""
                 importance = logging.INFO if level <= 2 else logging.WARNING
-                extra = fields(event="level", gateway_level=level, before=before)
+                extra = fields(event="level", gateway_level=level, before=before, cause=self.diagnosis.cause())
                 log.log(importance, "level %d: %s%s", level, meaning, changed, extra=extra)
                 before, said = level, meaning
+            delays.update(self.diagnosis.delays())
             await wait_at_most(1.0, self.pool.changed())
 
     async def _await_later_rules(self) -> None:

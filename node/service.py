@@ -32,7 +32,6 @@ from node.monitoring.log_names import NameAccounts
 from node.monitoring.metrics import METRICS, SHARE_MISSING, NodeMetrics
 from node.monitoring.trace import Trace
 from node.monitoring.warnings import (
-    Warnings,
     describe_claims,
     describe_doubters,
     describe_failed_round,
@@ -77,6 +76,7 @@ from serving.settings import load_genesis, make_folders, with_sources
 from serving.stopping import StopSignal
 from serving.tasks import BackgroundTasks, call_later, supervise
 from serving.version import VERSION
+from serving.warnings import Warnings
 
 log = logging.getLogger(__name__)
 
@@ -406,6 +406,9 @@ class Service:
             extra=fields(event="round", height=height, round=round_, step=before[2], proposer="0x" + proposer.hex()),
         )  # fmt: skip
 
+    def slow_write_s(self) -> float:
+        return self._disk.writes.slow_s()
+
     def warnings(self) -> list[str]:
         """Problems that the operator should look into now, one sentence each."""
         error_s, twins = self._runtime.clock_error_s, self._network.twins()
@@ -424,8 +427,10 @@ class Service:
             sentences["an overdue block"] = NameAccounts(self.chain.genesis.names).add_names(overdue)
         if doubters := self._runtime.doubters():
             sentences["echoes"] = describe_doubters(doubters)
-        sentences |= list_slow_links({peer.address: self._network.link(peer.address) for peer in self.peers()})
-        if sync_s := self._disk.slow_sync_s():
+        slow_links = list_slow_links({peer.address: self._network.link(peer.address) for peer in self.peers()})
+        for about, sentence in slow_links.items():
+            sentences[about] = NameAccounts(self.chain.genesis.names).add_names(sentence)
+        if sync_s := self.slow_write_s():
             sentences["a slow disk"] = describe_slow_disk(sync_s)
         self._warnings.update(sentences)
         return [*self._describe_forks(), *sentences.values(), *self._trustee.concerns]

@@ -7,7 +7,7 @@ A process uses it in this order:
 - **Listening.** `http/` is the HTTP server and its guards. `fairness` keeps one caller from taking everything, and
   `pacing` splits long work into slices. `overload` queues requests for the CPU, and refuses what waits too long.
 - **Working.** `tasks` and `workers` run things in the background, `files` writes durably, and `memory` returns what is
-  freed. `histogram` and `metrics` measure. `forks` names and remembers forks.
+  freed. `histogram` and `metrics` measure. `forks` names and remembers forks, and `warnings` slow links and disks.
   `csv_escaping` keeps formulas out of CSV files, and `shell` quotes values in suggested commands.
 - **Asking others.** `fetching` bounds an answer's size and silence, and `bounded_json` the work of parsing it.
   `authorities` says whose certificates HTTPS clients trust. `link_estimate` derives time limits and sizes.

@@ -102,18 +102,24 @@ groups:
         annotations:
           summary: "the event loop of {{ $labels.instance }} lags by {{ $value | humanizeDuration }}"
       - alert: PsephosGatewayNoQuorum
-        expr: psephos_gateway_level == 3
+        expr: psephos_gateway_waiting{cause="no_quorum"} == 1
         for: 30s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot reach a quorum, and is queueing records in its journal"
+      - alert: PsephosGatewayHeldUp
+        expr: sum by (instance) (psephos_gateway_waiting{cause!="no_quorum"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "a quorum answers {{ $labels.instance }}, but records cannot become final there: its /ready says why"
       - alert: PsephosGatewayStorage
         expr: psephos_gateway_level >= 4
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is at level {{ $value }}: its journal's disk has failed"
       - alert: PsephosJournalOld
-        expr: psephos_gateway_journal_age_seconds > 60 and psephos_gateway_level < 3
+        expr: psephos_gateway_journal_age_seconds > 60 and ignoring (cause) psephos_gateway_waiting{cause="no_quorum"} == 0
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -38,15 +38,17 @@ async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
     stopping = gateway.stop_signal is not None and gateway.stop_signal.requested
     is_ready = level <= level_max and not stopping
     head = gateway.follower.head.header
+    delays = gateway.diagnosis.delays().values()
     shown: answers.ReadyAnswer = {
         "ready": is_ready,
         "status": gateway.pool.verdict.status or ("ready" if is_ready else "not_ready"),
         "level": level,
         "meaning": "stopping" if stopping else gateway.meaning(level),
+        "cause": gateway.diagnosis.cause(),
         "validators": gateway.pool.taking_part(),
         "height": head.number,
         "block_hash": "0x" + head.hash.hex(),
         "journal_depth": gateway.outbox.pending_count,
-        "concerns": [*gateway.loss_watch.concerns(), *gateway.concerns.sentences()],
+        "concerns": [*gateway.loss_watch.concerns(), *gateway.concerns.sentences(), *delays],
     }
     return answer(shown, 200 if is_ready else 503)

@@ -31,6 +31,7 @@ from gateway.outbox.segments import Replay, Replayed, Segments, segment_name
 from light.following.loss_watch import Trail
 from serving.batcher import Batcher, BatchFailed
 from serving.tasks import call_later
+from serving.warnings import WriteTimer
 
 log = logging.getLogger(__name__)
 
@@ -77,6 +78,7 @@ class Journal:
         self._retry_is_scheduled = False
         self._stopping = False
         self._failure_logged = False  # whether the failure of both folders has been logged
+        self.writes = WriteTimer()
         self.storage = Storage.JOURNAL
         self.last_error: str | None = None
         self.accepted_count = 0  # records synced since this process started
@@ -231,7 +233,7 @@ class Journal:
     async def _try(self, function: Callable[..., None], *arguments: object) -> bool:
         """Run blocking file work in the journal's thread. Returns False on a disk error."""
         try:
-            await asyncio.get_running_loop().run_in_executor(self._thread, function, *arguments)
+            await asyncio.get_running_loop().run_in_executor(self._thread, self.writes.run, function, *arguments)
         except OSError as error:
             self.last_error = error.strerror or str(error)
             return False

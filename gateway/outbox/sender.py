@@ -40,7 +40,7 @@ LINGER_BUSY_S = 0.025  # the longer wait that applies if BUSY_COUNT or more tran
 BUSY_COUNT = 256
 # A lone transaction is first sent only to the next proposer. The other validators get it after this delay.
 BROADCAST_DELAY_S = 0.1
-STALLED_S = 5.0
+STALLED_S, STALLED_ROUND_TRIPS = 5.0, 4  # with two blocks, that is far more than a lone transaction takes
 _TRANSIENT_CODES = (-32603, -32005, -32029)  # -32603: internal error; the others: a limit was exceeded
 _NONCE = attrgetter("transaction.nonce")
 
@@ -260,9 +260,11 @@ class Sender:
 
     @property
     def stalled(self) -> bool:
-        """Whether the oldest transaction has waited over STALLED_S, and none has become final in that time."""
-        moved_s = asyncio.get_running_loop().time() - self._moved_at
-        return moved_s > STALLED_S and self.oldest_age_s() > STALLED_S  # called often: the slower test is last
+        """Whether the oldest transaction has waited far longer than the links explain, and none has become final."""
+        waited_s = min(asyncio.get_running_loop().time() - self._moved_at, self.oldest_age_s())
+        if waited_s <= STALLED_S:  # called often: the slower test is last
+            return False
+        return waited_s > STALLED_S + 2 * self._pool.block_s + STALLED_ROUND_TRIPS * self._pool.own_round_trip_s
 
     def submit(self, pending: PendingTransaction) -> None:
         """Sign a transaction with the next nonce, and send it to every validator. Call this only if `has_capacity`.

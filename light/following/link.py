@@ -5,12 +5,21 @@ import math
 import time
 from typing import Any
 
-from serving.link_estimate import PROMISED_ROUND_TRIP_S, UPLOAD_BYTES_PER_S, Rate, RoundTrips, silent_since
+from serving.link_estimate import (
+    PROMISED_ROUND_TRIP_S,
+    SAMPLE_BYTES_MIN,
+    UPLOAD_BYTES_PER_S,
+    Rate,
+    RoundTrips,
+    silent_since,
+)
+from serving.warnings import LATELY_S
 
 SILENCE_S_MIN = 1.0
 SILENCE_S_MAX = 3 * PROMISED_ROUND_TRIP_S
 CONNECTING_ROUND_TRIPS = 2  # any call may need a new connection: TCP and TLS 1.3
 PORTION_S = 2.0  # how long the bytes of one call should take, if the round trip is short
+THIN_S = 1.0  # an answer that arrives for so long is held up by its link, not by a busy process
 
 
 class Transfer:
@@ -76,6 +85,7 @@ class Link:
         self.block_bytes = 1  # the mean size of a block in its last answer with blocks
         self.slow_at_s = -math.inf  # when it last kept a reader waiting
         self.watched: dict[asyncio.Task[Any] | None, list[Transfer]] = {}  # the calls of each task that is in a race
+        self._large: Transfer | None = None  # the latest answer that was large enough to show the rate
         self._round_trips = RoundTrips(floor_s=SILENCE_S_MIN, ceiling_s=SILENCE_S_MAX)
 
     @property
@@ -92,6 +102,17 @@ class Link:
     def portion_s(self) -> float:
         """How long the bytes of one call should take. Long enough that the round trip does not idle the link."""
         return PORTION_S + 2 * min(self.assumed_round_trip_s, PROMISED_ROUND_TRIP_S)
+
+    @property
+    def thin_bytes_per_s(self) -> float:
+        """The rate to tell people, if the link holds up an answer, or has lately held up the last large one. Else 0."""
+        arriving = [each for calls in self.watched.values() for each in calls if each.ended_s is None]
+        lately_s = time.monotonic() - LATELY_S
+        for each in arriving + ([self._large] if self._large else []):
+            is_long = each.receiving_s >= THIN_S and each.received_bytes >= SAMPLE_BYTES_MIN
+            if is_long and (each.ended_s or math.inf) > lately_s:
+                return each.received_bytes / each.receiving_s
+        return 0
 
     def note_round_trip(self, took_s: float) -> None:
         """Take the time of a probe. `round_trip_s` rises smoothly, but falls at once, so that a stall is soon over."""
@@ -110,6 +131,8 @@ class Link:
     def end(self, transfer: Transfer) -> None:
         """Learn from a call, also if it has failed or was dropped."""
         transfer.ended_s = time.monotonic()
+        if transfer.received_bytes >= 4 * SAMPLE_BYTES_MIN:
+            self._large = transfer
         if transfer.answered_s is not None:
             self.down.note(transfer.received_bytes, transfer.receiving_s)
             self.up.note(transfer.sent_bytes, transfer.answered_s - transfer.began_s - (self.round_trip_s or 0.0))

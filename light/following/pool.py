@@ -18,6 +18,7 @@ from chain.errors import describe
 from chain.finality import quorum, tolerance
 from chain.genesis import RECOVERIES_MAX
 from light.checking.identifiers import JSON_SAFE_MAX
+from light.following.delays import Delays, read_delays
 from light.following.link import SILENCE_S_MIN, Link, Transfer
 from light.following.race import Race
 from light.following.rpc_client import Request, RpcClient, RpcFailure, Silence, ValidatorRefusal, hex_bytes, hex_int
@@ -103,6 +104,7 @@ class Validator:
     round_trip_s: float = 0.0  # to the other validators, as it reports: their median
     clock_offset_s: float | None = None  # its Unix time minus time.monotonic(), as of when it became reachable
     latency_ms: float | None = None
+    delays: Delays = field(default_factory=Delays)
     last_error: str | None = None
     last_seen_at: float | None = None  # seconds since 1970
     probed: bool = False
@@ -188,6 +190,12 @@ class Pool:
     def round_trip_s(self) -> float:
         """The usual time of a round trip between two validators. A median, like `block_time_s`."""
         return median_low([one.round_trip_s for one in self.validators if one.reachable] or [0.0])
+
+    @property
+    def block_s(self) -> float:
+        """How long the links between the validators may take for a block. A median, like `block_time_s`."""
+        transfer_s = median_low([one.delays.transfer_s for one in self.validators if one.reachable] or [0.0])
+        return 2 * self.round_trip_s + transfer_s
 
     @property
     def own_round_trip_s(self) -> float:
@@ -517,6 +525,7 @@ class Pool:
             validator.address, validator.recoveries = address, _recoveries(status)
             validator.block_time_s = min(hex_int(status.get("blockTimeMs", "0x0")), BLOCK_TIME_S_MAX * 1000) / 1000
             others = [peer for peer in status["peers"] if hex_bytes(peer["address"]) in self._members]
+            validator.delays = read_delays(status, others)
             trips_ms = [hex_int(told) for peer in others if (told := peer.get("roundTripMs")) is not None]
             validator.round_trip_s = min(median_low(trips_ms or [0]), PROMISED_ROUND_TRIP_S * 1000) / 1000
             if self.witness is not None:

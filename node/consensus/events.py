@@ -282,3 +282,7 @@ class EngineStatus:
     def is_guard_recovering(self) -> bool:
         """Whether this node signs nothing because its guard was lost. That lasts until the head reaches the floor."""
         return self.guard_lost or self.is_resuming or self.height <= self.guard_floor
+
+    def overdue_ms(self, now_ms: int) -> int:
+        """How long the next block has been due at the monotonic time `now_ms`; 0 if it is not due yet."""
+        return 0 if self.due_since_ms is None else max(0, now_ms - self.due_since_ms)

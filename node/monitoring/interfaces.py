@@ -61,6 +61,9 @@ class NodePort(Protocol):
     async def wait_for_height(self, height: int, timeout_s: float) -> bool:
         """Wait until this node has the final block at `height`. Returns False on timeout."""
 
+    def slow_write_s(self) -> float:
+        """The seconds that a slow write to the disk has lately taken; 0 if none was slow."""
+
     def warnings(self) -> list[str]:
         """Problems that the operator should look into now, one sentence each. The node still serves despite them."""
 

@@ -209,7 +209,7 @@ class NodeMetrics:
         status, now_ms = node.consensus(), int(self._now_s() * 1000)
         validators, peers = status.validators, node.peers()
         page.put(ROUND, status.round)
-        page.put(OVERDUE, 0 if status.due_since_ms is None else max(0, now_ms - status.due_since_ms) / 1000)
+        page.put(OVERDUE, status.overdue_ms(now_ms) / 1000)
         page.put_histogram(ROUNDS, self._rounds)
         page.put_histograms(STEPS, self._steps)
         page.put_histogram(FINALITY, self._finality)

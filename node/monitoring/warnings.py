@@ -3,7 +3,6 @@
 GET /ready shows the current problems.
 """
 
-import logging
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -13,13 +12,10 @@ from node.consensus.resumption import ROUNDS_NEAR
 from node.p2p.link import Link
 from node.storage.recovery_checks import MANUAL
 from serving.shell import shell_word
-
-log = logging.getLogger(__name__)
+from serving.warnings import disk_figure, link_figures
 
 TOO_FEW_SIGN = "too few validators can sign"
 OVERDUE_MS = 15_000  # a block that has been due for so long is a concern: one dead validator costs far less
-# A link is named if its round trip is so long, or if it has lately held up transfers at such a rate.
-SLOW_ROUND_TRIP_MS, SLOW_MBIT_S, LATELY_MS = 500, 20, 60_000
 
 
 def list_warnings(clock_error_s: int, own: bytes, twins: Sequence[bytes], head_ahead_s: int = 0) -> dict[str, str]:
@@ -53,21 +49,15 @@ def list_slow_links(links: Mapping[bytes, Link]) -> dict[str, str]:
     """Name the slow ones among the links to these peers, with their figures. The result is as in `list_warnings`."""
     warnings = {}
     for peer, link in links.items():
-        figures, mbit_s = [], 8 * link.bytes_per_s / 1e6
-        if link.is_thin and mbit_s < SLOW_MBIT_S and (link.quiet_ms or 0) < LATELY_MS:
-            figures.append(f"it carries about {mbit_s:.2g} Mbit/s")
-        if link.round_trip_ms >= SLOW_ROUND_TRIP_MS:
-            figures.append(f"a round trip takes {link.round_trip_ms / 1000:.1f} s")
-        if figures:
-            warnings[f"the link to 0x{peer.hex()}"] = (
-                f"the link to 0x{peer.hex()} is slow, so blocks take longer: {', and '.join(figures)}"
-            )
+        if figures := link_figures(link.thin_bytes_per_s, link.round_trip_ms / 1000):
+            about = f"the link to 0x{peer.hex()}"
+            warnings[about] = f"{about} is slow, so blocks take longer: {figures}"
     return warnings
 
 
 def describe_slow_disk(sync_s: float) -> str:
     """Name a disk on which a write has taken `sync_s` seconds."""
-    return f"this machine's disk is slow, so blocks take longer: a synced write has taken {sync_s:.1f} s"
+    return f"this machine's disk is slow, so blocks take longer: {disk_figure(sync_s)}"
 
 
 def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
@@ -122,7 +112,7 @@ def describe_claims(status: EngineStatus, folder: Path) -> str:
 
 def describe_overdue(status: EngineStatus, own: bytes, folder: Path, now_ms: int) -> str:
     """Say for whom the validator `own` waits, if the next block is long overdue at the monotonic `now_ms`. Else ""."""
-    if status.due_since_ms is None or now_ms - status.due_since_ms < OVERDUE_MS or own not in status.validators:
+    if status.overdue_ms(now_ms) < OVERDUE_MS or own not in status.validators:
         return ""
     names, advice = [], "Look at their logs, and at the links to them"
     for each in status.waiting_for:
@@ -137,7 +127,7 @@ def describe_overdue(status: EngineStatus, own: bytes, folder: Path, now_ms: int
     elif any(abs(round_ - status.round) > ROUNDS_NEAR for round_ in status.rounds.values()):
         advice += ". If one of the rounds is far above the others, see docs/RECOVERY.md, A guard that holds a far round"
     return (
-        f"the block at height {status.height} is overdue by {(now_ms - status.due_since_ms) // 1000} s: "
+        f"the block at height {status.height} is overdue by {status.overdue_ms(now_ms) // 1000} s: "
         f"round {status.round} waits for {', '.join(names) or 'this validator to check and store it'}. {advice}"
     )
 
@@ -179,20 +169,3 @@ def describe_failed_round(step: str, round_: int, proposer: bytes) -> str:
     if step == "proposed":
         return f"the block that {who} proposed in round {round_} did not get a quorum of PREPAREs"
     return f"the block that {who} proposed in round {round_} did not get a quorum of COMMITs"
-
-
-class Warnings:
-    """The current warnings."""
-
-    def __init__(self) -> None:
-        self._sentences: dict[str, str] = {}
-
-    def update(self, sentences: dict[str, str]) -> None:
-        """Replace the current warnings, and log each one that begins or ends."""
-        for about, sentence in sentences.items():
-            if about not in self._sentences:
-                log.warning("%s", sentence)
-        for about in self._sentences:
-            if about not in sentences:
-                log.info("no longer a concern: %s", about)
-        self._sentences = sentences

@@ -190,6 +190,7 @@ class PeerConnection(asyncio.Protocol):
             bytes_sent=self.bytes_sent,
             round_trip_ms=session.round_trip_ms,
             newest_rules=session.peer_hello.newest_rules,
+            thin_bytes_per_s=self.link().thin_bytes_per_s,
         )
 
     # Writing

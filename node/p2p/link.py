@@ -17,6 +17,7 @@ LONG_MS = 250  # a busy peer can take nearly this long to answer, so only a long
 THIN_MS = 2_000  # a busy process does not hold up transfers for so long without a quick one between them
 PIECE_MS = 1_000  # a frame that takes longer to arrive is measured in pieces, so that a thin link is known early
 PAUSE_MS = 2_500  # a living peer is never silent for so long: one of the two processes was paused, or the link was cut
+LATELY_MS = 60_000
 ROUND_TRIPS_KEPT = 4  # the least of these is the link's; the others may have waited in a queue
 PINGS_MAX = 4_096  # unanswered ones that are remembered
 UNLIMITED_BYTES_PER_S = 1 << 40
@@ -39,6 +40,11 @@ class Link:
     def is_thin(self) -> bool:
         """Whether `bytes_per_s` is beyond doubt all that the link carries."""
         return self.thin_ms >= THIN_MS
+
+    @property
+    def thin_bytes_per_s(self) -> int:
+        """The rate to tell people: `bytes_per_s` if the link is thin, and has lately held up transfers. Otherwise 0."""
+        return int(self.bytes_per_s) if self.is_thin and (self.quiet_ms or 0) < LATELY_MS else 0
 
     def transfer_ms(self, bytes_count: int) -> int:
         """How long these bytes take, without the round trip. 0 unless the link has limited the latest transfer."""

@@ -4,7 +4,7 @@ from typing import Annotated, Literal, NotRequired
 
 from pydantic import Field
 
-from gateway.answers import ADDRESS, Answer, BlockHash, Hash, Height, Level
+from gateway.answers import ADDRESS, Answer, BlockHash, CauseOfWaiting, Hash, Height, Level
 from gateway.config import StartedBy
 
 Address = Annotated[str, Field(pattern="^0x[0-9a-f]{40}$", examples=[ADDRESS])]
@@ -57,6 +57,8 @@ class NetworkAnswer(Answer):
     recoveries: list[ShownRecovery]
     level: Level
     meaning: Annotated[str, Field(examples=["all validators"])]
+    cause: CauseOfWaiting
+    delays: Annotated[list[str], Field(description="what is late or slow, each with its figure", examples=[[]])]
     history: Annotated[
         Literal["forked", "ahead"] | None,
         Field(description="set if the validators lack blocks that this gateway has verified", examples=[None]),

@@ -71,6 +71,8 @@ def network_view(gateway: Gateway) -> answers.NetworkAnswer:
         "recoveries": [{"height": one.height, "timestamp": one.timestamp} for one in gateway.domain.recoveries],
         "level": gateway.level(),
         "meaning": gateway.meaning(gateway.level()),
+        "cause": gateway.diagnosis.cause(),
+        "delays": list(gateway.diagnosis.delays().values()),
         "history": gateway.pool.verdict.status or None,
         "height": head.header.number,
         "time": head.header.timestamp,

@@ -68,6 +68,9 @@ async def test_metrics_show_pending_age_and_service_level_in_an_outage(network: 
             await asyncio.sleep(0.05)
         assert found[UNREACHABLE] == 1
         assert found["psephos_gateway_level", ()] == 3
+        assert [labels for (name, labels), value in found.items() if name == "psephos_gateway_waiting" and value] == [
+            ("no_quorum",)
+        ]
         assert found["psephos_gateway_journal_depth", ()] == 1
         age_s = found["psephos_gateway_journal_age_seconds", ()]
         assert 0 < age_s < 60

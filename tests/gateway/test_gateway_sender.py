@@ -20,7 +20,7 @@ async def test_sender_is_stalled_only_while_none_of_its_transactions_becomes_fin
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("gateway.outbox.sender.STALLED_S", 0.2)
-    pool: Any = SimpleNamespace(validators=[])
+    pool: Any = SimpleNamespace(validators=[], block_s=0, own_round_trip_s=0)
     sender = make_sender(pool, at_height(0, [bytes(20)]))
     assert not sender.stalled, "nothing waits"
     sender._apply_nonce(0)
@@ -34,6 +34,8 @@ async def test_sender_is_stalled_only_while_none_of_its_transactions_becomes_fin
     assert sender.oldest_age_s() > 0.2, "the other one still waits"
     assert not sender.stalled, "its turn has come nearer"
     await until(lambda: sender.stalled, "nothing became final again")
+    for pool.block_s, pool.own_round_trip_s in ((8, 0), (0, 2)):
+        assert not sender.stalled, "a slow link explains the wait"
 
 
 async def test_lone_transaction_goes_to_the_next_proposer_and_to_all_if_not_included() -> None:

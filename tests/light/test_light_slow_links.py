@@ -31,6 +31,7 @@ from light.following.pool import STRAGGLER_S, NoValidator
 from light.following.rpc_client import RpcFailure
 from light.following.walk import Walk
 from light.reading.reads import ChainReader
+from serving.warnings import LATELY_S
 from tests.support.lines import Line, Trickle
 from tests.support.lone_node import ALICE
 from tests.support.lost_records import assert_confirmed, vote
@@ -348,5 +349,26 @@ def test_a_liar_who_promises_to_be_done_sooner_gains_only_the_time_of_an_honest_
             async with asyncio.timeout(3 * 16):
                 await chain.block(1)
             assert sum(world.lines[host].down_bytes for host in (1, 2, 3)) < 1.5 * 2_000_000
+
+    run(story)
+
+
+def test_a_gateway_behind_a_thin_link_names_it_and_never_blames_the_validators() -> None:
+    async def story(world: TwoHistories) -> None:
+        shape(world, THIN)
+        async with world.gateway() as gateway:
+            assert_confirmed(world, await vote(gateway, "first", wait_s=120))
+            causes, sentences = set[str | None](), set[str]()
+            async with asyncio.TaskGroup() as tasks:
+                backlog = tasks.create_task(confirm_backlog(gateway, 500, 600))
+                while not backlog.done():
+                    causes.add(gateway.diagnosis.cause())
+                    sentences.update(gateway.diagnosis.delays().values())
+                    await asyncio.sleep(0.5)
+            assert {None, "lagging"} <= causes <= {None, "lagging", "undelivered"}
+            rates = [float(each.split()[-2]) for each in sentences if "is slow: it carries about" in each]
+            assert max(rates) == pytest.approx(1, rel=0.1)
+            await asyncio.sleep(2 * LATELY_S)
+            assert (gateway.diagnosis.cause(), gateway.diagnosis.delays()) == (None, {})
 
     run(story)

@@ -182,6 +182,9 @@ class LoneNode:
             return False
         return True
 
+    def slow_write_s(self) -> float:
+        return 0
+
     def warnings(self) -> list[str]:
         return []
 

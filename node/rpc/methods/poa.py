@@ -1,5 +1,7 @@
 """The `poa_` methods that return validators, certificates, native contracts, this node's state, and encoded blocks."""
 
+import time
+
 from chain.contracts import members
 from chain.contracts.registry import contracts_of
 from chain.finality import sealers
@@ -46,6 +48,8 @@ _STATUS = record(
     blockHash=HASH,
     round=QUANTITY,
     blockTimeMs=QUANTITY,
+    overdueMs=QUANTITY,
+    slowWriteMs=QUANTITY,
     peers=list_of(
         record(
             "peer",
@@ -55,6 +59,7 @@ _STATUS = record(
             height=nullable(QUANTITY),
             newestRules=QUANTITY,
             roundTripMs=nullable(QUANTITY),
+            thinBytesPerS=QUANTITY,
         )
     ),
     peerCount=QUANTITY,
@@ -131,6 +136,8 @@ class PoaMethods(MethodGroup):
         """A summary of this node's state. `blockTimeMs` is the fixed time between blocks, or 0 if there is none.
 
         `recoveries` are the recovery points in this node's genesis file. Their timestamps are in seconds.
+        `overdueMs` is how long the next block has been due. `slowWriteMs` is the time of a slow write to the disk, and
+        `thinBytesPerS` the rate of a link that has held up transfers. Both are 0 after a minute without one.
         """
         chain, head = self._chain, self._chain.head
         peers, consensus = self._node.peers(), self._node.consensus()
@@ -148,6 +155,8 @@ class PoaMethods(MethodGroup):
             "blockHash": data(head.hash),
             "round": quantity(consensus.round),
             "blockTimeMs": quantity(consensus.block_time_ms),
+            "overdueMs": quantity(consensus.overdue_ms(time.monotonic_ns() // 1_000_000)),
+            "slowWriteMs": quantity(round(1000 * self._node.slow_write_s())),
             "peers": [
                 {
                     "address": data(peer.address),
@@ -156,6 +165,7 @@ class PoaMethods(MethodGroup):
                     "height": quantity(consensus.heads[peer.address]) if peer.address in consensus.heads else None,
                     "newestRules": quantity(peer.newest_rules),
                     "roundTripMs": None if peer.round_trip_ms is None else quantity(peer.round_trip_ms),
+                    "thinBytesPerS": quantity(peer.thin_bytes_per_s),
                 }
                 for peer in peers
             ],

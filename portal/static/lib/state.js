@@ -12,6 +12,14 @@ const names = (/** @type {Validator[]} */ validators) => {
 }
 const isOrAre = (/** @type {number} */ number) => (number === 1 ? 'is' : 'are')
 
+/** The tone, the title, and what becomes of waiting records, for each cause of waiting although a quorum answers. */
+const CAUSES = /** @type {const} */ ({
+  undecided: ['bad', 'The network waits. The validators answer, but decide nothing.', 'counted as soon as they go on'],
+  lagging: ['warn', 'This gateway lags behind the validators.', 'confirmed as soon as it has caught up'],
+  undelivered: ['warn', 'The validators have not taken this gateway’s records yet.', 'sent until they have'],
+  history: ['bad', 'The validators may lack the newest blocks of this gateway.', 'not counted yet'],
+})
+
 /** Turn the answer of /api/network into a readable description of the network's state.
  * @param {import('./api.js').Network} network @returns {State} */
 function stateOf(network) {
@@ -48,18 +56,19 @@ function stateOf(network) {
       text: 'Nothing is lost: records are kept on the other disk. See to the first one soon.',
     }
   }
-  if (network.level === 3) {
-    const present = network.deciding - silent.length,
-      isFew = present < network.quorum
-    const why = isFew
-      ? `${present} of ${network.deciding} validators ${isOrAre(present)} here, and ${network.quorum} are needed.`
-      : 'The validators answer, but do not reach one another.'
+  if (network.cause === 'no_quorum') {
+    const present = deciding.filter((one) => one.status !== 'unreachable' && one.status !== 'unknown').length
+    const here = `${present} of ${network.deciding} validators ${isOrAre(present)} here`
     return {
       tone: 'bad',
-      away: isFew ? silent : away,
-      title: `The network waits. ${why}`,
+      away: silent,
+      title: `The network waits. ${here}, and ${network.quorum} are needed.`,
       text: `Nothing is lost. ${kept} counted as soon as there are enough again.`,
     }
+  }
+  if (network.cause) {
+    const [tone, title, when] = CAUSES[network.cause]
+    return { tone, away, title, text: `${network.cause === 'history' ? '' : 'Nothing is lost. '}${kept} ${when}.` }
   }
   if (away.length) {
     const spare = network.deciding - away.length - network.quorum
@@ -78,7 +87,9 @@ function stateOf(network) {
     tone: 'good',
     away,
     title: `All ${network.deciding} validators take part.`,
-    text: 'Records are final within a second.',
+    text: network.delays.length
+      ? 'A link or a disk is slow, so records may take longer.'
+      : 'Records are final within a second.',
   }
 }
 
@@ -91,7 +102,7 @@ export function showState(network, commands = false) {
       'li',
       {},
       one.why
-        ? `${one.name} answers, but ${one.why}.`
+        ? `${one.name} answers. It ${one.why}.`
         : h(
             'span',
             {},

@@ -103,11 +103,16 @@ function onNetwork(news) {
   if (!network?.waiting || network.height !== news.height) movedAt = performance.now()
   network = news
   showState(news, true)
+  byId('slow').hidden = !news.delays.length
+  show(
+    'delays',
+    news.delays.map((sentence) => h('li', {}, `${sentence.replace(/^th/, 'Th')}.`)),
+  )
   draw()
 }
 
 function stands() {
-  if (!network) return false
+  if (!network || network.cause === 'lagging' || network.cause === 'undelivered') return false
   return network.level === 3 || (network.waiting > 0 && performance.now() - movedAt > STANDS_AFTER_MS)
 }
 

@@ -4,7 +4,8 @@ import logging
 
 import pytest
 
-from node.monitoring.warnings import Warnings, describe_failed_round, list_warnings
+from node.monitoring.warnings import describe_failed_round, list_warnings
+from serving.warnings import Warnings
 
 OWN, OTHER = b"\x11" * 20, b"\x22" * 20
 

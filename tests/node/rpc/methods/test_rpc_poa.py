@@ -86,6 +86,8 @@ async def test_status_counts_final_ballots_and_anchors(rpc: Caller, node: LoneNo
         "blockHash": "0x" + node.chain.head.hash.hex(),
         "round": "0x3",
         "blockTimeMs": "0x0",
+        "overdueMs": "0x0",
+        "slowWriteMs": "0x0",
         "recoveries": [],
         "peers": [
             {
@@ -95,6 +97,7 @@ async def test_status_counts_final_ballots_and_anchors(rpc: Caller, node: LoneNo
                 "height": height,
                 "newestRules": hex(NEWEST),
                 "roundTripMs": None,
+                "thinBytesPerS": "0x0",
             }
             for n, height in ((1, "0x4"), (2, None))
         ],

@@ -1,0 +1,50 @@
+"""Reads what a validator says of its own delays in `poa_status`. It is unproven, and only serves a diagnosis."""
+
+import math
+from statistics import median_low
+from typing import Any, NamedTuple
+
+from chain.transaction import TRANSACTION_BYTES_MAX
+from light.following.rpc_client import hex_bytes, hex_int
+from serving.link_estimate import PROMISED_BYTES_PER_S
+
+FIGURE_MAX = 10**9  # a liar's figures must not make a sentence long
+
+
+class PeerLink(NamedTuple):
+    """A validator's link to the node with the address `peer`. `bytes_per_s` is 0 unless the link is thin."""
+
+    peer: bytes
+    bytes_per_s: int
+    round_trip_s: float
+
+
+class Delays(NamedTuple):
+    """How long the validator's next block has been due, its slowest recent write, and its links.
+
+    `overdue_s` is None if it does not say, as before release 1.3.0. `slow_write_s` is 0 unless its disk is slow.
+    """
+
+    overdue_s: float | None = None
+    slow_write_s: float = 0
+    links: tuple[PeerLink, ...] = ()
+
+    @property
+    def transfer_s(self) -> float:
+        """How long the largest transaction takes on its usual link: 0 unless that is thin, and at most as promised."""
+        rates = [max(link.bytes_per_s, PROMISED_BYTES_PER_S) if link.bytes_per_s else math.inf for link in self.links]
+        return TRANSACTION_BYTES_MAX / median_low(rates or [math.inf])
+
+
+def read_delays(status: dict[str, Any], peers: list[dict[str, Any]]) -> Delays:
+    """The delays in an answer to `poa_status`, with the links to those of its `peers`. Raises RpcFailure."""
+    links = tuple(
+        PeerLink(hex_bytes(peer["address"]), _figure(peer, "thinBytesPerS"), _figure(peer, "roundTripMs") / 1000)
+        for peer in peers
+    )
+    overdue_s = _figure(status, "overdueMs") / 1000 if "overdueMs" in status else None
+    return Delays(overdue_s, _figure(status, "slowWriteMs") / 1000, links)
+
+
+def _figure(told: dict[str, Any], name: str) -> int:
+    return min(hex_int(told.get(name) or "0x0"), FIGURE_MAX)

@@ -1,0 +1,67 @@
+"""The warnings that nodes and gateways share: slow links and disks, and a log line when a warning begins or ends."""
+
+import logging
+import time
+from collections.abc import Callable
+
+log = logging.getLogger(__name__)
+
+SLOW_ROUND_TRIP_S, SLOW_MBIT_S = 0.5, 20
+SLOW_WRITE_S = 1.0  # a round on quick links ends after this time
+LATELY_S = 60  # for so long, a slow write or transfer is named
+
+
+def link_figures(bytes_per_s: float, round_trip_s: float) -> str:
+    """Those figures of a link that are slow, in words; empty if none is. `bytes_per_s` is 0 if no limit was met."""
+    figures, mbit_s = [], 8 * bytes_per_s / 1e6
+    if 0 < mbit_s < SLOW_MBIT_S:
+        figures.append(f"it carries about {mbit_s:.2g} Mbit/s")
+    if round_trip_s >= SLOW_ROUND_TRIP_S:
+        figures.append(f"a round trip takes {round_trip_s:.1f} s")
+    return ", and ".join(figures)
+
+
+def disk_figure(write_s: float) -> str:
+    """The figure of a slow disk, in words."""
+    return f"a synced write has taken {write_s:.1f} s"
+
+
+class WriteTimer:
+    """Times the writes of one thread in that thread, so that a busy event loop is not taken for a slow disk."""
+
+    def __init__(self) -> None:
+        self._began_s: float | None = None  # of the write that is under way, on the monotonic clock
+        self._slow = (0.0, 0.0)  # when the latest slow write ended, and how long it took
+
+    def run(self, write: Callable[..., None], *arguments: object) -> None:
+        """Call `write`, and raise what it raises."""
+        self._began_s = began_s = time.monotonic()
+        try:
+            write(*arguments)
+        finally:
+            if (took_s := time.monotonic() - began_s) >= SLOW_WRITE_S:
+                self._slow = began_s + took_s, took_s
+            self._began_s = None
+
+    def slow_s(self) -> float:
+        """The seconds that a slow write has taken, if one is under way or has ended lately. Otherwise 0."""
+        now_s, began_s, (ended_s, took_s) = time.monotonic(), self._began_s, self._slow
+        longest_s = max(0 if began_s is None else now_s - began_s, took_s if now_s - ended_s < LATELY_S else 0)
+        return longest_s if longest_s >= SLOW_WRITE_S else 0
+
+
+class Warnings:
+    """The current warnings. Each has a subject, which stays while the figures in its sentence change."""
+
+    def __init__(self) -> None:
+        self._sentences: dict[str, str] = {}
+
+    def update(self, sentences: dict[str, str]) -> None:
+        """Replace the current warnings, which are given by subject, and log each one that begins or ends."""
+        for about, sentence in sentences.items():
+            if about not in self._sentences:
+                log.warning("%s", sentence)
+        for about in self._sentences:
+            if about not in sentences:
+                log.info("no longer a concern: %s", about)
+        self._sentences = sentences
