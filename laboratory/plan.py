@@ -204,7 +204,7 @@ class Plan:
     duration_s: Annotated[float, _number(1, SECONDS_MAX)] = 30
     delay_ms: Milliseconds = 0  # one way, on every link between validators
     rate: Annotated[float, _number(0.1, 100_000)] = 0  # new records a second; 0 leaves it to the runner
-    filler_mbit_s: Annotated[float, _number(0, 100)] = 0  # large transactions without meaning, beside the records
+    filler_mbit_s: Annotated[float, _number(0, 100)] = 0  # a load without meaning, beside the records
     faults: list[Fault] = field(default_factory=list)
     liars: dict[str, str] = field(default_factory=dict)  # a validator's name → one of LIES
     links: LinkQuality = field(default_factory=LinkQuality)

@@ -16,7 +16,7 @@ from serving.links import SLOWING_KINDS
 SHIPPED = {path.stem: path for path in sorted(Path(__file__).with_name("plans").glob("*.toml"))}
 SIMULATED_RATE_MAX = 1_000
 _ALWAYS_WRITTEN = ("validators", "seed", "duration_s", "delay_ms", "at_s")
-_FOR_BOTH = ("validators", "seed", "duration_s", "delay_ms", "rate", "faults")
+_FOR_BOTH = ("validators", "seed", "duration_s", "delay_ms", "rate", "filler_mbit_s", "faults")
 _AMOUNT_PICKED_A_VARIANT = ("lose-guard", "lose-several-guards", "stale-guard", "set-change")  # in release 1.1.0
 _TABLES = ("faults", "liars", "links", "machines")  # each is read by itself, so that a refusal can say where
 Part = TypeVar("Part", Plan, Fault, LinkQuality, Hardware)

@@ -12,7 +12,7 @@ from laboratory.planfile import SHIPPED, read_plan
 from laboratory.sim.run import record_plan
 
 WIDTH = 1_000
-OVER_TIME = ("split", "slow-link")  # the others show their first diagram
+OVER_TIME = ("split", "slow-link", "thin-links")  # the others show their first diagram
 ALONE = "one => { document.body.replaceChildren(one); document.body.style.background = '#fff'; }"
 
 

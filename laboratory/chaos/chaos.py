@@ -17,6 +17,7 @@ from cluster.network import NetworkLayout
 from cluster.probe import Prober
 from gateway.elections.nullifier import ElectionKey, election_key
 from laboratory.chaos.disks import count_record_ids, read_disk
+from laboratory.chaos.filler import fill
 from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import OPTIONS, WAITS_S, Load
 from laboratory.chaos.record import ChaosRecord
@@ -121,7 +122,9 @@ class Chaos:
             is_interrupted=True,
         )
         try:
-            await self._create_election(key.election, revote)
+            await self._create_election(key.election, "open", revote=revote)
+            if plan.filler_mbit_s:
+                await self._create_election(key.election + 1, "sealed")
             await sampler.await_validators()
             await self._play(disturb, injector, sampler, record)
             await injector.power_off()
@@ -147,6 +150,8 @@ class Chaos:
             async with asyncio.TaskGroup() as tasks:
                 watchers = [tasks.create_task(sampler.run()), tasks.create_task(injector.watch(WATCH_S))]
                 work = tasks.create_task(load.run())
+                if record.plan.filler_mbit_s:
+                    tasks.create_task(self._fill(load, record.plan.filler_mbit_s))
                 await disturb(injector, load)
                 await asyncio.sleep(record.plan.duration_s - load.now_s())
                 load.stopping.set()
@@ -164,6 +169,13 @@ class Chaos:
             raise _first(errors) from None
         finally:
             record.ended_s = load.now_s()
+
+    async def _fill(self, load: Load, mbit_s: float) -> None:
+        async with self._client() as client:
+            await fill(client, load.key.election + 1, mbit_s, load.stopping)
+
+    def _client(self) -> httpx.AsyncClient:
+        return httpx.AsyncClient(base_url=self._gateway.url, headers=self._headers, timeout=30, trust_env=False)
 
     async def _restore(self, injector: Injector, sampler: NetworkSampler, record: ChaosRecord) -> None:
         """Undo all that is left of the faults, wait until the network is ready, and complete the record."""
@@ -199,15 +211,13 @@ class Chaos:
         """Print a line about the progress of the run."""
         self._console.print(line, soft_wrap=True, highlight=False)
 
-    async def _create_election(self, id_: int, revote: bool) -> None:
+    async def _create_election(self, id_: int, kinds: str, *, revote: bool = False) -> None:
         """Create an election, and wait until it is final. Raises CommandError."""
-        document = {"election_id": id_, "title": "Chaos", "options": list(OPTIONS), "kinds": "open", "revote": revote}
+        document = {"election_id": id_, "title": "Chaos", "options": list(OPTIONS), "kinds": kinds, "revote": revote}
         deadline = time.monotonic() + CREATE_TIMEOUT_S
         told = "no answer"
         self.print_progress(f"creating an election, which takes a quorum; waiting up to {CREATE_TIMEOUT_S:.0f} s …")
-        async with httpx.AsyncClient(
-            base_url=self._gateway.url, headers=self._headers, timeout=30, trust_env=False
-        ) as client:
+        async with self._client() as client:
             while time.monotonic() < deadline:
                 try:
                     answer = await client.post("/api/elections", json=document, headers={"prefer": "wait=10"})

@@ -68,7 +68,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "it was interrupted, and has healed the network."
     )
     add_target(parser)
-    parser.add_argument("--plan", metavar="FILE", help="a plan in TOML, or dead-proposer, slow-link or split")
+    parser.add_argument("--plan", metavar="FILE", help="a plan in TOML, or dead-proposer, slow-link, split, thin-links")
     parser.add_argument(
         "--out",
         type=Path,

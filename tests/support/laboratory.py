@@ -42,3 +42,13 @@ def check_split(folder: Path) -> None:
     assert report["slowest_heights"][0]["duration_ms"] > 4_000
     assert any(line.get("outcome") == "ok" and line["at_s"] > at["partition", "end"] for line in history)
     assert f'height {report["slowest_heights"][0]["height"]}"' in (folder / "report.html").read_text()
+
+
+def check_thin_links(folder: Path) -> None:
+    """Check a run of the plan `thin-links`, whichever runner played it."""
+    report, history = read_run(folder)
+    assert (report["violations"], report["faults"]) == ([], {"throttle": 1})
+    assert report["slowest_heights"][0]["duration_ms"] > 1_000, "the load fills the links"
+    at = fault_times(history)
+    confirmed = [line for line in history if line.get("outcome") == "ok" and line["at_s"] > at["throttle", "begin"] + 2]
+    assert any(line["ended_s"] < at["throttle", "end"] for line in confirmed), "blocks go on meanwhile"

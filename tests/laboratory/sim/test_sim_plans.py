@@ -22,7 +22,7 @@ from laboratory.sim.clock import WALL_START_S
 from laboratory.sim.run import SeedResult, record_plan
 from laboratory.sim.world import World
 from psephos.cli import main
-from tests.support.laboratory import TOUR, check_split, commands, read_run
+from tests.support.laboratory import TOUR, check_split, check_thin_links, commands, read_run
 
 pytestmark = pytest.mark.slow
 ONE = ("validator-1",)
@@ -60,6 +60,11 @@ def test_a_slow_link_hurts_most_when_the_quorum_needs_it() -> None:
     answers = [(line["at_s"], line["ended_s"] - line["at_s"]) for line in history if "outcome" in line]
     near, far, needed = (median(took for at_s, took in answers if 0 < at_s - begin < 3) for begin in (0, 4, 9))
     assert near <= far < 0.2 < needed
+
+
+def test_thin_links_slow_ballots_down_and_stop_nothing() -> None:
+    play("thin-links")
+    check_thin_links(Path("thin-links"))
 
 
 def test_a_liar_among_four_is_caught() -> None:
