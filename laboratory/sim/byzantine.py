@@ -18,10 +18,10 @@ from laboratory.sim.node import SimProcess, Stage
 from laboratory.sim.override import OLD_PREPARES_LIE, Prepares
 from laboratory.sim.restore import LostHistory
 from node.consensus.codec import decode_message, encode_message
+from node.consensus.links import Link
 from node.consensus.messages import NOTHING_ATTACHED, Attachments, Message, SignedStatement, Unsigned
 from node.p2p import payloads
 from node.p2p.kinds import FrameKind
-from node.p2p.link import Link
 from node.runtime.interfaces import Peers
 
 REPLAY_US = 60_000

@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 from chain.rules import NEWEST
 from laboratory.sim.scheduler import Scheduler
+from node.consensus.links import Link
 from node.p2p.events import Transit
 from node.p2p.kinds import BLOCK_BYTES_MAX_DEFAULT, FrameKind, payload_bytes_max
-from node.p2p.link import Link
 from node.p2p.policy import NetworkPolicy
 from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, PeerTimeout, Session, message_frame
 

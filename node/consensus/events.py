@@ -7,8 +7,8 @@ from chain.block import Block, Header
 from chain.finality import Certificate, MessageKind
 from chain.override import Override
 from node.consensus.evidence import Evidence
+from node.consensus.links import Link
 from node.consensus.messages import Message, Unsigned
-from node.p2p.link import Link
 
 
 @dataclass(frozen=True, slots=True)

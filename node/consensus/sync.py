@@ -9,7 +9,7 @@ from chain.block import Block
 from chain.domain import Domain
 from chain.finality import Certificate, InvalidCertificate, Recover, tolerance, verify_certificate
 from node.consensus.events import Head, HeadAdvanced, PeerGone, PeerStatus, Tick
-from node.p2p.link import Link
+from node.consensus.links import Link
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,9 +6,9 @@ from functools import cache
 from typing import Protocol
 
 from chain.transaction import Transaction
+from node.consensus.links import Link
 from node.p2p import payloads
 from node.p2p.kinds import FrameKind
-from node.p2p.link import Link
 
 # New transactions are batched for this long before they are sent.
 # Shortening this delay to 5 ms would cost 4 µs more CPU per transaction.

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from chain.finality import quorum
 from node.consensus.events import EngineStatus
+from node.consensus.links import Link
 from node.consensus.resumption import ROUNDS_NEAR
-from node.p2p.link import Link
 from node.storage.recovery_checks import MANUAL
 from serving.shell import shell_word
 from serving.warnings import disk_figure, link_figures

@@ -8,10 +8,10 @@ from typing import Protocol, cast
 
 from chain.domain import Domain
 from chain.errors import PeerError, describe
+from node.consensus.links import Link
 from node.p2p.events import FrameReceived, PeerInfo
 from node.p2p.identity import InvalidIdentity, PeerIdentity
 from node.p2p.kinds import FrameKind
-from node.p2p.link import Link
 from node.p2p.policy import NetworkPolicy
 from node.p2p.session import Hello, Session
 from node.p2p.tls import identify

@@ -5,67 +5,18 @@ every release answers a PING. So PINGs serve as acknowledgements.
 """
 
 from collections import deque
-from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import NamedTuple
 
-from serving.link_estimate import PROMISED_BYTES_PER_S, SAMPLE_BYTES_MIN, Rate, RoundTrips
+from node.consensus.links import Link
+from serving.link_estimate import SAMPLE_BYTES_MIN, Rate, RoundTrips
 
 LARGE_BYTES = SAMPLE_BYTES_MIN  # the transfer of a frame of this size is timed
 WINDOW_BYTES_MIN = 64 << 10  # so many bytes may always be under way. They delay a PING by 0.5 s on the thinnest link
 LONG_MS = 250  # a busy peer can take nearly this long to answer, so only a longer transfer shows a thin link
-THIN_MS = 2_000  # a busy process does not hold up transfers for so long without a quick one between them
 PIECE_MS = 1_000  # a frame that takes longer to arrive is measured in pieces, so that a thin link is known early
 PAUSE_MS = 2_500  # a living peer is never silent for so long: one of the two processes was paused, or the link was cut
-LATELY_MS = 60_000
 ROUND_TRIPS_KEPT = 4  # the least of these is the link's; the others may have waited in a queue
 PINGS_MAX = 4_096  # unanswered ones that are remembered
-UNLIMITED_BYTES_PER_S = 1 << 40
-PORTION_MS = 500
-PORTION_BYTES_MIN = 256 << 10
-
-
-@dataclass(frozen=True, slots=True)
-class Link:
-    """A link's figures, for its slower direction. The defaults describe a link of which nothing is known."""
-
-    round_trip_ms: int = 0
-    bytes_per_s: float = PROMISED_BYTES_PER_S  # unless `thin_ms` is set, the link may well carry more
-    thin_ms: int = 0  # how long the latest transfers have taken together, of which each was limited by the link
-    quiet_ms: int | None = None  # the time since a large frame was last under way; None if none ever was
-    has_backlog: bool = False  # whether gossip waits to be sent
-    is_opening: bool = False  # whether the peer's first messages may still be on their way
-
-    @property
-    def is_thin(self) -> bool:
-        """Whether `bytes_per_s` is beyond doubt all that the link carries."""
-        return self.thin_ms >= THIN_MS
-
-    @property
-    def thin_bytes_per_s(self) -> int:
-        """The rate to tell people: `bytes_per_s` if the link is thin, and has lately held up transfers. Otherwise 0."""
-        return int(self.bytes_per_s) if self.is_thin and (self.quiet_ms or 0) < LATELY_MS else 0
-
-    def transfer_ms(self, bytes_count: int) -> int:
-        """How long these bytes take, without the round trip. 0 unless the link has limited the latest transfer."""
-        return int(1000 * bytes_count / self.bytes_per_s) if self.thin_ms else 0
-
-    @property
-    def portion_bytes(self) -> int:
-        """The size of a block or an answer that holds up the link briefly, yet is worth its round trips."""
-        return max(PORTION_BYTES_MIN, int(self.bytes_per_s * (PORTION_MS + self.round_trip_ms) / 1000))
-
-
-def slowest_needed(links: Sequence[Link], count: int) -> Link:
-    """The figures that the best `count` of these links reach. No link outside of those can make them worse."""
-    if count == 0:
-        return Link(bytes_per_s=UNLIMITED_BYTES_PER_S)
-    if count > len(links):
-        return Link()
-    thin = sorted(links, key=lambda link: (link.thin_ms > 0, -link.bytes_per_s))[count - 1]
-    round_trip_ms = sorted(link.round_trip_ms for link in links)[count - 1]
-    bytes_per_s = thin.bytes_per_s if thin.thin_ms else sorted(link.bytes_per_s for link in links)[-count]
-    return Link(round_trip_ms, bytes_per_s, thin.thin_ms)
 
 
 class _Direction:

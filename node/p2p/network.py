@@ -14,13 +14,13 @@ from chain.domain import Domain
 from chain.errors import PeerError
 from chain.rules import NEWEST
 from chain.signing import SigningKey
+from node.consensus.links import Link
 from node.p2p.connection import PeerConnection
 from node.p2p.dialer import Dialer
 from node.p2p.discovery import Discovery
 from node.p2p.events import Connected, Disconnected, FrameReceived, PeerEvent, PeerInfo
 from node.p2p.identity import PeerIdentity
 from node.p2p.kinds import BLOCK_BYTES_MAX_DEFAULT, FrameKind, payload_bytes_max
-from node.p2p.link import Link
 from node.p2p.listener import PeerListener
 from node.p2p.policy import NetworkPolicy
 from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, message_frame

@@ -10,10 +10,11 @@ import msgpack
 
 from bootnode.endpoint import parse_endpoint
 from chain.errors import PeerError
+from node.consensus.links import Link
 from node.p2p.events import Transit
 from node.p2p.framing import FrameDecoder, encode_frame
 from node.p2p.kinds import MEBIBYTE, OWN_KINDS, URGENT_KINDS, FrameKind
-from node.p2p.link import Link, LinkMeter
+from node.p2p.link import LinkMeter
 from node.p2p.outbox import Outbox
 from serving.link_estimate import LEAST_BYTES_PER_S, PROMISED_ROUND_TRIP_S
 

@@ -2,8 +2,8 @@
 
 from typing import Protocol
 
+from node.consensus.links import Link
 from node.p2p.kinds import FrameKind
-from node.p2p.link import Link
 
 
 class DurableDisk(Protocol):

@@ -29,6 +29,7 @@ from node.consensus.codec import decode_message, encode_message
 from node.consensus.engine import Engine
 from node.consensus.evidence import Evidence
 from node.consensus.guard import GuardState
+from node.consensus.links import Link, slowest_needed
 from node.consensus.messages import Message, SignedStatement, authenticate
 from node.consensus.sync import Fetched, FetchFailed, Syncer, SyncEvent, SyncPolicy
 from node.mempool.gossip import Offers, TransactionAnswers, TransactionFetches
@@ -38,7 +39,7 @@ from node.monitoring.trace import Trace
 from node.p2p import payloads
 from node.p2p.events import Connected, Disconnected, FrameReceived, Transit
 from node.p2p.kinds import FrameKind
-from node.p2p.link import LARGE_BYTES, Link, slowest_needed
+from node.p2p.link import LARGE_BYTES
 from node.runtime.block_building import BuildTimeLimit, CodeThrottle, limit_bytes
 from node.runtime.block_checks import SLICE_MS, BlockChecks, Spawn, refuse, spawn_task
 from node.runtime.fork_detection import PeerChains

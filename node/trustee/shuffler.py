@@ -20,7 +20,7 @@ from chain.contracts.trustees import Ceremony
 from chain.secret.ballot import BallotForm, ciphertexts_count
 from chain.secret.board import Count, begin, upload_bytes
 from chain.state import State
-from node.p2p.link import Link
+from node.consensus.links import Link
 from node.trustee.duties import Duty, TrusteeSecrets
 
 log = logging.getLogger(__name__)

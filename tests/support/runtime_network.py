@@ -18,11 +18,11 @@ from chain.transaction import Transaction, sign_transaction
 from node.consensus.codec import decode_message
 from node.consensus.events import Policy
 from node.consensus.guard import create_records, replay
+from node.consensus.links import Link
 from node.mempool.pool import MempoolLimits
 from node.p2p import payloads
 from node.p2p.events import Connected, Disconnected, FrameReceived, PeerInfo
 from node.p2p.kinds import FrameKind
-from node.p2p.link import Link
 from node.runtime.inbox import WOKEN, InboxEvent
 from node.runtime.loop import Runtime
 from node.storage.ledger import Ledger

@@ -28,9 +28,9 @@ from node.consensus.events import (
     WorkChanged,
 )
 from node.consensus.guard import create_records, replay
+from node.consensus.links import PORTION_BYTES_MIN
 from node.consensus.messages import Attachments, Message, SignedStatement
 from node.consensus.timing import RoundTiming
-from node.p2p.link import PORTION_BYTES_MIN
 from tests.support.engines import GENESIS, RECOVER, Network, Signers, assert_proves_equivocation, make_header
 
 POLICY = Policy(block_interval_empty_ms=5_000)

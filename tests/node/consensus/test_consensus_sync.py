@@ -8,8 +8,8 @@ import pytest
 from chain.block import Block
 from chain.finality import Certificate, MessageKind, Statement
 from node.consensus.events import Head, HeadAdvanced, PeerGone, PeerStatus, Tick
+from node.consensus.links import Link
 from node.consensus.sync import Fetch, Fetched, FetchFailed, Syncer, SyncPolicy, SyncReady
-from node.p2p.link import Link
 from tests.support.engines import RECOVER, Signers, make_header
 
 Item = tuple[Block, Certificate]

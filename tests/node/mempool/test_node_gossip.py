@@ -5,6 +5,7 @@ from collections.abc import Callable
 
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
+from node.consensus.links import Link
 from node.mempool.gossip import (
     ANNOUNCE_AFTER_S,
     ANNOUNCE_MAX,
@@ -19,7 +20,6 @@ from node.mempool.gossip import (
     TransactionFetches,
 )
 from node.p2p.kinds import FrameKind
-from node.p2p.link import Link
 from node.p2p.payloads import HASHES_MAX, announcement, unpack_hashes, unpack_transactions
 
 CLIENT, GATEWAY = SigningKey(bytes([3] * 32)), SigningKey(bytes([4] * 32))

@@ -6,10 +6,10 @@ import pytest
 
 from laboratory.sim.scheduler import Scheduler
 from laboratory.sim.wire import Line, WireEnd
+from node.consensus.links import Link, slowest_needed
 from node.monitoring.warnings import list_slow_links
 from node.p2p.events import Transit
 from node.p2p.kinds import FrameKind
-from node.p2p.link import Link, slowest_needed
 
 SECOND = 125_000  # bytes at 1 Mbit/s
 

@@ -15,12 +15,12 @@ from merkle import rlp
 from node.consensus import events as consensus
 from node.consensus.codec import encode_message
 from node.consensus.events import Policy
+from node.consensus.links import UNLIMITED_BYTES_PER_S, Link
 from node.consensus.messages import Message, SignedStatement
 from node.mempool.pool import MempoolLimits
 from node.p2p import payloads
 from node.p2p.events import FrameReceived
 from node.p2p.kinds import FrameKind, payload_bytes_max
-from node.p2p.link import UNLIMITED_BYTES_PER_S, Link
 from node.runtime.inbox import Woken
 from node.runtime.loop import Runtime
 from node.storage.ledger import Ledger
