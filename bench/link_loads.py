@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import json
 import secrets
 import shutil
 import sqlite3
@@ -192,19 +191,17 @@ async def _mirror(trial: Trial, count: int) -> None:
 
 
 async def _secret_election(trial: Trial, count: int) -> None:
-    everyone = (*trial.bed.rpc_urls, "gateway")
-    await trial.kill(*everyone)
-    await trial.slow_down()
     with trial.measuring():
-        trial.start(*everyone)
         await trial.create_election(**secretvotes.definition())
         await trial.ask(f"/api/elections/{ELECTION}", lambda told: told["takes_ballots"])
         await trial.cast(count, is_sealed=False)
         await trial.await_confirmed(count)
         await trial.ask(f"/api/elections/{ELECTION}/close", _is_final, {})
         told = await trial.ask(f"/api/votes/results?election_id={ELECTION}", lambda told: told.get("counted"))
-        record = trial.data_dir / "record.json"
-        record.write_text(json.dumps(await trial.ask(f"/api/elections/{ELECTION}/record", bool)))
+        answer, record = await trial.gateway.get(f"/api/elections/{ELECTION}/record"), trial.data_dir / "record"
+        if answer.is_error:
+            raise CommandError(f"the election's record was refused: {answer.text:.300}")
+        record.write_bytes(answer.content)
     await trial.psephos("election", "verify", str(record), f"--genesis={trial.data_dir / 'genesis.json'}")
     counts, expected = [option["count"] for option in told["results"]], [count - count // 2, count // 2, 0]
     if counts != expected:
@@ -215,7 +212,8 @@ class Load(NamedTuple):
     """A load: `run` casts `ballots`, while the links of readers and of those in `slow` are limited.
 
     A backlog has `ballot_bytes` for each ballot, as encoded on those links. They must cross a link `crossings` times
-    one after the other, and `copies` times in all.
+    one after the other, and `copies` times in all. The trustees' ceremony begins with the network, so a load that
+    includes it `starts_slow`.
     """
 
     run: Callable[[Trial, int], Awaitable[None]]
@@ -224,6 +222,7 @@ class Load(NamedTuple):
     ballot_bytes: int = 0
     crossings: int = 1
     copies: int = 1
+    starts_slow: bool = False
 
 
 _SEALED, _OPEN = RECORD_BYTES + SEALED_BYTES, RECORD_BYTES + len(OPTIONS)
@@ -235,7 +234,7 @@ LOADS: Mapping[str, Load] = {
     "catch-up": Load(_catch_up, 2_000, ("validator",), _SEALED),
     "mirror": Load(_mirror, 900, (), _HEX * _SEALED),
     "vote": Load(_lone_votes, 5, ("gateway", "validator")),
-    "election": Load(_secret_election, 100, ("gateway", "validator")),
+    "election": Load(_secret_election, 100, ("gateway", "validator"), starts_slow=True),
 }
 
 
@@ -256,6 +255,8 @@ async def new_trial(load: Load, link: Link | None, logs: Path | None) -> AsyncIt
         for process in network:
             if process.kind in load.slow:
                 _replace_in(data_dir / process.name / CONFIG_FILES[process.kind], routes)
+        if load.starts_slow and link is not None:
+            await proxy.shape(link)
 
     with reserved_ports() as ports:
         async with (
