@@ -554,8 +554,8 @@ class SimInjector:
             victim.storage.database = SimDatabase(self._world.foundation.image)
         self._note(order, _names(others), 0, "wipe")
 
-    def _attend(self, order: Order, victims: list[Machine], named: int | None = None) -> None:
-        """Watch resumed guards until they sign. If a liar or a claim holds them up, name the head, once for each."""
+    def _attend(self, order: Order, victims: list[Machine]) -> None:
+        """Watch resumed guards until they sign. If a liar or a claim holds them up, give `--above`, once."""
         world, before = self._world, self._restore.newest_copy().head_height
 
         def look() -> None:
@@ -563,15 +563,14 @@ class SimInjector:
             statuses = [one.process.runtime.engine.status() for one in waiting if one.process is not None]
             is_held_up = world.plan.liars or any(status.claims for status in statuses)
             head = self._restore.newest_copy().head_height
-            if waiting and is_held_up and head == before != named:
+            if waiting and is_held_up and head == before:
                 self._take_down(order, waiting, RESUME_S, "kill")
                 for machine in waiting:
                     self._until(RESUME_S, machine.start)  # also after the end of the faults
                 self.resume_guards(waiting, head)
                 self._watch.begin()
-                self._attend(order, waiting, head)
             elif waiting:
-                self._attend(order, waiting, named)
+                self._attend(order, waiting)
 
         world.scheduler.after(OPERATOR_US, look)
 

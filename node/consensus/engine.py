@@ -412,9 +412,7 @@ class Engine:
         committee = self._agreement.committee
         if self.is_new and self._peers.all_started_at_genesis(others):
             guard.note_floor(0, asked)
-        elif resumption.others_can_go_on(guard, committee, self._peers) and not resumption.is_head_named(
-            guard, committee
-        ):
+        elif resumption.named_height(guard) is None and resumption.others_can_go_on(guard, committee, self._peers):
             if head.header.number > 0:
                 guard.note_floor(head.header.number + 2, asked)
         elif guard.resumption is not None:

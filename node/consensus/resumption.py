@@ -41,10 +41,12 @@ class Start:
 NO_START = Start()
 
 
-def is_head_named(guard: GuardState, committee: Committee) -> bool:
-    """Whether the operator has vouched for this node's head: by `--above` with its height, or with that of a point."""
-    above = None if guard.resumption is None else guard.resumption.above
-    return above == committee.parent.number or _is_at_point(guard, committee)
+def named_height(guard: GuardState) -> int | None:
+    """The height above which the operator has let this guard sign, by `--above`. None if there is none.
+
+    It holds at every later head, too. Otherwise a liar could use up the command by helping with a single block.
+    """
+    return None if guard.resumption is None else guard.resumption.above
 
 
 def others_can_go_on(guard: GuardState, committee: Committee, peers: PeerTable) -> bool:
@@ -64,26 +66,26 @@ def find_start(guard: GuardState, committee: Committee, peers: PeerTable, forgot
 
     Under this node's own address, it has what needs no further witness.
     """
-    head, liars = committee.parent.number, committee.tolerance
+    head, liars, named = committee.parent.number, committee.tolerance, named_height(guard)
     reports = _reports(guard, committee, peers)
     later = {peer: position for peer, position in forgotten.items() if position[0] > committee.height}
     if later or head < guard.floor or guard.height > committee.height:
         return Start(claims=later)  # a later block is final, even if no validator has reported it
-    waits_for_all = guard.resumption is None or guard.resumption.above is None
+    waits_for_all = named is None
     if len(reports) < (len(committee.validators) if waits_for_all else committee.quorum) - 1:
         return NO_START
     ahead = {each.peer: (each.height + 1, each.round) for each in reports if each.height > head}
     if len(ahead) > liars:
         return NO_START
-    if ahead and not is_head_named(guard, committee):
+    if ahead and named is None:
         return Start(claims=ahead)
 
     level = [each for each in reports if each.height == head]
     echoed = {peer: round_ for peer, (height, round_) in forgotten.items() if height == committee.height}
     own_round = max(guard.round if guard.height == committee.height else 0, echoed.get(guard.address, 0))
     credible = _credible_round(level, echoed, liars, own_round)
-    if _is_at_point(guard, committee):  # all that was signed above it is declared lost
-        return Start(_next(credible))
+    if any(named == point.height for point in committee.domain.recoveries):
+        return Start(_next(credible))  # all that was signed above the point is declared lost
 
     near = credible + ROUNDS_NEAR
     # Only a validator's first report can tell of forgotten PREPAREs. It may have followed a liar's claim since.
@@ -93,8 +95,8 @@ def find_start(guard: GuardState, committee: Committee, peers: PeerTable, forgot
     # One of more than f witnesses is honest. It has resumed above every honest validator's round, so we may, too.
     is_refuted = sum(peers.has_resumed(each.peer, head) and each.round <= near for each in level) > liars
     lone = {peer: (committee.height, round_) for peer, round_ in sorted(claimed) if round_ > near and not is_refuted}
-    if is_head_named(guard, committee):
-        is_disputed = ahead or lone or others_can_go_on(guard, committee, peers)
+    if named is not None:  # at a later head, there is nothing that this validator could have signed and forgotten
+        is_disputed = ahead or (head == named and (lone or others_can_go_on(guard, committee, peers)))
         return Start(near_round, OVERRULE_AFTER_MS if is_disputed else 0, ahead | lone)
     return Start(claims=lone) if lone else Start(near_round)
 
@@ -107,11 +109,6 @@ def _credible_round(level: list[PeerStatus], echoed: Mapping[bytes, int], liars:
     """The highest round that an honest validator has certainly reached."""
     rounds = [each.round for each in level] + ([] if liars else list(echoed.values()))
     return max([own_round, *sorted(rounds, reverse=True)[liars:]])
-
-
-def _is_at_point(guard: GuardState, committee: Committee) -> bool:
-    above = None if guard.resumption is None else guard.resumption.above
-    return any(above == point.height for point in committee.domain.recoveries)
 
 
 def _next(round_: int) -> int:

@@ -205,6 +205,23 @@ async def test_a_false_offer_to_make_blocks_is_overruled(restore: Restore) -> No
         assert (f"--above {HEAD}" in concern) == (above is None)
 
 
+@pytest.mark.parametrize(("claimed", "height", "may_sign"), [(0, 0, True), (FAR, 0, False), (0, 10**6, False)])
+async def test_one_block_does_not_use_up_the_command(
+    restore: Restore, claimed: int, height: int, may_sign: bool
+) -> None:
+    """The liar helps with a block while the victim waits, and stops again. It could do so after every command."""
+    net, (*others, victim) = restore.net, restore.three
+    restore.restart(victim, above=HEAD)
+    victim.stop()
+    restore.fourth.start()
+    assert await net.run(lambda: min(node.height for node in net.running()) > HEAD, within_ms=MINUTE_MS)
+    restore.fourth.stop()
+    head = restore.fourth.height
+    victim.start()
+    restore.visit(victim, claimed=claimed, height=height or head, may_sign=may_sign)
+    assert await net.run(lambda: all(node.height > head for node in others), within_ms=MINUTE_MS)
+
+
 async def test_a_guard_with_a_far_round_is_named_and_can_be_freed(restore: Restore) -> None:
     net, (first, second, victim) = restore.net, restore.three
     guard = restore.guard_of(victim)
