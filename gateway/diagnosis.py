@@ -85,7 +85,7 @@ class Diagnosis:
         return max(told[: quorum(self._pool.set_size)], default=0)
 
     def _slow_at(self, validator: Validator) -> dict[str, str]:
-        """What is slow on the way to a validator, and by its own word. Of its links, only the slowest is named."""
+        """Name what is slow on the way to a validator, and by its word. Of its links, only the slowest is named."""
         found, name, told = {}, validator.node.node_id, validator.delays
         # The smoothed round trip says whether the link is far, but takes a minute to reach the figure.
         is_far = (validator.link.round_trip_s or 0) >= SLOW_ROUND_TRIP_S
