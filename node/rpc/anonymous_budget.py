@@ -4,18 +4,21 @@ Each kind of call has limits of its own, but many kinds at once would still add 
 consensus would then wait for a long pass of the event loop.
 """
 
+import asyncio
 from collections.abc import Coroutine
 from typing import Any, TypeVar
+from weakref import WeakValueDictionary
 
 from node.mempool.pool import Mempool
 from node.rpc.stepping import Started
-from serving.fairness import CLIENT, Budget
+from serving.fairness import CLIENT, Budget, FairLock
 
 BURST_S = 0.02
 # Long reads go on once they have begun, within a budget of their own. Their debt must not lock out the others, since
 # even a gateway is a stranger until it has sent something.
 PAUSE_S_MAX = 0.25
 KNOWN_MAX = 256
+SUBMISSIONS_MAX = 4  # large messages with transactions that one stranger may have in progress
 
 T = TypeVar("T")
 
@@ -33,6 +36,8 @@ class Strangers:
     def __init__(self, mempool: Mempool, share: float) -> None:
         self._mempool = mempool
         self._budget = Budget(share, BURST_S, lambda: mempool.has_member_transactions, PAUSE_S_MAX)
+        self._arrivals = FairLock()
+        self._submissions: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self._known: dict[str, None] = {}  # the addresses of members, the oldest first
 
     def note_accepted(self, transaction_hash: bytes) -> None:
@@ -47,6 +52,21 @@ class Strangers:
     def is_calling(self) -> bool:
         """Whether the current client is a stranger."""
         return CLIENT.get() not in self._known
+
+    async def arrive(self) -> None:
+        """Let one large message begin in each pass of the event loop. Strangers take turns.
+
+        A batch is parsed, and runs for a time slice, before it first queues. A crowd's batches must not do so at once.
+        """
+        async with self._arrivals:
+            await asyncio.sleep(0)
+
+    def submissions(self) -> asyncio.Semaphore:
+        """The current client's places for large messages with transactions.
+
+        Once begun, such a message is finished even if its caller has left. So the others must wait before they begin.
+        """
+        return self._submissions.setdefault(CLIENT.get(), asyncio.Semaphore(SUBMISSIONS_MAX))
 
     async def wait(self) -> None:
         """Wait until the budget allows more work. Strangers take turns. The caller must hold no lock."""

@@ -5,6 +5,7 @@ import inspect
 import logging
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import nullcontext
 
 from chain.errors import InvalidTransaction, NotAdmitted
 from chain.hexes import parse_data
@@ -70,8 +71,20 @@ class Dispatcher:
         ANSWER_STARTED.set(False)
         if self._strangers is None or not self._strangers.is_calling:
             return await self._answer(body, is_connected)
+        if len(body) > DENSE_BYTES:
+            return await self._answer_in_turn(self._strangers, body, is_connected)
         await self._strangers.wait()
         return await self._strangers.charge(self._answer(body, is_connected))
+
+    async def _answer_in_turn(
+        self, strangers: Strangers, body: bytes, is_connected: Callable[[], bool]
+    ) -> bytes | None:
+        """Let a stranger's large message wait before it is parsed, and drop it if its caller has left by then."""
+        async with strangers.submissions() if any(name in body for name in self._bulk_names) else nullcontext():
+            if is_connected():
+                await strangers.arrive()
+                await strangers.wait()
+            return await strangers.charge(self._answer(body, is_connected)) if is_connected() else None
 
     async def _answer(self, body: bytes, is_connected: Callable[[], bool]) -> bytes | None:
         limits = self._limits

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from node.rpc.anonymous_budget import Strangers
+from node.rpc.anonymous_budget import SUBMISSIONS_MAX, Strangers
 from node.rpc.api import Api
-from node.rpc.dispatch import Dispatcher
+from node.rpc.dispatch import DENSE_BYTES, Dispatcher
 from node.rpc.limits import Limits
 from serving.fairness import CLIENT
 from tests.support.lone_node import ALICE, BOB, GATEWAY_KEY, LoneNode
@@ -37,6 +37,28 @@ async def test_only_strangers_wait_and_only_while_a_member_does(monkeypatch: pyt
     assert answered == [False, False, True, True]  # the gateway's first call, still a stranger's, used up the budget
     node.mine()
     assert await is_answered("stranger")
+
+
+async def test_a_crowds_large_messages_begin_one_by_one_and_not_for_callers_who_left() -> None:
+    node = LoneNode()
+    strangers = Strangers(node.mempool, share=1)
+    dispatcher = Dispatcher(Api(node, Limits(), {}).methods, Limits(), strangers=strangers)
+    CLIENT.set("crowd")
+    reads = [asyncio.create_task(dispatcher.answer(call().ljust(DENSE_BYTES + 1))) for _ in range(50)]
+    await reads[0]
+    assert sum(one.done() for one in reads) < 5
+    assert all(await asyncio.gather(*reads))
+
+    sending = call("eth_sendRawTransaction", "0x" + node.sign(ALICE, BOB.address).raw.hex()).ljust(DENSE_BYTES + 1)
+    places, is_connected = strangers.submissions(), True
+    for _ in range(SUBMISSIONS_MAX):
+        await places.acquire()
+    waiting = asyncio.create_task(dispatcher.answer(sending, lambda: is_connected))
+    CLIENT.set("another")
+    assert await dispatcher.answer(call("eth_sendRawTransaction", "0x00").ljust(DENSE_BYTES + 1))
+    is_connected = False
+    places.release()
+    assert (await waiting, len(node.mempool)) == (None, 0)
 
 
 async def test_one_strangers_long_read_does_not_lock_the_others_out(monkeypatch: pytest.MonkeyPatch) -> None:
