@@ -47,6 +47,7 @@ class Watched:
     metrics_url: str
     source: tuple[str, int] | None
     api_key: str | None = None
+    others_pending: int = 0  # so many pending records may be those of other clients
 
     def caller(self, **settings: Any) -> Caller:
         """A caller at the load's address."""
@@ -102,9 +103,9 @@ class Watched:
         return lambda n: target.post(orjson.dumps({"code": codes[n % count], "choice": 0}))
 
     async def deliver_backlog(self) -> None:
-        """Wait until no record is pending. Raises CommandError."""
+        """Wait until at most `others_pending` records are pending. Raises CommandError."""
         until_s = time.monotonic() + BACKLOG_S_MAX
-        while depth := (await self.ask("/ready"))["journal_depth"]:
+        while (depth := (await self.ask("/ready"))["journal_depth"]) > self.others_pending:
             if time.monotonic() > until_s:
                 raise CommandError(f"{depth} records are still pending {BACKLOG_S_MAX:.0f} s after the load")
             await asyncio.sleep(0.2)

@@ -230,12 +230,13 @@ def _run_retries(chaos: Chaos, options: argparse.Namespace, plan: Plan) -> None:
     """Overload the first gateway, beside the usual load."""
     table = cast(ProcessTable, chaos.table)  # `run` has refused --compose
     attack_target_of(chaos.network, chaos.genesis, b"")  # refuses addresses other than loopback
-    reserve_files(retries.CLIENTS + (options.clients or ATTACKED_CLIENTS))
+    clients = options.clients or ATTACKED_CLIENTS
+    reserve_files(retries.CLIENTS + clients)
     process = chaos.network.of_kind("gateway")[0]
     if (identity := table.alive(process.name)) is None:
         raise CommandError(f"{process.name} does not run")
     metrics_url = table.places(process)["metrics"] or ""
-    gateway = Watched(process.url, identity.pid, metrics_url, random_source_address(), chaos.api_key)
+    gateway = Watched(process.url, identity.pid, metrics_url, random_source_address(), chaos.api_key, 2 * clients)
     attack = retries.Retries(gateway, plan.duration_s, chaos.print_progress)
     chaos.print_progress(f"chaos: seed {plan.seed}, {plan.duration_s:g} s, attacks: {RETRIES}")
 
@@ -244,7 +245,6 @@ def _run_retries(chaos: Chaos, options: argparse.Namespace, plan: Plan) -> None:
         assert chaos.record is not None
         chaos.record.other_election = attack.election
 
-    clients = options.clients or ATTACKED_CLIENTS
     played = replace(plan, rate=plan.rate or ATTACKED_RATE)
     work = chaos.run(disturb, played, clients=clients, waits_s=ATTACKED_WAITS_S, revote=options.revote)
     uvloop.run(_heal_if_cancelled(chaos, work))
