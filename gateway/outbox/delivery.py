@@ -278,13 +278,22 @@ class Delivery:
         kind.on_ended(entries)
 
     async def _wake_callers(self) -> None:
-        """Notify waiting callers in small groups, so that thousands of answers do not delay new requests."""
+        """Notify waiting callers in small groups, so that thousands of answers do not delay new requests.
+
+        A caller counts once for all records of its batch, and a record without a caller not at all. Otherwise this
+        would fall behind while the passes of the event loop are long.
+        """
         while True:
             await self._has_ended.wait()
             self._has_ended.clear()
             while self._ended:
-                for _ in range(min(WOKEN_AT_ONCE, len(self._ended))):
-                    self._ended.popleft().wake()
+                woken, before = 0, None
+                while self._ended and woken < WOKEN_AT_ONCE:
+                    entry = self._ended.popleft()
+                    if entry.waiters:
+                        woken += entry.waiters != before
+                        before = entry.waiters
+                        entry.wake()
                 await asyncio.sleep(0)
 
     async def _find_refusal(self, included: Included) -> None:

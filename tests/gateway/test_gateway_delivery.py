@@ -21,7 +21,7 @@ from gateway.elections.ballots import BallotKind
 from gateway.elections.calls import CallKind
 from gateway.elections.contents import KIND_CHOICE
 from gateway.outbox.delivery import WOKEN_AT_ONCE, Delivery
-from gateway.outbox.entry import Entry
+from gateway.outbox.entry import Entry, wait_until_final
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import PendingTransaction
 from light.checking.records import ANCHORS_ABI, ELECTIONS_ABI, Anchor, CallRecord, Location, Refusal
@@ -67,6 +67,19 @@ async def test_a_transaction_holds_no_more_secret_ballots_than_a_block(is_weight
     pending = due(outbox)
     assert pending is not None
     assert 0.8 * usable_gas(GAS_LIMIT) < pending.gas_limit < usable_gas(GAS_LIMIT)
+
+
+async def test_a_caller_is_not_woken_late_behind_batches_and_records_without_callers() -> None:
+    outbox, _ = make_outbox()
+    delivery, entries = outbox.delivery, [outbox.add(make_ballot(n)) for n in range(2_000)]
+    callers = [asyncio.create_task(wait_until_final(own, 60)) for own in (entries[:1_000], entries[-1:])]
+    waker = asyncio.create_task(delivery._wake_callers())
+    await until(lambda: entries[-1].waiters, "both wait")
+    delivery.settle(entries, Location(1, bytes(32), bytes(32)))
+    for _pass in range(5):
+        await asyncio.sleep(0)
+    assert all(one.done() for one in callers)
+    waker.cancel()
 
 
 async def test_waiting_callers_are_woken_in_small_groups() -> None:
