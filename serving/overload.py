@@ -20,7 +20,8 @@ from serving.tasks import call_later
 from serving.workers import THREADS
 
 PATIENCE_S = 1.0  # how long a request may queue, unless its caller asks for longer
-SHORT_PATIENCE_S = 0.25  # the same for small requests, once one of their caller has been refused
+SMALL_SHED_S, LARGE_SHED_S = 0.25, 0.7  # the same for small and large requests, once their caller has been refused
+FORGET_S = 1.0  # a caller starts afresh after this long without waiting work
 GRACE_S = 0.5  # this much longer if another caller has over twice as much work waiting
 # A process that the system starves is not overloaded, as long as its callers stay. So a caller's first refusal also
 # needs this much of the process's CPU time to have gone to others.
@@ -102,15 +103,16 @@ TICKET: ContextVar[Ticket | None] = ContextVar("ticket", default=None)
 class WorkQueue:
     """Admits work until its weight has reached `places`. More work waits, and callers take turns of equal weight.
 
-    `shed_patience_s` replaces PATIENCE_S for a caller who has been refused, until none of its work waits.
+    `shed_patience_s` replaces PATIENCE_S for a caller who has been refused, until FORGET_S without waiting work.
     """
 
-    def __init__(self, places: int, shed_patience_s: float = PATIENCE_S) -> None:
+    def __init__(self, places: int, shed_patience_s: float) -> None:
         self._places, self._used, self._shed_patience_s = places, 0, shed_patience_s
         self._begun: FairQueue[Ticket] = FairQueue()  # those that come back for their next step go first
         self._new: FairQueue[Ticket] = FairQueue()
         self._turn_weight = self._turn_left = 0  # a turn weighs as much as the heaviest request that has queued
-        self._shed: dict[str, float] = {}  # the patience of each caller who was refused or gave up, while it has work
+        self._shed: dict[str, float] = {}  # the patience of each caller who was refused or gave up
+        self._idle_s: dict[str, float] = {}  # for how long each of these has had no work waiting
 
     def take(self, weight: int) -> bool:
         """Admit work at once, if there is room and nobody waits."""
@@ -135,11 +137,17 @@ class WorkQueue:
         if self.take(weight):
             return
         future: asyncio.Future[Verdict] = asyncio.get_running_loop().create_future()
-        self.put(ticket, weight, future.set_result, is_begun=is_begun)
+
+        def on_verdict(verdict: Verdict) -> None:
+            if not future.cancelled():
+                future.set_result(verdict)
+            elif verdict is Verdict.SERVE:
+                self._used -= weight
+
+        self.put(ticket, weight, on_verdict, is_begun=is_begun)
         try:
             verdict = await future
         except asyncio.CancelledError:
-            ticket.on_verdict = ticket.connection = None  # so it counts as gone
             if not future.cancelled() and future.result() is Verdict.SERVE:
                 self.give_back(weight)
             raise
@@ -180,7 +188,8 @@ class WorkQueue:
             ticket.waited_s += step_s
             ticket.cpu_s += cpu_s
             weights[ticket.caller] += ticket.weight
-        self._shed = {caller: patience_s for caller, patience_s in self._shed.items() if caller in weights}
+        self._idle_s = {one: self._idle_s.get(one, 0) + step_s for one in self._shed if one not in weights}
+        self._shed = {one: patience_s for one, patience_s in self._shed.items() if self._idle_s.get(one, 0) < FORGET_S}
         if not weights:
             self._turn_weight = 0
             return 0
@@ -208,7 +217,7 @@ class WorkQueue:
 class LoopQueue(WorkQueue):
     """Admits one slice of work for the event loop, lets the loop make a few passes, and admits the next slice."""
 
-    def __init__(self, shed_patience_s: float = PATIENCE_S) -> None:
+    def __init__(self, shed_patience_s: float) -> None:
         super().__init__(SLICE_BYTES, shed_patience_s)
         self._is_due = False
         self._rests_since_s = 0.0
@@ -240,10 +249,10 @@ class Overload:
     """
 
     def __init__(self, on_tick: Callable[[], None]) -> None:
-        self._small, self._large = LoopQueue(SHORT_PATIENCE_S), LoopQueue()
+        self._small, self._large = LoopQueue(SMALL_SHED_S), LoopQueue(LARGE_SHED_S)
         self._threads = {
-            False: WorkQueue(THREAD_PLACES, SHORT_PATIENCE_S),
-            True: WorkQueue(THREAD_PLACES),
+            False: WorkQueue(THREAD_PLACES, SMALL_SHED_S),
+            True: WorkQueue(THREAD_PLACES, LARGE_SHED_S),
         }  # by `is_batch`
         self._on_tick = on_tick
         self.is_on = False  # whether a request was refused within LASTS_S

@@ -43,7 +43,7 @@ from gateway.requests import BALLOT_BODY_BYTES_MAX, AnchorBody, VoteBody, read_p
 from gateway.service import Gateway
 from gateway.views import vote_answer
 from light.checking.records import Anchor
-from serving.batcher import UNLIMITED, Batcher
+from serving.batcher import UNLIMITED, Batcher, BatchFailed
 from serving.http.fast_requests import FastHandler, PendingRequest
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
 from serving.overload import RETRY_AFTER_S, Ticket, Verdict
@@ -252,7 +252,7 @@ class PendingVote(PendingRecord):
 async def _answer_once_durable(votes: list[PendingVote]) -> None:
     """Answer votes whose callers do not wait for the outcome."""
     for vote in votes:
-        with contextlib.suppress(NotDurable):  # `end` lets aiohttp report that
+        with contextlib.suppress(NotDurable, BatchFailed):  # `end` lets aiohttp report that
             await vote.found.entry.durable()
         vote.end()
 

@@ -99,6 +99,18 @@ def test_four_times_the_capacity_is_answered_in_time_without_idling_and_is_soon_
     assert server.outcomes()["served"] >= 5 * 50
     assert server.outcomes()["refused"] == server.overload.refused_count
     assert max(took_s for *_, took_s in server.ends) < 1.3
+    assert max(took_s for *_, took_s in server.ends[-300:]) < 0.9, "later refusals come sooner"
+
+
+def test_a_caller_who_was_refused_may_send_a_burst_again_later() -> None:
+    async def then(server: Server) -> None:
+        await flood(server)
+        await asyncio.sleep(LASTS_S)
+        server.ends.clear()
+        for _ in range(43):
+            server.send("flood")
+
+    assert play(then).outcomes() == {"served": 43}
 
 
 @pytest.mark.parametrize("patience_s", [0, 30])
@@ -202,6 +214,7 @@ def test_a_long_batch_blocks_no_other_in_the_threads_and_a_cancelled_one_leaves_
         queued.cancel()
         await short
         await hold(0.5)
+        assert server.overload._threads[True]._used == THREAD_PLACES // 2
         assert time.monotonic() - began_s < 1.1
         await long
 
