@@ -66,7 +66,8 @@ class Acceptor:
                     break
                 if is_full:  # its client has probably left
                     self._take(newest=False).close()
-                self._held.put((accepted, time.monotonic()), peer[0])
+                address = peer[0] if peer else ""  # macOS may give none for a connection that was reset
+                self._held.put((accepted, time.monotonic()), address)
                 self._held_count += 1
 
     def _is_standing(self) -> bool:

@@ -75,3 +75,10 @@ def test_a_standing_queue_beyond_the_limit_loses_its_oldest(monkeypatch: pytest.
     monkeypatch.setattr(accepting, "STANDING_S", -1)
     found = set_up([None] * COUNT, room=0, count=BEYOND_LIMIT_MAX + 1)
     assert sorted(client for _, client in found) == [0, *range(COUNT - BEYOND_LIMIT_MAX, COUNT)]
+
+
+def test_connections_without_an_address_stop_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    """That is how macOS may hand out a connection which its client has reset."""
+    accept = socket.socket.accept
+    monkeypatch.setattr(socket.socket, "accept", lambda listening: (accept(listening)[0], None))
+    assert len(set_up([None] * 3)) == 3
