@@ -70,7 +70,7 @@ class Ticket:
         patience_s: how long it may wait in all.
     """
 
-    __slots__ = ("caller", "connection", "cpu_s", "on_verdict", "patience_s", "waited_s", "weight")
+    __slots__ = ("caller", "connection", "cpu_s", "loop_queue", "on_verdict", "patience_s", "waited_s", "weight")
 
     on_verdict: Callable[[Verdict], None] | None
 
@@ -80,6 +80,7 @@ class Ticket:
         self.connection, self.patience_s = connection, max(patience_s, PATIENCE_S)
         self.waited_s = self.cpu_s = 0.0
         self.weight = 0
+        self.loop_queue: WorkQueue | None = None  # where it has had its first turn on the event loop
         self.on_verdict = None
 
     @property
@@ -263,9 +264,13 @@ class Overload:
         return self._small if body_bytes <= SMALL_BYTES_MAX else self._large
 
     async def wait_for_loop(self, body_bytes: int, *, is_begun: bool = False) -> None:
-        """Wait for the current request's turn on the event loop, if it has a TICKET. Raises as `WorkQueue.wait`."""
+        """Wait for the current request's turn on the event loop, if it has a TICKET. Raises as `WorkQueue.wait`.
+
+        All its turns are in one queue. Later turns go first, so those from another queue could shut out all new work.
+        """
         if (ticket := TICKET.get()) is not None:
-            await self.on_loop(body_bytes).wait(ticket, REQUEST_BYTES + body_bytes, is_begun=is_begun)
+            ticket.loop_queue = ticket.loop_queue or self.on_loop(body_bytes)
+            await ticket.loop_queue.wait(ticket, REQUEST_BYTES + body_bytes, is_begun=is_begun)
 
     @asynccontextmanager
     async def threads(self, weight: int, *, is_batch: bool) -> AsyncIterator[None]:

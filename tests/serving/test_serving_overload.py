@@ -34,7 +34,14 @@ class Server:
         self.block(cpu_s / self.share)
 
     def send(
-        self, caller: str, size: int = BATCH, *, stays_s: float = 99, patience_s: float = 0, cost_s: float = 0
+        self,
+        caller: str,
+        size: int = BATCH,
+        *,
+        stays_s: float = 99,
+        patience_s: float = 0,
+        cost_s: float = 0,
+        again: int = 0,
     ) -> None:
         began_s = time.monotonic()
         transport = SimpleNamespace(is_closing=lambda: time.monotonic() > began_s + stays_s)
@@ -44,6 +51,8 @@ class Server:
             TICKET.set(Ticket(caller, connection, patience_s))
             try:
                 await self.overload.wait_for_loop(size)
+                if again:
+                    await self.overload.wait_for_loop(again, is_begun=True)
                 self.work(cost_s or size * BYTE_S)
                 outcome = "late" if transport.is_closing() else "served"
             except Overloaded:
@@ -219,3 +228,11 @@ def test_a_long_batch_blocks_no_other_in_the_threads_and_a_cancelled_one_leaves_
         await long
 
     play(script)
+
+
+def test_the_second_turns_of_small_batches_do_not_shut_out_large_ones() -> None:
+    server = play(
+        lambda one: one.offer("flood", 800, 3, size=4_000, again=9_000, cost_s=0.004),
+        lambda one: one.offer("other", 3, 3, again=BATCH),
+    )
+    assert server.outcomes("other") == {"served": 9}
