@@ -111,7 +111,9 @@ class WorkQueue:
         self._places, self._used, self._shed_patience_s = places, 0, shed_patience_s
         self._begun: FairQueue[Ticket] = FairQueue()  # those that come back for their next step go first
         self._new: FairQueue[Ticket] = FairQueue()
-        self._turn_weight = self._turn_left = 0  # a turn weighs as much as the heaviest request that has queued
+        # A turn weighs as much as the heaviest request that has queued, up to `places`. A heavier one costs several.
+        self._turn_weight = 0
+        self._served: Counter[str] = Counter()  # for each caller who has work: the weight that no turn has paid for
         self._shed: dict[str, float] = {}  # the patience of each caller who was refused or gave up
         self._idle_s: dict[str, float] = {}  # for how long each of these has had no work waiting
 
@@ -129,8 +131,7 @@ class WorkQueue:
         ticket.weight, ticket.on_verdict = weight, on_verdict
         if ticket.connection is not None:
             ticket.connection.is_queued = True
-        if weight > self._turn_weight:
-            self._turn_weight = weight
+        self._turn_weight = max(self._turn_weight, min(weight, self._places), 1)
         (self._begun if is_begun else self._new).put(ticket, ticket.caller)
 
     async def wait(self, ticket: Ticket, weight: int, *, is_begun: bool = False) -> None:
@@ -168,13 +169,13 @@ class WorkQueue:
 
     def _next_new(self) -> Ticket:
         """A caller that is being shed gets its newest request served: the oldest would be answered too late."""
-        if self._turn_left <= 0:
-            self._turn_left = self._turn_weight
-        ticket = self._new.take_in_turn(newest=self._new.next_client() in self._shed)
-        self._turn_left -= ticket.weight
-        if self._turn_left <= 0 or ticket.caller not in self._new:
-            self._new.end_turn(ticket.caller)
-            self._turn_left = 0
+        while self._served[caller := self._new.next_client()] >= self._turn_weight:
+            self._served[caller] -= self._turn_weight
+            self._new.end_turn(caller)
+        ticket = self._new.take_in_turn(newest=caller in self._shed)
+        self._served[caller] += ticket.weight
+        if caller not in self._new:
+            del self._served[caller]
         return ticket
 
     def _drop(self, ticket: Ticket) -> None:
@@ -189,6 +190,7 @@ class WorkQueue:
             ticket.waited_s += step_s
             ticket.cpu_s += cpu_s
             weights[ticket.caller] += ticket.weight
+        self._served = Counter({caller: weight for caller, weight in self._served.items() if caller in self._new})
         self._idle_s = {one: self._idle_s.get(one, 0) + step_s for one in self._shed if one not in weights}
         self._shed = {one: patience_s for one, patience_s in self._shed.items() if self._idle_s.get(one, 0) < FORGET_S}
         if not weights:

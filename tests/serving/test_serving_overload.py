@@ -236,3 +236,17 @@ def test_the_second_turns_of_small_batches_do_not_shut_out_large_ones() -> None:
         lambda one: one.offer("other", 3, 3, again=BATCH),
     )
     assert server.outcomes("other") == {"served": 9}
+
+
+def test_one_huge_request_does_not_lengthen_the_turns_of_a_flood() -> None:
+    async def padded(server: Server) -> None:
+        await asyncio.sleep(0.2)
+        server.send("padded", 8 << 20, cost_s=0.01)
+
+    server = play(flood, padded, lambda one: one.offer("other", 4, 5))
+    assert server.outcomes("other") == {"served": 20}
+
+
+def test_a_caller_with_huge_requests_gets_fewer_turns() -> None:
+    server = play(lambda one: one.offer("huge", 20, 5, size=10 * BATCH), lambda one: one.offer("other", 20, 5))
+    assert server.outcomes("other") == {"served": 100}
