@@ -51,6 +51,13 @@ def address_of(peer: str, headers: CIMultiDictProxy[str], trusted: Sequence[IPv4
     return caller
 
 
+def subscriber_of(address: str) -> str:
+    """An IPv4 address itself, or the /64 prefix of an IPv6 address: one host may use all of that (RFC 8981)."""
+    if ":" not in address or not isinstance(parsed := _parse(address), IPv6Address):
+        return address
+    return parsed.packed[:8].hex()
+
+
 def _parse(text: str) -> IPv4Address | IPv6Address | None:
     """An address, without the port that some proxies add, and as IPv4 if it is one in IPv6's form."""
     try:

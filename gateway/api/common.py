@@ -13,7 +13,7 @@ from aiohttp import hdrs, web
 from multidict import CIMultiDictProxy
 
 from gateway.access import Need
-from gateway.api.callers import address_of, api_key_of
+from gateway.api.callers import address_of, api_key_of, subscriber_of
 from gateway.api.csrf import CORS, refuse_cross_site, require_json
 from gateway.api.operations import Handler, Operation, Parameter
 from gateway.bodies import Body
@@ -88,7 +88,8 @@ def ticket_for(
     if keeper.requires_keys and (key := keeper.find(api_key_of(headers, keeper))) is not None:
         caller = route + key.sha256
     else:
-        caller = route + address_of("" if connection is None else connection.address, headers, config.trusted_proxies)
+        peer = "" if connection is None else connection.address
+        caller = route + subscriber_of(address_of(peer, headers, config.trusted_proxies))
     wanted_s = _wanted_s(headers)
     if wanted_s is None or wanted_s <= config.limits.wait_s:
         return Ticket(caller, connection)

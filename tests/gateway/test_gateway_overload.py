@@ -188,11 +188,12 @@ async def test_work_is_that_of_a_verified_key_and_else_of_the_forwarded_address(
     async with network.gateway(api_keys=(first, second), trusted_proxies=("127.0.0.1",)) as (gateway, api):
         senders = [(one, "1.0.0.1"), (one, "1.0.0.2"), (other, "1.0.0.1"), ("forged", "9.9.9.9, 1.0.0.3")]
         senders += [("made up", "8.8.8.8, 1.0.0.3"), ("made up", "1.0.0.3")]
+        senders += [("", f"2001:db8:0:{network}::{host}") for network in (1, 2) for host in range(4)]
         with no_cpu(gateway):
             headers = [f"{WAIT}X-API-Key: {key}\r\nX-Forwarded-For: {address}\r\n" for key, address in senders]
             answers = asyncio.gather(*(ask(api, post("/api/elections/1/ballot", b"{}", more)) for more in headers))
             await until(lambda: queued(gateway) == len(senders), "all are queued")
-            assert sorted(Counter(ticket.caller for ticket in loop_queues(gateway)[0]._new).values()) == [1, 2, 3]
+            assert sorted(Counter(ticket.caller for ticket in loop_queues(gateway)[0]._new).values()) == [1, 2, 3, 4, 4]
         await answers
 
 
