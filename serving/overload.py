@@ -234,6 +234,12 @@ class LoopQueue(WorkQueue):
             # The context is empty, so that this request's id and caller do not label the work of others.
             Context().run(call_later, 0, partial(self._count_down, PASSES_BETWEEN))
 
+    def age(self, step_s: float, cpu_s: float, *, is_catching_up: bool) -> int:
+        """Work that the next slice takes whole causes no first refusal: it waits only for work that never queues."""
+        weights = [ticket.weight for ticket in (*self._begun, *self._new)]
+        is_short = sum(weights) - min(weights, default=0) < self._places  # the last one may exceed the slice
+        return super().age(step_s, cpu_s, is_catching_up=is_catching_up or is_short)
+
     def _count_down(self, passes: int) -> None:
         if passes == PASSES_BETWEEN:
             self._rests_since_s = time.process_time()

@@ -250,3 +250,13 @@ def test_one_huge_request_does_not_lengthen_the_turns_of_a_flood() -> None:
 def test_a_caller_with_huge_requests_gets_fewer_turns() -> None:
     server = play(lambda one: one.offer("huge", 20, 5, size=10 * BATCH), lambda one: one.offer("other", 20, 5))
     assert server.outcomes("other") == {"served": 100}
+
+
+def test_requests_that_never_queue_do_not_have_a_lone_caller_refused() -> None:
+    async def throttled(server: Server) -> None:
+        for _ in range(40):
+            server.work(0.6)  # a pass in which some thousand connections each get a 429
+            await asyncio.sleep(0)
+
+    server = play(throttled, lambda one: one.offer("lone", 0.2, 20, size=2 * BATCH, again=2 * BATCH))
+    assert server.outcomes() == {"served": 4}
