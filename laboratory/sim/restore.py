@@ -19,7 +19,7 @@ BlockItem = tuple[bytes, list[bytes], object]  # a block and its certificate, as
 
 @dataclass
 class LostHistory:
-    """What a liar has kept from before a restore: each signer's messages, and final blocks with their hashes."""
+    """A liar's store from before a restore: each signer's messages, and final blocks with their hashes."""
 
     messages: dict[bytes, list[Message]] = field(default_factory=dict)
     blocks: dict[int, BlockItem] = field(default_factory=dict)  # by height
