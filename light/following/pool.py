@@ -20,7 +20,7 @@ from chain.genesis import RECOVERIES_MAX
 from light.checking.identifiers import JSON_SAFE_MAX
 from light.following.delays import Delays, read_delays
 from light.following.link import SILENCE_S_MIN, Link, Transfer
-from light.following.race import Race
+from light.following.race import TRUST_S_MAX, Race
 from light.following.rpc_client import Request, RpcClient, RpcFailure, Silence, ValidatorRefusal, hex_bytes, hex_int
 from light.following.verdict import ALL_BLOCKS, FinalityVerdict
 from serving.link_estimate import PROMISED_ROUND_TRIP_S
@@ -40,6 +40,7 @@ FORKED = "has another history"
 ADDRESS_BYTES = 20
 SLOW_FOR_S = 30.0  # for so long, others are asked before a validator that has kept a reader waiting
 STRAGGLER_S = 8 * PROMISED_ROUND_TRIP_S  # how long the rest may take after a quorum that does not agree
+_STRAGGLES = "has not answered, long after the others"
 # Their answers are short, so a validator gains no time by trickling one.
 SHORT_ANSWERS = frozenset(
     ("poa_getCertificate", "poa_getValidators", "eth_blockNumber", "eth_getTransactionCount", "eth_sendRawTransaction")
@@ -359,16 +360,20 @@ class Pool:
         """The first result of `ask`. The next validator is asked when the others have failed, or are late: see `Race`.
 
         Raises AllFailed. Any error counts, since a validator may send anything, and must not end this process.
+        Once a quorum has failed and nobody is left to ask, the rest have as long again, and STRAGGLER_S more.
         """
         waiting, errors, race = list(validators), dict[Validator, Exception](), Race[Validator, T]()
+        began_s, end_s = time.monotonic(), math.inf
         try:
             while True:
                 following = next(filter(self._is_worth_asking, waiting), None)
                 if following is not None and race.is_due(following, self.spare_count + 1):
                     waiting.remove(following)
                     race.start(following, ask(following))
-                if not race.attempts:
-                    raise AllFailed(errors)
+                if following is None and len(errors) >= quorum(self.set_size):
+                    end_s = min(end_s, 2 * time.monotonic() - began_s + STRAGGLER_S)
+                if not race.attempts or time.monotonic() >= end_s:
+                    raise AllFailed(errors | {one.validator: RpcFailure(_STRAGGLES) for one in race.attempts})
                 attempts, ended = race.attempts.copy(), await race.wait()
                 for attempt in attempts:
                     if attempt.delay_s(0.0) > 0 and attempt.delay_s(self.own_round_trip_s) > 0:
@@ -390,7 +395,8 @@ class Pool:
         """Ask all these validators at once. Returns the result of each, or the RpcFailure or ValidatorRefusal.
 
         Once a quorum has answered, the rest have as long again, and STRAGGLER_S more. If a quorum has even said the
-        same, they have only a second more.
+        same, they have only a second more. Without a quorum, the last few may still all be liars, so they have as long
+        as the largest block needs.
         """
 
         async def outcome(validator: Validator) -> None:
@@ -403,8 +409,10 @@ class Pool:
         began_s, end_s, needed = time.monotonic(), math.inf, quorum(self.set_size)
         pending = {asyncio.create_task(outcome(validator)) for validator in validators}
         try:
-            while pending and (left_s := end_s - time.monotonic()) > 0:
-                timeout_s = None if left_s == math.inf else left_s
+            while pending and time.monotonic() < end_s:
+                if len(pending) <= self.spare_count < len(self.validators):
+                    end_s = min(end_s, 2 * time.monotonic() - began_s + TRUST_S_MAX)
+                timeout_s = None if end_s == math.inf else end_s - time.monotonic()
                 done, _ = await asyncio.wait(pending, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
                     task.result()
@@ -415,7 +423,7 @@ class Pool:
                     end_s = min(end_s, 2 * time.monotonic() - began_s + more_s)
         finally:
             await cancel_and_wait(*pending)
-        return [outcomes.get(one, RpcFailure("has not answered, long after a quorum")) for one in validators]
+        return [outcomes.get(one, RpcFailure(_STRAGGLES)) for one in validators]
 
     async def ask(
         self, method: str, parameters: Sequence[object], *, read: Callable[[Any], T] = lambda answer: answer

@@ -28,6 +28,7 @@ from gateway.service import Gateway
 from gateway.views import vote_status
 from light.following.link import PORTION_S
 from light.following.pool import STRAGGLER_S, NoValidator
+from light.following.race import TRUST_S_MAX
 from light.following.rpc_client import RpcFailure
 from light.following.walk import Walk
 from light.reading.reads import ChainReader
@@ -370,5 +371,32 @@ def test_a_gateway_behind_a_thin_link_names_it_and_never_blames_the_validators()
             assert max(rates) == pytest.approx(1, rel=0.1)
             await asyncio.sleep(2 * LATELY_S)
             assert (gateway.diagnosis.cause(), gateway.diagnosis.delays()) == (None, {})
+
+    run(story)
+
+
+def test_a_liar_who_trickles_what_all_others_refuse_holds_no_read() -> None:
+    """A gateway that starts at an old head would otherwise never learn its nonce."""
+
+    async def story(world: TwoHistories) -> None:
+        world.go_on(1)
+        shape(world, QUICK)
+        async with world.source().newest() as chain:
+            world.lines[0].trickle = Trickle(5_000, None, WORK)
+            world.liars = {host: Conduct(host, {"eth_getProof": ["refused"]}) for host in (1, 2, 3)}
+            with pytest.raises(NoValidator, match="host-0: has not answered, long after the others"):
+                async with asyncio.timeout(2 * STRAGGLER_S):
+                    await chain.anchor_count()
+
+    run(story)
+
+
+def test_a_liar_who_trickles_holds_no_rewind_while_a_distant_validator_completes_the_quorum() -> None:
+    async def story(world: TwoHistories) -> None:
+        world.go_on(2)
+        shape(world, [*QUICK[1:], FAR[0]])
+        world.lines[0].trickle = Trickle(5_000, None, WORK)
+        async with asyncio.timeout(TRUST_S_MAX + STRAGGLER_S), world.source().agreed() as agreed:
+            assert agreed.head.header.number == 2
 
     run(story)
