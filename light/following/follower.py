@@ -345,6 +345,8 @@ class Follower:
             raise
         if not items and claimed >= height:
             raise BlockWithheld(f"says that it has block {claimed}, but does not serve block {height}")
+        if not items and transfer.took_s < transfer.wait_s / 2:  # a liar, or a node with too many polls
+            raise RpcFailure(f"has not waited for block {height}")
         return items
 
     async def _jump(self, validator: Validator) -> bool:

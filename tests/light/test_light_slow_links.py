@@ -400,3 +400,14 @@ def test_a_liar_who_trickles_holds_no_rewind_while_a_distant_validator_completes
             assert agreed.head.header.number == 2
 
     run(story)
+
+
+def test_a_liar_who_ends_each_poll_at_once_does_not_keep_a_gateway_busy() -> None:
+    async def story(world: TwoHistories) -> None:
+        shape(world, QUICK)
+        world.liars[0] = Conduct(0, {"poa_getBlocks": ["empty"]})
+        async with world.gateway():
+            await asyncio.sleep(5)
+        assert world.lines[0].up_bytes < 2 * world.lines[1].up_bytes
+
+    run(story)

@@ -88,6 +88,7 @@ class TwoHistories:
         self.is_mining = True
         self.stalled_until_s = 0.0  # no host answers before this time.monotonic()
         self.block_every_s: float | None = None  # if set, the chain grows also without transactions
+        self.status: dict[str, Any] = {}  # further fields of every `poa_status`
         self._turns: Counter[tuple[int, str]] = Counter()
 
     @property
@@ -163,6 +164,8 @@ class TwoHistories:
             await asyncio.Event().wait()
         if lie == "refused":
             return {"id": call["id"], "error": {"code": -32005, "message": "too busy"}}
+        if lie == "empty":
+            return {"id": call["id"], "result": []}
         if lie == "nonsense":
             return {"id": call["id"], "result": self._next(host, lie, [None, [], "0x", {}, [{}], "0x1"])}
         if lie in ("late", "late and lost", "one block"):
@@ -174,7 +177,7 @@ class TwoHistories:
             call["params"][1] = "0x1"
         answer = await _ask(self._lost if lie.endswith("lost") else self._true, call)
         if method == "poa_status":
-            answer["result"] |= self._claims(host, conduct)
+            answer["result"] |= self._claims(host, conduct) | self.status
         return answer
 
     def _claims(self, host: int, conduct: Conduct) -> dict[str, Any]:
