@@ -16,7 +16,8 @@ from serving.link_estimate import (
 from serving.warnings import LATELY_S
 
 SILENCE_S_MIN = 1.0
-SILENCE_S_MAX = 3 * PROMISED_ROUND_TRIP_S
+# Enough for TCP, TLS 1.2 and the call, also if the link was quick when it was last measured.
+SILENCE_S_MAX = 4 * PROMISED_ROUND_TRIP_S + SILENCE_S_MIN
 CONNECTING_ROUND_TRIPS = 2  # any call may need a new connection: TCP and TLS 1.3
 PORTION_S = 2.0  # how long the bytes of one call should take, if the round trip is short
 THIN_S = 1.0  # an answer that arrives for so long is held up by its link, not by a busy process

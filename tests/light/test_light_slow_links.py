@@ -411,3 +411,19 @@ def test_a_liar_who_ends_each_poll_at_once_does_not_keep_a_gateway_busy() -> Non
         assert world.lines[0].up_bytes < 2 * world.lines[1].up_bytes
 
     run(story)
+
+
+def test_links_that_come_back_distant_after_an_outage_are_measured_again() -> None:
+    async def story(world: TwoHistories) -> None:
+        shape(world, QUICK)
+        async with world.gateway() as gateway:
+            await asyncio.sleep(20)
+            world.lines.clear()  # with their connections
+            world.down = {0, 1, 2, 3}
+            await asyncio.sleep(5)
+            world.down = set()
+            shape(world, FAR)
+            await soon(lambda: gateway.level() == 1, "all validators take part", 60)
+            assert_confirmed(world, await vote(gateway, "first", wait_s=60))
+
+    run(story)
