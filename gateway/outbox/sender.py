@@ -260,11 +260,13 @@ class Sender:
 
     @property
     def stalled(self) -> bool:
-        """Whether the oldest transaction has waited far longer than the links explain, and none has become final."""
+        """Whether the oldest transaction has waited far longer than links and block time explain, and none is final."""
         waited_s = min(asyncio.get_running_loop().time() - self._moved_at, self.oldest_age_s())
         if waited_s <= STALLED_S:  # called often: the slower test is last
             return False
-        return waited_s > STALLED_S + 2 * self._pool.block_s + STALLED_ROUND_TRIPS * self._pool.own_round_trip_s
+        pool = self._pool
+        blocks_s = 2 * (pool.block_time_s + pool.block_s)
+        return waited_s > STALLED_S + blocks_s + STALLED_ROUND_TRIPS * pool.own_round_trip_s
 
     def submit(self, pending: PendingTransaction) -> None:
         """Sign a transaction with the next nonce, and send it to every validator. Call this only if `has_capacity`.

@@ -20,7 +20,7 @@ async def test_sender_is_stalled_only_while_none_of_its_transactions_becomes_fin
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("gateway.outbox.sender.STALLED_S", 0.2)
-    pool: Any = SimpleNamespace(validators=[], block_s=0, own_round_trip_s=0)
+    pool: Any = SimpleNamespace(validators=[], block_time_s=0, block_s=0, own_round_trip_s=0)
     sender = make_sender(pool, at_height(0, [bytes(20)]))
     assert not sender.stalled, "nothing waits"
     sender._apply_nonce(0)

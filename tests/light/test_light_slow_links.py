@@ -427,3 +427,16 @@ def test_links_that_come_back_distant_after_an_outage_are_measured_again() -> No
             assert_confirmed(world, await vote(gateway, "first", wait_s=60))
 
     run(story)
+
+
+def test_a_vote_that_waits_for_the_fixed_block_time_is_no_stall() -> None:
+    async def story(world: TwoHistories) -> None:
+        world.status = {"blockTimeMs": hex(9_000)}
+        async with world.gateway() as gateway:
+            await vote(gateway, "first")
+            world.is_mining = False
+            await vote(gateway, "second", wait_s=9)
+            assert (gateway.level(), gateway.diagnosis.cause()) == (1, None)
+            await soon(lambda: gateway.level() == 3, "the block is overdue")
+
+    run(story)
