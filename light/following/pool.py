@@ -529,10 +529,11 @@ class Pool:
             height, address = hex_int(status["height"]), hex_bytes(status.get("address"))
             if height > JSON_SAFE_MAX or len(address) != ADDRESS_BYTES:
                 raise RpcFailure("answered poa_status with an impossible height or address")
-            connected = {address, *(hex_bytes(peer["address"]) for peer in status["peers"])}
+            peers = {hex_bytes(peer["address"]): peer for peer in status["peers"]}  # a liar may list one many times
+            connected = {address, *peers}
             validator.address, validator.recoveries = address, _recoveries(status)
             validator.block_time_s = min(hex_int(status.get("blockTimeMs", "0x0")), BLOCK_TIME_S_MAX * 1000) / 1000
-            others = [peer for peer in status["peers"] if hex_bytes(peer["address"]) in self._members]
+            others = [peer for named, peer in peers.items() if named in self._members]
             validator.delays = read_delays(status, others)
             trips_ms = [hex_int(told) for peer in others if (told := peer.get("roundTripMs")) is not None]
             validator.round_trip_s = min(median_low(trips_ms or [0]), PROMISED_ROUND_TRIP_S * 1000) / 1000

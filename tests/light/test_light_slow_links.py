@@ -36,7 +36,7 @@ from serving.warnings import LATELY_S
 from tests.support.lines import Line, Trickle
 from tests.support.lone_node import ALICE
 from tests.support.lost_records import assert_confirmed, vote
-from tests.support.two_histories import SECRET, Conduct, TwoHistories, play, soon
+from tests.support.two_histories import KEYS, SECRET, Conduct, TwoHistories, play, soon
 
 pytestmark = pytest.mark.slow
 
@@ -438,5 +438,16 @@ def test_a_vote_that_waits_for_the_fixed_block_time_is_no_stall() -> None:
             await vote(gateway, "second", wait_s=9)
             assert (gateway.level(), gateway.diagnosis.cause()) == (1, None)
             await soon(lambda: gateway.level() == 3, "the block is overdue")
+
+    run(story)
+
+
+def test_a_peer_that_is_listed_many_times_counts_once() -> None:
+    """Otherwise a liar would choose how much work each answer of a stalled gateway takes."""
+
+    async def story(world: TwoHistories) -> None:
+        world.status = {"peers": [{"address": "0x" + KEYS[0].address.hex()}] * 100}
+        async with world.gateway() as gateway:
+            assert len(gateway.pool.validators[1].delays.links) == 1
 
     run(story)
