@@ -371,9 +371,9 @@ class ChainReader:
         return account, b"" if account.code_hash == EMPTY_CODE_HASH else await self._pool.first_proof("the code", ask)
 
     async def reported_height(self) -> int:
-        """The height of one validator's newest block. It is not proven."""
+        """The height of one validator's newest block, but at least what the probes have found. It is not proven."""
         try:
-            return await self._pool.ask("eth_blockNumber", (), read=hex_int)
+            return max(await self._pool.ask("eth_blockNumber", (), read=hex_int), self._pool.best_height())
         except ValidatorRefusal as error:
             raise NoValidator(f"a validator refuses to tell its height: {error}") from None
 

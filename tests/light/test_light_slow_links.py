@@ -451,3 +451,14 @@ def test_a_peer_that_is_listed_many_times_counts_once() -> None:
             assert len(gateway.pool.validators[1].delays.links) == 1
 
     run(story)
+
+
+def test_a_near_validator_that_lags_does_not_lower_the_reported_height() -> None:
+    async def story(world: TwoHistories) -> None:
+        await world.recover(0, is_declared=False)
+        world.go_on(3)
+        world.liars[0] = Conduct(0, {"eth_blockNumber": ["lost"]})
+        async with world.source().newest() as chain:
+            assert await chain.reported_height() == 3
+
+    run(story)
