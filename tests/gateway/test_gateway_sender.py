@@ -27,6 +27,7 @@ async def test_sender_is_stalled_only_while_none_of_its_transactions_becomes_fin
     for _ in range(2):
         sender.submit(PendingTransaction(bytes(20), b"", 21_000))
     first = next(iter(sender._by_raw))
+    sender._in_flight[1].signed_at = sender._in_flight[0].signed_at  # however long the signing took
     assert not sender.stalled, "they have just been signed"
     await until(lambda: sender.stalled, "nothing became final for long")
     block: Any = SimpleNamespace(transactions=[first])
