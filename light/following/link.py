@@ -1,8 +1,10 @@
 """Measures a reader's link to one validator, and each call on it. The reader's time limits and sizes follow."""
 
 import asyncio
+import contextlib
 import math
 import time
+from collections.abc import AsyncIterator
 from typing import Any
 
 from serving.link_estimate import (
@@ -19,6 +21,7 @@ SILENCE_S_MIN = 1.0
 # Enough for TCP, TLS 1.2 and the call, also if the link was quick when it was last measured.
 SILENCE_S_MAX = 4 * PROMISED_ROUND_TRIP_S + SILENCE_S_MIN
 CONNECTING_ROUND_TRIPS = 2  # any call may need a new connection: TCP and TLS 1.3
+OWN_STALL_S = 0.1  # a timer that is so late shows that this process has stalled
 PORTION_S = 2.0  # how long the bytes of one call should take, if the round trip is short
 THIN_S = 1.0  # an answer that arrives for so long is held up by its link, not by a busy process
 
@@ -35,13 +38,30 @@ class Transfer:
         self.sent_bytes = self.received_bytes = 0
         self.announced_bytes: int | None = None  # the answer's length, as its server claims
 
-    def limit(self, sent_bytes: int, silence_s: float) -> asyncio.Timeout:
-        """The timeout for the call. It runs out once the answer has been silent, or has trickled, for `silence_s`."""
-        self.sent_bytes, self._silence_s = sent_bytes, silence_s
-        excused_s = self.wait_s + sent_bytes / UPLOAD_BYTES_PER_S
-        self._silent_since_s = time.monotonic() + excused_s
-        self._timeout = asyncio.timeout(excused_s + silence_s)
-        return self._timeout
+    @contextlib.asynccontextmanager
+    async def limit(self, sent_bytes: int, silence_s: float) -> AsyncIterator[None]:
+        """Raise TimeoutError in the `with` block once the answer has been silent, or has trickled, for `silence_s`."""
+
+        timer: asyncio.TimerHandle
+
+        def check(due_s: float, may_excuse: bool) -> None:
+            nonlocal timer
+            now_s = time.monotonic()
+            if may_excuse and now_s - due_s > OWN_STALL_S:  # the answer may have come while this process stood still
+                self._silent_since_s, may_excuse = now_s, False
+            if (end_s := self._silent_since_s + silence_s) > now_s + 0.001:
+                timer = loop.call_later(end_s - now_s, check, end_s, may_excuse)
+            else:
+                timeout.reschedule(loop.time())
+
+        loop, excused_s = asyncio.get_running_loop(), self.wait_s + sent_bytes / UPLOAD_BYTES_PER_S
+        self.sent_bytes, self._silent_since_s = sent_bytes, time.monotonic() + excused_s
+        async with asyncio.timeout(None) as timeout:
+            timer = loop.call_later(excused_s + silence_s, check, self._silent_since_s + silence_s, True)
+            try:
+                yield
+            finally:
+                timer.cancel()
 
     def note_answer(self, announced_bytes: int | None) -> None:
         """The answer's headers have arrived."""
@@ -50,11 +70,8 @@ class Transfer:
     def note_bytes(self, count: int) -> None:
         """A part of the answer's body has arrived."""
         self.received_bytes += count
-        if not self._is_short and self.received_bytes != self.announced_bytes:
-            now_s = time.monotonic()
-            self._silent_since_s = silent_since(self._silent_since_s, count, now_s)
-            left_s = self._silent_since_s + self._silence_s - now_s
-            self._timeout.reschedule(asyncio.get_running_loop().time() + left_s)
+        if not self._is_short:
+            self._silent_since_s = silent_since(self._silent_since_s, count, time.monotonic())
 
     @property
     def took_s(self) -> float:

@@ -13,6 +13,7 @@ from light.following.link import Transfer
 from light.following.pool import REVERTED, NoValidator, Pool, ValidatorNode
 from light.following.rpc_client import MESSAGE_CHARS_MAX, RpcClient, RpcFailure, Silence, ValidatorRefusal, hex_int
 from light.reading.reads import ChainReader
+from tests.support.fake_time import run_on_fake_time
 from tests.support.gateway_network import until
 from tests.support.records import DOMAIN
 
@@ -83,6 +84,19 @@ async def test_an_answer_may_outlast_the_limit_unless_it_trickles(part_bytes: in
         with contextlib.nullcontext() if passes else pytest.raises(Silence, match="stopped or trickled"):
             assert await client.call(server.url, "m", (), 2, Transfer()) == 7
     await client.close()
+
+
+def test_a_stall_of_this_process_is_no_silence_of_the_validator() -> None:
+    async def main() -> None:
+        clock = cast(Any, asyncio.get_running_loop())._jumping
+        async with Transfer().limit(0, 1):
+            clock.now_s += 5
+            await asyncio.sleep(0.5)
+        with pytest.raises(TimeoutError):
+            async with Transfer().limit(0, 1):
+                await asyncio.sleep(1.1)
+
+    run_on_fake_time(main())
 
 
 async def test_unrequested_compression_is_not_decoded() -> None:
