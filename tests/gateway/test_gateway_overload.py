@@ -225,3 +225,19 @@ async def test_a_caller_without_a_key_cannot_shut_out_voters_with_codes(network:
             attack.cancel()
             await asyncio.wait([attack])
         assert honest.outcomes[impatient.ACCEPTED] >= 9, honest.outcomes
+
+
+async def test_queued_requests_of_one_address_cannot_hold_all_connections(network: Network) -> None:
+    if (source := random_source_address()) is None:
+        pytest.skip("this system has only one loopback address")
+    async with network.gateway(limits=LimitsConfig(connections_max=8)) as (gateway, api):
+        greedy = impatient.Caller(HttpTarget.of(api.url), source, give_up_s=60)
+        with no_cpu(gateway):
+            held = asyncio.gather(*(greedy.send(request(str(number), wait=20)) for number in range(8)))
+            await until(lambda: queued(gateway) == 8, "all connections are taken")
+            other = asyncio.create_task(api.vote("other", wait=20))
+            await until(lambda: greedy.outcomes or other.done(), "one of them has to go")
+        assert (await other).status_code == 200
+        await held
+        assert greedy.outcomes == {impatient.ACCEPTED: 7, impatient.SILENT: 1}
+        assert len(gateway.ballots.entries) == 8
