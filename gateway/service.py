@@ -285,10 +285,9 @@ class Gateway:
 
         A caller whose timeout is the usual wait would otherwise get no answer at all, and send the record again.
         """
-        assert self.journal is not None
-        oldest_ms = (
-            self.journal.oldest_received_at_ms(skip_failed=True) if self.outbox.pending_count >= BACKLOG_MIN else None
-        )
+        oldest_ms = None
+        if self.journal is not None and self.outbox.pending_count >= BACKLOG_MIN:
+            oldest_ms = self.journal.oldest_received_at_ms(skip_failed=True)
         is_behind = oldest_ms is not None and time.time() - oldest_ms / 1000 > BEHIND_SHARE * self._usual_wait_s()
         was_hurried, self.is_hurried = self.is_hurried, self.overload.is_on or is_behind
         if self.is_hurried and not was_hurried:

@@ -9,7 +9,7 @@ import logging
 import time
 from abc import abstractmethod
 from collections.abc import Awaitable
-from typing import Any
+from typing import Any, cast
 
 import orjson
 from aiohttp import hdrs, web
@@ -87,9 +87,9 @@ class FastRecords:
         """Accept a vote. Returns None if `submit` has to handle it."""
         try:
             vote = read_plain_vote(VoteBody.parse(raw))
-            if vote is None or (cast := cast_at_once(self.gateway, vote)) is None:
+            if vote is None or (made := cast_at_once(self.gateway, vote)) is None:
                 return None
-            return cast if cast.entry.pending else None
+            return made if made.entry.pending else None
         except Problem:
             return None
         except Exception:
@@ -361,5 +361,5 @@ def handle_or_finish(request: web.Request, handler: Handler) -> Awaitable[web.St
     record.release()  # `problems` marks the connection as busy again
     if isinstance(record, QueuedRecord):
         return problems(request, handler, record.began_s, ticket=record.ticket)
-    assert isinstance(record, PendingRecord)
-    return problems(request, record.finish, record.began_s, record.request_id)
+    begun = cast(PendingRecord, record)
+    return problems(request, begun.finish, begun.began_s, begun.request_id)
