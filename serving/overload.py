@@ -13,11 +13,14 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from contextvars import Context, ContextVar
 from functools import partial
+from typing import TYPE_CHECKING
 
 from serving.fairness import FairQueue
-from serving.http.connections import GuardedConnection
 from serving.tasks import call_later
 from serving.workers import THREADS
+
+if TYPE_CHECKING:  # BlockchainClient imports this module, and must not load aiohttp's server
+    from serving.http.connections import GuardedConnection
 
 PATIENCE_S = 1.0  # how long a request may queue, unless its caller asks for longer
 SMALL_SHED_S, LARGE_SHED_S = 0.25, 0.7  # the same for small and large requests, once their caller has been refused
@@ -74,7 +77,7 @@ class Ticket:
 
     on_verdict: Callable[[Verdict], None] | None
 
-    def __init__(self, caller: str, connection: GuardedConnection | None, patience_s: float = PATIENCE_S) -> None:
+    def __init__(self, caller: str, connection: "GuardedConnection | None", patience_s: float = PATIENCE_S) -> None:
         # A caller's patient requests have a lane of their own, where its newer ones do not overtake them.
         self.caller = caller + " patient" if patience_s > PATIENCE_S else caller
         self.connection, self.patience_s = connection, max(patience_s, PATIENCE_S)

@@ -323,7 +323,8 @@ async function cast(ballot, name) {
   tell('', said('sending'))
   keepBallot(name, ballot)
   askBeforeLeaving(true)
-  let state = ''
+  /** @type {'busy' | 'not_sent' | 'kept' | undefined} */
+  let state
   try {
     const found = await settle(`${path}/ballot`, ballot.body, (fault) => {
       // `overloaded` says nothing of earlier attempts
