@@ -73,11 +73,22 @@ class Ticket:
         patience_s: how long it may wait in all.
     """
 
-    __slots__ = ("caller", "connection", "cpu_s", "loop_queue", "on_verdict", "patience_s", "waited_s", "weight")
+    __slots__ = (
+        "caller",
+        "connection",
+        "cpu_s",
+        "loop_queue",
+        "on_verdict",
+        "owner",
+        "patience_s",
+        "waited_s",
+        "weight",
+    )
 
     on_verdict: Callable[[Verdict], None] | None
 
     def __init__(self, caller: str, connection: "GuardedConnection | None", patience_s: float = PATIENCE_S) -> None:
+        self.owner = caller
         # A caller's patient requests have a lane of their own, where its newer ones do not overtake them.
         self.caller = caller + " patient" if patience_s > PATIENCE_S else caller
         self.connection, self.patience_s = connection, max(patience_s, PATIENCE_S)
@@ -126,6 +137,10 @@ class WorkQueue:
             return False
         self._used += weight
         return True
+
+    def overdraw(self, weight: int) -> None:
+        """Admit work at once, even without room."""
+        self._used += weight
 
     def put(
         self, ticket: Ticket, weight: int, on_verdict: Callable[[Verdict], None], *, is_begun: bool = False
@@ -266,6 +281,7 @@ class Overload:
             False: WorkQueue(THREAD_PLACES, SMALL_SHED_S),
             True: WorkQueue(THREAD_PLACES, LARGE_SHED_S),
         }  # by `is_batch`
+        self._holders: dict[bool, list[str]] = {False: [], True: []}  # the owner of each request that has places there
         self._on_tick = on_tick
         self.is_on = False  # whether a request was refused within LASTS_S
         self.refused_count = 0
@@ -293,10 +309,16 @@ class Overload:
         if ticket is None or not weight:
             yield
             return
-        await queue.wait(ticket, weight)
+        holders = self._holders[is_batch]
+        if holders and ticket.owner not in holders and len(set(holders)) == 1:
+            queue.overdraw(weight)  # one caller's long requests must not keep out all others
+        else:
+            await queue.wait(ticket, weight)
+        holders.append(ticket.owner)
         try:
             yield
         finally:
+            holders.remove(ticket.owner)
             queue.give_back(weight)
 
     async def run(self) -> None:

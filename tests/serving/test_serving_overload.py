@@ -230,6 +230,25 @@ def test_a_long_batch_blocks_no_other_in_the_threads_and_a_cancelled_one_leaves_
     play(script)
 
 
+def test_one_callers_long_batches_leave_another_a_place_in_the_threads() -> None:
+    async def script(server: Server) -> None:
+        connection = cast(GuardedConnection, SimpleNamespace(transport=SimpleNamespace(is_closing=lambda: False)))
+
+        async def hold(caller: str, seconds: float, patience_s: float = 0) -> None:
+            TICKET.set(Ticket(caller, connection, patience_s))
+            async with server.overload.threads(100 * THREAD_PLACES, is_batch=True):
+                await asyncio.sleep(seconds)
+
+        began_s, long = time.monotonic(), asyncio.gather(hold("one", 9), hold("one", 9, patience_s=30))
+        await asyncio.sleep(0.2)
+        await hold("other", 0.5)
+        assert time.monotonic() - began_s < 1
+        await long
+        assert server.overload._threads[True]._used == 0
+
+    play(script)
+
+
 def test_the_second_turns_of_small_batches_do_not_shut_out_large_ones() -> None:
     server = play(
         lambda one: one.offer("flood", 800, 3, size=4_000, again=9_000, cost_s=0.004),
