@@ -32,7 +32,7 @@ RESEND_S_MAX = 30.0
 POST_BYTES_MAX = 4 << 20
 POST_COUNT_MAX = 500
 REPEAT_BYTES_MAX = SAMPLE_BYTES_MIN  # before it sends more again, the sender asks what a validator still has
-BUSY_PAUSE_S = 0.3
+BUSY_PAUSE_S, BUSY_GROWTH_MAX = 0.3, 8
 # After a request with several transactions, wait this long to collect transactions for the next request.
 # Fewer, larger requests save CPU time.
 LINGER_S = 0.01
@@ -166,11 +166,12 @@ class SendQueue:
         return [sent for sent in portion if sent.transaction.nonce >= below]
 
     def schedule_resend(self, group: Iterable[_Sent], now_s: float, pause_s: float | None = None) -> None:
-        """Schedule a resend of these transactions after `pause_s`. The default is each one's current back-off."""
+        """Schedule a resend after each transaction's back-off; or after `pause_s`, which grows as that does."""
         for sent in group:
-            transaction, interval_s = sent.transaction, pause_s
-            if interval_s is None:
-                interval_s = self._intervals_s.get(transaction.hash, self._resend_s)
+            transaction = sent.transaction
+            interval_s = self._intervals_s.get(transaction.hash, self._resend_s)
+            if pause_s is not None:
+                interval_s = pause_s * min(interval_s / self._resend_s, BUSY_GROWTH_MAX)
             at_s = now_s + interval_s
             again = self._again.get(at_s)
             if again is None:

@@ -6,7 +6,7 @@ from typing import Any
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gateway.outbox.sender import RESEND_S_MAX, SendQueue
+from gateway.outbox.sender import BUSY_GROWTH_MAX, RESEND_S_MAX, SendQueue
 
 RESEND_S = 2.0
 
@@ -40,7 +40,7 @@ class Oracle:
     def answered(self, sent: Sent, now: float, pause: float | None) -> None:
         interval = self.interval.get(sent, RESEND_S)
         self.interval[sent] = min(2 * interval, RESEND_S_MAX)
-        self.at[sent] = now + (interval if pause is None else pause)
+        self.at[sent] = now + (interval if pause is None else pause * min(interval / RESEND_S, BUSY_GROWTH_MAX))
 
 
 STEPS = st.lists(
@@ -61,6 +61,7 @@ ROUND = [("post", 1), ("answer", None), ("wait", 2.0)]
 
 @given(STEPS)
 @example([("sign", 0), *ROUND, *ROUND, ("post", 1)])  # the resend delay doubles each time
+@example([("sign", 0), *[("post", 1), ("answer", 0.25), ("wait", 0.25)] * 3])  # so does the pause for a busy validator
 @example([("sign", 0), *ROUND, *ROUND, ("fail", None), *ROUND, ("post", 1)])
 def test_due_transactions_match_a_full_scan(steps: list[tuple[str, Any]]) -> None:
     queue: Any = SendQueue(RESEND_S)  # Any: `Sent` has only the fields that the queue reads
