@@ -82,6 +82,7 @@ log = logging.getLogger(__name__)
 
 JWT_FILE_LABEL = "the secret of the operators' tokens"  # how error messages refer to the JWT secret
 FILES_SPARE = 1_536  # file descriptors that JSON-RPC must leave free; LevelDB alone opens up to 1,000 files
+WARNINGS_EVERY_MS = 500  # each block brings a STATUS from each peer, and the warnings are not worth that much work
 
 
 def run(config_path: Path, log_format: Format | None = None) -> int:
@@ -297,6 +298,7 @@ class Service:
         """Pass all events to the runtime, one after the other. Nothing else calls `Runtime.handle`."""
         self._inbox.wake()
         blocking: tuple[bytes, ...] = ()
+        warnings_due_ms = 0
         while True:
             deadline_ms = self._runtime.deadline_ms()
             timeout_s = None if deadline_ms is None else max(0, deadline_ms - monotonic_ms()) / 1000
@@ -307,7 +309,9 @@ class Service:
                 for watcher in self.watchers:
                     watcher.trace_grew()
             before, blocking = blocking, self._runtime.engine.blocking()
-            if blocking != before or (isinstance(event, FrameReceived) and event.kind is FrameKind.STATUS):
+            is_status = isinstance(event, FrameReceived) and event.kind is FrameKind.STATUS
+            if blocking != before or (is_status and monotonic_ms() >= warnings_due_ms):
+                warnings_due_ms = monotonic_ms() + WARNINGS_EVERY_MS
                 self.warnings()  # a chain that stands has no other occasion to log why
 
     async def _rebuild_filters(self) -> None:
