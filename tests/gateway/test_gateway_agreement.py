@@ -361,7 +361,8 @@ async def compare(sites: tuple[Site, Site], method: str, path: str, fields: dict
             answer = await site.api.post(path, fields, Prefer="wait=30")
         assert answer.status_code < 500, (site.name, path, fields, answer.text)
         is_json = "json" in answer.headers["content-type"]
-        answers.append((answer.status_code, shared_part(answer.json(), path) if is_json else answer.content))
+        content = answer.content.replace(answer.url.netloc, b"")  # the curl lines of /docs name the gateway
+        answers.append((answer.status_code, shared_part(answer.json(), path) if is_json else content))
     assert answers[0] == answers[1], (path, fields)
     return answers[0]
 
