@@ -26,6 +26,12 @@ from cluster.network import CONFIG_FILES, FILE, LOCAL, NetworkLayout, Process, p
 
 ROOT = "/network"  # holds the folders of the processes, in every container
 LINKS = f"{ROOT}/{links.FILE}"
+# A base image may lack `find`, but never Python.
+_DELETE_FILES = """import pathlib, sys
+for path in sorted(pathlib.Path(sys.argv[1]).rglob("*")):
+    if path.is_file():
+        path.unlink()
+"""
 USER_ID = 10001  # as in the Dockerfile
 FRESH_S = 0.5  # for how long one `docker inspect` answers all questions
 PAUSE_TRIES = 20  # a busy engine can fail to freeze all threads
@@ -227,7 +233,7 @@ class ComposeProject(Control):
         return docker("run", *options, self.inspect(name)["Image"], *arguments, given=given)
 
     def replace_folder(self, process: Process, path: str, files: Mapping[str, bytes]) -> None:
-        self._run_beside(process.name, "find", _inside(process, path), "-type", "f", "-delete")
+        self._run_beside(process.name, "python", "-c", _DELETE_FILES, _inside(process, path))
         packed = io.BytesIO()
         with tarfile.open(fileobj=packed, mode="w") as archive:
             for name, content in files.items():
