@@ -93,6 +93,7 @@ async def test_the_chains_anchor_is_shown_in_place_of_one_that_waits(
         await second.cut_off()
         assert (await post_anchor(second.api, ROOT_B))[0] == 202
         second.reach(3)
+        await until(lambda: second.gateway.pool.reachable_count() == 3, "the probes are answered again", WITHIN_S)
         await until(lambda: state != "failed" or second.gateway.anchors.kind.failed(), "B has failed", WITHIN_S)
         assert (await second.api.get(f"/v1/anchor/{BATCH}")).json()["status"] == state
         await post_anchor(first.api, ROOT_A)
