@@ -194,7 +194,7 @@ def check_monitoring_files(_: Project) -> None:
 def check_arm64(project: Project) -> None:
     """Containers for arm64 confirm a vote."""
     assert {project.shell(service, "uname -m") for service in SERVICES} == {"aarch64"}
-    until(lambda: project.get(f"/api/elections/{ELECTION}")["takes_ballots"], "the demonstration is open")
+    until(lambda: project.get(f"/api/elections/{ELECTION}")["state"] == "open", "the demonstration is open")
     project.vote()
 
 
