@@ -82,7 +82,7 @@ log = logging.getLogger(__name__)
 
 JWT_FILE_LABEL = "the secret of the operators' tokens"  # how error messages refer to the JWT secret
 FILES_SPARE = 1_536  # file descriptors that JSON-RPC must leave free; LevelDB alone opens up to 1,000 files
-WARNINGS_EVERY_MS = 500  # each block brings a STATUS from each peer, and the warnings are not worth that much work
+WARNINGS_EVERY_MS = 500  # to look for them at each block and each STATUS would take a tenth of the work for a vote
 
 
 def run(config_path: Path, log_format: Format | None = None) -> int:
@@ -192,7 +192,7 @@ class Service:
         self._started_at_height = self.chain.head.number
         self._trustee = self._make_trustee(key)
         self.watchers: set[Watcher] = set()
-        self._warnings = Warnings()
+        self._warnings, self._warnings_due_ms = Warnings(), 0
         self._rules_logger = RulesLogger(self.chain.rules)
 
     def _make_network(self, key: SigningKey) -> PeerNetwork:
@@ -298,7 +298,6 @@ class Service:
         """Pass all events to the runtime, one after the other. Nothing else calls `Runtime.handle`."""
         self._inbox.wake()
         blocking: tuple[bytes, ...] = ()
-        warnings_due_ms = 0
         while True:
             deadline_ms = self._runtime.deadline_ms()
             timeout_s = None if deadline_ms is None else max(0, deadline_ms - monotonic_ms()) / 1000
@@ -309,10 +308,15 @@ class Service:
                 for watcher in self.watchers:
                     watcher.trace_grew()
             before, blocking = blocking, self._runtime.engine.blocking()
-            is_status = isinstance(event, FrameReceived) and event.kind is FrameKind.STATUS
-            if blocking != before or (is_status and monotonic_ms() >= warnings_due_ms):
-                warnings_due_ms = monotonic_ms() + WARNINGS_EVERY_MS
-                self.warnings()  # a chain that stands has no other occasion to log why
+            if blocking != before:
+                self.warnings()
+            elif isinstance(event, FrameReceived) and event.kind is FrameKind.STATUS:
+                self._warn_if_due()  # a chain that stands has no other occasion to log why
+
+    def _warn_if_due(self) -> None:
+        if (now_ms := monotonic_ms()) >= self._warnings_due_ms:
+            self._warnings_due_ms = now_ms + WARNINGS_EVERY_MS
+            self.warnings()
 
     async def _rebuild_filters(self) -> None:
         pace = Pace()
@@ -357,7 +361,7 @@ class Service:
     def _on_final(self, executed: Executed, certificate: Certificate) -> None:
         block = executed.block
         self._record_block(executed, certificate)
-        self.warnings()
+        self._warn_if_due()
         if self._members.change(self.chain.next_validators, block.number + 1):
             self._network.members_changed()
         self._rules_logger.log_changes(self.chain.rules, self.chain.upgrade)
