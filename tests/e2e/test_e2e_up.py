@@ -171,8 +171,12 @@ def test_after_the_folder_was_deleted_the_pids_are_named_and_ctrl_c_still_stops_
     up = foreground()
     until(lambda: is_up(cluster) or up.poll() is not None, 90, "psephos up introduces itself")
     pids = sorted(row["pid"] for row in cluster.status().values())
-    shutil.rmtree(cluster.data_dir, ignore_errors=True)
-    assert f"`kill {' '.join(map(str, pids))}`" in cluster.psephos(*cluster.up_arguments, check=False).stderr
+
+    def names_the_pids() -> bool:
+        shutil.rmtree(cluster.data_dir, ignore_errors=True)  # the gateway may write a file there again
+        return f"`kill {' '.join(map(str, pids))}`" in cluster.psephos(*cluster.up_arguments, check=False).stderr
+
+    until(names_the_pids, 60, "a new `up` names the processes that hold the ports")
     said = cluster.psephos("down", "--data-dir", str(cluster.data_dir)).stderr
     assert all(f"(pid {pid})" in said for pid in pids), said
     up.send_signal(signal.SIGINT)
