@@ -108,7 +108,7 @@ def admit(cluster: Cluster, address: str, run_candidate: Callable[[], object]) -
     assert f"warning: {address} is not connected" in early
     assert "1 of 2 votes needed" in early
     run_candidate()
-    until(lambda: cluster.height(CANDIDATE) >= cluster.height(1) - 1 > 0, 60, "the candidate has synced")
+    until(lambda: 0 < cluster.height(1) - 1 <= cluster.height(CANDIDATE), 60, "the candidate has synced")
     assert cluster.call(CANDIDATE, "poa_status")["validator"] is False
     assert "an observer, which signs nothing" in log_of(cluster, "candidate")
     late = cluster.verb("validators", "propose", "add", address)
