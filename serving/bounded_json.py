@@ -47,9 +47,8 @@ def parse_json(raw: bytes, values_max: int, depth_max: int = DEPTH_MAX) -> Any:
         raise NotJson(f"not JSON: {error}") from None
     # Each field has one colon. So if the parser has dropped a field, there are more colons than fields.
     colons = raw.count(b":")
-    if type(document) is dict and len(document) == colons and 0x5B not in raw and depth_max > 1:
-        return document  # a flat object without "[", such as a vote
-    fields = _count_fields(document, depth_max)
+    is_flat = type(document) is dict and depth_max > 0 and raw.count(b"{") == 1 and 0x5B not in raw  # "["
+    fields = len(document) if is_flat else _count_fields(document, depth_max)  # most votes are flat
     if fields != colons and fields != _outside_strings(_marks(raw)).count(b":"):
         raise _named_twice(raw, depth_max)
     return document
