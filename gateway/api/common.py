@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 
 import orjson
 from aiohttp import hdrs, web
-from multidict import CIMultiDictProxy
+from multidict import CIMultiDictProxy, istr
 
 from gateway.access import Need
 from gateway.api.callers import address_of, api_key_of, subscriber_of
@@ -41,6 +41,7 @@ CALLS: web.AppKey[Calls] = web.AppKey("calls", Calls)  # number and duration of 
 PROBLEM_JSON = "application/problem+json"
 
 _NUMBER = re.compile(r"\d{1,16}", re.ASCII)
+_PREFER = istr("Prefer")  # a plain `str` would be case-folded at each lookup
 _WAIT = re.compile(r"(?:^|[,;\s])wait\s*=\s*\"?(\d{1,6}(?:\.\d{1,3})?)\"?\s*(?:$|[,;])", re.ASCII | re.IGNORECASE)
 
 Default = TypeVar("Default", int, None)
@@ -154,7 +155,7 @@ def wait_left_s(headers: CIMultiDictProxy[str], gateway: Gateway, ticket: Ticket
 
 
 def _wanted_s(headers: CIMultiDictProxy[str]) -> float | None:
-    preferences = headers.getall("Prefer", None)
+    preferences = headers.getall(_PREFER, None)
     return _preferred_s(",".join(preferences)) if preferences else None
 
 

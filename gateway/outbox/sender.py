@@ -262,10 +262,10 @@ class Sender:
     @property
     def stalled(self) -> bool:
         """Whether the oldest transaction has waited far longer than links and block time explain, and none is final."""
-        waited_s = min(asyncio.get_running_loop().time() - self._moved_at, self.oldest_age_s())
-        if waited_s <= STALLED_S:  # called often: the slower test is last
+        unmoved_s = asyncio.get_running_loop().time() - self._moved_at
+        if unmoved_s <= STALLED_S or not self._in_flight:  # called for each record: the slower test is last
             return False
-        pool = self._pool
+        pool, waited_s = self._pool, min(unmoved_s, self.oldest_age_s())
         blocks_s = 2 * (pool.block_time_s + pool.block_s)
         return waited_s > STALLED_S + blocks_s + STALLED_ROUND_TRIPS * pool.own_round_trip_s
 
