@@ -73,4 +73,4 @@ class FaultBudget:
             return False
         status = process.runtime.engine.status()
         is_member = machine.key.address in self._world.referee.validators
-        return status.signs or not (is_member or status.guard_lost)
+        return status.signs or not (is_member or status.is_guard_recovering)

@@ -34,6 +34,12 @@ def test_regression_seeds_hold_every_invariant(seed: int) -> None:
     assert not result.invariant, result.detail
 
 
+def test_a_removed_validator_counts_as_faulty_while_its_guard_recovers() -> None:
+    """In this seed, a wiped validator is voted out below its floor. Back in a set of two, it would halt the chain."""
+    result = run_seed(1113)
+    assert not result.invariant, result.detail
+
+
 @pytest.mark.parametrize("nodes", range(1, 8))
 def test_invariants_hold_for_every_network_size(nodes: int) -> None:
     result = run_seed(nodes, nodes=nodes)
