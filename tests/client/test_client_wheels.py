@@ -43,10 +43,22 @@ def test_vote(psephos_network):
         assert psephos.submit_choice("ada", 1, 0, "tx", wait=True)["status"] == "confirmed"
     assert asyncio.run(total()) == 1
 """
-# A folder is the broker, so that the test needs no Redis.
+# A folder is the broker, so that the test needs no Redis. kombu writes a message in place, and a worker that takes it
+# half written dies. So each message is written elsewhere, and then moved.
 CELERY_SETTINGS = """
+import pathlib, tempfile
+from kombu.transport.filesystem import Channel
+
+def put_whole(channel, *arguments, put=Channel._put, **options):
+    with tempfile.TemporaryDirectory(dir=".") as folder:
+        channel.data_folder_out = folder
+        put(channel, *arguments, **options)
+        (message,) = pathlib.Path(folder).iterdir()
+        message.rename(f"queue/{message.name}")
+
+Channel._put = put_whole
 broker_url = "filesystem://"
-broker_transport_options = {"data_folder_in": "queue", "data_folder_out": "queue", "polling_interval": 0.1}
+broker_transport_options = {"data_folder_in": "queue", "polling_interval": 0.1}
 """
 PRODUCER = """
 import sys, factory_tasks
