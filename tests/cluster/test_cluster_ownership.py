@@ -20,6 +20,7 @@ from cluster.ports import free_ports
 from cluster.processes import SUPERVISOR, ProcessIdentity, ProcessTable, identify
 from cluster.supervisor import sole_supervisor
 from tests.support.processes import until
+from tests.support.system import needs_linux
 
 NAME = "validator-1"
 NETWORK = local_network(2, Ports(), chain_id=7770, dev=True, block_interval_ms=100)
@@ -63,7 +64,7 @@ def test_a_copy_owns_nothing_but_a_link_and_a_moved_folder_do(data: Path, tmp_pa
     assert owns(data.rename(tmp_path / "moved"))
 
 
-@pytest.mark.parametrize("data", ["now", "now, without /proc", "1.1.0"], indirect=True)
+@pytest.mark.parametrize("data", ["now", "now, without /proc", pytest.param("1.1.0", marks=needs_linux)], indirect=True)
 def test_a_copy_does_not_inherit_by_taking_the_place_of_the_original(data: Path, tmp_path: Path) -> None:
     moved = data.rename(tmp_path / "moved")
     shutil.copytree(moved, data)
@@ -88,6 +89,7 @@ def test_a_folder_that_was_moved_to_another_disk_owns_its_processes(data: Path, 
     assert owns(moved)
 
 
+@needs_linux
 @pytest.mark.parametrize("data", ["now", "1.1.0"], indirect=True)
 def test_a_copy_on_another_disk_does_not_inherit_when_the_original_is_renamed(data: Path, other_disk: Path) -> None:
     with sole_supervisor(ProcessTable(data)):

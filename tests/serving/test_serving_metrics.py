@@ -17,6 +17,7 @@ from serving import metrics
 from serving.histogram import FAST_S, Calls, Histogram
 from serving.metrics import COMMON, Metric, MetricsServer, Page
 from serving.tasks import in_thread
+from tests.support.system import needs_linux
 
 GAUGE = Metric("psephos_test_gauge", "gauge", "A gauge.", ("what",))
 COUNTER = Metric("psephos_test_total", "counter", "A counter.")
@@ -51,7 +52,11 @@ def test_a_page_names_every_metric_and_is_prometheus_text() -> None:
     assert samples["psephos_test_seconds_bucket", "1"] == 0.0
     assert samples["psephos_test_seconds_sum", None] == 4.5
     assert b"# TYPE psephos_test_total counter" in page.text()
-    assert b"process_resident_memory_bytes" in page.text()
+
+
+@needs_linux
+def test_a_page_has_the_standard_metrics_of_a_process() -> None:
+    assert b"process_resident_memory_bytes" in Page(()).text()
 
 
 def test_calls_record_durations_and_failures() -> None:

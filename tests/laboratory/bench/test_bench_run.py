@@ -316,7 +316,9 @@ def test_cpu_memory_and_folder_size_are_measured(tmp_path: Path) -> None:
         found = machine.process_usage(process.pid)
         assert found is not None
         assert 0.28 <= found.cpu_s < 2
-        assert 1 << 20 < found.resident_bytes <= machine.resident_peak_bytes(process.pid)
+        assert found.resident_bytes > 1 << 20
+        peak_bytes = machine.resident_peak_bytes(process.pid)
+        assert peak_bytes >= found.resident_bytes if Path("/proc/self").exists() else peak_bytes == 0
         process.communicate("\n", timeout=20)
     assert machine.process_usage(process.pid) is None
     (tmp_path / "a").mkdir()
