@@ -203,6 +203,20 @@ def record_ids_of(gateway: Gateway, election: int, transaction_id: str) -> list[
     return [own] if given is None else [own, given]
 
 
+async def own_ballot(gateway: Gateway, election: int, record_id: bytes) -> Entry[Ballot] | None:
+    """The ballot in this gateway's memory that has this record id, or whose copy had it.
+
+    A copy does not take up its id. So if validators answer, and another ballot has it on the chain, this is None.
+    """
+    entry = gateway.ballots.by_alias(record_id)
+    if entry is not None and entry.record.record_id != record_id and gateway.level() != 3:
+        with contextlib.suppress(NoValidator):
+            async with gateway.late_lookup_slots:
+                if await gateway.chain.ballot(election, record_id=record_id) is not None:
+                    return None
+    return entry
+
+
 async def local_status(
     gateway: Gateway, election: int, transaction_id: str, named: answers.VoteName
 ) -> answers.VoteStatus | None:
@@ -211,7 +225,7 @@ async def local_status(
     Raises InvalidId; and NoValidator for a refused ballot, since another gateway may have cast one with its id.
     """
     for record_id in record_ids_of(gateway, election, transaction_id):
-        entry = gateway.ballots.by_alias(record_id)
+        entry = await own_ballot(gateway, election, record_id)
         if entry is not None and entry.is_durable and entry.record.election == election:
             if entry.refusal is None:
                 return await _with_standing(gateway, entry, _entry_status(gateway, entry, named))

@@ -20,7 +20,7 @@ from gateway.outbox.entry import Entry
 from gateway.problems import Invalid, Problem, key_mismatch
 from gateway.requests import VoteBody, VoteRequest, read_vote, show_batch_id
 from gateway.service import Gateway
-from gateway.views import record_ids_of
+from gateway.views import own_ballot, record_ids_of
 from light.checking.identifiers import ELECTION_ID_FORM, HASH_PATTERN, show_election_id
 from light.checking.receipt import Receipt, head_document, receipt_document, without_record
 from light.checking.records import Ballot
@@ -239,7 +239,7 @@ async def _by_id(
     gateway: Gateway, election: int, record_ids: list[bytes], named: answers.RecordPending
 ) -> tuple[bytes, ChainRecord | Json[_Document | answers.RecordPending]]:
     """The first of these ids that a ballot has, and that ballot; or the answer `named` while it is pending."""
-    entries = {one: gateway.ballots.by_alias(one) for one in record_ids}
+    entries = {one: await own_ballot(gateway, election, one) for one in record_ids}
     for record_id, entry in entries.items():
         if entry is not None and entry.is_durable and entry.record.election == election:
             if entry.waits:

@@ -592,6 +592,27 @@ async def play(folder: Path, seed: int, steps: int) -> None:
         check_refused(backend, blocks)
 
 
+async def test_the_id_of_a_copy_yields_to_the_ballot_that_has_it_on_the_chain(tmp_path: Path) -> None:
+    async with two_sites(tmp_path) as (_, first, second):
+        await first.start()
+        await second.start()
+        body = {"election_id": 1, "title": "t", "options": ["a", "b"], "kinds": "open"}
+        assert (await first.api.post("/api/elections", body, Prefer="wait=30")).status_code == 201
+        await second.catch_up()
+        original = (await first.api.vote("ann", 0, transaction_id="own")).json()
+        await first.api.vote("ann", 0, transaction_id="shared")
+        status = await first.api.get("/api/votes/transaction-status", election_id=1, transaction_id="shared")
+        assert status.json()["record_id"] == original["record_id"]
+
+        other = (await second.api.vote("bob", 1, transaction_id="shared")).json()
+        await first.catch_up()
+        for name in ({"record_id": other["record_id"]}, {"transaction_id": "shared"}):
+            status = await first.api.get("/api/votes/transaction-status", election_id=1, **name)
+            assert status.json()["record_id"] == other["record_id"]
+            receipt = await first.api.get("/api/votes/receipt", election_id=1, **name)
+            assert receipt.json()["log"]["index"] == other["ballot_index"] == 1
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_two_gateways_tell_the_same_truth(tmp_path: Path, seed: int) -> None:
