@@ -242,18 +242,13 @@ async def test_two_hundred_kills_lose_nothing_and_leak_nothing(cluster: Cluster)
 
 
 def check_growth(result: ChaosRecord) -> None:
-    """Check for leaks: each process's memory and file descriptors may grow only slightly after the warm-up.
-
-    On slow cores, a validator can be killed again and again before it has started. So the one that is never killed
-    shows, too, how much a running validator needs.
-    """
+    """Check for leaks: each process's memory and file descriptors may grow only slightly after the warm-up."""
     by_name: dict[str, list[Usage]] = defaultdict(list)
     for usage in result.usages:
         by_name[usage.name].append(usage)
-    second_quarters = {name: usages[len(usages) // 4 : len(usages) // 2] for name, usages in by_name.items()}
     for name, usages in by_name.items():
-        spared = second_quarters["validator-1"] if name.startswith("validator") else []
-        early, late = _most([*second_quarters[name], *spared]), _most(usages[-(len(usages) // 4) :])
+        quarter = len(usages) // 4
+        early, late = _most(usages[quarter : 2 * quarter]), _most(usages[-quarter:])
         assert late[1] <= early[1] + 6, f"{name}: {early[1]} → {late[1]} descriptors"
         assert late[0] <= early[0] + 24 * MIB, f"{name}: {early[0] / MIB:.0f} → {late[0] / MIB:.0f} MiB"
 
