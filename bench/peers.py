@@ -94,7 +94,8 @@ def install() -> None:
         raise CommandError("anvil needs Node.js 20 with npm")
     lock, stamp = FOLDER / "package-lock.json", MODULES / ".installed-lock.json"
     if not (stamp.is_file() and stamp.read_bytes() == lock.read_bytes()):
-        if subprocess.run([npm, "ci", "--ignore-scripts"], cwd=FOLDER, check=False).returncode:  # nosec B603 # no shell
+        command = [npm, "ci", "--ignore-scripts"]  # its messages must not mix with the figures of --json
+        if subprocess.run(command, cwd=FOLDER, stdout=sys.stderr, check=False).returncode:  # nosec B603 # no shell
             raise CommandError("npm cannot install anvil: see its messages above")
         shutil.copyfile(lock, stamp)
 
