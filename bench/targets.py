@@ -30,7 +30,7 @@ REPORT = ROOT / "bench" / "targets.md"
 TABLE_BEGINS, TABLE_ENDS = "<!-- the table: make bench-targets ARGS=--write -->", "<!-- the table ends -->"
 HEADINGS = ("work", "target", "median", "least – most", "met", "cores at", "at full speed", "runs", "command")
 RUNS = 5
-RUN_WITHIN_S, STOP_WITHIN_S = 600.0, 30.0
+RUN_WITHIN_S, STOP_WITHIN_S = 1200.0, 30.0
 SHARE_MIN = 0.005  # the minimum for --share; with fewer records, some benchmarks have nothing to measure
 OUTPUT_TAIL_CHARS = 300
 MEGABYTE = 1e6
