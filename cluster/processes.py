@@ -497,7 +497,7 @@ class ProcessTable(Control):
     def _poll_state(self, identity: ProcessIdentity | None) -> State:
         """The state of a process. Also reaps all exited children, which might otherwise remain zombies."""
         found = state_of(identity) if identity else "stopped"
-        for child in self._children.values():
+        for child in list(self._children.values()):  # another thread may start a process meanwhile
             child.poll()
         return found
 
