@@ -2,6 +2,9 @@
 
 Compose only names the containers, so COMPOSE_PROJECT_NAME, COMPOSE_FILE and .env count as usual. Files travel by
 `docker cp`, which needs no root and also reaches the volumes of stopped and paused containers.
+
+A process is paused by SIGSTOP, and never by `docker pause`. If that meets a health check or another `exec`, Docker
+20.10 answers nothing about the container until the check's time limit, or for good.
 """
 
 import contextlib
@@ -16,7 +19,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
-from signal import SIGKILL, SIGSTOP, Signals
+from signal import SIGCONT, SIGKILL, SIGSTOP, Signals
 from typing import Any
 
 from chain.errors import CommandError
@@ -32,9 +35,13 @@ for path in sorted(pathlib.Path(sys.argv[1]).rglob("*")):
     if path.is_file():
         path.unlink()
 """
+# Sends the signal $0 to the children of the container's init, and fails if there is none.
+_SIGNAL = """for stat in /proc/[0-9]*/stat; do
+    read -r pid _ _ parent _ < "$stat" && [ "$parent" = 1 ] && kill -s "$0" "$pid" && sent=1
+done 2> /dev/null
+[ "$sent" ]"""
 USER_ID = 10001  # as in the Dockerfile
 FRESH_S = 0.5  # for how long one `docker inspect` answers all questions
-PAUSE_TRIES = 20  # a busy engine can fail to freeze all threads
 TIMEOUT_S = 600.0
 # Our commands that compose has, too.
 VERBS = {"up": "up --wait", "resume": "unpause"} | {same: same for same in ("down", "start", "kill", "pause", "logs")}
@@ -88,6 +95,7 @@ class ComposeProject(Control):
         # A container that is made anew keeps its name, but not its id.
         self._names = {service: one["Name"].lstrip("/") for service, one in self._seen.items()}
         self._restarts = {service: one["RestartCount"] for service, one in self._seen.items()}
+        self._suspended: dict[str, str] = {}  # by service: when the process started that has got our SIGSTOP
         self._lock = threading.Lock()
 
     def network(self) -> NetworkLayout:
@@ -137,17 +145,19 @@ class ComposeProject(Control):
             raise CommandError(self.advice_for(name))
         return str(self._names[name])
 
-    def _act(self, *words: str, names: Iterable[str], check: bool = True) -> None:
+    def _act(self, *words: str, names: Iterable[str]) -> None:
         try:
             if containers := [self._container(name) for name in names]:
-                docker(*words, *containers, check=check)
+                docker(*words, *containers)
         finally:
             with self._lock:
                 self._seen_s = float("-inf")
 
     def state(self, name: str) -> State:
-        status = self.inspect(name).get("State", {}).get("Status")
-        return "running" if status == "running" else "paused" if status == "paused" else "stopped"
+        found = self.inspect(name).get("State", {})
+        if found.get("Status") == "running":
+            return "paused" if self._suspended.get(name) == found["StartedAt"] else "running"
+        return "paused" if found.get("Status") == "paused" else "stopped"
 
     def pid(self, name: str) -> None:
         """None: the engine may run in a virtual machine, whose ids mean nothing here."""
@@ -170,18 +180,23 @@ class ComposeProject(Control):
             raise CommandError(self.advice_for(name))
         if number == SIGKILL:
             self.kill_all([name])
+        elif (found := self.inspect(name)["State"])["Paused"]:  # by `docker compose pause`
+            if number == SIGCONT:
+                self._act("unpause", names=[name])
         elif number == SIGSTOP:
-            for left in reversed(range(PAUSE_TRIES)):
-                if self.state(name) == "running":
-                    self._act("pause", names=[name], check=not left)
-        elif self.state(name) == "paused":
-            self._act("unpause", names=[name])
+            docker("exec", self._container(name), "sh", "-c", _SIGNAL, "STOP")
+            self._suspended[name] = found["StartedAt"]
+        elif name in self._suspended:
+            docker("exec", self._container(name), "sh", "-c", _SIGNAL, "CONT")
+            del self._suspended[name]
 
     def kill_all(self, names: Iterable[str]) -> None:
         self._act("kill", names=[name for name in names if self.state(name) != "stopped"])
 
     def stop(self, names: Iterable[str], *, grace_s: float = STOP_GRACE_S) -> list[str]:
         going = [name for name in names if self.state(name) != "stopped"]
+        for name in going:
+            self.signal(name, SIGCONT)  # or it could not handle SIGTERM
         self._act("stop", "-t", str(round(grace_s)), names=going)
         return going
 

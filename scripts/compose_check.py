@@ -14,7 +14,7 @@ import time
 import uuid
 from collections.abc import Callable
 from pathlib import Path
-from signal import SIGSTOP
+from signal import SIGCONT, SIGSTOP
 from typing import Any
 
 import httpx
@@ -96,6 +96,17 @@ class Project(ComposeProject):
         super().__init__()
         self.urls = {process.name: process.url for process in self.network()}
         self.votes = 0
+
+    def pause_container(self, service: str) -> None:
+        """Run `docker compose pause` just after a health check: during one, it can hang Docker."""
+        before = self.inspect(service)["State"]["Health"]["Log"]
+        until(lambda: self.inspect(service)["State"]["Health"]["Log"] != before, f"a health check of {service} ends")
+
+        def try_to_pause() -> bool:
+            docker("compose", "pause", service, check=False)  # a busy engine can fail to freeze all threads
+            return self.state(service) == "paused"
+
+        until(try_to_pause, f"{service} is paused")
 
     def shell(self, service: str, script: str) -> str:
         """The output of a script in a service's container."""
@@ -206,6 +217,23 @@ def check_crash(project: Project) -> None:
     until(lambda: "Docker started it again" in project.crash("validator-2"), "the crash is noticed")
 
 
+def check_pause(project: Project) -> None:
+    """A pause holds the process, not its container; and a paused process can be woken, or stopped in good order."""
+    name = "validator-2"
+    project.signal(name, SIGSTOP)
+    assert project.state(name) == "paused"
+    assert project.shell(name, "cut -d ' ' -f 3 /proc/$(tr -d ' ' < /proc/1/task/1/children)/stat") == "T"
+    project.signal(name, SIGCONT)
+    assert project.state(name) == "running"
+    project.vote()
+    project.signal(name, SIGSTOP)
+    project.stop([name], grace_s=WITHIN_S)
+    assert project.inspect(name)["State"]["ExitCode"] == 0
+    project.start(project.network().named(name))
+    assert project.state(name) == "running"
+    project.vote()
+
+
 def check_plan(_: Project) -> None:
     """Ballots are confirmed during a partition and a pause, and none is lost without a quorum: all disks agree."""
     with tempfile.TemporaryDirectory() as out:
@@ -228,7 +256,7 @@ def check_by_hand(project: Project) -> None:
     behind, head = (int(project.call(name, "eth_blockNumber"), 16) for name in VALIDATORS[:2])
     assert behind < head, "validator-1 is not cut off"
     project.kill_all(["gateway", "bootnode", "validator-1", "validator-3"])
-    project.signal("validator-2", SIGSTOP)
+    project.pause_container("validator-2")
     compose("start", "gateway", "validator-1")
     compose("rm", "--force", "init")  # as `docker container prune` does
     status = json.loads(psephos("status", "--compose", "--json", code=1))
@@ -393,7 +421,7 @@ def main(clone: Path, processor: str) -> None:
         run_checks([check_arm64])
     else:
         checks: list[Callable[[Project], None]] = [check_like_make_up, check_hardening, check_secrets, check_profiles]
-        checks += [check_monitoring_files, check_crash, check_by_hand, check_down_and_up, check_tools]
+        checks += [check_monitoring_files, check_crash, check_pause, check_by_hand, check_down_and_up, check_tools]
         checks += [check_lost_volume, check_recovery, check_plan, check_large_record, check_other_projects]
         with witness("scripts/compose_check.py"):
             run_checks(checks, *PROFILES)
