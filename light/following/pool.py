@@ -360,7 +360,8 @@ class Pool:
         """The first result of `ask`. The next validator is asked when the others have failed, or are late: see `Race`.
 
         Raises AllFailed. Any error counts, since a validator may send anything, and must not end this process.
-        Once a quorum has failed and nobody is left to ask, the rest have as long again, and STRAGGLER_S more.
+        Once a quorum has failed and nobody is left to ask, the rest have as long again, and STRAGGLER_S more. If fewer
+        have failed, the last few may still all be liars, so they have as long as the largest block needs.
         """
         waiting, errors, race = list(validators), dict[Validator, Exception](), Race[Validator, T]()
         began_s, end_s = time.monotonic(), math.inf
@@ -372,6 +373,8 @@ class Pool:
                     race.start(following, ask(following))
                 if following is None and len(errors) >= quorum(self.set_size):
                     end_s = min(end_s, 2 * time.monotonic() - began_s + STRAGGLER_S)
+                elif following is None and errors and len(race.attempts) <= self.spare_count:
+                    end_s = min(end_s, 2 * time.monotonic() - began_s + TRUST_S_MAX)
                 if not race.attempts or time.monotonic() >= end_s:
                     raise AllFailed(errors | {one.validator: RpcFailure(_STRAGGLES) for one in race.attempts})
                 attempts, ended = race.attempts.copy(), await race.wait()

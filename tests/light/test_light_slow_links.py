@@ -375,17 +375,19 @@ def test_a_gateway_behind_a_thin_link_names_it_and_never_blames_the_validators()
     run(story)
 
 
-def test_a_liar_who_trickles_what_all_others_refuse_holds_no_read() -> None:
+@pytest.mark.parametrize(("dead", "within_s"), [((), 2 * STRAGGLER_S), ((3,), TRUST_S_MAX + STRAGGLER_S)])
+def test_a_liar_who_trickles_what_all_others_refuse_holds_no_read(dead: tuple[int, ...], within_s: float) -> None:
     """A gateway that starts at an old head would otherwise never learn its nonce."""
 
     async def story(world: TwoHistories) -> None:
         world.go_on(1)
         shape(world, QUICK)
+        world.down = set(dead)
         async with world.source().newest() as chain:
             world.lines[0].trickle = Trickle(5_000, None, WORK)
             world.liars = {host: Conduct(host, {"eth_getProof": ["refused"]}) for host in (1, 2, 3)}
             with pytest.raises(NoValidator, match="host-0: has not answered, long after the others"):
-                async with asyncio.timeout(2 * STRAGGLER_S):
+                async with asyncio.timeout(within_s):
                     await chain.anchor_count()
 
     run(story)
