@@ -203,17 +203,24 @@ def record_ids_of(gateway: Gateway, election: int, transaction_id: str) -> list[
     return [own] if given is None else [own, given]
 
 
-async def own_ballot(gateway: Gateway, election: int, record_id: bytes) -> Entry[Ballot] | None:
+async def own_ballot(
+    gateway: Gateway, election: int, record_id: bytes, *, by_quorum: bool = False
+) -> Entry[Ballot] | None:
     """The ballot in this gateway's memory that has this record id, or whose copy had it.
 
-    A copy does not take up its id. So if validators answer, and another ballot has it on the chain, this is None.
+    A copy does not take up its id. So once its ballot is final, this is None if another one has that id on the chain.
+    Unless `by_quorum` is set, it is enough that no validator shows such a ballot; else this raises NoValidator.
     """
     entry = gateway.ballots.by_alias(record_id)
-    if entry is not None and entry.record.record_id != record_id and gateway.level() != 3:
-        with contextlib.suppress(NoValidator):
-            async with gateway.late_lookup_slots:
-                if await gateway.chain.ballot(election, record_id=record_id) is not None:
-                    return None
+    if entry is None or entry.record.record_id == record_id or entry.proven is None:
+        return entry
+    if by_quorum or gateway.pool.reachable_count():
+        try:
+            if await gateway.chain.ballot(election, record_id=record_id, by_quorum=by_quorum) is not None:
+                return None
+        except NoValidator:
+            if by_quorum:
+                raise
     return entry
 
 

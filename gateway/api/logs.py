@@ -239,7 +239,7 @@ async def _by_id(
     gateway: Gateway, election: int, record_ids: list[bytes], named: answers.RecordPending
 ) -> tuple[bytes, ChainRecord | Json[_Document | answers.RecordPending]]:
     """The first of these ids that a ballot has, and that ballot; or the answer `named` while it is pending."""
-    entries = {one: await own_ballot(gateway, election, one) for one in record_ids}
+    entries = {one: await own_ballot(gateway, election, one, by_quorum=True) for one in record_ids}
     for record_id, entry in entries.items():
         if entry is not None and entry.is_durable and entry.record.election == election:
             if entry.waits:
@@ -248,7 +248,8 @@ async def _by_id(
                 detail = "This ballot is not in the log: a later ballot of its voter counts."
                 raise Problem(404, "unknown-ballot", detail)
     for record_id, entry in entries.items():
-        recorded = record_id if entry is None else entry.record.record_id  # the chain may have it under another id
+        # The chain has a copy under its original's id. If that was refused, its id may be another voter's.
+        recorded = record_id if entry is None or entry.refusal is not None else entry.record.record_id
         if (on_chain := await gateway.chain.ballot(election, record_id=recorded, by_quorum=True)) is not None:
             return record_id, on_chain
     if "record_id" in named:

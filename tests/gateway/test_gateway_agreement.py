@@ -592,25 +592,57 @@ async def play(folder: Path, seed: int, steps: int) -> None:
         check_refused(backend, blocks)
 
 
+async def start_with_an_election(first: Site, second: Site) -> None:
+    await first.start()
+    await second.start()
+    body = {"election_id": 1, "title": "t", "options": ["a", "b"], "kinds": "open"}
+    assert (await first.api.post("/api/elections", body, Prefer="wait=30")).status_code == 201
+    await second.catch_up()
+
+
+async def status_and_receipt(site: Site, **name: str) -> tuple[dict[str, Any], httpx.Response]:
+    status = await site.api.get("/api/votes/transaction-status", election_id=1, **name)
+    return status.json(), await site.api.get("/api/votes/receipt", election_id=1, **name)
+
+
 async def test_the_id_of_a_copy_yields_to_the_ballot_that_has_it_on_the_chain(tmp_path: Path) -> None:
-    async with two_sites(tmp_path) as (_, first, second):
-        await first.start()
-        await second.start()
-        body = {"election_id": 1, "title": "t", "options": ["a", "b"], "kinds": "open"}
-        assert (await first.api.post("/api/elections", body, Prefer="wait=30")).status_code == 201
-        await second.catch_up()
+    async with two_sites(tmp_path) as (network, first, second):
+        await start_with_an_election(first, second)
         original = (await first.api.vote("ann", 0, transaction_id="own")).json()
         await first.api.vote("ann", 0, transaction_id="shared")
-        status = await first.api.get("/api/votes/transaction-status", election_id=1, transaction_id="shared")
-        assert status.json()["record_id"] == original["record_id"]
+        status, receipt = await status_and_receipt(first, transaction_id="shared")
+        assert (status["record_id"], receipt.json()["log"]["index"]) == (original["record_id"], 0)
 
         other = (await second.api.vote("bob", 1, transaction_id="shared")).json()
         await first.catch_up()
-        for name in ({"record_id": other["record_id"]}, {"transaction_id": "shared"}):
-            status = await first.api.get("/api/votes/transaction-status", election_id=1, **name)
-            assert status.json()["record_id"] == other["record_id"]
-            receipt = await first.api.get("/api/votes/receipt", election_id=1, **name)
-            assert receipt.json()["log"]["index"] == other["ballot_index"] == 1
+
+        async def check_the_other_is_shown() -> None:
+            for name in ({"record_id": other["record_id"]}, {"transaction_id": "shared"}):
+                status, receipt = await status_and_receipt(first, **name)
+                assert (status["record_id"], receipt.json()["log"]["index"]) == (other["record_id"], 1)
+
+        await check_the_other_is_shown()
+        network.mining = False
+        await first.api.post("/api/votes/submit", {"election_id": 1, "voter_id": "cy", "choice": 0}, Prefer="wait=0")
+        await until(lambda: first.gateway.level() == 3, "the stall", WITHIN_S)
+        await check_the_other_is_shown()
+        await first.cut_off()
+        assert (await status_and_receipt(first, transaction_id="shared"))[1].status_code == 503
+
+
+async def test_the_copy_of_a_refused_ballot_does_not_pass_for_another_ballot(tmp_path: Path) -> None:
+    async with two_sites(tmp_path) as (_, first, second):
+        await start_with_an_election(first, second)
+        await first.api.vote("zed", 0)
+        await first.cut_off()
+        for voter, transaction_id in (("ann", "own"), ("ann", "shared"), ("cy", "taken"), ("cy", "again")):
+            assert (await first.api.vote(voter, 0, transaction_id=transaction_id)).json()["status"] == "pending"
+        for voter, transaction_id in (("ann", "shared"), ("dan", "taken")):
+            assert (await second.api.vote(voter, 1, transaction_id=transaction_id)).json()["status"] == "confirmed"
+        await first.catch_up()
+        assert "refused" in (await status_and_receipt(first, transaction_id="shared"))[0]
+        status, receipt = await status_and_receipt(first, transaction_id="again")
+        assert (status["status"], receipt.status_code) == ("rejected", 404)
 
 
 @pytest.mark.slow
