@@ -12,7 +12,7 @@ from typing import Any, cast
 from urllib.parse import quote
 from uuid import UUID
 
-from psephos_client import answers
+from psephos_client import answers, shapes
 from psephos_client.errors import OutcomeUnknown, Refused
 from psephos_client.failover import Delivery, VoteName, deliver, deliver_votes, election_path, query, status_query
 from psephos_client.pool import GATEWAY_WAIT_S, Answer, Call, Pause, Pool, Request, Steps, check_seconds
@@ -35,8 +35,8 @@ def _plain(value: object) -> object:
     raise TypeError(f"a value of the type {type(value).__name__} cannot be sent as JSON")
 
 
-def _post(path: str, body: object) -> Request:
-    return Request("POST", path, _json(body), GATEWAY_WAIT_S)
+def _post(path: str, shape: shapes.Shape, body: object) -> Request:
+    return Request("POST", path, shape, _json(body), GATEWAY_WAIT_S)
 
 
 def _read(pool: Pool, request: Request, timeout_s: float | None) -> Steps[Any]:
@@ -50,7 +50,7 @@ def _vote(vote: Mapping[str, Any], wait: bool, name: str = "transaction_id") -> 
     if (given := vote.get("transaction_id")) in (None, ""):
         raise ValueError(f"{name}: {given!r}, expected your own id of this vote, which tells a retry from a new vote")
     ids = VoteName(*("" if vote.get(field) is None else str(vote[field]) for field in VoteName._fields))
-    return Delivery(_post("/api/votes/submit", vote), writes=True, wait=wait, vote=ids)
+    return Delivery(_post("/api/votes/submit", shapes.taken, vote), writes=True, wait=wait, vote=ids)
 
 
 def submit_vote(
@@ -251,7 +251,9 @@ def get_vote_receipt(
     that its reader trusts, or "published". This waits while the ballot is pending. Raises Refused if there is none.
     """
     given = {"choice": choice, "answers": None if answers is None else _json(answers), "checkpoint": checkpoint}
-    request = query("/api/votes/receipt", election_id=election_id, transaction_id=transaction_id, **given)
+    request = query(
+        "/api/votes/receipt", shapes.receipt, election_id=election_id, transaction_id=transaction_id, **given
+    )
     return _receipt(Call(pool, timeout_s), request)
 
 
@@ -287,7 +289,7 @@ def create_election(
     With `"voter_key": "random"`, each gateway would make another key. So this client repeats the request only at the
     gateway that may have it, also in a later call. For other processes, OutcomeUnknown names that gateway.
     """
-    delivery = Delivery(_post("/api/elections", election), writes=True, wait=wait)
+    delivery = Delivery(_post("/api/elections", shapes.taken, election), writes=True, wait=wait)
     name = str(election.get("election_id"))
     if election.get("voter_key") == "random":
         delivery.is_bound, delivery.holders = True, pool.key_holders.setdefault(name, set())
@@ -301,7 +303,7 @@ def create_election(
 
 
 def _change(pool: Pool, path: str, body: object, wait: bool, timeout_s: float | None) -> Steps[answers.ElectionChanged]:
-    return deliver(Call(pool, timeout_s), Delivery(_post(path, body), writes=True, wait=wait))
+    return deliver(Call(pool, timeout_s), Delivery(_post(path, shapes.taken, body), writes=True, wait=wait))
 
 
 def change_roll(
@@ -344,14 +346,14 @@ def get_election(
     pool: Pool, election_id: ElectionId, *, timeout_s: float | None = None
 ) -> Steps[answers.ShownElection]:
     """Get an election's definition and state. Raises Refused (`unknown-election`) if there is none."""
-    return _find(Call(pool, timeout_s), query(election_path(election_id)))
+    return _find(Call(pool, timeout_s), query(election_path(election_id), shapes.election))
 
 
 def get_election_results(
     pool: Pool, election_id: ElectionId, *, timeout_s: float | None = None
 ) -> Steps[answers.Results]:
     """Get the tally. It may change while it is `preliminary`, and is `stale` if the gateway reaches no validator."""
-    return _find(Call(pool, timeout_s), query("/api/votes/results", election_id=election_id))
+    return _find(Call(pool, timeout_s), query("/api/votes/results", shapes.election, election_id=election_id))
 
 
 def verify_blockchain_integrity(
@@ -363,11 +365,11 @@ def verify_blockchain_integrity(
     """
     call, repeats = Call(pool, timeout_s), count()
     while True:
-        start = Delivery(_post("/api/votes/verify-blockchain", {"election_id": election_id}))
+        start = Delivery(_post("/api/votes/verify-blockchain", shapes.recount, {"election_id": election_id}))
         check = yield from deliver(call, start)
         while check["status"] == "running" and start.home and start.home.failures < RECOUNT_FAILURES_MAX:
             yield from _pause(call, next(repeats), "The recount is running")
-            result = yield from call.attempt(start.home, query(check["progress_url"]))
+            result = yield from call.attempt(start.home, query(check["progress_url"], shapes.recount))
             if isinstance(result, Answer):
                 if result.status == 404:
                     break
@@ -379,7 +381,8 @@ def verify_blockchain_integrity(
 
 def refresh_validator_status(pool: Pool, *, timeout_s: float | None = None) -> Steps[list[answers.ValidatorHealth]]:
     """Let a gateway probe every validator now. This needs the scope `admin`."""
-    refreshed = yield from _read(pool, Request("POST", "/api/admin/validators/refresh-status"), timeout_s)
+    request = Request("POST", "/api/admin/validators/refresh-status", shapes.validators)
+    refreshed = yield from _read(pool, request, timeout_s)
     return list(refreshed["validators"])
 
 
@@ -407,21 +410,22 @@ def anchor(
     if the chain has another root, count or algorithm for this batch.
     """
     body = {"batch_id": batch_id, "merkle_root": merkle_root, "product_count": product_count, "algorithm": algorithm}
-    request = Request("POST", "/v1/anchor", _json({**body, "callback_url": callback_url}))
+    request = Request("POST", "/v1/anchor", shapes.anchor_taken, _json({**body, "callback_url": callback_url}))
     # A repeat with the URL would ask for a second callback.
     return deliver(Call(pool, timeout_s), Delivery(request, writes=True, wait=wait, repeat_body=_json(body)))
 
 
 def get_anchor(pool: Pool, batch_id: str | UUID, *, timeout_s: float | None = None) -> Steps[answers.AnchorAnswer]:
     """Get a batch's anchor, whoever has sent it. Raises Refused (`unknown-anchor`) if there is none."""
-    return _find(Call(pool, timeout_s), query(_batch_path("/v1/anchor/{}", batch_id)))
+    return _find(Call(pool, timeout_s), query(_batch_path("/v1/anchor/{}", batch_id), shapes.anchor))
 
 
 def verify_anchor(
     pool: Pool, batch_id: str | UUID, merkle_root: str, *, timeout_s: float | None = None
 ) -> Steps[answers.BatchVerification]:
     """Let a gateway check that the batch is in a final block with this root: see `valid` and `reason`."""
-    return _read(pool, query(_batch_path("/v1/verify/{}", batch_id), merkle_root=merkle_root), timeout_s)
+    request = query(_batch_path("/v1/verify/{}", batch_id), shapes.verification, merkle_root=merkle_root)
+    return _read(pool, request, timeout_s)
 
 
 def wait_for_anchor(
@@ -438,7 +442,7 @@ def wait_for_anchor(
     This sends no anchor. Raises Refused (`anchor-exists`) if the chain has another one for the batch, and
     OutcomeUnknown when the time is over.
     """
-    call, request = _waiting(pool, max_wait_seconds), query(_batch_path("/v1/anchor/{}", batch_id))
+    call, request = _waiting(pool, max_wait_seconds), query(_batch_path("/v1/anchor/{}", batch_id), shapes.anchor)
     root = merkle_root.lower().removeprefix("0x")
     own = {"merkle_root": root, "product_count": product_count, "algorithm": algorithm or "unspecified"}
     repeats, turns = count(), cycle(pool.gateways)  # in turns, since one may be cut off from the validators
@@ -453,4 +457,5 @@ def get_anchor_receipt(
     pool: Pool, batch_id: str | UUID, *, checkpoint: str | None = None, timeout_s: float | None = None
 ) -> Steps[answers.Receipt]:
     """Get the receipt of a batch's anchor, whoever has sent it. See `get_vote_receipt`."""
-    return _receipt(Call(pool, timeout_s), query(_batch_path("/v1/anchor/{}/receipt", batch_id), checkpoint=checkpoint))
+    request = query(_batch_path("/v1/anchor/{}/receipt", batch_id), shapes.receipt, checkpoint=checkpoint)
+    return _receipt(Call(pool, timeout_s), request)

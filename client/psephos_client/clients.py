@@ -67,7 +67,7 @@ class _Base:
         self._connections: dict[Any, Any] = {}
 
     def _request(self, step: Send) -> httpx.Request:
-        method, path, body, _ = step.request
+        method, path, _, body, _ = step.request
         request = httpx.Request(method, step.gateway.url + path, headers=self._headers, content=body)
         request.headers.update(step.headers)
         request.extensions = {"timeout": httpx.Timeout(step.silence_s).as_dict()}
@@ -86,7 +86,7 @@ def _check_url(index: int, text: str) -> str:
 def _response(response: httpx.Response, content: bytes) -> Response:
     """`Retry-After` has seconds or a date (RFC 9110, 10.2.3)."""
     text, seconds = response.headers.get("Retry-After", "0"), 0.0
-    with contextlib.suppress(ValueError):
+    with contextlib.suppress(ValueError, OverflowError):
         seconds = float(text) if text[:1].isdigit() else parsedate_to_datetime(text).timestamp() - time.time()
     return Response(response.status_code, content, max(seconds, 0))
 

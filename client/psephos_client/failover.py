@@ -6,9 +6,11 @@ the contents, so another's record is never taken for the caller's; and it needs 
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
+from psephos_client import shapes
 from psephos_client.errors import OutcomeUnknown, PsephosError, Refused
 from psephos_client.pool import GATEWAY_WAIT_S, Answer, Call, Gateway, NoAnswer, Pause, Request, Steps
 
@@ -34,15 +36,16 @@ def election_path(election_id: object, action: str = "") -> str:
     return f"/api/elections/{quote(str(election_id), safe='')}{action}"
 
 
-def query(path: str, **parameters: object) -> Request:
+def query(path: str, shape: shapes.Shape, **parameters: object) -> Request:
     """A GET request, without the parameters that are None."""
     given = urlencode({name: value for name, value in parameters.items() if value is not None})
-    return Request("GET", f"{path}?{given}" if given else path)
+    return Request("GET", f"{path}?{given}" if given else path, shape)
 
 
 def status_query(election_id: object, transaction_id: str) -> Request:
     """The request for a vote's status."""
-    return query("/api/votes/transaction-status", election_id=election_id, transaction_id=transaction_id)
+    path = "/api/votes/transaction-status"
+    return query(path, shapes.vote_status, election_id=election_id, transaction_id=transaction_id)
 
 
 @dataclass(eq=False, repr=False)
@@ -159,7 +162,7 @@ class Delivery:
         if status := self.problem.get("standing", {}).get("status"):
             return bool(status != "pending")
         by_state = {"delivering": False, "closed": True, "cancelled": True}
-        return by_state.get(self.problem.get("state", "")) if self.vote else None
+        return by_state.get(str(self.problem.get("state"))) if self.vote else None
 
     def give_up(self, why: str) -> None:
         """End with OutcomeUnknown."""
@@ -191,7 +194,8 @@ def deliver_votes(call: Call, votes: Sequence[Delivery]) -> Steps[dict[str, Any]
         gateway, batch = due[0], list(_one_batch(due[1]))
         body = b'{"votes":[%b]}' % b",".join(one.request.body for one in batch)
         wait_s = POLL_WAIT_S if all(one.acknowledged_by is gateway for one in batch) else GATEWAY_WAIT_S
-        result = yield from call.attempt(gateway, Request("POST", "/api/votes/batch", body, wait_s))
+        request = Request("POST", "/api/votes/batch", partial(shapes.batch, len(batch)), body, wait_s)
+        result = yield from call.attempt(gateway, request)
         _back_off(call, gateway, due[1] if isinstance(result, Answer) and result.retry_after_s else batch, result)
         results = [result] * len(batch)
         if isinstance(result, Answer) and result.status < 300:
@@ -255,7 +259,7 @@ def _release_stranded(call: Call, deliveries: Sequence[Delivery]) -> Steps[None]
             stranded.setdefault(one.vote.election_id, []).append((one, one.vote.transaction_id))
     for election_id, votes in stranded.items():
         dead = votes[0][0].home
-        election = yield from _ask_another(call, dead, query(election_path(election_id)))
+        election = yield from _ask_another(call, dead, query(election_path(election_id), shapes.election))
         for one, transaction_id in votes:
             if election.get("revote") is not False:
                 status = yield from _ask_another(call, dead, status_query(election_id, transaction_id))

@@ -10,6 +10,8 @@ from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeVar
 
+from psephos_client import shapes
+
 T = TypeVar("T")
 
 SILENCE_S_MIN, SILENCE_S_MAX = 5.0, 60.0  # the least covers two round trips of 2 s
@@ -56,10 +58,14 @@ class Pool:
 
 
 class Request(NamedTuple):
-    """A request for any gateway. `path` has the query, and `wait_s` is how long the gateway may wait for finality."""
+    """A request for any gateway. `path` has the query, and `wait_s` is how long the gateway may wait for finality.
+
+    A success counts only if its JSON has the `shape`.
+    """
 
     method: str
     path: str
+    shape: shapes.Shape
     body: bytes = b""
     wait_s: int = 0
 
@@ -150,7 +156,7 @@ class Call:
         if failures:  # one call finds out whether it is back, while the others stay away
             gateway.rests_until_s = max(gateway.rests_until_s, began_s + silence_s)
         result = yield Send(gateway, request, {} if is_usual else {"Prefer": f"wait={wait_s}"}, silence_s, self.end_s)
-        answer: Answer | NoAnswer = _read(result) if isinstance(result, Response) else result
+        answer: Answer | NoAnswer = _read(result, request.shape) if isinstance(result, Response) else result
         now_s = self.pool.clock()
         gateway.note_delay(now_s - began_s - wait_s)
         if isinstance(answer, Answer) and not answer.document.get("code", "").startswith("http-"):
@@ -161,17 +167,17 @@ class Call:
         return answer
 
 
-def _read(response: Response) -> Answer | NoAnswer:
+def _read(response: Response, shape: shapes.Shape) -> Answer | NoAnswer:
     """Parse a response. An error that is no gateway's gets a code like `http-502`."""
     status = response.status
     try:
         document = json.loads(response.content)
-    except ValueError:
+    except (ValueError, RecursionError):
         document = None
     if status < 300:
-        is_ours = isinstance(document, dict) and isinstance(document.get("code", ""), str)
+        is_ours = shape(document)
         return Answer(status, document) if is_ours else NoAnswer("its answer is no gateway's JSON", was_sent=True)
-    if not (isinstance(document, dict) and isinstance(document.get("code"), str) and "detail" in document):
+    if not shapes.problem(document):
         detail = f"A server that is no gateway, perhaps a proxy, answers {status}."
         document = {"status": status, "code": f"http-{status}", "detail": detail}
     return Answer(status, document, response.retry_after_s)

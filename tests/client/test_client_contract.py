@@ -76,7 +76,8 @@ def test_it_imports_only_httpx_and_its_rules_nothing_that_does_io() -> None:
     outside = {name for name in graph.modules if not name.startswith("psephos_client")}
     assert outside - sys.stdlib_module_names == {"httpx", "pytest"}
     of_rules = graph.find_upstream_modules("psephos_client.calls") & outside
-    assert of_rules <= {"collections", "dataclasses", "itertools", "json", "math", "typing", "urllib", "uuid"}
+    pure = {"collections", "dataclasses", "functools", "itertools", "json", "math", "typing", "urllib", "uuid"}
+    assert of_rules <= pure
 
 
 @pytest.mark.parametrize("original", ["psephos/testing.py", "psephos/pytest_plugin.py", "LICENSE"])

@@ -20,7 +20,9 @@ RANDOM_KEY = {"election_id": 1, "voter_key": "random"}
 
 
 def ok(status: str = "confirmed", **fields: object) -> Response:
-    return Response(200, json.dumps({"status": status, **fields}).encode())
+    """An answer with the fields that mark it as a gateway's, for any route."""
+    marks = {"election_id": 42, "merkle_root": "", "product_count": 0, "algorithm": "", "progress_url": "/job"}
+    return Response(200, json.dumps({"status": status, **marks, **fields}).encode())
 
 
 def problem(status: int, code: str, retry_after_s: float = 0, **fields: object) -> Response:
@@ -118,6 +120,7 @@ MAY_KEEP += [Response(503, b"<html>"), Response(504, b""), Response(200, b"<html
         (problem(409, "already-cast", standing={"status": "confirmed"}), True),
         (problem(409, "election-not-open", state="closed"), True),
         (problem(409, "election-not-open", state="scheduled"), False),
+        (problem(409, "election-not-open", state=[]), False),
         (problem(422, "not-on-roll"), False),
         (problem(404, "unknown-election"), False),
         (problem(401, "no-api-key"), False),
@@ -240,7 +243,8 @@ def batches(outcome_of: Callable[[dict[str, Any]], dict[str, Any]]) -> Callable[
         votes = json.loads(request.body)["votes"]
         assert len(votes) <= 1_000
         assert len(request.body) <= 1 << 17
-        results = [{"transaction_id": one["transaction_id"], "reason": "", **outcome_of(one)} for one in votes]
+        same = {"election_id": 42, "reason": ""}
+        results = [{"transaction_id": one["transaction_id"], **same, **outcome_of(one)} for one in votes]
         return ok(results=results, summary={"confirmed": 0, "rejected": 0})
 
     return answer
@@ -296,3 +300,53 @@ def test_a_vote_without_an_id_is_not_sent() -> None:
     with pytest.raises(ValueError, match=r"votes\[1\]"):
         world.run(calls.submit_votes, [{"transaction_id": "t"}, {}])
     assert world.sent == []
+
+
+ONE_VOTE = [{"voter_id": "v", "election_id": 42, "transaction_id": "t"}]
+FOREIGN = [b"{}", b'{"message":"ok"}', b'{"status":"error"}', b'{"status":"failed"}', b'{"status":[]}', b"[" * 100_000]
+
+
+@pytest.mark.parametrize("content", FOREIGN, ids=lambda content: content[:20].decode())
+def test_a_success_that_is_no_gateways_is_no_answer(content: bytes) -> None:
+    anchored = ok("completed", merkle_root="ab" * 32, product_count=3, algorithm="unspecified")
+    cases: list[tuple[Any, Any, Any]] = [
+        (calls.submit_choice, VOTE, ok()),
+        (calls.submit_votes, [ONE_VOTE], batches(lambda _: {"status": "confirmed"})),
+        (calls.wait_for_confirmation, ("t", 42), ok()),
+        (calls.get_vote_receipt, ("t", 42), ok(format="", record={}, state={})),
+        (calls.create_election, [{}], ok()),
+        (calls.close_election, [42], ok()),
+        (calls.get_election, [42], ok()),
+        (calls.get_election_results, [42], ok()),
+        (calls.verify_blockchain_integrity, [42], ok("complete")),
+        (calls.refresh_validator_status, [], ok(validators=[])),
+        (calls.anchor, ANCHOR, anchored),
+        (calls.wait_for_anchor, ANCHOR, anchored),
+        (calls.get_anchor, ANCHOR[:1], anchored),
+        (calls.verify_anchor, ANCHOR[:2], ok(batch_id="", valid=True)),
+    ]
+    for call, given, real in cases:
+        world = World(a=[Response(200, content)], b=[real])
+        world.run(call, *given)
+        assert [one.to for one in world.sent] == ["a", "b"], call
+        assert [one.failures for one in world.pool.gateways] == [1, 0], call
+    with pytest.raises(OutcomeUnknown, match="may have been kept"):
+        World(a=[Response(200, content)], b=[problem(422, "not-on-roll")]).vote()
+
+
+TAKEN = {"status": "confirmed", "election_id": 42}
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        ok(results=[TAKEN]),
+        *(ok(results=rows, summary={}) for rows in ([], [TAKEN] * 2, [1], [TAKEN | {"standing": 1}])),
+        ok(results=[TAKEN | {"status": "rejected"}], summary={}),
+        problem(409, "conflict", standing=1),
+        Response(502, b"[" * 100_000),
+    ],
+)
+def test_a_batch_goes_to_the_next_gateway_after_a_malformed_answer(answer: Response) -> None:
+    world = World(a=[answer], b=[batches(lambda _: TAKEN)])
+    assert (world.run(calls.submit_votes, ONE_VOTE)["summary"]["confirmed"], world.posts) == (1, "ab")

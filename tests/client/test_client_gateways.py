@@ -205,3 +205,13 @@ async def test_threads_and_forked_workers_never_share_a_connection() -> None:
     async with RawTestServer(echo) as server:
         with Client(str(server.make_url(""))) as client:
             await asyncio.to_thread(work, client)
+
+
+async def test_a_retry_after_that_is_no_date_is_ignored(connect: Any) -> None:
+    async def refuse(_: web.BaseRequest) -> web.Response:
+        headers = {"Retry-After": f"Mon, 01 Jan {10**20} 00:00:00 GMT"}
+        return web.json_response({"code": "no-api-key", "detail": ""}, status=401, headers=headers)
+
+    async with RawTestServer(refuse) as server:
+        with pytest.raises(Refused, match="no-api-key"):
+            await connect(str(server.make_url(""))).get_election(1)

@@ -1,0 +1,85 @@
+"""Tells a gateway's answer from other JSON, such as a proxy's `200 {"message": "ok"}`.
+
+A shape asks for what the client reads, and for a field that marks the answer. Every gateway since 1.0 sends these.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+Shape = Callable[[Any], bool]
+
+# The client looks into these fields wherever they appear.
+_TYPES = {"code": str, "standing": dict, "tracker": str | None}
+
+
+def _has(document: Any, *names: str) -> bool:
+    return (
+        isinstance(document, dict)
+        and all(name in document for name in names)
+        and all(isinstance(document[name], type_) for name, type_ in _TYPES.items() if name in document)
+    )
+
+
+def _says(document: Any, statuses: tuple[str, ...], *names: str) -> bool:
+    return _has(document, "status", *names) and document["status"] in statuses
+
+
+def problem(document: Any) -> bool:
+    """An error of any route."""
+    return _has(document, "code", "detail")
+
+
+def taken(document: Any) -> bool:
+    """The answer to a vote, or to the creation or a change of an election."""
+    return _says(document, ("confirmed", "pending"), "election_id")
+
+
+def batch(count: int, document: Any) -> bool:
+    """The answer to a batch of `count` votes."""
+    if not (_has(document, "results") and _has(document.get("summary")) and isinstance(document["results"], list)):
+        return False
+    return len(document["results"]) == count and all(
+        _says(one, ("confirmed", "pending", "repeated"), "election_id")
+        or _says(one, ("rejected", "not_taken"), "code", "reason")
+        for one in document["results"]
+    )
+
+
+def vote_status(document: Any) -> bool:
+    """The status of a ballot."""
+    return taken(document) or _says(document, ("unknown",), "election_id") or _says(document, ("rejected",), "reason")
+
+
+def receipt(document: Any) -> bool:
+    """A receipt, or the news that its record is pending."""
+    return _has(document, "format", "record") or _says(document, ("pending",))
+
+
+def election(document: Any) -> bool:
+    """An election, or its results."""
+    return _has(document, "election_id")
+
+
+def recount(document: Any) -> bool:
+    """The state of a recount."""
+    return _says(document, ("running", "complete", "failed"), "progress_url")
+
+
+def validators(document: Any) -> bool:
+    """The validators' health."""
+    return _has(document, "validators") and isinstance(document["validators"], list)
+
+
+def anchor_taken(document: Any) -> bool:
+    """The answer to an anchor."""
+    return _says(document, ("pending", "processing", "completed", "failed"), "merkle_root")
+
+
+def anchor(document: Any) -> bool:
+    """A batch's anchor."""
+    return anchor_taken(document) and _has(document, "product_count", "algorithm")
+
+
+def verification(document: Any) -> bool:
+    """The check of an anchor."""
+    return _has(document, "batch_id", "valid")
