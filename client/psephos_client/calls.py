@@ -5,6 +5,7 @@ writes returns only once its record is final; otherwise also while that is `pend
 """
 
 import json
+import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import count, cycle
@@ -21,6 +22,7 @@ ElectionId = int | str | UUID
 Answers = Sequence[Sequence[int | str] | Mapping[str, int]]
 
 RECOUNT_FAILURES_MAX = 3  # a recount is lost if its gateway fails this often in a row
+ID_CHARS_MAX = 256  # a gateway refuses a longer id, and normalising one can take quadratic time
 
 
 def _json(document: object) -> bytes:
@@ -43,13 +45,32 @@ def _read(pool: Pool, request: Request, timeout_s: float | None) -> Steps[Any]:
     return deliver(Call(pool, timeout_s), Delivery(request))
 
 
+def _id_text(id_: object) -> str:
+    """An id as a gateway reads it: 17.0 is "17", and `é` is one code point."""
+    if isinstance(id_, float) and id_.is_integer():
+        id_ = int(id_)
+    text = "" if id_ is None else str(id_)
+    return unicodedata.normalize("NFC", text) if len(text) <= ID_CHARS_MAX else text
+
+
+def _election_name(election_id: object) -> str:
+    """One text for all the ways to write an election's id (docs/INTEGRATION.md, How ids are written)."""
+    text = _id_text(election_id).lower()
+    try:
+        if text.isdecimal():
+            return str(int(text))
+        return str(int(text, 16) if text.startswith("0x") else UUID(text).int)
+    except ValueError:
+        return text  # a gateway will say what is wrong with it
+
+
 # -- votes
 
 
 def _vote(vote: Mapping[str, Any], wait: bool, name: str = "transaction_id") -> Delivery:
     if (given := vote.get("transaction_id")) in (None, ""):
         raise ValueError(f"{name}: {given!r}, expected your own id of this vote, which tells a retry from a new vote")
-    ids = VoteName(*("" if vote.get(field) is None else str(vote[field]) for field in VoteName._fields))
+    ids = VoteName(_election_name(vote.get("election_id")), _id_text(vote.get("voter_id")), str(given))
     return Delivery(_post("/api/votes/submit", shapes.taken, vote), writes=True, wait=wait, vote=ids)
 
 

@@ -24,7 +24,7 @@ _WRONG_GATEWAY = ("key-mismatch", "not-gateway", "not-registrar", "host-not-list
 
 
 class VoteName(NamedTuple):
-    """The ids of a vote, as texts. `voter_id` is empty if the voter has a code."""
+    """The ids of a vote, each in one spelling. `voter_id` is empty if the voter has a code."""
 
     election_id: str
     voter_id: str

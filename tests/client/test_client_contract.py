@@ -77,7 +77,7 @@ def test_it_imports_only_httpx_and_its_rules_nothing_that_does_io() -> None:
     assert outside - sys.stdlib_module_names == {"httpx", "pytest"}
     of_rules = graph.find_upstream_modules("psephos_client.calls") & outside
     pure = {"collections", "dataclasses", "functools", "itertools", "json", "math", "typing", "urllib", "uuid"}
-    assert of_rules <= pure
+    assert of_rules <= pure | {"unicodedata"}
 
 
 @pytest.mark.parametrize("original", ["psephos/testing.py", "psephos/pytest_plugin.py", "LICENSE"])

@@ -350,3 +350,21 @@ TAKEN = {"status": "confirmed", "election_id": 42}
 def test_a_batch_goes_to_the_next_gateway_after_a_malformed_answer(answer: Response) -> None:
     world = World(a=[answer], b=[batches(lambda _: TAKEN)])
     assert (world.run(calls.submit_votes, ONE_VOTE)["summary"]["confirmed"], world.posts) == (1, "ab")
+
+
+UUID = "0f8e7d6c-5b4a-4f3e-8d2c-1b0a9f8e7d6c"
+
+
+@pytest.mark.parametrize(
+    ("field", "older", "newer"),
+    [
+        *(("election_id", 42, other) for other in ("0X2a", "042", 42.0)),
+        *(("election_id", UUID, other) for other in (f"URN:UUID:{UUID.upper()}", "0x" + UUID.replace("-", ""))),
+        ("voter_id", "\u00e9", "e\u0301"),
+        ("voter_id", "17", 17.0),
+    ],
+)
+def test_a_voters_order_is_kept_however_the_ids_are_written(field: str, older: object, newer: object) -> None:
+    world = World(a=[batches(lambda _: TAKEN)])
+    world.run(calls.submit_votes, [ONE_VOTE[0] | {field: id_, "transaction_id": repr(id_)} for id_ in (older, newer)])
+    assert [json.loads(one.step.request.body)["votes"][0][field] for one in world.sent] == [older, newer]
