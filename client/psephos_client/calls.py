@@ -311,15 +311,14 @@ def create_election(
     gateway that may have it, also in a later call. For other processes, OutcomeUnknown names that gateway.
     """
     delivery = Delivery(_post("/api/elections", shapes.taken, election), writes=True, wait=wait)
-    name = str(election.get("election_id"))
     if election.get("voter_key") == "random":
-        delivery.is_bound, delivery.holders = True, pool.key_holders.setdefault(name, set())
+        delivery.key_of = _election_name(election.get("election_id"))
     try:
         created: answers.ElectionChanged = yield from deliver(Call(pool, timeout_s), delivery)
     finally:
-        is_final = delivery.answer is not None and delivery.answer["status"] == "confirmed"
-        if delivery.is_bound and (is_final or delivery.is_turned_down):
-            pool.key_holders.pop(name, None)
+        is_created = delivery.answer is not None and delivery.answer["status"] == "confirmed"
+        if is_created or (isinstance(delivery.error, Refused) and delivery.problem.get("final")):
+            pool.key_claims.difference_update(pool.claims_of(delivery.key_of))
     return created
 
 

@@ -12,7 +12,7 @@ from urllib.parse import quote, urlencode
 
 from psephos_client import shapes
 from psephos_client.errors import OutcomeUnknown, PsephosError, Refused
-from psephos_client.pool import GATEWAY_WAIT_S, Answer, Call, Gateway, NoAnswer, Pause, Request, Steps
+from psephos_client.pool import GATEWAY_WAIT_S, Answer, Call, Gateway, KeyClaim, NoAnswer, Pause, Request, Steps
 
 POLL_WAIT_S = 5  # longer would save requests, but a gateway that hangs would be noticed later
 BATCH_VOTES_MAX = 1_000
@@ -58,7 +58,7 @@ class Delivery:
     vote: VoteName | None = None
     after: "Delivery | None" = None  # the same voter's earlier vote in the batch, which this one must not overtake
     repeat_body: bytes | None = None  # for the gateway that has acknowledged the record, if that differs
-    is_bound: bool = False  # whether only one gateway may ever have it
+    key_of: str | None = None  # the election whose random key it makes: only one gateway may ever have it
 
     holders: set[Gateway] = field(default_factory=set)  # the gateways that may have kept an attempt
     unfit: set[Gateway] = field(default_factory=set)
@@ -69,7 +69,6 @@ class Delivery:
     attempts: int = 0
     last_event: str = "No time was left to send it."
     problem: Mapping[str, Any] = field(default_factory=dict)
-    is_turned_down: bool = False  # whether it has ended on a refusal, final or not
     answer: Any = None
     error: PsephosError | None = None
 
@@ -79,14 +78,15 @@ class Delivery:
 
     def candidates(self, call: Call) -> list[Gateway]:
         """The gateways that may get the next attempt, in the caller's order."""
+        if claims := call.pool.claims_of(self.key_of):
+            return [claims[0].gateway]
         if self.home is not None and not (self.home.failures and self.may_move):
             return [self.home]
-        allowed = self.holders if self.is_bound and self.holders else call.pool.gateways
-        return [one for one in call.pool.gateways if one in allowed and one not in self.unfit]
+        return [one for one in call.pool.gateways if one not in self.unfit]
 
     def next_attempt(self, call: Call, now_s: float) -> tuple[float, Gateway]:
         """The time and the gateway of the next attempt."""
-        candidates = self.candidates(call)
+        candidates = self.candidates(call) or call.pool.gateways  # the last may go with another call's claim
 
         def due_s(gateway: Gateway) -> float:
             at_s = max(self.not_before_s.get(gateway, now_s), now_s)
@@ -97,6 +97,18 @@ class Delivery:
 
         best = min(candidates, key=lambda one: (due_s(one), max(one.rests_until_s, now_s)))
         return due_s(best), best
+
+    def claim(self, call: Call, gateway: Gateway) -> bool:
+        """Bind a random key to the gateway before an attempt. Returns False if another call has chosen another one.
+
+        The claim comes before the look, so of two threads at least one sees the other's.
+        """
+        if self.key_of is not None:
+            call.pool.key_claims.add(KeyClaim(self.key_of, gateway, call))
+            if any(one.gateway is not gateway for one in call.pool.claims_of(self.key_of)):
+                self._note_kept(call, gateway, False)
+                return False
+        return True
 
     def request_for(self, gateway: Gateway) -> Request:
         if gateway is not self.acknowledged_by:
@@ -109,25 +121,28 @@ class Delivery:
         self.attempts += 1
         if isinstance(result, NoAnswer):
             self.last_event = f"{gateway.url} did not answer ({result.reason})."
-            self._note_kept(gateway, result.was_sent)
+            self._note_kept(call, gateway, result.was_sent)
         elif result.status < 300:
+            self._note_kept(call, gateway, True)
             self._note_success(gateway, result.document)
         else:
             self.problem, code = result.document, result.document["code"]
             self.last_event = f"{gateway.url} answered {code}: {self.problem['detail']}"
             if result.status >= 500 or result.status in (408, 429):
-                self._note_kept(gateway, result.status >= 500 and code not in _KEPT_NOTHING)
+                self._note_kept(call, gateway, result.status >= 500 and code not in _KEPT_NOTHING)
                 if self.may_move and not result.retry_after_s:
                     self.home = None  # it is not just busy
             else:
+                self._note_kept(call, gateway, False)
                 self._note_refusal(call, gateway, code)
 
-    def _note_kept(self, gateway: Gateway, may_be_kept: bool) -> None:
+    def _note_kept(self, call: Call, gateway: Gateway, may_be_kept: bool) -> None:
         if self.writes and may_be_kept:
             self.holders.add(gateway)
+        elif self.key_of is not None and gateway not in self.holders:
+            call.pool.key_claims.discard(KeyClaim(self.key_of, gateway, call))
 
     def _note_success(self, gateway: Gateway, document: Mapping[str, Any]) -> None:
-        self._note_kept(gateway, True)
         self.home = self.acknowledged_by = gateway
         status = document.get("standing", document).get("status")  # a vote that a batch repeats has `standing`
         if not self.wait or status in ("confirmed", "completed"):
@@ -148,11 +163,10 @@ class Delivery:
         elif is_final is False:
             self.home = gateway  # another one would not know the record that came first, and let this one race it
             return
-        self.is_turned_down = True
         if is_final or not self.holders:
             self.error = Refused(f"{code}: {self.problem['detail']}", code, self.problem)
         else:
-            self.give_up("An earlier attempt may have been kept.")
+            self.give_up(call, "An earlier attempt may have been kept.")
 
     def _is_final(self) -> bool | None:
         """Whether the chain has decided against every copy of the record; None if only this attempt is refused."""
@@ -164,9 +178,9 @@ class Delivery:
         by_state = {"delivering": False, "closed": True, "cancelled": True}
         return by_state.get(str(self.problem.get("state"))) if self.vote else None
 
-    def give_up(self, why: str) -> None:
+    def give_up(self, call: Call, why: str) -> None:
         """End with OutcomeUnknown."""
-        where = "".join(f", but only to {one.url}" for one in list(self.holders) if self.is_bound)
+        where = "".join(f", but only to {one.gateway.url}" for one in call.pool.claims_of(self.key_of)[:1])
         message = f"{why} {self.last_event} Send the same again{where}."
         self.error = OutcomeUnknown(message, self.problem.get("code"), self.problem)
 
@@ -175,11 +189,9 @@ def deliver(call: Call, delivery: Delivery) -> Steps[Any]:
     """Send one request until it has an outcome, and return the answer's JSON. Raises Refused or OutcomeUnknown."""
     while due := (yield from _wait_for_turn(call, [delivery])):
         gateway, _ = due
-        try:
-            result = yield from call.attempt(gateway, delivery.request_for(gateway))
-        except GeneratorExit:  # the call is cancelled, and a later one may share its `holders`
-            delivery.holders.add(gateway)
-            raise
+        if not delivery.claim(call, gateway):
+            continue
+        result = yield from call.attempt(gateway, delivery.request_for(gateway))
         _back_off(call, gateway, [delivery], result)
         delivery.note(call, gateway, result)
     if delivery.error is not None:
@@ -244,7 +256,7 @@ def _wait_for_turn(call: Call, deliveries: Sequence[Delivery]) -> Steps[tuple[Ga
             return gateway, [one for one, plan in zip(ready, plans, strict=True) if plan == first]
         yield Pause(at_s - now_s)
     for one in waiting:
-        one.give_up(f"There is no outcome within {call.timeout_s:g} s.")
+        one.give_up(call, f"There is no outcome within {call.timeout_s:g} s.")
     return None
 
 

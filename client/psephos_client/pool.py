@@ -45,6 +45,14 @@ class Gateway:
         self.silence_s = min(max(2 * delay_s, 0.9 * self.silence_s, SILENCE_S_MIN), SILENCE_S_MAX)
 
 
+class KeyClaim(NamedTuple):
+    """A call's note that a gateway may have made an election's random key, or is being asked to."""
+
+    election_id: str
+    gateway: Gateway
+    call: "Call"
+
+
 @dataclass
 class Pool:
     """All that a client's calls share. `clock` gives monotonic seconds, and `chance` a number from 0 to 1."""
@@ -53,8 +61,11 @@ class Pool:
     timeout_s: float
     clock: Callable[[], float]
     chance: Callable[[], float]
-    # By election id: the gateway that may have made a random key, while the creation is not known to have ended.
-    key_holders: dict[str, set[Gateway]] = field(default_factory=dict)
+    key_claims: set[KeyClaim] = field(default_factory=set)  # of creations that the chain is not known to have decided
+
+    def claims_of(self, election_id: str | None) -> list[KeyClaim]:
+        """The claims on an election's key. Other threads may change them meanwhile."""
+        return [] if election_id is None else [one for one in self.key_claims.copy() if one.election_id == election_id]
 
 
 class Request(NamedTuple):

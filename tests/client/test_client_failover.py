@@ -196,7 +196,7 @@ def test_a_random_key_is_made_at_one_gateway_also_in_a_later_call(first: Any) ->
     assert world.posts.endswith("b")
     world.results["a"] = [ok()]
     world.run(calls.create_election, RANDOM_KEY)
-    assert world.pool.key_holders == {}
+    assert not world.pool.key_claims
 
 
 def test_a_recount_is_polled_where_it_began_until_that_gateway_is_gone() -> None:
@@ -368,3 +368,48 @@ def test_a_voters_order_is_kept_however_the_ids_are_written(field: str, older: o
     world = World(a=[batches(lambda _: TAKEN)])
     world.run(calls.submit_votes, [ONE_VOTE[0] | {field: id_, "transaction_id": repr(id_)} for id_ in (older, newer)])
     assert [json.loads(one.step.request.body)["votes"][0][field] for one in world.sent] == [older, newer]
+
+
+@pytest.mark.parametrize("refusal", [Response(404, b""), problem(401, "no-api-key"), problem(403, "not-gateway")])
+def test_a_refusal_that_is_not_final_does_not_free_a_random_key(refusal: Response) -> None:
+    world = World(a=[ok("pending"), refusal], b=[ok()])
+    with pytest.raises(OutcomeUnknown, match="only to a"):
+        world.run(calls.create_election, RANDOM_KEY, wait=True)
+    world.pool.gateways[0].note_failure(world.now_s, 60)
+    with pytest.raises(PsephosError):
+        world.run(calls.create_election, RANDOM_KEY | {"election_id": "0x1"})
+    assert "b" not in world.posts
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_a_random_key_is_bound_while_its_first_attempt_is_under_way(is_cancelled: bool) -> None:
+    world = World(a=[DEAD], b=[ok()])
+    first = calls.create_election(world.pool, RANDOM_KEY)
+    next(first)
+    if is_cancelled:
+        first.close()
+    for _ in range(2):
+        with pytest.raises(OutcomeUnknown, match="only to a"):
+            world.run(calls.create_election, RANDOM_KEY)
+    assert "b" not in world.posts
+
+
+def test_of_two_threads_that_choose_different_gateways_for_a_random_key_one_gives_way() -> None:
+    class Raced(set[Any]):
+        def add(self, claim: Any) -> None:
+            if not self:  # the other thread comes between this one's choice and its claim
+                super().add(claim._replace(gateway=world.pool.gateways[1], call=None))
+            super().add(claim)
+
+    world = World(a=[ok()], b=[ok()])
+    world.pool.key_claims = Raced()
+    world.run(calls.create_election, RANDOM_KEY)
+    assert world.posts == "b"
+
+
+@pytest.mark.parametrize("first", [*KEEP_NOTHING, problem(403, "not-gateway")])
+def test_an_attempt_that_kept_nothing_does_not_bind_a_random_key(first: Any) -> None:
+    world = World(a=[first], b=[problem(422, "not-valid")])
+    with pytest.raises(Refused, match="not-valid"):
+        world.run(calls.create_election, RANDOM_KEY)
+    assert not world.pool.key_claims
