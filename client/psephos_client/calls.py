@@ -16,7 +16,7 @@ from uuid import UUID
 from psephos_client import answers, shapes
 from psephos_client.errors import OutcomeUnknown, Refused
 from psephos_client.failover import Delivery, VoteName, deliver, deliver_votes, election_path, query, status_query
-from psephos_client.pool import GATEWAY_WAIT_S, Answer, Call, Pause, Pool, Request, Steps, check_seconds
+from psephos_client.pool import GATEWAY_WAIT_S, Answer, Call, Gateway, Pause, Pool, Request, Steps, check_seconds
 
 ElectionId = int | str | UUID
 Answers = Sequence[Sequence[int | str] | Mapping[str, int]]
@@ -466,7 +466,13 @@ def wait_for_anchor(
     root = merkle_root.lower().removeprefix("0x")
     own = {"merkle_root": root, "product_count": product_count, "algorithm": algorithm or "unspecified"}
     repeats, turns = count(), cycle(pool.gateways)  # in turns, since one may be cut off from the validators
-    while (shown := (yield from _poll(deliver(call, Delivery(request, home=next(turns))))))["status"] != "completed":
+    not_before_s: dict[Gateway, float] = {}  # shared by the polls, so that each obeys an earlier `Retry-After`
+    while True:
+        turn, now_s = next(turns), pool.clock()
+        home = turn if not_before_s.get(turn, now_s) <= now_s else None
+        shown = yield from _poll(deliver(call, Delivery(request, home=home, not_before_s=not_before_s)))
+        if shown["status"] == "completed":
+            break
         yield from _pause(call, next(repeats), f"The anchor is {shown['status']}")
     if others := [f"{name} {shown[name]}, not {value}" for name, value in own.items() if shown[name] != value]:
         raise Refused(f"The batch is anchored with {' and '.join(others)}.", "anchor-exists", {"standing": shown})

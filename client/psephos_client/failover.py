@@ -130,8 +130,8 @@ class Delivery:
             self.last_event = f"{gateway.url} answered {code}: {self.problem['detail']}"
             if result.status >= 500 or result.status in (408, 429):
                 self._note_kept(call, gateway, result.status >= 500 and code not in _KEPT_NOTHING)
-                if self.may_move and not result.retry_after_s:
-                    self.home = None  # it is not just busy
+                if self.may_move and not (self.writes and result.retry_after_s):
+                    self.home = None  # only a record stays with a gateway that is just busy
             else:
                 self._note_kept(call, gateway, False)
                 self._note_refusal(call, gateway, code)

@@ -413,3 +413,11 @@ def test_an_attempt_that_kept_nothing_does_not_bind_a_random_key(first: Any) -> 
     with pytest.raises(Refused, match="not-valid"):
         world.run(calls.create_election, RANDOM_KEY)
     assert not world.pool.key_claims
+
+
+@pytest.mark.parametrize("busy", [problem(503, "overloaded", 30), problem(429, "too-many-requests", 30)])
+def test_waiting_for_an_anchor_leaves_a_busy_gateway_alone(busy: Response) -> None:
+    own = {"merkle_root": "ab" * 32, "product_count": 3, "algorithm": "unspecified"}
+    world = World(a=[busy], b=[*[ok("processing")] * 3, ok("completed", **own)])
+    assert world.run(calls.wait_for_anchor, *ANCHOR)["status"] == "completed"
+    assert "".join(one.to for one in world.sent) == "abbbb"
