@@ -10,12 +10,20 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import count, cycle
 from typing import Any, cast
-from urllib.parse import quote
 from uuid import UUID
 
 from psephos_client import answers, shapes
 from psephos_client.errors import OutcomeUnknown, Refused
-from psephos_client.failover import Delivery, VoteName, deliver, deliver_votes, election_path, query, status_query
+from psephos_client.failover import (
+    Delivery,
+    VoteName,
+    deliver,
+    deliver_votes,
+    election_path,
+    path_part,
+    query,
+    status_query,
+)
 from psephos_client.pool import GATEWAY_WAIT_S, Answer, Call, Gateway, Pause, Pool, Request, Steps, check_seconds
 
 ElectionId = int | str | UUID
@@ -410,7 +418,7 @@ def refresh_validator_status(pool: Pool, *, timeout_s: float | None = None) -> S
 
 
 def _batch_path(template: str, batch_id: str | UUID) -> str:
-    return template.format(quote(str(batch_id), safe=""))
+    return template.format(path_part("batch_id", batch_id))
 
 
 def anchor(

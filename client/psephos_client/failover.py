@@ -31,9 +31,16 @@ class VoteName(NamedTuple):
     transaction_id: str
 
 
+def path_part(name: str, id_: object) -> str:
+    """An id for use in a path. Raises ValueError for "." and "..": httpx or a proxy would make another path of them."""
+    if str(id_) in (".", ".."):
+        raise ValueError(f"{name}: {id_!r}, expected an id")
+    return quote(str(id_), safe="")
+
+
 def election_path(election_id: object, action: str = "") -> str:
     """The path of an election, or of an action like "/close"."""
-    return f"/api/elections/{quote(str(election_id), safe='')}{action}"
+    return f"/api/elections/{path_part('election_id', election_id)}{action}"
 
 
 def query(path: str, shape: shapes.Shape, **parameters: object) -> Request:

@@ -61,8 +61,11 @@ def election(document: Any) -> bool:
 
 
 def recount(document: Any) -> bool:
-    """The state of a recount."""
-    return _says(document, ("running", "complete", "failed"), "progress_url")
+    """The state of a recount. Behind a gateway's URL, a `progress_url` that is no path could name another host."""
+    if not _says(document, ("running", "complete", "failed"), "progress_url"):
+        return False
+    path = document["progress_url"]
+    return isinstance(path, str) and path.startswith("/") and path.isprintable()
 
 
 def validators(document: Any) -> bool:

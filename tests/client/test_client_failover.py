@@ -421,3 +421,17 @@ def test_waiting_for_an_anchor_leaves_a_busy_gateway_alone(busy: Response) -> No
     world = World(a=[busy], b=[*[ok("processing")] * 3, ok("completed", **own)])
     assert world.run(calls.wait_for_anchor, *ANCHOR)["status"] == "completed"
     assert "".join(one.to for one in world.sent) == "abbbb"
+
+
+@pytest.mark.parametrize("id_", [".", ".."])
+@pytest.mark.parametrize("call", [calls.get_election, calls.close_election, calls.get_anchor])
+def test_an_id_cannot_lead_to_another_route(call: Any, id_: str) -> None:
+    with pytest.raises(ValueError, match=r"(election|batch)_id: '\."):
+        World(a=[ok("pending")]).run(call, id_)
+
+
+@pytest.mark.parametrize("url", ["@elsewhere/job", ".elsewhere/job", "/\n", 1])
+def test_a_recount_is_polled_only_at_a_path(url: object) -> None:
+    world = World(a=[ok("running", progress_url=url), ok("complete")], b=[ok("complete")])
+    world.run(calls.verify_blockchain_integrity, 1)
+    assert (world.posts, len(world.sent)) == ("ab", 2)
