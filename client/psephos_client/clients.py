@@ -25,6 +25,9 @@ Arguments = ParamSpec("Arguments")
 T = TypeVar("T")
 
 CONNECTIONS_MAX = 256  # of one event loop to one gateway; further attempts wait
+# Four times the largest receipt that a verifier reads. The largest results, 32 STV counts that repeat 128 KiB of
+# escaped names twice in each of 30 rounds, stay below half of it.
+ANSWER_BYTES_MAX = 64 << 20
 _LIMITS = httpx.Limits(keepalive_expiry=30)  # a gateway closes an idle connection after 75 s
 _FAILURES = (httpx.RequestError, OSError, asyncio.TimeoutError)
 
@@ -55,6 +58,7 @@ class _Base:
         chance = random.SystemRandom().random  # differs between forked workers
         self._pool = Pool(list(map(Gateway, urls)), check_seconds("timeout_s", timeout_s), time.monotonic, chance)
         self._headers = httpx.Headers({"Content-Type": "application/json", "User-Agent": "psephos-client"})
+        self._headers["Accept-Encoding"] = "identity"  # answers are read raw: a few packed bytes could fill the memory
         if api_key:
             if not re.fullmatch(r"[!-~]+", api_key.strip()):
                 raise ValueError("api_key: has spaces or unusual characters, expected what `psephos api-key` prints")
@@ -81,6 +85,16 @@ def _check_url(index: int, text: str) -> str:
         if url.scheme in ("http", "https") and url.host and not (url.userinfo or url.query or url.fragment):
             return str(url).rstrip("/")
     raise ValueError(f"gateways[{index}]: expected a URL like http://gateway-1:8000. A key belongs in `api_key`")
+
+
+class AnswerTooLarge(OSError):
+    """An answer has more than ANSWER_BYTES_MAX."""
+
+
+def _append(content: bytearray, chunk: bytes) -> None:
+    if len(content) + len(chunk) > ANSWER_BYTES_MAX:
+        raise AnswerTooLarge
+    content += chunk
 
 
 def _response(response: httpx.Response, content: bytes) -> Response:
@@ -201,10 +215,10 @@ class Client(_Base):
 
         request.extensions["trace"] = keep_deadline
         with contextlib.closing(transport.handle_request(request)) as response:
-            for chunk in response.iter_bytes():
+            for chunk in response.iter_raw():
                 if time.monotonic() > step.end_s:
                     raise TimeoutError
-                content += chunk
+                _append(content, chunk)
         return _response(response, bytes(content))
 
 
@@ -281,6 +295,9 @@ class AsyncClient(_Base):
             transport = idle.pop() if idle else httpx.AsyncHTTPTransport(verify=self._tls, limits=_LIMITS)
             try:
                 async with contextlib.aclosing(await transport.handle_async_request(self._request(step))) as response:
-                    return _response(response, await response.aread())
+                    content = bytearray()
+                    async for chunk in response.aiter_raw():
+                        _append(content, chunk)
+                    return _response(response, bytes(content))
             finally:
                 idle.append(transport)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import gzip
 import multiprocessing
 import re
 import time
@@ -16,7 +17,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from psephos_client import AsyncClient, Client, OutcomeUnknown, Refused
+from psephos_client import AsyncClient, Client, OutcomeUnknown, Refused, clients
 from tests.support.gateway_network import key_for, until
 from tests.support.processes import ROOT as CHECKOUT
 from tests.support.two_gateways import WITHIN_S, two_sites
@@ -215,3 +216,23 @@ async def test_a_retry_after_that_is_no_date_is_ignored(connect: Any) -> None:
     async with RawTestServer(refuse) as server:
         with pytest.raises(Refused, match="no-api-key"):
             await connect(str(server.make_url(""))).get_election(1)
+
+
+@pytest.mark.parametrize("is_compressed", [False, True])
+async def test_an_answer_that_is_too_large_or_compressed_is_no_answer(
+    connect: Any, monkeypatch: pytest.MonkeyPatch, is_compressed: bool
+) -> None:
+    body, asked = b'{"election_id": 1}'.ljust(200_000), []
+    monkeypatch.setattr(clients, "ANSWER_BYTES_MAX", len(body))
+
+    async def answer(request: web.BaseRequest) -> web.Response:
+        asked.append(request.headers.get("Accept-Encoding"))
+        if len(asked) > 1:
+            return web.Response(body=body.replace(b"1", b"2"))
+        if is_compressed:
+            return web.Response(body=gzip.compress(gzip.compress(body)), headers={"Content-Encoding": "gzip, gzip"})
+        return web.Response(body=body + b" ")
+
+    async with RawTestServer(answer) as server:
+        assert await connect(str(server.make_url(""))).get_election(1) == {"election_id": 2}
+    assert asked == ["identity"] * 2
