@@ -13,7 +13,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterable
 from email.utils import parsedate_to_datetime
-from functools import wraps
+from functools import partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 
 import httpx
@@ -144,6 +144,31 @@ def _awaitable(
     return method
 
 
+class _Transport(httpx.HTTPTransport):
+    """A blocking transport that keeps a deadline. httpx limits only each read, which dripping bytes never exceed."""
+
+    _end_s = 0.0
+
+    def send(self, request: httpx.Request, end_s: float) -> httpx.Response:
+        self._end_s, limits = end_s, request.extensions["timeout"]
+
+        def keep_deadline(event: str, info: dict[str, Any]) -> None:
+            """Shorten the limits before each phase, and those of a new connection before each of its reads."""
+            limits.update({name: min(one, max(end_s - time.monotonic(), 0.001)) for name, one in limits.items()})
+            if event in ("connection.connect_tcp.complete", "connection.start_tls.complete"):
+                stream = info["return_value"]
+                stream.read = partial(self._read, stream.read)
+
+        request.extensions["trace"] = keep_deadline
+        return self.handle_request(request)
+
+    def _read(self, read: Callable[[int, float], bytes], max_bytes: int, timeout: float) -> bytes:
+        left_s = self._end_s - time.monotonic()
+        if left_s <= 0:
+            raise TimeoutError
+        return read(max_bytes, min(timeout, left_s))
+
+
 class Client(_Base):
     """Calls gateways, with failover. One client serves all threads, and the workers that are forked from its process.
 
@@ -186,8 +211,8 @@ class Client(_Base):
             while True:
                 self._idle().pop().close()
 
-    def _idle(self) -> list[httpx.HTTPTransport]:
-        idle: list[httpx.HTTPTransport] = self._connections.setdefault(os.getpid(), [])
+    def _idle(self) -> list[_Transport]:
+        idle: list[_Transport] = self._connections.setdefault(os.getpid(), [])
         return idle
 
     def _take(self, step: Send | Pause) -> Response | NoAnswer | None:
@@ -197,7 +222,7 @@ class Client(_Base):
         try:
             transport = self._idle().pop()
         except IndexError:
-            transport = httpx.HTTPTransport(verify=self._tls, limits=_LIMITS)
+            transport = _Transport(verify=self._tls, limits=_LIMITS)
         try:
             return self._exchange(transport, step)
         except _FAILURES as error:
@@ -205,19 +230,10 @@ class Client(_Base):
         finally:
             self._idle().append(transport)
 
-    def _exchange(self, transport: httpx.HTTPTransport, step: Send) -> Response:
-        request, content = self._request(step), bytearray()
-        limits = request.extensions["timeout"]
-
-        def keep_deadline(*_event: object) -> None:
-            """Shorten the limits before each phase: httpx has none for a whole request."""
-            limits.update(dict.fromkeys(limits, min(step.silence_s, max(step.end_s - time.monotonic(), 0.001))))
-
-        request.extensions["trace"] = keep_deadline
-        with contextlib.closing(transport.handle_request(request)) as response:
+    def _exchange(self, transport: _Transport, step: Send) -> Response:
+        content = bytearray()
+        with contextlib.closing(transport.send(self._request(step), step.end_s)) as response:
             for chunk in response.iter_raw():
-                if time.monotonic() > step.end_s:
-                    raise TimeoutError
                 _append(content, chunk)
         return _response(response, bytes(content))
 

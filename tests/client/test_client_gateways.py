@@ -236,3 +236,38 @@ async def test_an_answer_that_is_too_large_or_compressed_is_no_answer(
     async with RawTestServer(answer) as server:
         assert await connect(str(server.make_url(""))).get_election(1) == {"election_id": 2}
     assert asked == ["identity"] * 2
+
+
+@pytest.mark.parametrize("is_reused", [False, True])
+@pytest.mark.parametrize(
+    ("start", "drop"),
+    [
+        (b"HTTP/1.1 200 OK\r\nX: ", b"a"),
+        (b"", b"HTTP/1.1 102 Processing\r\n\r\n"),
+        (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1;", b"a"),
+    ],
+    ids=["header", "interim", "chunk"],
+)
+async def test_the_deadline_ends_an_answer_that_drips(connect: Any, start: bytes, drop: bytes, is_reused: bool) -> None:
+    ran_dry = asyncio.Event()
+
+    async def drip(request: web.BaseRequest) -> web.Response:
+        if request.url.name == "quick":
+            return web.json_response({"election_id": 1})
+        transport = request.transport
+        assert transport is not None
+        transport.write(start)
+        for _ in range(250):
+            transport.write(drop)
+            await asyncio.sleep(0.02)
+        ran_dry.set()
+        transport.abort()
+        return web.Response()
+
+    async with RawTestServer(drip) as server:
+        client = connect(str(server.make_url("")))
+        if is_reused:
+            await client.get_election("quick")
+        with pytest.raises(OutcomeUnknown, match=r"within 0\.2 s"):
+            await client.get_election(1, timeout_s=0.2)
+        assert not ran_dry.is_set(), "the client has stayed for as long as bytes came"
