@@ -14,7 +14,7 @@ from abc import abstractmethod
 from collections.abc import Collection, Sequence
 from email.utils import formatdate
 from functools import lru_cache
-from typing import Any
+from typing import Any, cast
 
 from aiohttp import StreamReader, hdrs, web
 from aiohttp.http import SERVER_SOFTWARE, HttpVersion11, RawRequestMessage
@@ -85,11 +85,12 @@ class FastHandler(web.RequestHandler):
         paths: the URL paths whose JSON POSTs are offered to `begin`.
     """
 
-    __slots__ = ("_paths", "_pending", "guard", "handed_over")
+    __slots__ = ("_early", "_paths", "_pending", "guard", "handed_over")
 
     def __init__(self, guard: ConnectionGuard, paths: Collection[str], *arguments: Any, **settings: Any) -> None:
         super().__init__(*arguments, **settings)
         self.guard, self._paths = guard, paths
+        self._early: tuple[Any, StreamReader] | None = None  # see `_hold_if_early`
         self._pending: PendingRequest | None = None
         self.handed_over: PendingRequest | None = None  # a request that `begin` accepted but aiohttp must finish
 
@@ -101,16 +102,41 @@ class FastHandler(web.RequestHandler):
         """
 
     def data_received(self, data: bytes) -> None:
+        self._end_hold()
         waiter = self._waiter
-        if waiter is None or waiter.done():  # aiohttp is serving a request
+        if waiter is None or waiter.done():  # aiohttp is serving a request, or is about to wait for one
             super().data_received(data)
+            self._hold_if_early()
             return
         self._waiter = None  # keep aiohttp's task asleep until the request has been offered to `begin`
         try:
             super().data_received(data)
         finally:
             self._waiter = waiter
-        if self._messages and self._pending is None and not self._paused and not self._offer_first():
+        self._serve_first()
+
+    def _hold_if_early(self) -> None:
+        """Keep a plain request from aiohttp for one pass of the event loop, if aiohttp's task is about to wait.
+
+        That task starts, and comes back from an answer, one pass late. On a busy server, the next request is there by
+        then. So a connection would miss the fast lane at first, and then for as long as the server is busy.
+        """
+        if self._waiter is None and not self._request_in_progress and self._has_one_plain_request():
+            self._early = self._messages.pop()
+            self._loop.call_soon(self._end_hold)
+
+    def _end_hold(self) -> None:
+        if self._early is not None:
+            self._messages.appendleft(self._early)
+            self._early = None
+            self._serve_first()
+
+    def _serve_first(self) -> None:
+        """If the connection is idle, offer its first queued request to `begin`, or else wake aiohttp for it."""
+        waiter = self._waiter
+        if waiter is None or waiter.done() or self._pending is not None or self._paused:
+            return
+        if self._messages and not self._offer_first():
             waiter.set_result(None)
 
     def resume_writing(self) -> None:
@@ -127,29 +153,30 @@ class FastHandler(web.RequestHandler):
         elif self._messages:
             waiter.set_result(None)
 
-    def _offer_first(self) -> bool:
-        """Offer the first queued request to `begin`. Returns whether `begin` accepted it.
-
-        Only a complete, plain JSON POST to one of `paths` is offered, and only if no other request is queued.
-        """
-        message, payload = self._messages[0]
-        if (
-            len(self._messages) > 1
-            or not isinstance(message, RawRequestMessage)
-            or message.path not in self._paths
-            or message.method != hdrs.METH_POST
-            or message.version != HttpVersion11
-            or message.should_close
-            or message.upgrade
-            or hdrs.CONTENT_ENCODING in message.headers
-            or message.headers.get(hdrs.CONTENT_TYPE) != JSON
-            or hdrs.EXPECT in message.headers
-            or not payload.is_eof()
-            or payload.exception() is not None
-            or self._close
-            or self.guard.is_stopping
-        ):
+    def _has_one_plain_request(self) -> bool:
+        """Whether exactly one request is queued, and that is a complete, plain JSON POST to one of `paths`."""
+        if len(self._messages) != 1:
             return False
+        message, payload = self._messages[0]
+        return (
+            isinstance(message, RawRequestMessage)
+            and message.path in self._paths
+            and message.method == hdrs.METH_POST
+            and message.version == HttpVersion11
+            and not message.should_close
+            and not message.upgrade
+            and hdrs.CONTENT_ENCODING not in message.headers
+            and message.headers.get(hdrs.CONTENT_TYPE) == JSON
+            and hdrs.EXPECT not in message.headers
+            and payload.is_eof()
+            and payload.exception() is None
+        )
+
+    def _offer_first(self) -> bool:
+        """Offer the queued request to `begin`, if it is plain. Returns whether `begin` accepted it."""
+        if self._close or self.guard.is_stopping or not self._has_one_plain_request():
+            return False
+        message, payload = cast("tuple[RawRequestMessage, StreamReader]", self._messages[0])
         body = payload.read_nowait()
         self._pending = self.begin(message, body)
         if self._pending is None:

@@ -13,7 +13,7 @@ from typing import Any
 import orjson
 import pytest
 
-from gateway.api.fast_records import SUBMIT
+from gateway.api.fast_records import SUBMIT, FastRecordHandler
 from gateway.config import LimitsConfig
 from gateway.server import make_app, make_server
 from gateway.service import Gateway
@@ -57,6 +57,31 @@ async def test_pipelined_requests_beyond_the_queue_limit_are_answered_in_order(
         network.mining = True
         names = [(await read_answer(reader))[2]["transaction_id"] for _ in range(71)]
         assert names == ["t-a", *(f"t-{voter}" for voter in voters)]
+        writer.close()
+
+
+@pytest.mark.parametrize("voters", ["a", "abc"])
+@pytest.mark.parametrize("after", ["connection_made", "log_access"])  # aiohttp calls the second after each answer
+async def test_a_vote_that_arrives_before_aiohttp_waits_for_it_takes_the_lane(
+    network: Network, fast_lane: list[str], monkeypatch: pytest.MonkeyPatch, after: str, voters: str
+) -> None:
+    """On a busy gateway, most votes arrive then. Those that are pipelined behind it keep their order."""
+    async with network.gateway() as (_, api):
+        await api.vote("first")
+        original, early = getattr(FastRecordHandler, after), list(voters)
+
+        def let_votes_arrive(handler: FastRecordHandler, *arguments: Any) -> None:
+            while early:  # this runs before the step of aiohttp's task that is scheduled next
+                asyncio.get_running_loop().call_soon(handler.data_received, request(early.pop(0)))
+            original(handler, *arguments)
+
+        monkeypatch.setattr(FastRecordHandler, after, let_votes_arrive)
+        reader, writer = await open_connection(api)
+        if after == "log_access":
+            writer.write(request("routed", ROUTED))
+            await read_answer(reader)
+        assert [(await read_answer(reader))[2]["transaction_id"] for _ in voters] == [f"t-{one}" for one in voters]
+        assert "a" in fast_lane or len(voters) > 1
         writer.close()
 
 
