@@ -8,6 +8,7 @@ import json
 import math
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass, field
+from itertools import accumulate
 from typing import Any, NamedTuple, TypeVar
 
 from psephos_client import shapes
@@ -19,6 +20,8 @@ UPLOAD_BYTES_PER_S = 16_000  # an upload that waits in the kernel looks like sil
 GATEWAY_WAIT_S = 2  # how long a gateway waits for finality unless it is asked otherwise
 REST_S_MIN, REST_S_MAX = 1.0, 300.0
 PAUSE_S_MIN, PAUSE_S_MAX = 0.1, 2.0
+DEPTH_MAX = 64  # of the arrays and objects in an answer
+_NO_MARKS = bytes(set(range(256)) - set(b'"[]{}'))
 
 
 @dataclass(eq=False)
@@ -178,13 +181,24 @@ class Call:
         return answer
 
 
+def _parse(content: bytes) -> Any:
+    """The JSON in an answer; None if there is none, or if it is deeper than DEPTH_MAX.
+
+    RecursionError is no guard: web3's libraries raise the limit so far that deep JSON would crash the process.
+    """
+    marks = content.replace(b"\\\\", b"").replace(b'\\"', b"").translate(None, _NO_MARKS)
+    brackets = b"".join(marks.replace(b'""', b"").split(b'"')[::2])  # those outside of strings
+    if any(depth > DEPTH_MAX for depth in accumulate(1 if one in b"[{" else -1 for one in brackets)):
+        return None
+    try:
+        return json.loads(content.decode())
+    except ValueError:
+        return None
+
+
 def _read(response: Response, shape: shapes.Shape) -> Answer | NoAnswer:
     """Parse a response. An error that is no gateway's gets a code like `http-502`."""
-    status = response.status
-    try:
-        document = json.loads(response.content)
-    except (ValueError, RecursionError):
-        document = None
+    status, document = response.status, _parse(response.content)
     if status < 300:
         is_ours = shape(document)
         return Answer(status, document) if is_ours else NoAnswer("its answer is no gateway's JSON", was_sent=True)

@@ -8,10 +8,12 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import Any, NamedTuple
 
+import hypothesis
 import pytest
+from hypothesis import strategies as st
 
 from psephos_client import OutcomeUnknown, PsephosError, Refused, calls
-from psephos_client.pool import Gateway, NoAnswer, Pause, Pool, Response, Send, Steps
+from psephos_client.pool import DEPTH_MAX, Gateway, NoAnswer, Pause, Pool, Response, Send, Steps
 
 DEAD, LOST, PAUSED = NoAnswer("refused", False), NoAnswer("reset", True), NoAnswer("silent", True)
 VOTE = ("voter-17", 42, "Ada", "vote-of-voter-17")
@@ -304,6 +306,16 @@ def test_a_vote_without_an_id_is_not_sent() -> None:
 
 ONE_VOTE = [{"voter_id": "v", "election_id": 42, "transaction_id": "t"}]
 FOREIGN = [b"{}", b'{"message":"ok"}', b'{"status":"error"}', b'{"status":"failed"}', b'{"status":[]}', b"[" * 100_000]
+
+
+@hypothesis.given(st.text('"\\[]{}a'), st.integers(DEPTH_MAX - 2, DEPTH_MAX + 2))
+def test_an_answer_is_not_parsed_if_it_is_too_deep_whatever_its_strings_hold(text: str, depth: int) -> None:
+    nested: Any = text
+    for _ in range(depth - 1):
+        nested = [text, nested]
+    world = World(a=[ok(more=nested)], b=[ok()])
+    world.vote()
+    assert [one.to for one in world.sent] == (["a"] if depth <= DEPTH_MAX else ["a", "b"])
 
 
 @pytest.mark.parametrize("content", FOREIGN, ids=lambda content: content[:20].decode())
