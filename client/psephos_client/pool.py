@@ -175,7 +175,8 @@ class Call:
         gateway.note_delay(now_s - began_s - wait_s)
         if isinstance(answer, Answer) and not answer.document.get("code", "").startswith("http-"):
             gateway.failures = 0
-            gateway.rests_until_s = now_s + max(answer.retry_after_s, REST_S_MIN) if answer.status >= 500 else -math.inf
+            rest_s = min(max(answer.retry_after_s, REST_S_MIN), REST_S_MAX)
+            gateway.rests_until_s = now_s + rest_s if answer.status >= 500 else -math.inf
         elif gateway.failures == failures:  # attempts that fail together count once
             gateway.note_failure(now_s, now_s - began_s)
         return answer

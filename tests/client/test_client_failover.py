@@ -13,7 +13,7 @@ import pytest
 from hypothesis import strategies as st
 
 from psephos_client import OutcomeUnknown, PsephosError, Refused, calls
-from psephos_client.pool import DEPTH_MAX, Gateway, NoAnswer, Pause, Pool, Response, Send, Steps
+from psephos_client.pool import DEPTH_MAX, REST_S_MAX, Gateway, NoAnswer, Pause, Pool, Response, Send, Steps
 
 DEAD, LOST, PAUSED = NoAnswer("refused", False), NoAnswer("reset", True), NoAnswer("silent", True)
 VOTE = ("voter-17", 42, "Ada", "vote-of-voter-17")
@@ -293,6 +293,12 @@ def test_errors_survive_a_task_queue_and_name_no_voter(is_final: bool) -> None:
     for copy in (pickle.loads(pickle.dumps(error)), type(error)(*error.args)):
         assert (type(copy), str(copy), copy.code) == (type(error), str(error), "already-cast")
     assert VOTE[0] not in f"{pickle.dumps(error)!r} {traceback.format_exception(error)}"
+
+
+def test_no_retry_after_makes_a_gateway_rest_longer_than_a_failure_can() -> None:
+    world = World(a=[problem(503, "overloaded", 10**9)], b=[ok()])
+    world.vote()
+    assert world.pool.gateways[0].rests_until_s <= world.pool.clock() + REST_S_MAX
 
 
 def test_a_vote_without_an_id_is_not_sent() -> None:
