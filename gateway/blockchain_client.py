@@ -137,7 +137,7 @@ class _ClientRuntime:
         """Remember a vote's id while it is not final."""
         self._votes.setdefault(entry, transaction_id)
         if len(self._votes) > self._votes_max:
-            self._votes = {one: name for one, name in self._votes.items() if one.waits}
+            self._votes = {entry: name for entry, name in self._votes.items() if entry.waits}
             self._votes_max = 2 * len(self._votes)
 
     def forget_vote(self, entry: Entry[Ballot]) -> None:
@@ -147,7 +147,9 @@ class _ClientRuntime:
     def _changes(self) -> dict[Entry[CallRecord], int]:
         """The changes of elections that are not final, each with its election."""
         calls = [] if self.gateway is None else list(self.gateway.outbox.kind(CallRecord).entries.values())
-        return {one: id_ for one in calls if one.pending and (id_ := election_of(one.record, *_CHANGES)) is not None}
+        return {
+            entry: id_ for entry in calls if entry.pending and (id_ := election_of(entry.record, *_CHANGES)) is not None
+        }
 
     async def drain(self, timeout_s: float) -> None:
         """Wait until the callers' records are final. Runs in the client's thread."""
@@ -168,7 +170,9 @@ class _ClientRuntime:
 
 
 def _outcome_unknown(transaction_ids: list[str], election_ids: list[int | str]) -> ClientError:
-    named = [f"vote {one!r}" for one in transaction_ids] + [f"a change of election {one}" for one in election_ids]
+    named = [f"vote {transaction_id!r}" for transaction_id in transaction_ids] + [
+        f"a change of election {election_id}" for election_id in election_ids
+    ]
     more = f", and {len(named) - IDS_SHOWN_MAX} more" if len(named) > IDS_SHOWN_MAX else ""
     shown = ", ".join(named[:IDS_SHOWN_MAX]) + more
     error = ClientError(f"the client has stopped, and the outcome of these is unknown: {shown}. Send them again")
@@ -227,8 +231,10 @@ class BlockchainClient:
         # Built without validation, since that would also read the gateway's environment variables.
         gateway_config = GatewayConfig.model_construct(
             validators=tuple(
-                ValidatorConfig.model_construct(name=one.node_id, rpc_url=one.rpc_url, p2p_url=one.p2p_url)
-                for one in self.validators
+                ValidatorConfig.model_construct(
+                    name=validator.node_id, rpc_url=validator.rpc_url, p2p_url=validator.p2p_url
+                )
+                for validator in self.validators
             ),
             elections=settings.elections,
             limits=LimitsConfig(pending_max=PENDING_MAX, pending_bytes_max=PENDING_BYTES_MAX),
@@ -381,7 +387,8 @@ class BlockchainClient:
         """
         vote = {"voter_id": voter_id, "election_id": election_id, "transaction_id": transaction_id}
         lists = [
-            list(one) if isinstance(one, tuple) else dict(one) if isinstance(one, Mapping) else one for one in answers
+            list(answer) if isinstance(answer, tuple) else dict(answer) if isinstance(answer, Mapping) else answer
+            for answer in answers
         ]
         return await self._cast(read_vote(vote | {"answers": lists}))
 

@@ -205,8 +205,8 @@ class _BallotBox:
                 raise Unavailable("no-validator", "No validator can provide the election now: try again.")
             raise EarlierBallot(other, "record-id-taken", "This transaction_id belongs to another voter's ballot.")
         if is_keyless:
-            known = [one for one in ballots.all_of(self._id, nullifier) if one.refusal is None]
-            if (original := next((one for one in known if one.record.content == content), None)) is not None:
+            known = [entry for entry in ballots.all_of(self._id, nullifier) if entry.refusal is None]
+            if (original := next((entry for entry in known if entry.record.content == content), None)) is not None:
                 ballots.alias(ballot.record_id, original)  # a copy is free, so it must take no room
                 return Cast(original, transaction_id, is_retry=True)
             require_room(ballot, known, has_own_rate=gateway.config.rates.voter_per_minute > 0)
@@ -372,9 +372,9 @@ async def cast_votes(
     await gateway.overload.wait_for_loop(VOTE_BYTES * len(votes), is_begun=True)
     boxes: dict[int, _BallotBox | Problem] = {}
     # Do not `await` anything while creating the boxes: an election's key could change during the wait.
-    for id_, one in zip(ids, found, strict=True):
+    for id_, election in zip(ids, found, strict=True):
         try:
-            boxes[id_] = one if isinstance(one, Problem) else _BallotBox(gateway, id_, one, admit)
+            boxes[id_] = election if isinstance(election, Problem) else _BallotBox(gateway, id_, election, admit)
         except Problem as problem:
             boxes[id_] = problem
     boxed = [(boxes[vote.election_id], vote) for vote in votes]
@@ -446,7 +446,9 @@ async def _find_late(gateway: Gateway, castings: Sequence[Casting]) -> None:
         except Problem as problem:
             casting.problem = problem
 
-    await asyncio.gather(*(find(one, one.problem) for one in castings if isinstance(one.problem, ElectionOver)))
+    await asyncio.gather(
+        *(find(casting, casting.problem) for casting in castings if isinstance(casting.problem, ElectionOver))
+    )
 
 
 async def answer_for(gateway: Gateway, cast: Cast) -> VoteAnswer:

@@ -35,8 +35,8 @@ class Concerns:
                 "this gateway is not voted in, so it cannot anchor, and casts ballots only where it is a registrar: "
                 f"let the validators run `psephos gateways propose add 0x{self._address.hex()}`"
             )
-        listed = [one.address for one in self._pool.validators]
-        missing = [f"0x{one.hex()}" for one in self._follower.head.validators if one not in listed]
+        listed = [validator.address for validator in self._pool.validators]
+        missing = [f"0x{address.hex()}" for address in self._follower.head.validators if address not in listed]
         if len(missing) > listed.count(b""):  # one that has never answered may be any of them
             found.append(
                 f"this gateway does not know all validators: none of its URLs has answered as {', '.join(missing)}. "
@@ -44,7 +44,9 @@ class Concerns:
             )
         for address, count in Counter(listed).items():
             if address and count > 1:
-                names = " and ".join(one.node.node_id for one in self._pool.validators if one.address == address)
+                names = " and ".join(
+                    validator.node.node_id for validator in self._pool.validators if validator.address == address
+                )
                 found.append(
                     f"{names} claim the same address, 0x{address.hex()}: one node is listed twice under "
                     "[[validators]], or one is an impostor. Remove the wrong entry, and restart this gateway"

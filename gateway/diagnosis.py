@@ -46,7 +46,7 @@ class Diagnosis:
         needed = quorum(pool.set_size)
         if pool.verdict.status:
             return "history"
-        if len({one.address for one in self._answering()}) < needed:
+        if len({validator.address for validator in self._answering()}) < needed:
             return "no_quorum"
         if not pool.verdict.may_confirm():
             return "history"
@@ -70,18 +70,23 @@ class Diagnosis:
             found["an overdue block"] = f"the validators' next block has been due for {overdue_s:.0f} s"
         if self._journal is not None and (write_s := self._journal.writes.slow_s()):
             found["this gateway's disk"] = f"this gateway's disk is slow: {disk_figure(write_s)}"
-        for one in self._pool.validators:
-            if one.reachable:
-                found |= self._slow_at(one)
+        for validator in self._pool.validators:
+            if validator.reachable:
+                found |= self._slow_at(validator)
         return found
 
     def _answering(self) -> list[Validator]:
         members = self._follower.head.validators
-        return [one for one in self._pool.validators if one.reachable and one.address in members]
+        return [
+            validator for validator in self._pool.validators if validator.reachable and validator.address in members
+        ]
 
     def _overdue_s(self, unknown_s: float) -> float:
         """How long the least late quorum has waited for its next block. No validator outside of it can raise that."""
-        told = sorted(unknown_s if one.delays.overdue_s is None else one.delays.overdue_s for one in self._answering())
+        told = sorted(
+            unknown_s if validator.delays.overdue_s is None else validator.delays.overdue_s
+            for validator in self._answering()
+        )
         return max(told[: quorum(self._pool.set_size)], default=0)
 
     def _slow_at(self, validator: Validator) -> dict[str, str]:
@@ -94,8 +99,8 @@ class Diagnosis:
         if told.slow_write_s:
             found[f"the disk of {name}"] = f"{name} says that its disk is slow: {disk_figure(told.slow_write_s)}"
         if slow := [link for link in told.links if link_figures(link.bytes_per_s, link.round_trip_s)]:
-            link = min(slow, key=lambda each: (not each.bytes_per_s, each.bytes_per_s, -each.round_trip_s))
-            names = [one.node.node_id for one in self._pool.validators if one.address == link.peer]
+            link = min(slow, key=lambda link: (not link.bytes_per_s, link.bytes_per_s, -link.round_trip_s))
+            names = [validator.node.node_id for validator in self._pool.validators if validator.address == link.peer]
             peer, figures = [*names, f"0x{link.peer.hex()}"][0], link_figures(link.bytes_per_s, link.round_trip_s)
             found[f"the links of {name}"] = f"{name} says that its link to {peer} is slow: {figures}"
         return found

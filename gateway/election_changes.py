@@ -137,8 +137,8 @@ async def end(
     call = election_call(how, id_)
     if how == "close" and election.stored.rules.close_ahead_s_max:
         call = election_call("closeAt", id_, int(gateway.follower.now_s()))
-        pending = (one.record for one in gateway.outbox.kind(CallRecord).pending())
-        call = next((one for one in pending if election_of(one, "closeAt") == id_), call)  # a repeat takes no room
+        pending = (entry.record for entry in gateway.outbox.kind(CallRecord).pending())
+        call = next((call for call in pending if election_of(call, "closeAt") == id_), call)  # a repeat takes no room
     entry = await _send(gateway, call, wait_s)
     if entry.refusal is None:
         return await _changed(gateway, id_, entry)

@@ -65,8 +65,8 @@ async def fill(page: Page, gateway: Gateway, calls: Calls, guard: ConnectionGuar
     page.put(INFO, 1, VERSION, "gateway", gateway.config.name, "0x" + gateway.address.hex())
     page.put(LEVEL, gateway.level())
     cause = gateway.diagnosis.cause()
-    for each in CAUSES:
-        page.put(CAUSE, int(each == cause), each)
+    for known_cause in CAUSES:
+        page.put(CAUSE, int(known_cause == cause), known_cause)
     page.put(FORK_DETECTED, bool(gateway.loss_watch.forks.open) or gateway.pool.verdict.is_forked)
     page.put(HEIGHT, head.number)
     page.put(HEAD_TIME, head.timestamp)

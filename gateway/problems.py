@@ -209,7 +209,9 @@ def unknown_name(name: str, known: Collection[str], *, compare: bool = True) -> 
     `compare`: also look for a similar name, which takes up to 0.1 ms.
     """
     name = name[:SHOWN_MAX]
-    alike = [one for one in known if _plain(one) == _plain(name)] or (compare and get_close_matches(name, known, 1))
+    alike = [candidate for candidate in known if _plain(candidate) == _plain(name)] or (
+        compare and get_close_matches(name, known, 1)
+    )
     if alike:
         return f"unknown; perhaps '{alike[0]}' is meant"
     return f"unknown; expected {', '.join(known)}" if known else "unknown; no names are accepted here"

@@ -271,7 +271,7 @@ class _BallotFields(Body):
 
     def check_content(self, voter: object, name: str) -> None:
         """Raise ValueError unless there is one content, with the `voter` in the field `name` if it is not signed."""
-        if sum(getattr(self, one) is not None for one in _CONTENTS) != 1:
+        if sum(getattr(self, field) is not None for field in _CONTENTS) != 1:
             raise ValueError("give exactly one of 'choice', 'choices', 'answers', 'encrypted_vote' and 'signed_vote'")
         if voter is None and self.encrypted_vote is None and self.signed_vote is None:
             raise ValueError(f"'{name}' is missing")
@@ -543,7 +543,7 @@ class ElectionBody(_Asked):
         return Definition(
             uuid=uuid,
             title=self.title,
-            questions=(short,) if self.questions is None else tuple(one.question() for one in self.questions),
+            questions=(short,) if self.questions is None else tuple(question.question() for question in self.questions),
             description=self.description,
             kinds=self.kinds,
             credentials=self.credentials,

@@ -63,7 +63,7 @@ async def rewind_gateway(
             locks.callback(lock_folder(folder).release)
         journal, forks = StoppedJournal(config.journal, config.spool, domain), Forks(config.state.parent)
         head = load_state(config.state, domain, genesis, overrides).head.header
-        nodes = [ValidatorNode(one.name, one.rpc_url, one.p2p_url) for one in config.validators]
+        nodes = [ValidatorNode(validator.name, validator.rpc_url, validator.p2p_url) for validator in config.validators]
         async with Source(genesis, nodes, overrides).agreed() as chain:
             files = await newest_published(config.publications, chain)
             others = [[block] for block in ((head.number, head.hash), *files.values())]

@@ -91,7 +91,7 @@ def make_app(gateway: Gateway, mount: Mount = NO_MOUNT) -> web.Application:
     records.install(app, gateway)
     ballots.install(app)
     votes.install(app, gateway)
-    by_handler: dict[object, Operation] = {one.handler: one for one in operations}
+    by_handler: dict[object, Operation] = {operation.handler: operation for operation in operations}
     app[BY_HANDLER] = by_handler
     app[GUARD] = ConnectionGuard(
         connections_max=limits.connections_max,
@@ -105,11 +105,11 @@ def make_app(gateway: Gateway, mount: Mount = NO_MOUNT) -> web.Application:
     app[CORS] = Cors(gateway.config.cors_origins)
     app[CORS].install(app)
     app[DOCUMENTATION] = Documentation(partial(documentation.openapi, operations, body_bytes_max=limits.body_bytes_max))
-    for one in operations:
-        if one.method == hdrs.METH_GET:
-            app.router.add_get(_route(one.path), one.handler)  # answers HEAD, too
+    for operation in operations:
+        if operation.method == hdrs.METH_GET:
+            app.router.add_get(_route(operation.path), operation.handler)  # answers HEAD, too
         else:
-            app.router.add_route(one.method, _route(one.path), one.handler)
+            app.router.add_route(operation.method, _route(operation.path), operation.handler)
     for setup in mount.setup:
         setup(app)
     return app
@@ -133,7 +133,9 @@ def make_server(app: web.Application) -> HttpServer:
 def check_public(config: GatewayConfig, mount: Mount) -> None:
     """Raise ConfigError if `pages.public` names an unknown call, or one that does more than read."""
     operations = (*OPERATIONS, *mount.operations)
-    readable = [one.path for one in operations if one.method == hdrs.METH_GET and one.need == "read"]
+    readable = [
+        operation.path for operation in operations if operation.method == hdrs.METH_GET and operation.need == "read"
+    ]
     # The default names the explorer's routes, which are absent while the pages are off.
     if strange := [path for path in config.pages.public if path not in (*readable, *PUBLIC)]:
         raise ConfigError(f"pages.public: '{strange[0]}' is not a read-only call; expected {', '.join(readable)}")

@@ -167,7 +167,9 @@ class Gateway:
 
     def _make_pool(self, config: GatewayConfig) -> Pool:
         return Pool(
-            tuple(ValidatorNode(one.name, one.rpc_url, one.p2p_url) for one in config.validators),
+            tuple(
+                ValidatorNode(validator.name, validator.rpc_url, validator.p2p_url) for validator in config.validators
+            ),
             self._rpc,
             self.domain,
             timeout_s=config.rpc.timeout_ms / 1000,

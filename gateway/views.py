@@ -351,8 +351,10 @@ def results_view(counted: CountedTally, waiting: int, awaited: Sequence[bytes] |
     election, tally, definition, sums = found.election, found.tally, found.election.definition, found.tally.sums
     first, unsealed = result.questions[0], sums.weight - sums.sealed_weight
     options = [
-        one if one.count is None or first.working else one._replace(percentage=percentage(one.count, unsealed))
-        for one in first.results
+        option
+        if option.count is None or first.working
+        else option._replace(percentage=percentage(option.count, unsealed))
+        for option in first.results
     ]
     sealed = sums.voters if definition.is_secret else sums.sealed_voters
     shown: answers.Results = {
@@ -404,12 +406,13 @@ def _why_never_counted(found: TallyResult) -> str | None:
 
 def _options_view(options: Sequence[OptionResult]) -> list[answers.OptionTally]:
     return [
-        {"option": one.option, "name": one.name, "count": one.count, "percentage": one.percentage} for one in options
+        {"option": option.option, "name": option.name, "count": option.count, "percentage": option.percentage}
+        for option in options
     ]
 
 
 def _questions_view(result: Result) -> list[answers.QuestionTally]:
-    return [cast("answers.QuestionTally", one.document()) for one in result.questions]
+    return [cast("answers.QuestionTally", question.document()) for question in result.questions]
 
 
 def audit_view(audit: Audit, whole: WholeChain) -> answers.ChainAudit:
@@ -426,7 +429,7 @@ def audit_view(audit: Audit, whole: WholeChain) -> answers.ChainAudit:
         "progress": round(min(audit.ballots / audit.log_size, 1), 4) if audit.log_size else 1.0,
         "whole_chain": {"checked_to": whole.walk.head.number, "target": whole.target, "error": whole.fault},
         "ballots_counted": audit.ballots,
-        "results": [one["count"] or 0 for question in questions[:1] for one in question["results"]],
+        "results": [option["count"] or 0 for question in questions[:1] for option in question["results"]],
         "questions": questions,
         "sealed_count": 0 if sums is None else sums.voters if sums.marks is None else sums.sealed_voters,
         "block_hash": "0x" + audit.block_hash.hex() if audit.block_hash else None,

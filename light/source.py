@@ -82,7 +82,7 @@ class Source:
         while not pool.verdict.is_forked:
             height = follower.head.header.number
             if aim < 0:
-                faults = "; ".join(f"{one.node.node_id}: {one.last_error}" for one in pool.validators)
+                faults = "; ".join(f"{validator.node.node_id}: {validator.last_error}" for validator in pool.validators)
                 raise NoValidator(f"no node of this network answers: {faults}")
             if height >= aim or follower.caught_up:  # the aim may have been a boast
                 return follower.head.header

@@ -87,7 +87,7 @@ def read(path: Path) -> Callback | None:
 def load(folder: Path) -> tuple[list[Callback], list[Ended]]:
     """The callbacks that have not ended, and the others, the oldest first. A crash may leave a batch in both."""
     paths = sorted(folder.glob("[0-9a-f]*"), key=lambda path: path.lstat().st_mtime_ns)
-    callbacks = [one for path in paths if path.suffix == ".json" and (one := read(path))]
+    callbacks = [callback for path in paths if path.suffix == ".json" and (callback := read(path))]
     return callbacks, [
         Ended(bytes.fromhex(name[1]), int(name[2]), "failed" if name[3] == "failed" else "delivered")
         for path in paths

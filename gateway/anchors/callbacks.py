@@ -72,8 +72,8 @@ class Callbacks:
 
     async def start(self) -> None:
         callbacks, ended = await in_thread(files.load, self._config.folder)
-        for one in ended:
-            await self._remember(one)
+        for finished in ended:
+            await self._remember(finished)
         for callback in callbacks:
             await self._forget_ended(callback.batch_id)
             self._put(callback)
@@ -117,7 +117,7 @@ class Callbacks:
 
     def failed_count(self) -> int:
         """The number of callbacks that were given up, and not sent again since."""
-        return len(self._ended["failed"]) + sum(one.status == "failed" for one in self._open.values())
+        return len(self._ended["failed"]) + sum(callback.status == "failed" for callback in self._open.values())
 
     def undelivered(self) -> list[bytes]:
         """The ids of the batches whose callbacks have failed, or still may."""
@@ -125,7 +125,7 @@ class Callbacks:
 
     def waiting(self) -> list[bytes]:
         """Return the ids of batches that have no final outcome yet. This includes failed anchors, which are retried."""
-        return [one.batch_id for one in self._open.values() if not one.ended]
+        return [callback.batch_id for callback in self._open.values() if not callback.ended]
 
     def view(self, batch_id: bytes) -> CallbackAnswer | None:
         """A batch's callback as callers see it; None if none is known."""

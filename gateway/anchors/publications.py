@@ -72,21 +72,26 @@ class Publications:
 
     def trails(self) -> list[Trail]:
         """The newest published block of each public chain."""
-        return [[(one.named.height, one.named.block_hash)] for one in self._newest()]
+        return [[(publication.named.height, publication.named.block_hash)] for publication in self._newest()]
 
     def page(self, network: int | None, after: int, limit: int) -> list[dict[str, Any]]:
         """List publications of blocks above height `after`, oldest first. `network`, if set, selects a public chain."""
         wanted = islice(self._from(network, after + 1), limit)
-        return [json.loads(self._path(one.network, one.named.height).read_bytes()) for one in wanted]
+        return [
+            json.loads(self._path(publication.network, publication.named.height).read_bytes()) for publication in wanted
+        ]
 
     def latest_height(self, network: int | None) -> int | None:
         """The height of our newest block published on the public chain `network`, or on any chain if that is None."""
-        return max((one.named.height for one in self._newest() if network in (None, one.network)), default=None)
+        return max(
+            (publication.named.height for publication in self._newest() if network in (None, publication.network)),
+            default=None,
+        )
 
     @property
     def last_published_at(self) -> int:
         """Unix time of the newest public block that names a block of this network; 0 if there is none."""
-        return max((one.timestamp for one in self._newest()), default=0)
+        return max((publication.timestamp for publication in self._newest()), default=0)
 
     async def add(self, publication: Publication, chain: ChainReader) -> bool:
         """Check and keep a publication. Returns whether it is new. Raises Problem, NoValidator or OSError."""
@@ -116,16 +121,18 @@ class Publications:
     def _from(self, network: int | None, height: int) -> Iterator[Published]:
         """The publications of blocks from `height` on, in order."""
         chains = [
-            self._valid(one, map(heights.__getitem__, range(bisect_left(heights, height), len(heights))))
-            for one, heights in self._heights.items()
-            if network in (None, one)
+            self._valid(name, map(heights.__getitem__, range(bisect_left(heights, height), len(heights))))
+            for name, heights in self._heights.items()
+            if network in (None, name)
         ]
         return iter(heapq.merge(*chains, key=_order))
 
     def _newest(self) -> list[Published]:
         """The publication of the highest block in each public chain."""
         return [
-            one for each, heights in self._heights.items() for one in islice(self._valid(each, reversed(heights)), 1)
+            publication
+            for name, heights in self._heights.items()
+            for publication in islice(self._valid(name, reversed(heights)), 1)
         ]
 
     def _valid(self, network: int, heights: Iterable[int]) -> Iterator[Published]:
@@ -154,5 +161,5 @@ class Publications:
         return found
 
 
-def _order(one: Published) -> tuple[int, int]:
-    return one.named.height, one.timestamp
+def _order(publication: Published) -> tuple[int, int]:
+    return publication.named.height, publication.timestamp

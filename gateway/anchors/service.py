@@ -118,7 +118,7 @@ class AnchorService:
         self.kind = outbox.register(AnchorKind(chain, config, self._on_outcome))
 
     async def start(self) -> None:
-        for batch_id in (*self._callbacks.undelivered(), *(one.key for one in self.kind.off_chain())):
+        for batch_id in (*self._callbacks.undelivered(), *(entry.key for entry in self.kind.off_chain())):
             self.remember(batch_id)
         self._tasks.spawn(self._retry_periodically(), forever=True)
         self._tasks.spawn(self._log_stats_periodically(), forever=True)
@@ -401,7 +401,7 @@ class AnchorService:
                 waiting = [entry for entry in waiting if anchor_order(entry) < waiting_below]
             overtaken = await self._overtaken(waiting)  # these are listed among the final ones
             waiting = [entry for entry in waiting if entry.key not in overtaken and _stands_in(entry)]
-            shown = [self.view(one) for one in waiting[:limit]]
+            shown = [self.view(entry) for entry in waiting[:limit]]
             if len(waiting) > limit:
                 received_ms, batch_id = anchor_order(waiting[limit - 1])
                 return shown, f"w.{received_ms}.{batch_id.hex()}"
@@ -414,7 +414,7 @@ class AnchorService:
         found = await self._chain.anchors(first, top - first) if top > first else []
         # An anchor that has become final during this call is shown as such, and only once.
         final_ids = {show_batch_id(anchor_in(on_chain).batch_id) for on_chain in found}
-        shown = [one for one in shown if one["batch_id"] not in final_ids]
+        shown = [anchor for anchor in shown if anchor["batch_id"] not in final_ids]
         shown += [self.view(on_chain) for on_chain in reversed(found)]
         return shown, f"c.{first}" if first > 0 else None
 

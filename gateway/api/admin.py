@@ -16,7 +16,7 @@ from light.following.pool import ValidatorStatus
 async def validators_health(request: web.Request) -> Json[answers.ValidatorsHealth]:
     """The health of each validator, from the probes of the last half second."""
     pool = request.app[GATEWAY].pool
-    healthy = sum(one.status is ValidatorStatus.HEALTHY for one in pool.validators)
+    healthy = sum(validator.status is ValidatorStatus.HEALTHY for validator in pool.validators)
     total = len(pool.validators)
     summary: answers.HealthSummary = {
         "healthy": healthy,

@@ -209,7 +209,7 @@ def _admit(request: web.Request) -> None:
 
 def _check_query(request: web.Request, operation: Operation) -> None:
     """Raise Problem 422 for a query parameter that is unknown, repeated, or longer than its schema allows."""
-    names = {one.name: one.schema for one in operation.parameters if one.where == "query"}
+    names = {parameter.name: parameter.schema for parameter in operation.parameters if parameter.where == "query"}
     for name in dict.fromkeys(request.query):
         if name not in names:
             raise Problem(422, "not-valid", f"{name[:SHOWN_MAX]}: {unknown_name(name, names)}.")

@@ -67,13 +67,13 @@ def _operation_html(method: str, path: str, call: Schema, named: Schema) -> str:
     if parameters := call.get("parameters"):
         rows = (
             (
-                _code(one["name"]),
-                escape(one["in"]) + ", required" * one["required"],
-                _type(one["schema"], named),
-                _code(one["example"]),
-                _marked(one["description"]),
+                _code(parameter["name"]),
+                escape(parameter["in"]) + ", required" * parameter["required"],
+                _type(parameter["schema"], named),
+                _code(parameter["example"]),
+                _marked(parameter["description"]),
             )
-            for one in parameters
+            for parameter in parameters
         )
         parts.append(_table(("parameter", "in", "type", "example", "description"), rows))
     if body := call.get("requestBody"):
@@ -97,9 +97,13 @@ def _operation_html(method: str, path: str, call: Schema, named: Schema) -> str:
 def _curl(method: str, path: str, call: Schema) -> str:
     """A command with the examples of the body and of the parameters that the call needs."""
     # A ballot can be named in several ways, so none of them is required.
-    needed = [one for one in call.get("parameters", ()) if one["required"] or one["name"] == "transaction_id"]
-    path = path.format_map({one["name"]: quote(str(one["example"])) for one in needed})
-    query = urlencode({one["name"]: one["example"] for one in needed if one["in"] == "query"})
+    needed = [
+        parameter
+        for parameter in call.get("parameters", ())
+        if parameter["required"] or parameter["name"] == "transaction_id"
+    ]
+    path = path.format_map({parameter["name"]: quote(str(parameter["example"])) for parameter in needed})
+    query = urlencode({parameter["name"]: parameter["example"] for parameter in needed if parameter["in"] == "query"})
     words = ["curl", f"'{_USUAL_URL}{path}{'?' * bool(query)}{query}'"]
     if "security" in call:
         words.append('-H "Authorization: Bearer $KEY"')
@@ -129,7 +133,7 @@ def _fields(schema: Schema, named: Schema) -> str:
         missing = "required" if name in schema.get("required", ()) else _marked(default) or "optional"
         rows.append((_code(name), _type(field, named), missing, _marked(text)))
     if not rows:
-        return "".join(_fields(one, named) for one in _members(schema))
+        return "".join(_fields(member, named) for member in _members(schema))
     return f"<p>{_marked(schema.get('description', ''))}</p>" + _table(
         ("field", "type", "default", "description"), rows
     )
@@ -137,8 +141,10 @@ def _fields(schema: Schema, named: Schema) -> str:
 
 def _description(field: Schema, named: Schema) -> str:
     """A field's description, after those of its possible types. A type that has fields has its own table."""
-    types = [one for one in (*_members(field), field.get("items"), named.get(_name(field))) if one]
-    texts = [_description(one, named) for one in types if "properties" not in one] + [field.get("description", "")]
+    types = [schema for schema in (*_members(field), field.get("items"), named.get(_name(field))) if schema]
+    texts = [_description(member, named) for member in types if "properties" not in member] + [
+        field.get("description", "")
+    ]
     return "; ".join(dict.fromkeys(filter(None, texts)))
 
 
@@ -148,9 +154,9 @@ def _type(schema: Schema, named: Schema) -> str:
         has_fields = "properties" in named[name]
         return f'<a href="#{escape(name)}">{escape(name)}</a>' if has_fields else _type(named[name], named)
     if members := _members(schema):
-        return " or ".join(dict.fromkeys(_type(one, named) for one in members))
+        return " or ".join(dict.fromkeys(_type(member, named) for member in members))
     if "enum" in schema or "const" in schema:
-        return " or ".join(_code(json.dumps(one)) for one in schema.get("enum") or [schema["const"]])
+        return " or ".join(_code(json.dumps(value)) for value in schema.get("enum") or [schema["const"]])
     for key, words in (("items", "list of"), ("additionalProperties", "object of")):
         if isinstance(schema.get(key), Mapping):
             inner = _type(schema[key], named)

@@ -99,9 +99,9 @@ def _describe_defaults(schema: dict[str, Any]) -> dict[str, Any]:
 
 def openapi(operations: Sequence[Operation], *, body_bytes_max: int) -> dict[str, Any]:
     """The OpenAPI document."""
-    replies = [reply for one in operations for reply in one.replies.values()]
+    replies = [reply for operation in operations for reply in operation.replies.values()]
     models = [reply.model for reply in replies if not isinstance(reply.model, Mapping)]
-    bodies = [one.body for one in operations if one.body is not None]
+    bodies = [operation.body for operation in operations if operation.body is not None]
     keys, components = TypeAdapter.json_schemas(
         [(model, "validation", adapter_of(model)) for model in dict.fromkeys([*models, ProblemDocument, *bodies])],
         ref_template=_REFERENCE,
@@ -109,8 +109,8 @@ def openapi(operations: Sequence[Operation], *, body_bytes_max: int) -> dict[str
     )
     schemas: _Schemas = {model: schema for (model, _), schema in keys.items()}
     paths: dict[str, dict[str, Any]] = {}
-    for one in operations:
-        paths.setdefault(one.path, {})[one.method.lower()] = _operation(one, schemas, body_bytes_max)
+    for route in operations:
+        paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, schemas, body_bytes_max)
     return {
         "openapi": "3.1.0",
         "info": {
@@ -126,7 +126,7 @@ def openapi(operations: Sequence[Operation], *, body_bytes_max: int) -> dict[str
         "tags": [{"name": name, "description": text} for name, text in _TAGS.items()],
         "paths": paths,
         "components": {
-            "schemas": {name: _describe_defaults(one) for name, one in components["$defs"].items()},
+            "schemas": {name: _describe_defaults(schema) for name, schema in components["$defs"].items()},
             "securitySchemes": {
                 "bearer": {"type": "http", "scheme": "bearer"},
                 "apiKey": {"type": "apiKey", "in": "header", "name": "X-API-Key"},
@@ -135,38 +135,38 @@ def openapi(operations: Sequence[Operation], *, body_bytes_max: int) -> dict[str
     }
 
 
-def _operation(one: Operation, schemas: _Schemas, body_bytes_max: int) -> dict[str, Any]:
-    parameters = [_parameter(parameter) for parameter in (*one.parameters, *((_WAIT,) if one.waits else ()))]
-    summary, _, rest = one.text.partition(". ")
-    scopes = "` or `".join(scopes_for(one.need))
-    scope = f" Needs the scope `{scopes}` if the gateway requires API keys." if one.needs_key else ""
+def _operation(route: Operation, schemas: _Schemas, body_bytes_max: int) -> dict[str, Any]:
+    parameters = [_parameter(parameter) for parameter in (*route.parameters, *((_WAIT,) if route.waits else ()))]
+    summary, _, rest = route.text.partition(". ")
+    scopes = "` or `".join(scopes_for(route.need))
+    scope = f" Needs the scope `{scopes}` if the gateway requires API keys." if route.needs_key else ""
     shown: dict[str, Any] = {
-        "operationId": one.name,
-        "tags": [one.tag],
+        "operationId": route.name,
+        "tags": [route.tag],
         "summary": summary.rstrip("."),
         "description": (rest + scope).strip() or summary,
         "responses": {},
     }
-    if one.needs_key:
+    if route.needs_key:
         shown["security"] = [{"bearer": []}, {"apiKey": []}, {}]
     if parameters:
         shown["parameters"] = parameters
-    if one.body is not None:
-        content = {"schema": schemas[one.body], "example": dict(one.body_example or {})}
-        shown["requestBody"] = {"required": not one.body.is_optional, "content": {"application/json": content}}
+    if route.body is not None:
+        content = {"schema": schemas[route.body], "example": dict(route.body_example or {})}
+        shown["requestBody"] = {"required": not route.body.is_optional, "content": {"application/json": content}}
         shown["requestBody"]["description"] = (
-            f"At most {min(one.body.bytes_max, body_bytes_max):,} bytes and {one.body.values_max:,} JSON values."
+            f"At most {min(route.body.bytes_max, body_bytes_max):,} bytes and {route.body.values_max:,} JSON values."
         )
-    for status, reply in sorted(one.replies.items()):
+    for status, reply in sorted(route.replies.items()):
         shown["responses"][str(status)] = _reply(reply, schemas)
     guards = (
         403,
-        *((401,) if one.needs_key else ()),
-        *((429,) if one.need != "open" else ()),
-        *((408, 413, 415) if one.method == "POST" else ()),
+        *((401,) if route.needs_key else ()),
+        *((429,) if route.need != "open" else ()),
+        *((408, 413, 415) if route.method == "POST" else ()),
     )
-    for status in (400, 422, *one.problems, *guards):  # any request can be unreadable, or have an unknown parameter
-        problem = _problem(status, schemas, queues=one.queues)
+    for status in (400, 422, *route.problems, *guards):  # any request can be unreadable, or have an unknown parameter
+        problem = _problem(status, schemas, queues=route.queues)
         known = shown["responses"].setdefault(str(status), problem)
         known["content"] |= problem["content"]
     shown["responses"] = dict(sorted(shown["responses"].items()))

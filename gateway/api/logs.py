@@ -239,7 +239,7 @@ async def _by_id(
     gateway: Gateway, election: int, record_ids: list[bytes], named: answers.RecordPending
 ) -> tuple[bytes, ChainRecord | Json[_Document | answers.RecordPending]]:
     """The first of these ids that a ballot has, and that ballot; or the answer `named` while it is pending."""
-    entries = {one: await own_ballot(gateway, election, one, by_quorum=True) for one in record_ids}
+    entries = {record_id: await own_ballot(gateway, election, record_id, by_quorum=True) for record_id in record_ids}
     for record_id, entry in entries.items():
         if entry is not None and entry.is_durable and entry.record.election == election:
             if entry.waits:

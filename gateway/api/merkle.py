@@ -159,7 +159,7 @@ def _build(raw: bytes) -> BuiltTree:
         **_algorithm_fields(how),
         "product_count": len(hashes),
         "matches": None if body.expected_root is None else parse_hash(body.expected_root) == root,
-        "leaf_hashes": [one.hex() for one in hashes],
+        "leaf_hashes": [digest.hex() for digest in hashes],
         "proofs": None,
     }
     if body.proofs and how.safe and len(hashes) <= PROOFS_MAX:
@@ -170,7 +170,7 @@ def _build(raw: bytes) -> BuiltTree:
 def _hashes_of_batch(body: BuildBody, how: trees.Algorithm) -> list[bytes]:
     """The hashes of a batch's leaves. Raises Problem 422 for a value that cannot be a leaf."""
     if body.leaf_hashes is not None:
-        return [parse_hash(one) for one in body.leaf_hashes]
+        return [parse_hash(text) for text in body.leaf_hashes]
     return [how.leaf_hash(_leaf(value)) for value in body.leaves or ()]
 
 
@@ -208,13 +208,13 @@ async def verify_proof(request: web.Request) -> Json[ProofVerdict]:
         else:
             return answer({**tried, "valid": True})
     first, *others = failures
-    more = (f"as {one['algorithm']}, {one['reason']}" for one in others)
+    more = (f"as {other['algorithm']}, {other['reason']}" for other in others)
     return answer({**first, "reason": _joined(first["reason"], *more)})
 
 
 def _algorithms(body: ProofBody, anchors: Sequence[_Anchored]) -> list[trees.Algorithm]:
     """The algorithms to try, in order. The factory service builds `sha256-hex-pipe` trees, and never says so."""
-    named = [name for name in (body.algorithm, *(one.record.algorithm for one in anchors)) if name]
+    named = [name for name in (body.algorithm, *(anchor.record.algorithm for anchor in anchors)) if name]
     # An empty proof says only that the root is the SHA-256 of the text, as the root of a safe tree is, too.
     if set(named) <= {UNSPECIFIED} and body.product_id is not None and body.proof:
         return [trees.algorithm(trees.RFC6962), trees.algorithm(trees.HEX_PIPE)]
@@ -226,8 +226,8 @@ def _check(body: ProofBody, how: trees.Algorithm, anchors: Sequence[_Anchored], 
 
     Raises InvalidProof or Problem 422.
     """
-    anchored = [one.record for one in anchors]
-    size = body.tree_size or next((one.leaf_count for one in anchored), None)
+    anchored = [anchor.record for anchor in anchors]
+    size = body.tree_size or next((anchor.leaf_count for anchor in anchored), None)
     steps, warning = _steps(body, how, size)
     shown["warning"] = _joined(how.weakness, warning)
     wanted = anchored[0].merkle_root if body.root is None else parse_hash(body.root)
@@ -237,12 +237,12 @@ def _check(body: ProofBody, how: trees.Algorithm, anchors: Sequence[_Anchored], 
     if root != wanted:
         raise InvalidProof(f"the proof leads to the root {root.hex()}, not to {wanted.hex()}")
     shown["checked"].append("the proof leads from the leaf to the root")
-    for one in anchors:
-        reason = explain_mismatch(one.record, root, body.tree_size, how.name)
+    for anchor in anchors:
+        reason = explain_mismatch(anchor.record, root, body.tree_size, how.name)
         if reason is not None:
             raise InvalidProof(reason)
-        shown["checked"].append(one.words)
-        shown.update({**one.place})
+        shown["checked"].append(anchor.words)
+        shown.update({**anchor.place})
 
 
 def _anchor_of_receipt(document: dict[str, Any], gateway: Gateway) -> _Anchored:
@@ -322,7 +322,7 @@ def _algorithm_fields(how: trees.Algorithm) -> TreeAlgorithm:
 
 
 def _joined(*warnings: str | None) -> str | None:
-    return "; ".join(one for one in warnings if one is not None) or None
+    return "; ".join(warning for warning in warnings if warning is not None) or None
 
 
 def _leaf(value: object) -> bytes:

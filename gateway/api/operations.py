@@ -86,7 +86,7 @@ def _example(schema: Mapping[str, Any], known: Mapping[str, Any]) -> Any:
     if "properties" not in schema:
         raise TypeError(f"a field of an answer has no example: {schema}")
     fields, required = schema["properties"], schema.get("required", ())
-    return {name: _example(one, known) for name, one in fields.items() if name in required or "examples" in one}
+    return {name: _example(field, known) for name, field in fields.items() if name in required or "examples" in field}
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,8 +166,10 @@ def operation(
     replies = {200: answer} if isinstance(answer, Reply) else answer
 
     def mark(handler: H) -> H:
-        one = Operation(method, path, handler, need, tag, replies, parameters, problems, body, example, waits, queues)
-        setattr(handler, _ATTRIBUTE, one)
+        declared = Operation(
+            method, path, handler, need, tag, replies, parameters, problems, body, example, waits, queues
+        )
+        setattr(handler, _ATTRIBUTE, declared)
         return handler
 
     return mark

@@ -37,7 +37,7 @@ def _replies(text: str, example: str) -> dict[int, Reply]:
     texts = {200: text, 206: "The part that `Range` names.", 304: "The file has the ETag in `If-None-Match`."}
     schema = {"type": "string", "format": "binary"}
     types = f"{_TAR}, application/octet-stream"  # some generators of clients know only the second as a file
-    return {status: Reply(schema, one, media_type=types, example=example) for status, one in texts.items()}
+    return {status: Reply(schema, text, media_type=types, example=example) for status, text in texts.items()}
 
 
 @operation(
@@ -109,7 +109,7 @@ async def _send(request: web.Request, file: RecordFile, whole: range, tag: str, 
             REQUEST_ID_HEADER: REQUEST_ID.get(),
         }
     )
-    if any(one.value in (tag, "*") for one in request.if_none_match or ()):
+    if any(etag.value in (tag, "*") for etag in request.if_none_match or ()):
         response.set_status(304)
         return response
     part = _part(request, len(whole)) if request.headers.get(hdrs.IF_RANGE, f'"{tag}"') == f'"{tag}"' else None

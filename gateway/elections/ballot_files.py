@@ -39,7 +39,9 @@ def as_blt(question: Question, rows: Rows) -> Iterator[str]:
     yield f"{len(question.options)} {question.seats}\n"
     for row, weight in rows.weights.items():
         if any(row) and question.allows(row):
-            groups = ["=".join(str(one + 1) for one in tied) for _, tied in groupby(preferences(row), row.__getitem__)]
+            groups = [
+                "=".join(str(option + 1) for option in tied) for _, tied in groupby(preferences(row), row.__getitem__)
+            ]
             yield f"{weight} {' '.join(reversed(groups) if question.type == 'score' else groups)} 0\n"
     yield "0\n"
     for text in (*question.names, question.title):  # the format cannot escape quotes or the ends of lines

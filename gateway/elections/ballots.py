@@ -246,9 +246,9 @@ class BallotKind(Kind[Ballot]):
             ballots_max = min(ballots_max, self._secret_pace.ballots_max)
         if election is not None:
             # Only the gas of secret ballots depends on their bytes, and these all have the same length.
-            each, gas = RECORD_HEAD_BYTES + len(first.content), partial(batch_gas_max, election.stored)
+            record_bytes, gas = RECORD_HEAD_BYTES + len(first.content), partial(batch_gas_max, election.stored)
             ballots_max = min(ballots_max, len(queue))
-            while ballots_max > 1 and gas(self._elections.rules, ballots_max, ballots_max * each) > GAS_MAX:
+            while ballots_max > 1 and gas(self._elections.rules, ballots_max, ballots_max * record_bytes) > GAS_MAX:
                 ballots_max = ballots_max * 7 // 8
         self._missing.discard(first.election)
         while queue and len(entries) < ballots_max:

@@ -40,7 +40,7 @@ class Verdict(NamedTuple):
     @property
     def size(self) -> int:
         """How much it counts towards ROWS_KEPT."""
-        return _ROWS_MIN + sum(len(one.weights) for one in (self.sums.rows if self.sums else ()))
+        return _ROWS_MIN + sum(len(rows.weights) for rows in (self.sums.rows if self.sums else ()))
 
 
 class Boards:
@@ -95,7 +95,7 @@ class Boards:
 def _save(path: Path, verdict: Verdict) -> None:
     """The file has the SHA-256 of a JSON text, in hex, and then that text."""
     sums = verdict.sums
-    rows = [({row.hex(): n for row, n in one.weights.items()}, one.undecoded) for one in (sums.rows if sums else ())]
+    rows = [({row.hex(): n for row, n in rows.weights.items()}, rows.undecoded) for rows in (sums.rows if sums else ())]
     text = json.dumps({"fault": verdict.fault, "sums": sums and sums[:3], "rows": rows}).encode()
     try:
         make_folder(path.parent, mode=SHARED)
@@ -114,6 +114,8 @@ def _load(path: Path) -> Verdict | None:
     saved = json.loads(content[64:])
     if saved["sums"] is None:
         return Verdict(None, saved["fault"])
-    rows = tuple(Rows({bytes.fromhex(row): n for row, n in one.items()}, undecoded) for one, undecoded in saved["rows"])
+    rows = tuple(
+        Rows({bytes.fromhex(row): n for row, n in weights.items()}, undecoded) for weights, undecoded in saved["rows"]
+    )
     marks, voters, weight = saved["sums"]
     return Verdict(Sums(tuple(marks), voters, weight, rows=rows))

@@ -70,7 +70,7 @@ def _as_defined(question: Question, answer: Sequence[int | str] | Mapping[str, i
     if not question.is_summed and not field.startswith("answers"):
         example = f"[{{NAME: {question.type.upper()}, ...}}]"
         raise Invalid("choice-outside", f"{field}: this question asks for {question.type}s: send 'answers': {example}.")
-    found = [number for one in answer if (number := option_number(names, one)) is not None]
+    found = [number for choice in answer if (number := option_number(names, choice)) is not None]
     if len(found) < len(answer):
         each = f"Each {'key' if isinstance(answer, Mapping) else 'choice'} in {field}"
         what = {"choice": "'choice'", "choices": "Each choice"}.get(field, each)

@@ -140,7 +140,7 @@ class Counts:
         size = min((100 + kept.newest.tally.log_size) * ballot_bytes, KEPT_BYTES_MAX // 3)
         self._size, kept.size = self._size + size - kept.size, size
         while self._size > KEPT_BYTES_MAX:  # a count that is under way stays, or a second one could begin beside it
-            if (oldest := next((key for key, one in self._kept.items() if one.task is None), id_)) == id_:
+            if (oldest := next((key for key, kept in self._kept.items() if kept.task is None), id_)) == id_:
                 break
             self._size -= self._kept.pop(oldest).size
         return kept
@@ -181,7 +181,9 @@ class Counts:
 def _result(definition: Definition, tally: ProvenTally, ballots: _OpenBallots) -> tuple[ProvenTally, Result]:
     """The tally with its rows, and its result. The rows are sorted, so that their order says nothing about voters."""
     rows = tally.sums.rows or rows_of(definition.questions, ballots.weights)
-    rows = tuple(one._replace(weights={row: one.weights[row] for row in sorted(one.weights)}) for one in rows)
+    rows = tuple(
+        question._replace(weights={row: question.weights[row] for row in sorted(question.weights)}) for question in rows
+    )
     tally = replace(tally, sums=tally.sums._replace(rows=rows))
     return tally, tally.result(definition)
 

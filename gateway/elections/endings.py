@@ -103,7 +103,7 @@ class Endings:
     async def _read_news(self) -> None:
         state, height = self._state, self._follower.head.header.number
         if state.watch is None or height - state.watch.height > JUMP_HEIGHTS:  # too much was missed: begin again
-            self._quiet = {one for one in self._quiet if one > height}
+            self._quiet = {quiet_height for quiet_height in self._quiet if quiet_height > height}
             total, _ = await self._chain.election_ids(lambda _: ())
             state.watch, self._listed_at = Watch(height, total, total), -1
         state.watch = state.watch._replace(height=await self._read_closings(state.watch.height, height))
@@ -117,7 +117,11 @@ class Endings:
 
     async def _read_closings(self, seen: int, last: int) -> int:
         """Find the elections that were closed by hand after block `seen`. Returns the last height that was seen now."""
-        wanted = list(islice((one for one in range(seen + 1, last + 1) if one not in self._quiet), AT_ONCE))
+        wanted = list(
+            islice(
+                (quiet_height for quiet_height in range(seen + 1, last + 1) if quiet_height not in self._quiet), AT_ONCE
+            )
+        )
         for height in wanted:
             block = await self._chain.block(height)
             for receipt in block.receipts:
@@ -125,7 +129,7 @@ class Endings:
                     if event.address == ELECTIONS and event.topics[:1] == (_CLOSED,):
                         self._expect(int.from_bytes(event.topics[1], "big"), block.header.timestamp)
         last = max(seen, wanted[-1] if len(wanted) == AT_ONCE else last)
-        self._quiet = {one for one in self._quiet if one > last}
+        self._quiet = {quiet_height for quiet_height in self._quiet if quiet_height > last}
         return last
 
     async def _read_ends(self, ids: list[int]) -> None:

@@ -63,7 +63,11 @@ class Prerequisites:
 
     def _refused(self, id_: int, *functions: str) -> list[CallRecord]:
         """This gateway's rewound calls of these functions for an election, which the chain has refused."""
-        calls = (one.record for one in self._outbox.kind(CallRecord).entries.values() if one.refusal and one.is_rewound)
+        calls = (
+            entry.record
+            for entry in self._outbox.kind(CallRecord).entries.values()
+            if entry.refusal and entry.is_rewound
+        )
         return [call for call in calls if election_of(call, *functions) == id_]
 
     async def _is_ready(self, id_: int, entries: Sequence[Entry[Any]]) -> bool:
@@ -80,7 +84,10 @@ class Prerequisites:
         """Whether another gateway has a journal, and the chain has not just refused this one's own call."""
 
         def has_others(slots: ProvenSlots) -> bool:
-            return any(one != self._address and not storage.is_client(slots, one) for one in members.gateways(slots))
+            return any(
+                gateway != self._address and not storage.is_client(slots, gateway)
+                for gateway in members.gateways(slots)
+            )
 
         return not self._refused(id_, "create", "changeRoll") and await self._chain.read_storage(has_others)
 

@@ -159,13 +159,13 @@ class RecordFiles:
         files = self._files
         room = bytes_max - (max(newest.size, _FILE_BYTES_MIN) if newest else 0)
         gone = []
-        for one in sorted(files.values(), key=lambda one: one.readers > 0)[::-1]:  # the most wanted comes first
-            is_outdated = newest and one.election == newest.election and not one.readers
-            if not is_outdated and not (newest and one.version == newest.version):
-                room -= max(one.size, _FILE_BYTES_MIN)
+        for file in sorted(files.values(), key=lambda file: file.readers > 0)[::-1]:  # the most wanted comes first
+            is_outdated = newest and file.election == newest.election and not file.readers
+            if not is_outdated and not (newest and file.version == newest.version):
+                room -= max(file.size, _FILE_BYTES_MIN)
                 if room >= 0:
                     continue
-            gone.append(files.pop(one.version).path)
+            gone.append(files.pop(file.version).path)
         if newest is not None:
             files[newest.version] = newest
         for path in gone:

@@ -344,7 +344,7 @@ class Elections:
         if now_s - self._asked_at.setdefault(id_, now_s) < UNUSED_S:
             return False
         check = key.check.hex().encode()
-        return not any(check in one.record.data for one in self._outbox.kind(CallRecord).pending())
+        return not any(check in entry.record.data for entry in self._outbox.kind(CallRecord).pending())
 
     async def ensure(self, id_: int) -> bool:
         """Whether the election exists. In development networks, it is created first if it is missing."""

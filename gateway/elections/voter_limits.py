@@ -17,12 +17,12 @@ def require_room(ballot: Ballot, known: Iterable[Entry[Ballot]], *, has_own_rate
 
     Anybody can copy a ballot from the chain. So one that the chain has called a repeat does not count.
     """
-    own = [one for one in known if one.outcome not in REPEATS]
-    if sum(one.pending for one in own) >= PENDING_MAX:
+    own = [entry for entry in known if entry.outcome not in REPEATS]
+    if sum(entry.pending for entry in own) >= PENDING_MAX:
         detail = f"This voter already has {PENDING_MAX} ballots that are not final. This one was not taken: try later."
         raise RateLimited("too-many-requests", detail, retry_after_s=PENDING_RETRY_S)
     if not has_own_rate and len(own) >= PER_MINUTE:
-        wait_ms = sorted(one.record.cast_at for one in own)[-PER_MINUTE] + 60_000 - ballot.cast_at
+        wait_ms = sorted(entry.record.cast_at for entry in own)[-PER_MINUTE] + 60_000 - ballot.cast_at
         if wait_ms > 0:
             detail = f"This voter has cast {PER_MINUTE} ballots within a minute (setting `rates.voter_per_minute`)."
             raise RateLimited("too-many-requests", detail, retry_after_s=wait_ms / 1000)

@@ -41,7 +41,8 @@ def load_client_config(path: Path | None = None) -> ClientConfig:
         _warn_of_unknown_keys(found, document)
         folder = found.resolve().parent
         validators = tuple(
-            ValidatorNode(one["node_id"], one["rpc_url"], one.get("p2p_url", "")) for one in document["validators"]
+            ValidatorNode(validator["node_id"], validator["rpc_url"], validator.get("p2p_url", ""))
+            for validator in document["validators"]
         )
         password_file = document.get("key_password_file")
         return ClientConfig(

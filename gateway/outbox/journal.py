@@ -85,7 +85,7 @@ class Journal:
 
     def oldest_received_at_ms(self, *, skip_failed: bool = False) -> int | None:
         """When the oldest pending record arrived (Unix milliseconds); None if no record is pending."""
-        oldest = next((one for one in self._unsettled if not (skip_failed and one.failed)), None)
+        oldest = next((group for group in self._unsettled if not (skip_failed and group.failed)), None)
         return None if oldest is None else oldest.received_at_ms
 
     def trails(self) -> list[Trail]:
@@ -254,7 +254,7 @@ class Journal:
         self._spool.close()
         waiting = {(entry.kind.name, entry.key) for entry in self._unsettled}
         records = self._spool.read().records
-        self._main.write_settled([one for key, one in records.items() if one.location and key not in waiting])
+        self._main.write_settled([record for key, record in records.items() if record.location and key not in waiting])
         self._spool.clear()
 
     def _write(self, accepted: Entries, changes: _Changes) -> None:
@@ -285,8 +285,8 @@ def open_journal(folder: Path, spool: Path, domain: Domain, disk: Disk | None = 
     """Lock and read the journal's folder and the spool, and change neither. Raises InUse, JournalCorrupt, OSError."""
     with contextlib.ExitStack() as undo:
         locks = []
-        for one in (folder, spool):
-            locks.append(lock_folder(one))
+        for path in (folder, spool):
+            locks.append(lock_folder(path))
             undo.callback(locks[-1].release)
         disk = disk or Disk()
         journal = Journal(Segments(folder, domain, disk=disk), Segments(spool, domain, disk=disk), locks)

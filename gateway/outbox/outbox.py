@@ -49,7 +49,7 @@ class Outbox:
 
     def register(self, kind: K) -> K:
         """Accept records of this kind from now on, and return it. Call this before `recover`."""
-        if any(kind.name == one.name or kind.record_type is one.record_type for one in self._kinds.values()):
+        if any(kind.name == other.name or kind.record_type is other.record_type for other in self._kinds.values()):
             raise ValueError(f"the kind {kind.name!r} has the name or the record type of another kind")
         self._kinds[kind.record_type] = kind
         self.delivery.register(kind)

@@ -26,7 +26,7 @@ class StoppedJournal:
 
     def __init__(self, folder: Path, spool: Path, domain: Domain) -> None:
         self._domain = domain
-        self._main, self._spool = (Segments(one, domain, disk=Disk()) for one in (folder, spool))
+        self._main, self._spool = (Segments(path, domain, disk=Disk()) for path in (folder, spool))
         self._spooled = newer_in_spool(self._main.replay, self._spool.replay)
         self._records = list((self._main.replay.records | self._spooled).values())
         self.first = self._main.replay.first  # the oldest record that is kept
@@ -39,29 +39,29 @@ class StoppedJournal:
     def all_trails(self) -> list[Trail]:
         """All blocks that the journal names, also for records that were replaced, deleted or rewound since."""
         replays = self._main.replay, self._spool.replay
-        return [trail for one in replays for trail in one.trails(set(range(len(one.settlings))))]
+        return [trail for replay in replays for trail in replay.trails(set(range(len(replay.settlings))))]
 
     def lost(self, blocks: Collection[BlockId]) -> list[Accepted]:
         """The records of these blocks, in the chain's order; then those that an earlier rewind has left pending."""
         found, waiting = [], []
         for record in self._records:
             first = None
-            for one, block in record.settled():
+            for settled, block in record.settled():
                 if block not in blocks:
                     break
-                first = block[0], one.settling, one.index, one.accepted
+                first = block[0], settled.settling, settled.index, settled.accepted
             if first is not None:
                 found.append(first)
             elif record.pending and record.is_rewound:
                 waiting.append(record.accepted)
-        return [one[3] for one in sorted(found, key=lambda one: one[:3])] + waiting
+        return [item[3] for item in sorted(found, key=lambda item: item[:3])] + waiting
 
     def reaches_back(self, blocks: Collection[BlockId]) -> bool:
         """Whether the journal shows that all records from before its own are in none of these blocks."""
         replay = self._main.replay
-        settled = (one for record in replay.records.values() for one, _ in record.settled())
+        settled = (settled for record in replay.records.values() for settled, _ in record.settled())
         # Only an accepted record's block was the head when it was settled.
-        first = min((one.settling for one in settled if one.outcome == "accepted"), default=None)
+        first = min((record.settling for record in settled if record.outcome == "accepted"), default=None)
         if first is None:
             return False
         return not any(replay.settlings[at][1] in blocks for at in (first, *replay.orphans) if at >= first)
@@ -69,11 +69,14 @@ class StoppedJournal:
     def rewind(self, records: Sequence[Accepted], is_withdrawn: Callable[[Accepted], bool]) -> None:
         """Make `records` pending, in this order. Of these and of the pending ones, reject each that `is_withdrawn`."""
         if self._spool.replay.records:  # first, since a settled copy in the spool would outrank a pending one
-            self._append(sorted(self._spooled.values(), key=lambda one: (one.pending, one.settling)))
+            self._append(sorted(self._spooled.values(), key=lambda record: (record.pending, record.settling)))
             self._spool.clear()
-        pending = [one.accepted for one in self._records if one.pending and is_withdrawn(one.accepted)]
+        pending = [record.accepted for record in self._records if record.pending and is_withdrawn(record.accepted)]
         self._append(
-            [Replayed(one, 0, refusal=WITHDRAWN if is_withdrawn(one) else None) for one in (*pending, *records)]
+            [
+                Replayed(accepted, 0, refusal=WITHDRAWN if is_withdrawn(accepted) else None)
+                for accepted in (*pending, *records)
+            ]
         )
 
     def _append(self, records: Sequence[Replayed]) -> None:

@@ -59,18 +59,20 @@ class Replayed:
         """Take the place of the last record with this key. That was another record only if it was received earlier."""
         received_at_ms = self.accepted.received_at_ms
         self.earlier = before
-        while (one := self.earlier) and (one.location is None or one.accepted.received_at_ms >= received_at_ms):
-            if one.accepted.received_at_ms == received_at_ms:
-                self.is_rewound = one.is_rewound or one.location is not None
-            self.earlier = one.earlier
+        while (earlier := self.earlier) and (
+            earlier.location is None or earlier.accepted.received_at_ms >= received_at_ms
+        ):
+            if earlier.accepted.received_at_ms == received_at_ms:
+                self.is_rewound = earlier.is_rewound or earlier.location is not None
+            self.earlier = earlier.earlier
 
     def settled(self) -> Iterator[tuple["Replayed", BlockId]]:
         """This record if it is settled, and then the earlier ones, each with its block."""
-        one: Replayed | None = self
-        while one is not None:
-            if one.location is not None:
-                yield one, one.location[:2]
-            one = one.earlier
+        record: Replayed | None = self
+        while record is not None:
+            if record.location is not None:
+                yield record, record.location[:2]
+            record = record.earlier
 
     @property
     def pending(self) -> bool:
@@ -101,8 +103,8 @@ class Replay:
         Release 1.0.0 may have changed to another history at each start and each jump. So a new trail begins there.
         """
         if settlings is None:
-            newest = (one if one.location else one.earlier for one in self.records.values())
-            settlings = {one.settling for one in newest if one is not None}
+            newest = (record if record.location else record.earlier for record in self.records.values())
+            settlings = {record.settling for record in newest if record is not None}
         trails: defaultdict[int, set[BlockId]] = defaultdict(set)
         begin, last_segment, top = 0, -1, 0
         for position, (segment, block) in enumerate(self.settlings):
@@ -111,7 +113,7 @@ class Replay:
             top = max(top, block[0])
             if position in settlings:
                 trails[begin].add(block)
-        return [sorted(one) for one in trails.values()]
+        return [sorted(blocks) for blocks in trails.values()]
 
 
 class Segments:
@@ -163,7 +165,7 @@ class Segments:
 
     def write_settled(self, records: Sequence[Replayed]) -> None:
         """Append copies of another folder's settled records. Raises OSError."""
-        for events, count in copy_events(sorted(records, key=lambda one: one.settling), self.next_sequence):
+        for events, count in copy_events(sorted(records, key=lambda record: record.settling), self.next_sequence):
             self.write(events, accepted=count, settled=range(self.next_sequence, self.next_sequence + count))
 
     def sync_replayed(self) -> bool:
@@ -269,7 +271,7 @@ class Segments:
 
         This allows their segments to be deleted, so the records must already be synced elsewhere.
         """
-        for sequence in [each for each in self._segment_of if each < before]:
+        for sequence in [sequence for sequence in self._segment_of if sequence < before]:
             self._unsettled[self._segment_of.pop(sequence)] -= 1
 
     def clear(self) -> None:
@@ -287,16 +289,16 @@ def copy_events(records: Sequence[Replayed], first: int) -> Iterator[tuple[list[
     """Encode records with their outcomes, numbered from `first` on. Yields each frame's events and count of records."""
     events: list[bytes] = []
     count = size = 0
-    for sequence, one in enumerate(records, first):
-        was = one.accepted
+    for sequence, record in enumerate(records, first):
+        was = record.accepted
         event = encode_accepted(was.kind, was.version, was.key, was.received_at_ms, was.data, was.note)
-        if one.location is not None:
-            event += encode_settled(Settled(one.location, one.outcome, ((sequence, one.index),)))
-        elif one.refusal is not None:
-            event += encode_rejected(Rejected(sequence, one.refusal))
+        if record.location is not None:
+            event += encode_settled(Settled(record.location, record.outcome, ((sequence, record.index),)))
+        elif record.refusal is not None:
+            event += encode_rejected(Rejected(sequence, record.refusal))
         events.append(event)
         count, size = count + 1, size + len(event)
-        if size >= COPY_BYTES_MAX or one is records[-1]:
+        if size >= COPY_BYTES_MAX or record is records[-1]:
             yield events, count
             events, count, size = [], 0, 0
 

@@ -317,7 +317,10 @@ class Sender:
         """The proposer of the next block; None if it is unreachable."""
         head = self._follower.head
         turn = proposer(head.validators, head.header.number + 1, 0)
-        return next((one for one in self._pool.validators if one.reachable and one.address == turn), None)
+        return next(
+            (validator for validator in self._pool.validators if validator.reachable and validator.address == turn),
+            None,
+        )
 
     @property
     def wants_blocks(self) -> bool:

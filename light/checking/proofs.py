@@ -102,7 +102,7 @@ def account_from_proof(state_root: bytes, address: bytes, proof: Sequence[bytes]
         if encoded is None:
             return ProvenAccount(0, 0, patricia.EMPTY_ROOT, EMPTY_CODE_HASH)
         fields = rlp.decode(encoded)
-        if not isinstance(fields, list) or len(fields) != 4 or not all(isinstance(one, bytes) for one in fields):
+        if not isinstance(fields, list) or len(fields) != 4 or not all(isinstance(field, bytes) for field in fields):
             raise NotProven("malformed account: expected [nonce, balance, storage root, code hash]")
         nonce, balance, storage_root, code_hash = cast("list[bytes]", fields)
         return ProvenAccount(rlp.decode_int(nonce), rlp.decode_int(balance), storage_root, code_hash)

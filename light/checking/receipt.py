@@ -184,11 +184,11 @@ def head_document(head: LogHead) -> dict[str, Any]:
         "block": {"header": data(head.header.encoded), "certificate": _certificate_document(head.certificate)},
         "validatorSets": [
             {
-                "header": data(one.header.encoded),
-                "certificate": None if one.certificate is None else _certificate_document(one.certificate),
-                "validators": _hexes(one.validators),
+                "header": data(change.header.encoded),
+                "certificate": None if change.certificate is None else _certificate_document(change.certificate),
+                "validators": _hexes(change.validators),
             }
-            for one in head.sets
+            for change in head.sets
         ],
     }
 
@@ -244,7 +244,7 @@ def _head(fields: Fields, log: Fields) -> LogHead:
         election=log.decimal("election", 256) if of == "ballots" else None,
         size=log.integer("size", 0, JSON_SAFE_MAX),
         root=log.data("root", 32),
-        sets=tuple(_set(one) for one in fields.objects("validatorSets", 1, SETS_MAX)),
+        sets=tuple(_set(listed) for listed in fields.objects("validatorSets", 1, SETS_MAX)),
         header=header,
         certificate=certificate,
         storage=_storage(fields.object("state")),
@@ -273,15 +273,15 @@ def _certificate(fields: Fields, header: Header) -> Certificate:
 
 def _storage(fields: Fields) -> StorageProof:
     slots = []
-    for one in fields.objects("storageProof", 2, 2):
+    for slot in fields.objects("storageProof", 2, 2):
         slots.append(
             SlotProof(
-                int.from_bytes(one.data("key", 32), "big"),
-                one.quantity("value"),
-                one.data_list("proof", 0, PROOF_NODES_MAX),
+                int.from_bytes(slot.data("key", 32), "big"),
+                slot.quantity("value"),
+                slot.data_list("proof", 0, PROOF_NODES_MAX),
             )
         )
-        one.end()
+        slot.end()
     found = StorageProof(
         fields.data("address", 20),
         fields.quantity("balance"),
@@ -320,7 +320,9 @@ def _with_record(receipt: Receipt, fields: Fields) -> Receipt:
 def _as_text(value: object) -> str:
     """A text by which to compare values, since True == 1. The order of an object's names does not matter."""
     return repr(
-        [sorted(one.items()) if isinstance(one, dict) else one for one in value] if isinstance(value, list) else value
+        [sorted(item.items()) if isinstance(item, dict) else item for item in value]
+        if isinstance(value, list)
+        else value
     )
 
 

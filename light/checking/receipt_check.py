@@ -230,9 +230,11 @@ def _check_seals(
 def _check_checkpoint(head: LogHead, checkpoint: bytes) -> Step:
     if checkpoint == head.header.hash:
         return Step(f"Block {head.header.number} is the one that you named.", (("checkpoint", data(checkpoint)),))
-    for one in head.sets:
-        if checkpoint == one.header.hash:
-            words = f"You named block {one.header.number}, and the receipt proves every change of validators after it."
+    for change in head.sets:
+        if checkpoint == change.header.hash:
+            words = (
+                f"You named block {change.header.number}, and the receipt proves every change of validators after it."
+            )
             return Step(words, (("checkpoint", data(checkpoint)),))
     raise InvalidReceipt(
         "the checkpoint",

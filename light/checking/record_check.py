@@ -212,8 +212,8 @@ def _count(read: Read, facts: Facts, paper: Paper, domain: Domain, box: BallotBo
         for weight, ballots in box.take_terms().items():
             for position, column in enumerate(zip(*filter(None, ballots), strict=True)):
                 plain[position] += weight * sum(column)
-            for one in ballots if has_rows else ():
-                weights[one] += weight
+            for ballot in ballots if has_rows else ():
+                weights[ballot] += weight
             sealed = ballots.count(b"")
             sealed_voters += sealed if weight > 0 else -sealed
             sealed_weight += weight * sealed
@@ -311,7 +311,7 @@ def _read_board(
     """
     listed = entries.whole(record_format.BOARD, board.ENTRY.size * TRUSTEES_MAX * (TRUSTEES_MAX + 1))
     whole = listed[: len(listed) - len(listed) % board.ENTRY.size]
-    uploads = tuple(board.Upload(*one) for one in board.ENTRY.iter_unpack(whole))
+    uploads = tuple(board.Upload(*fields) for fields in board.ENTRY.iter_unpack(whole))
     is_counted = facts.board is not None and facts.board.attested is not None
     expected = facts.board.hash if facts.board is not None and is_counted else board.board_hash(())
     if listed != whole or board.board_hash(uploads) != expected or is_counted != (Flag.COUNTED in facts.stored.flags):

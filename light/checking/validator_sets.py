@@ -44,7 +44,12 @@ class ValidatorSets:
         """`entries` are (first height, sorted validators) pairs, ascending from height 1. Raises ValueError."""
         self.overrides = overrides
         heights = [height for height, _ in entries]
-        if not heights or heights[0] != 1 or heights != sorted(set(heights)) or not all(one for _, one in entries):
+        if (
+            not heights
+            or heights[0] != 1
+            or heights != sorted(set(heights))
+            or not all(validators for _, validators in entries)
+        ):
             raise ValueError("validator sets must begin with height 1, have increasing heights, and not be empty")
         self._heights = heights
         self._sets = [validators for _, validators in entries]

@@ -135,7 +135,9 @@ class AgreedChain:
         height, hash_ = min(lost, default=(self.head.header.number + 1, b""))
         if height <= self.head.header.number and (first := Fork(height, await self.hash_at(height), hash_)) not in seen:
             seen.append(first)
-        return Loss(frozenset(lost), max(one for one in shared if one < height), tuple(seen))
+        return Loss(
+            frozenset(lost), max(shared_height for shared_height in shared if shared_height < height), tuple(seen)
+        )
 
 
 async def find_agreed(pool: Pool, follower: Follower) -> AgreedChain:
@@ -144,7 +146,7 @@ async def find_agreed(pool: Pool, follower: Follower) -> AgreedChain:
     `follower` stands at block 0, and is not started.
     """
     await pool.probe_all(is_hasty=True)
-    if not all(one.probed for one in pool.validators):
+    if not all(validator.probed for validator in pool.validators):
         with contextlib.suppress(NoValidator):
             return await _agreed_among_reachable(pool, follower)
         await pool.probe_all()  # the quorum may need a distant validator
@@ -152,28 +154,35 @@ async def find_agreed(pool: Pool, follower: Follower) -> AgreedChain:
 
 
 async def _agreed_among_reachable(pool: Pool, follower: Follower) -> AgreedChain:
-    present = [one for one in pool.validators if one.reachable]
-    faults = [f"{one.node.node_id}: {one.last_error}" for one in pool.validators if not one.reachable]
+    present = [validator for validator in pool.validators if validator.reachable]
+    faults = [
+        f"{validator.node.node_id}: {validator.last_error}" for validator in pool.validators if not validator.reachable
+    ]
     found: list[AgreedChain] = []
     for validator, shown in zip(present, await pool.each(present, partial(_head_of, follower)), strict=True):
         if isinstance(shown, Exception):
             faults.append(f"{validator.node.node_id}: {describe(shown)}")
             continue
         head, sets = shown
-        holders, height = [one for one in present if one.address in head.validators], head.header.number
+        holders, height = (
+            [validator for validator in present if validator.address in head.validators],
+            head.header.number,
+        )
         if height > 0:
             told = await pool.each(holders, partial(follower.reported_hash, height=height))
-            holders = [one for one, hash_ in zip(holders, told, strict=True) if hash_ == head.header.hash]
+            holders = [validator for validator, hash_ in zip(holders, told, strict=True) if hash_ == head.header.hash]
         voices, needed = _voices(holders), quorum(len(head.validators))
         if voices >= needed:
             found.append(AgreedChain(pool, follower, head, sets, holders))
         faults.append(f"{validator.node.node_id}: {voices} of the {needed} needed have its block {height}")
     if not found:
         raise NoValidator("no quorum of validators answers with one history: " + "; ".join(faults))
-    newest = max(found, key=lambda one: one.head.header.number)
+    newest = max(found, key=lambda candidate: candidate.head.header.number)
     for other in found:
         if not await newest.has((other.head.header.number, other.head.header.hash)):
-            names = (", ".join(one.node.node_id for one in each.holders) for each in (newest, other))
+            names = (
+                ", ".join(validator.node.node_id for validator in candidate.holders) for candidate in (newest, other)
+            )
             raise NoValidator(f"two quorums have different histories ({' against '.join(names)}): stop the false one")
     return newest
 

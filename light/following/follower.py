@@ -196,7 +196,7 @@ class Follower:
         if not isinstance(answer, list) or len(answer) > CHANGES_MAX:
             raise NotProven(f"did not answer poa_getValidatorChanges with a list of at most {CHANGES_MAX} changes")
         # Nodes also list the block before an override, with validators that its header does not name.
-        return [one for one in map(_change, answer) if override_after(one[0], self.sets.overrides) is None]
+        return [change for change in map(_change, answer) if override_after(change[0], self.sets.overrides) is None]
 
     async def learn_next(self, sets: ValidatorSets, header: Header, validator: Validator) -> None:
         """Add to `sets` the validators that decide the height after a verified header. Raises like `blocks`."""
@@ -253,7 +253,7 @@ class Follower:
 
     def _avoid(self, validator: Validator) -> None:
         """Poll others first. As many are avoided as a quorum can spare, so that liars cannot take turns."""
-        others = [one for one in self._avoided if one is not validator]
+        others = [avoided for avoided in self._avoided if avoided is not validator]
         self._avoided = [*others, validator][-self._pool.spare_count :]
 
     def _choose(self) -> Validator | None:
@@ -263,12 +263,22 @@ class Follower:
         """
         mine, avoided = self.head.header.number, self._avoided
 
-        def rank(one: Validator) -> tuple[bool, bool, bool, int, int]:
-            ahead = max(one.height - mine, 0) // BLOCKS_MAX
-            return not one.reachable, one.inactive_reason is not None, one in avoided, one.faults, -ahead
+        def rank(validator: Validator) -> tuple[bool, bool, bool, int, int]:
+            ahead = max(validator.height - mine, 0) // BLOCKS_MAX
+            return (
+                not validator.reachable,
+                validator.inactive_reason is not None,
+                validator in avoided,
+                validator.faults,
+                -ahead,
+            )
 
         steps = self._steps
-        free = [one for one in self._pool.ordered() if not steps.attempts or (one.reachable and not steps.has(one))]
+        free = [
+            validator
+            for validator in self._pool.ordered()
+            if not steps.attempts or (validator.reachable and not steps.has(validator))
+        ]
         return min(free, key=rank, default=None)  # among equals, the first in the pool's order
 
     async def _step(self, validator: Validator) -> bool:

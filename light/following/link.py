@@ -124,12 +124,12 @@ class Link:
     @property
     def thin_bytes_per_s(self) -> float:
         """The rate to tell people, if the link holds up an answer, or has lately held up the last large one. Else 0."""
-        arriving = [each for calls in self.watched.values() for each in calls if each.ended_s is None]
+        arriving = [transfer for calls in self.watched.values() for transfer in calls if transfer.ended_s is None]
         lately_s = time.monotonic() - LATELY_S
-        for each in arriving + ([self._large] if self._large else []):
-            is_long = each.receiving_s >= THIN_S and each.received_bytes >= SAMPLE_BYTES_MIN
-            if is_long and (each.ended_s or math.inf) > lately_s:
-                return each.received_bytes / each.receiving_s
+        for transfer in arriving + ([self._large] if self._large else []):
+            is_long = transfer.receiving_s >= THIN_S and transfer.received_bytes >= SAMPLE_BYTES_MIN
+            if is_long and (transfer.ended_s or math.inf) > lately_s:
+                return transfer.received_bytes / transfer.receiving_s
         return 0
 
     def note_round_trip(self, took_s: float) -> None:

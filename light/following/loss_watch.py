@@ -113,7 +113,11 @@ class LossWatch:
 
     def _differing(self) -> list[Validator]:
         """The validators whose recovery points, as they named them last, are not those of this process."""
-        return [one for one in self._pool.validators if one.address and one.recoveries != self._points]
+        return [
+            validator
+            for validator in self._pool.validators
+            if validator.address and validator.recoveries != self._points
+        ]
 
     def _other_points(self, validator: Validator) -> str:
         theirs, ours = (_listed(points) for points in (validator.recoveries, self._points))
@@ -125,8 +129,8 @@ class LossWatch:
     async def meet(self) -> None:
         """Wait for the started pool's first probes. If the validators differ, the follower will then join the most."""
         await self._pool.await_first_probes()
-        present = [one for one in self._pool.validators if one.reachable and not one.is_forked]
-        height = min((one.height for one in present), default=0)
+        present = [validator for validator in self._pool.validators if validator.reachable and not validator.is_forked]
+        height = min((validator.height for validator in present), default=0)
         if height <= self.newest or len(present) <= 2:
             return
         hashes = await self._pool.each(present, partial(self._follower.reported_hash, height=height))
@@ -254,7 +258,11 @@ class LossWatch:
             if validator not in self._warned_of:
                 self._warned_of.add(validator)
                 log.warning("⚠ %s", self._other_points(validator))
-        return [PointsClaim(one.address, one.recoveries - self._points) for one in self._pool.validators if one.address]
+        return [
+            PointsClaim(validator.address, validator.recoveries - self._points)
+            for validator in self._pool.validators
+            if validator.address
+        ]
 
     def _describe(self, lost_fork: Fork) -> str:
         """Name the fork that the log has named last, if there is one: it may be the same at another height."""

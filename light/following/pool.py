@@ -88,7 +88,9 @@ class AllFailed(NoValidator):
     """Each validator that was asked has raised one of these `errors`."""
 
     def __init__(self, errors: dict["Validator", Exception]) -> None:
-        super().__init__("; ".join(f"{one.node.node_id}: {describe(error)}" for one, error in errors.items()))
+        super().__init__(
+            "; ".join(f"{validator.node.node_id}: {describe(error)}" for validator, error in errors.items())
+        )
         self.errors = list(errors.values())
 
 
@@ -190,18 +192,20 @@ class Pool:
     @property
     def round_trip_s(self) -> float:
         """The usual time of a round trip between two validators. A median, like `block_time_s`."""
-        return median_low([one.round_trip_s for one in self.validators if one.reachable] or [0.0])
+        return median_low([validator.round_trip_s for validator in self.validators if validator.reachable] or [0.0])
 
     @property
     def block_s(self) -> float:
         """How long the links between the validators may take for a block. A median, like `block_time_s`."""
-        transfer_s = median_low([one.delays.transfer_s for one in self.validators if one.reachable] or [0.0])
+        transfer_s = median_low(
+            [validator.delays.transfer_s for validator in self.validators if validator.reachable] or [0.0]
+        )
         return 2 * self.round_trip_s + transfer_s
 
     @property
     def own_round_trip_s(self) -> float:
         """The round trip from here to the nearest quorum of those that answer; at most the promised one."""
-        measured = sorted([one.link.round_trip_s or 0.0 for one in self.validators if one.reachable])
+        measured = sorted([validator.link.round_trip_s or 0.0 for validator in self.validators if validator.reachable])
         return min(max(measured[: quorum(self.set_size)], default=0.0), PROMISED_ROUND_TRIP_S)
 
     @property
@@ -212,12 +216,15 @@ class Pool:
     @property
     def has_heard_enough(self) -> bool:
         """Whether a quorum answers, or else all the others have failed. Until then, `best_height` may be too low."""
-        return self.reachable_count() >= quorum(self.set_size) or all(one.probed for one in self.validators)
+        return self.reachable_count() >= quorum(self.set_size) or all(validator.probed for validator in self.validators)
 
     def time_s(self, own_s: float) -> float:
         """The Unix time `own_s`, moved only as far as the clocks of more than half of the validators demand."""
         now_s = time.monotonic()
-        told = [own_s if one.clock_offset_s is None else one.clock_offset_s + now_s for one in self.validators]
+        told = [
+            own_s if validator.clock_offset_s is None else validator.clock_offset_s + now_s
+            for validator in self.validators
+        ]
         return min(max(own_s, median_low(told)), median_high(told))
 
     def note_head(self, height: int, members: Iterable[bytes]) -> None:
@@ -254,10 +261,12 @@ class Pool:
     def _count(self) -> None:
         """Recount the validators that take part in consensus. The count is cached, so that reading `level` is cheap."""
         deciding = [
-            one for one in self.validators if not (one.address and self._members) or one.address in self._members
+            validator
+            for validator in self.validators
+            if not (validator.address and self._members) or validator.address in self._members
         ]
-        active = [one for one in deciding if one.reachable and one.inactive_reason is None]
-        self._taking_part = len({one.address or one for one in active})
+        active = [validator for validator in deciding if validator.reachable and validator.inactive_reason is None]
+        self._taking_part = len({validator.address or validator for validator in active})
         self._all_take_part = len(active) == len(deciding)
 
     def level(self) -> int:
@@ -295,14 +304,14 @@ class Pool:
         rank = {ValidatorStatus.HEALTHY: 0, ValidatorStatus.DEGRADED: 1, ValidatorStatus.UNREACHABLE: 2}
         forgiven_s = time.monotonic() - SLOW_FOR_S
         return sorted(
-            [] if self.verdict.is_forked else [one for one in self.validators if not one.is_forked],
-            key=lambda one: (
-                rank[one.status],
-                one.faults,
-                max(one.link.slow_at_s, forgiven_s),
-                one.busy,
-                -one.height // 4,
-                one.latency_ms or 0.0,
+            [] if self.verdict.is_forked else [validator for validator in self.validators if not validator.is_forked],
+            key=lambda validator: (
+                rank[validator.status],
+                validator.faults,
+                max(validator.link.slow_at_s, forgiven_s),
+                validator.busy,
+                -validator.height // 4,
+                validator.latency_ms or 0.0,
             ),
         )
 
@@ -376,7 +385,7 @@ class Pool:
                 elif following is None and errors and len(race.attempts) <= self.spare_count:
                     end_s = min(end_s, 2 * time.monotonic() - began_s + TRUST_S_MAX)
                 if not race.attempts or time.monotonic() >= end_s:
-                    raise AllFailed(errors | {one.validator: RpcFailure(_STRAGGLES) for one in race.attempts})
+                    raise AllFailed(errors | {attempt.validator: RpcFailure(_STRAGGLES) for attempt in race.attempts})
                 attempts, ended = race.attempts.copy(), await race.wait()
                 for attempt in attempts:
                     if attempt.delay_s(0.0) > 0 and attempt.delay_s(self.own_round_trip_s) > 0:
@@ -420,13 +429,13 @@ class Pool:
                 for task in done:
                     task.result()
                 pending -= done
-                said = [_comparable(one) for one in outcomes.values() if not isinstance(one, RpcFailure)]
+                said = [_comparable(outcome) for outcome in outcomes.values() if not isinstance(outcome, RpcFailure)]
                 if len(said) >= needed:
                     more_s = SILENCE_S_MIN if max(map(said.count, said)) >= needed else STRAGGLER_S
                     end_s = min(end_s, 2 * time.monotonic() - began_s + more_s)
         finally:
             await cancel_and_wait(*pending)
-        return [outcomes.get(one, RpcFailure(_STRAGGLES)) for one in validators]
+        return [outcomes.get(validator, RpcFailure(_STRAGGLES)) for validator in validators]
 
     async def ask(
         self, method: str, parameters: Sequence[object], *, read: Callable[[Any], T] = lambda answer: answer
@@ -463,7 +472,9 @@ class Pool:
         try:
             return await self.first(self.askable(), ask)
         except AllFailed as failed:
-            is_pruned = any(isinstance(one, ValidatorRefusal) and str(one).startswith(_PRUNED) for one in failed.errors)
+            is_pruned = any(
+                isinstance(error, ValidatorRefusal) and str(error).startswith(_PRUNED) for error in failed.errors
+            )
             raise (StatePruned if is_pruned else NoValidator)(f"no validator proves {what}: {failed}") from None
 
     async def ask_all(self, method: str, parameters: Sequence[object]) -> list[Any]:
@@ -473,8 +484,8 @@ class Pool:
         """
         ask = partial(self.call, method=method, parameters=parameters)
         asked = sorted(self.askable(), key=self.validators.index)
-        rest = [one for one in asked if one.probed and not one.reachable]
-        answers = await self.each([one for one in asked if one not in rest], ask)
+        rest = [validator for validator in asked if validator.probed and not validator.reachable]
+        answers = await self.each([validator for validator in asked if validator not in rest], ask)
         if sum(not isinstance(answer, RpcFailure) for answer in answers) < quorum(self.set_size):
             answers += await self.each(rest, ask)
         given = [answer for answer in answers if not isinstance(answer, RpcFailure)]
@@ -484,7 +495,11 @@ class Pool:
 
     async def ask_quorum(self, method: str, parameters: Sequence[object]) -> list[Any]:
         """Like `ask_all`, but raises NoValidator if fewer than a quorum answer. A refusal is no answer."""
-        given = [one for one in await self.ask_all(method, parameters) if not isinstance(one, ValidatorRefusal)]
+        given = [
+            validator
+            for validator in await self.ask_all(method, parameters)
+            if not isinstance(validator, ValidatorRefusal)
+        ]
         needed = quorum(self.set_size)
         if len(given) < needed:
             raise NoValidator(
@@ -513,7 +528,7 @@ class Pool:
         began_s = time.monotonic()
         await until(lambda: self.has_heard_enough)
         more_s = time.monotonic() - began_s + SILENCE_S_MIN
-        await wait_at_most(more_s, until(lambda: all(one.probed for one in self.validators)))
+        await wait_at_most(more_s, until(lambda: all(validator.probed for validator in self.validators)))
 
     async def probe(self, validator: Validator) -> None:
         """Ask one validator for its status, and update what the pool knows of it."""
@@ -620,9 +635,9 @@ class Pool:
             log.warning("⚠ %s %s", name, validator.last_error or "is slow")
         else:
             log.warning("✗ %s is unreachable: %s", name, validator.last_error)
-        healthy = sum(one.status is ValidatorStatus.HEALTHY for one in self.validators)
+        healthy = sum(validator.status is ValidatorStatus.HEALTHY for validator in self.validators)
         summary = f"{healthy}/{len(self.validators)}"
-        if summary != self._summary and all(one.probed for one in self.validators):
+        if summary != self._summary and all(validator.probed for validator in self.validators):
             self._summary = summary
             log.info("Validator health check: %s healthy", summary)
 
@@ -634,6 +649,10 @@ def _comparable(outcome: object) -> object:
 def _recoveries(status: dict[str, Any]) -> frozenset[RecoveryPoint]:
     """The recovery points in an answer to `poa_status`; releases before 1.2.0 list none. Raises RpcFailure."""
     listed = status.get("recoveries", [])
-    if not isinstance(listed, list) or len(listed) > RECOVERIES_MAX or not all(isinstance(one, dict) for one in listed):
+    if (
+        not isinstance(listed, list)
+        or len(listed) > RECOVERIES_MAX
+        or not all(isinstance(point, dict) for point in listed)
+    ):
         raise RpcFailure(f"answered poa_status without a list of at most {RECOVERIES_MAX} recovery points")
-    return frozenset(RecoveryPoint(hex_int(one.get("height")), hex_int(one.get("timestamp"))) for one in listed)
+    return frozenset(RecoveryPoint(hex_int(point.get("height")), hex_int(point.get("timestamp"))) for point in listed)

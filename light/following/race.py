@@ -43,14 +43,14 @@ class Attempt(Generic[V, T]):
 
     def delay_s(self, round_trip_s: float) -> float:
         """How much longer its calls have taken than short ones should on such a link. Our own work does not count."""
-        waited_s = min(sum([one.took_s for one in self.transfers]), time.monotonic() - self.needed_since_s)
+        waited_s = min(sum([transfer.took_s for transfer in self.transfers]), time.monotonic() - self.needed_since_s)
         return waited_s - SECOND_AFTER_S - min(2 * len(self.transfers), ROUND_TRIPS_MAX) * round_trip_s
 
     def is_late(self, other: Link) -> bool:
         """Whether it waits for a call, and has taken twice what the `other` link needs for its bytes, or a portion."""
         if not self.transfers or self.transfers[-1].ended_s is not None or time.monotonic() < self.trusted_until_s:
             return False
-        needed_s = other.down.seconds_for(sum([one.received_bytes for one in self.transfers]))
+        needed_s = other.down.seconds_for(sum([transfer.received_bytes for transfer in self.transfers]))
         return self.delay_s(other.assumed_round_trip_s) >= 2 * min(needed_s, other.portion_s)
 
 
@@ -65,7 +65,7 @@ class Race(Generic[V, T]):
 
     def is_due(self, validator: V, attempts_max: int) -> bool:
         """Whether to ask this validator now."""
-        return len(self.attempts) < attempts_max and all(one.is_late(validator.link) for one in self.attempts)
+        return len(self.attempts) < attempts_max and all(attempt.is_late(validator.link) for attempt in self.attempts)
 
     def start(self, validator: V, work: Coroutine[Any, Any, T]) -> None:
         """Run `work`. Only the calls that it makes to `validator` in its own task can make it late."""

@@ -82,7 +82,7 @@ class MergedTrace:
 
     def proposer(self, round_: int) -> str:
         """The address of a round's proposer."""
-        return "0x" + proposer(sorted(bytes.fromhex(one[2:]) for one in self.names), self.height, round_).hex()
+        return "0x" + proposer(sorted(bytes.fromhex(address[2:]) for address in self.names), self.height, round_).hex()
 
     @cached_property
     def acts(self) -> list[Event]:
@@ -149,16 +149,22 @@ class MergedTrace:
         round_ = max((event.round for event in lane if event.validator == address), default=0)
         events = [event for event in lane if event.round == round_]
         leader = self.proposer(round_)
-        proposal = next((one for one in events if one.kind == "proposal" and one.validator == leader), None)
+        proposal = next((event for event in events if event.kind == "proposal" and event.validator == leader), None)
         if proposal is None:
             kind = "roundChange"
         else:
             events = [event for event in events if event.block_hash == proposal.block_hash]
-            kind = "commit" if any(one.kind == "commit" and one.validator == address for one in events) else "prepare"
+            kind = (
+                "commit"
+                if any(event.kind == "commit" and event.validator == address for event in events)
+                else "prepare"
+            )
         senders = {event.validator for event in events if event.kind == kind}
         if proposal is None and (round_ == 0 or len(senders) >= self.quorum):
             return Wait("proposal", round_, 0, 1, (leader,))
-        return Wait(kind, round_, len(senders), self.quorum, tuple(one for one in self.names if one not in senders))
+        return Wait(
+            kind, round_, len(senders), self.quorum, tuple(address for address in self.names if address not in senders)
+        )
 
     def listed(self, addresses: Iterable[str], at_most: int = 7) -> str:
         """The names of these validators, as a phrase."""
@@ -200,16 +206,16 @@ def _parse(answer: Any, height: int, owner: str, names: Mapping[str, str]) -> tu
     events: dict[object, Event] = {}
     counts: Counter[str] = Counter()
     time_ms = 0
-    for one in answer["events"]:
-        kind, validator, block_hash = one["kind"], one["validator"], one["blockHash"]
-        is_hex = _NUMBER.fullmatch(one["timeMs"]) and _NUMBER.fullmatch(one["round"])
+    for listed in answer["events"]:
+        kind, validator, block_hash = listed["kind"], listed["validator"], listed["blockHash"]
+        is_hex = _NUMBER.fullmatch(listed["timeMs"]) and _NUMBER.fullmatch(listed["round"])
         if not (is_hex and (block_hash is None or _HASH.fullmatch(block_hash))):
             raise ValueError("not a number, or not a hash")
-        time_ms = max(time_ms, int(one["timeMs"], 16))  # a clock may have been set back
+        time_ms = max(time_ms, int(listed["timeMs"], 16))  # a clock may have been set back
         counts[validator] += 1
         is_known = validator in names and kind in (KINDS if validator == owner else MESSAGES)
         if is_known and counts[validator] <= EVENTS_MAX:
-            event = Event(time_ms, kind, int(one["round"], 16), validator, block_hash)
+            event = Event(time_ms, kind, int(listed["round"], 16), validator, block_hash)
             events.setdefault(event[1:], event)
     return tuple(events.values())
 
@@ -227,10 +233,10 @@ def _shifts_ms(trace: MergedTrace) -> dict[str, int]:
             link, took_ms = (event.validator, receiver), event.time_ms - sent_ms
             quickest_ms[link] = min(took_ms, quickest_ms.get(link, took_ms))
 
-    def lags_ms(one: str) -> Iterator[float]:
+    def lags_ms(validator: str) -> Iterator[float]:
         yield 0
         for other in trace.lanes:
-            there, back = quickest_ms.get((one, other)), quickest_ms.get((other, one))
+            there, back = quickest_ms.get((validator, other)), quickest_ms.get((other, validator))
             certain = min(there or 0, 0) - min(back or 0, 0)
             if there is not None and back is not None:
                 yield min((there - back) / 2, 2 * certain, key=abs)
@@ -260,7 +266,7 @@ def explain(trace: MergedTrace) -> list[str]:
         what = f"the PROPOSAL of {missing}" if wait.kind == "proposal" else what
         lines.append(f"{trace.listed(addresses)} wait{'' if addresses[1:] else 's'} in round {wait.round} for {what}.")
     said = {event[1:] for lane in trace.lanes.values() for event in lane}
-    if liars := [step[2] for step, count in Counter(one[:3] for one in said).items() if count > 1]:
+    if liars := [step[2] for step, count in Counter(statement[:3] for statement in said).items() if count > 1]:
         lines.append(f"The traces say that {trace.listed(liars)} named different blocks at one step: an equivocation.")
     if len({event.block_hash for event in trace.finals.values()}) > 1:
         lines.append("The traces name different final blocks: if they are true, the chain has forked.")
@@ -287,7 +293,9 @@ def _explain_round(trace: MergedTrace, round_: int) -> str:
     if proposal is None:
         parts.append(f"no PROPOSAL of {leader} was seen")
     else:
-        is_old = any(one.round < round_ and one.block_hash == proposal.block_hash for one in trace.proposals.values())
+        is_old = any(
+            earlier.round < round_ and earlier.block_hash == proposal.block_hash for earlier in trace.proposals.values()
+        )
         parts.append(f"{leader} proposed {'the prepared block again' if is_old else 'a block'} {when(proposal)}")
     parts += told("timeout", "had a timeout") + told("final", "had the final block")
     return f"Round {round_}: {'; '.join(parts)}."

@@ -50,14 +50,16 @@ class Rotation:
             raise NoValidator(f"no validator serves {what}: {failed}") from None
 
     def _trusted(self) -> list[Validator]:
-        return [one for one in self._pool.askable() if one.node.node_id not in self.distrusted]
+        return [validator for validator in self._pool.askable() if validator.node.node_id not in self.distrusted]
 
     def _in_turn(self) -> list[Validator]:
         """The trusted validators, beginning with another one each time. Those that were slow of late come last."""
         trusted, forgiven_s = self._trusted(), time.monotonic() - SLOW_FOR_S
-        first = self._turn % (sum(one.reachable for one in trusted) or 1)
+        first = self._turn % (sum(validator.reachable for validator in trusted) or 1)
         self._turn += 1
-        return sorted(trusted[first:] + trusted[:first], key=lambda one: max(one.link.slow_at_s, forgiven_s))
+        return sorted(
+            trusted[first:] + trusted[:first], key=lambda validator: max(validator.link.slow_at_s, forgiven_s)
+        )
 
 
 class Walk(Rotation):

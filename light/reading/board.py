@@ -68,7 +68,7 @@ class BoardReader:
 
     async def _uploads(self, id_: int, hash_: bytes, validator: Validator) -> tuple[Upload, ...]:
         listed, _, _ = await self._chain.view_at(validator, ELECTIONS_ABI, "board", id_)
-        uploads = tuple(Upload(*one) for one in listed)
+        uploads = tuple(Upload(*fields) for fields in listed)
         if board.board_hash(uploads) != hash_:
             raise NotProven("the served list of uploads does not match the hash on the chain")
         return uploads

@@ -96,7 +96,7 @@ class Logs:
     async def head(self, election: int | None, height: int | None = None) -> LogHead:
         """Return a log's size and root, with their proofs, at block `height` (default: the newest verified block)."""
         block = await self._chain.block(self._follower.head.header.number if height is None else height)
-        head = await self._pool.first_proof("the log", lambda one: self._head(one, election, block, None))
+        head = await self._pool.first_proof("the log", lambda validator: self._head(validator, election, block, None))
         if head.root == _NO_LOG:
             raise UnknownLog
         return head
@@ -144,7 +144,9 @@ class Logs:
         wanted = _require_at_most("size", state.size if size is None else size, state.size)
         if index >= wanted:
             raise OutOfRange(f"a log of {wanted} entries has no entry {index}")
-        return await self._pool.first_proof("this entry", lambda one: self._inclusion(one, state, index, wanted))
+        return await self._pool.first_proof(
+            "this entry", lambda validator: self._inclusion(validator, state, index, wanted)
+        )
 
     async def consistency(self, election: int | None, old_size: int, new_size: int | None = None) -> Consistency:
         """Prove that the log at size `old_size` is a prefix of the log at size `new_size`. Raises OutOfRange."""
@@ -168,7 +170,7 @@ class Logs:
             wanted = min(count, LEAVES_MAX, state.size - first)
             answer = await self._ask(validator, "poa_getLogLeaves", election, first, wanted, state.height)
             leaves = [
-                Leaf(hex_int(one["index"]), hex_int(one["blockNumber"]), hex_bytes(one["leaf"])) for one in answer
+                Leaf(hex_int(item["index"]), hex_int(item["blockNumber"]), hex_bytes(item["leaf"])) for item in answer
             ]
             indexes = [leaf.index for leaf in leaves]
             if not 0 < len(leaves) <= wanted or indexes != list(range(first, first + len(leaves))):
@@ -199,7 +201,7 @@ class Logs:
         """Fetch up to `count` leaves that follow `before`, prove that the log continues with them, and hash them."""
         log = hex(election)
         page = await self._pool.call(validator, "poa_getLogLeaves", (log, hex(before.size), hex(count), "latest"))
-        leaves = [hex_bytes(one["leaf"]) for one in page]
+        leaves = [hex_bytes(item["leaf"]) for item in page]
         if not 0 < len(leaves) <= count:
             raise NotProven(f"it does not serve the ballots from {before.size} on")
         after, hashes = Frontier(before.size, before.peaks), list(map(leaf_hash, leaves))
@@ -262,8 +264,8 @@ class Logs:
             hex_bytes(answer["storageHash"]),
             hex_list(answer["accountProof"]),
             tuple(
-                SlotProof(slot, hex_int(one["value"]), hex_list(one["proof"]))
-                for slot, one in zip(slots, answer["storageProof"], strict=True)
+                SlotProof(slot, hex_int(proof["value"]), hex_list(proof["proof"]))
+                for slot, proof in zip(slots, answer["storageProof"], strict=True)
             ),
         )
 
@@ -278,8 +280,8 @@ class Logs:
             if not changes:
                 break
             sets += [ValidatorSet(*change) for change in changes]
-        if trusted is not None and all(one.header.hash != trusted.header.hash for one in sets):
-            before = [one for one in sets if one.header.number < trusted.header.number]
+        if trusted is not None and all(change.header.hash != trusted.header.hash for change in sets):
+            before = [change for change in sets if change.header.number < trusted.header.number]
             after = sets[len(before) :]
             sets = [*before, ValidatorSet(trusted.header, trusted.certificate, before[-1].validators), *after]
         return tuple(sets)

@@ -263,20 +263,20 @@ class ChainReader:
     async def anchors(self, first: int, count: int) -> list[ChainRecord]:
         """Read `count` anchors starting at log index `first`, and verify each against its block. All must exist."""
 
-        async def check(one: Any, at_once: asyncio.Semaphore) -> ChainRecord:
+        async def check(anchor: Any, at_once: asyncio.Semaphore) -> ChainRecord:
             async with at_once:
-                block = await self.block(int(one[5]))
-            record = _find_anchor(block, bytes(one[1]))
-            if record.index != int(one[0]):
+                block = await self.block(int(anchor[5]))
+            record = _find_anchor(block, bytes(anchor[1]))
+            if record.index != int(anchor[0]):
                 raise NoValidator("a validator lists an anchor under a wrong index")
             return record
 
         async def ask(validator: Validator) -> list[ChainRecord]:
             (stored,) = await self.view_at(validator, ANCHORS_ABI, "anchors", first, count)
-            if [int(one[0]) for one in stored] != list(range(first, first + count)):
+            if [int(anchor[0]) for anchor in stored] != list(range(first, first + count)):
                 raise NoValidator("the validator did not list exactly the requested anchors")
             at_once = asyncio.Semaphore(BLOCKS_AT_ONCE)
-            return await asyncio.gather(*(check(one, at_once) for one in stored))
+            return await asyncio.gather(*(check(anchor, at_once) for anchor in stored))
 
         return await self._pool.first_proof("these anchors", ask)
 
@@ -303,14 +303,14 @@ class ChainReader:
         `record_ids` maps each election id to the record id to look for.
         """
         requests = [
-            ("eth_call", (_call(ELECTIONS, ELECTIONS_ABI.encode_call(_BY_RECORD, *one)), "latest"))
-            for one in record_ids.items()
+            ("eth_call", (_call(ELECTIONS, ELECTIONS_ABI.encode_call(_BY_RECORD, *ids)), "latest"))
+            for ids in record_ids.items()
         ]
 
         async def ask(validator: Validator) -> list[bool]:
             return [
-                not isinstance(one, ValidatorRefusal) and _decoded(ELECTIONS_ABI, _BY_RECORD, hex_bytes(one))[0]
-                for one in await self._pool.batch(validator, requests)
+                not isinstance(answer, ValidatorRefusal) and _decoded(ELECTIONS_ABI, _BY_RECORD, hex_bytes(answer))[0]
+                for answer in await self._pool.batch(validator, requests)
             ]
 
         told = await self._pool.first_proof("which elections have the ballot", ask)
@@ -353,10 +353,10 @@ class ChainReader:
         for answer in await self._pool.ask_all("poa_getFilledHeights", (count, hex(last))):
             if isinstance(answer, list):
                 with contextlib.suppress(RpcFailure):
-                    lists.append([hex_int(one) for one in answer[:count]])
+                    lists.append([hex_int(height) for height in answer[:count]])
         if not lists:
             raise NoValidator("no validator lists the blocks that have transactions")
-        return sorted({height for one in lists for height in one if 1 <= height <= last}, reverse=True)
+        return sorted({height for heights in lists for height in heights if 1 <= height <= last}, reverse=True)
 
     async def account(self, address: bytes, header: Header) -> tuple[ProvenAccount, bytes]:
         """An account and its code, both proven against `header`, a verified header."""
@@ -613,7 +613,7 @@ async def prove_account(
         answer = await pool.call(validator, "eth_getProof", parameters)
         account = account_from_proof(header.state_root, address, hex_list(answer["accountProof"]))
         proofs = [hex_list(entry["proof"]) for entry in answer["storageProof"]]
-        return account, [slot_from_proof(account.storage_root, *one) for one in zip(slots, proofs, strict=True)]
+        return account, [slot_from_proof(account.storage_root, *proven) for proven in zip(slots, proofs, strict=True)]
 
     return await pool.first_proof("an answer to eth_getProof", ask)
 

@@ -81,9 +81,9 @@ class RecordWriter:
 
         async def ask(validator: Validator) -> list[int]:
             answer = await self._pool.call(validator, "eth_getProof", proof_parameters(contract, slots, header.number))
-            proofs = [hex_list(answer["accountProof"]), *(hex_list(one["proof"]) for one in answer["storageProof"])]
+            proofs = [hex_list(answer["accountProof"]), *(hex_list(slot["proof"]) for slot in answer["storageProof"])]
             root = account_from_proof(header.state_root, contract, proofs[0]).storage_root
-            values = [slot_from_proof(root, *one) for one in zip(slots, proofs[1:], strict=True)]
+            values = [slot_from_proof(root, *proven) for proven in zip(slots, proofs[1:], strict=True)]
             nodes.update(*proofs)
             return values
 
@@ -114,7 +114,9 @@ class RecordWriter:
             last = await self._copy_board(form, facts, ballots(), out)
         else:
             await out.add(record_format.DECRYPTIONS, b"".join(decryptions.values()))
-            parts = {number: unpack_decryption(one, len(facts.encrypted))[0] for number, one in decryptions.items()}
+            parts = {
+                number: unpack_decryption(packed, len(facts.encrypted))[0] for number, packed in decryptions.items()
+            }
             last = () if form is None else record_format.last_events(form, facts, parts)
         if form is not None:
             _, trustees = await self._chain.trustees(facts.stored.ceremony)
@@ -160,7 +162,9 @@ def _setup(paper: Paper, trustees: str, roll: bytes, voters: Iterable[bytes], fa
 
 def _begin(form: BallotForm, trustees: TrusteeGroup, ballots: Iterable[bytes]) -> Count:
     """The count before any upload. The ballots' proofs are left to the record's reader."""
-    return begin_checked(form, trustees, list({one[:32]: ciphertexts_in(form, one) for one in ballots}.values()))
+    return begin_checked(
+        form, trustees, list({ballot[:32]: ciphertexts_in(form, ballot) for ballot in ballots}.values())
+    )
 
 
 def _read_contents(file: BinaryIO, begin: int, count: int, size: int) -> Iterator[bytes]:

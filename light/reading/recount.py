@@ -313,7 +313,7 @@ class Auditor:
             heights = sorted({hex_int(leaf["blockNumber"]) for leaf in page[:count]})
         except (KeyError, TypeError):
             raise NotProven("answered poa_getLogLeaves without the ballots' blocks") from None
-        for _, run in groupby(enumerate(heights), lambda one: one[1] - one[0]):  # of consecutive heights
+        for _, run in groupby(enumerate(heights), lambda span: span[1] - span[0]):  # of consecutive heights
             wanted = [height for _, height in run]
             blocks += (served := await self._follower.blocks(validator, wanted[0], len(wanted)))
             if len(served) < len(wanted):  # an answer's size is limited
@@ -328,7 +328,7 @@ class Auditor:
         for block in blocks:
             height, index = block.header.number, first + len(ballots)
             check_final(block, self._follower.validators_at(height), self._domain)
-            found = [one for at in range(len(block.receipts)) for one in accepted_ballots(block, at, id_)]
+            found = [ballot for at in range(len(block.receipts)) for ballot in accepted_ballots(block, at, id_)]
             if height > height_max or not found or found[0][0] != index:
                 raise NotProven(f"wrongly claims that ballot {index} is in block {height}")
             ballots += found

@@ -78,7 +78,7 @@ class Table(MutableMapping[int, T]):
         """The JSON values of all that changed since the last call, by their names in the file."""
         changed, self.changed = self.changed, {}
         values = {id_: self._values.get(id_) for id_ in changed}
-        return {f"{self.name} {id_}": None if one is None else self._encode(one) for id_, one in values.items()}
+        return {f"{self.name} {id_}": None if value is None else self._encode(value) for id_, value in values.items()}
 
     def __getitem__(self, id_: int) -> T:
         if (value := self.find(id_)) is None:
@@ -120,7 +120,7 @@ class VerifiedState:
         self._documents: Table[str] = Table("definition", str, str)  # apart, since they are large and never change
         self.elections = Table("election", _election_item, lambda item: _election(item, self._documents))
         self.tallies: Table[ProvenTally] = Table("tally", asdict, _tally)
-        self.rolls = Table("roll", lambda one: (one.packed(len(one)), one.hash), _voters)
+        self.rolls = Table("roll", lambda roll: (roll.packed(len(roll)), roll.hash), _voters)
         self.ends: Table[int] = Table("end", int, int)  # of the elections that may still wait for this gateway
         self._tables: list[Table[Any]] = [self._documents, self.elections, self.tallies, self.rolls, self.ends]
         self._lines: dict[str, bytes] = {}  # the lines that count, by name
@@ -226,7 +226,9 @@ class VerifiedState:
             raise ValueError("it belongs to another network")
         header, entries, rules = _value(lines["head"])
         overrides = self.sets.overrides
-        sets = ValidatorSets([(height, tuple(map(bytes.fromhex, one))) for height, one in entries], overrides)
+        sets = ValidatorSets(
+            [(height, tuple(map(bytes.fromhex, addresses))) for height, addresses in entries], overrides
+        )
         head = VerifiedHead(decode_header(bytes.fromhex(header)), sets.latest)
         # Skip this check if an override follows the head: the override replaces the header's validator set.
         if override_after(head.header, overrides) is None:
@@ -286,12 +288,12 @@ def _read_lines(content: bytes) -> dict[str, bytes]:
     return lines
 
 
-def _election_item(one: ProvenElection) -> dict[str, Any]:
-    key = None if one.paper.form is None else one.paper.form.key
-    stored = asdict(one.stored)
-    if one.stored.version == 1:  # so that release 1.0.0 can read the file until the rules change
+def _election_item(election: ProvenElection) -> dict[str, Any]:
+    key = None if election.paper.form is None else election.paper.form.key
+    stored = asdict(election.stored)
+    if election.stored.version == 1:  # so that release 1.0.0 can read the file until the rules change
         del stored["version"], stored["late"]
-    return {"stored": stored, "key": key, "state": one.state, "roll": one.roll, "trustees": one.trustees}
+    return {"stored": stored, "key": key, "state": election.state, "roll": election.roll, "trustees": election.trustees}
 
 
 def _election(item: dict[str, Any], documents: Table[str]) -> ProvenElection:

@@ -152,8 +152,10 @@ class Agreement:
         if block is not None:
             kind = MessageKind.COMMIT if self.progress == "prepared" else MessageKind.PREPARE
             votes = self._pool.matching(kind, self.round, block.hash)
-            return tuple(each for each in validators if self._pool.get(kind, self.round, each) not in votes)
-        absent = tuple(each for each in validators if not self._takes_part(each))
+            return tuple(
+                validator for validator in validators if self._pool.get(kind, self.round, validator) not in votes
+            )
+        absent = tuple(validator for validator in validators if not self._takes_part(validator))
         return (
             absent if len(validators) - len(absent) < self.committee.quorum else (self.committee.proposer(self.round),)
         )
@@ -339,7 +341,9 @@ class Agreement:
         if not self.signing:
             return False
         own = self._signer.address
-        ahead = [reached for each, reached in self._pool.reached.items() if each != own and reached > self.round]
+        ahead = [
+            reached for validator, reached in self._pool.reached.items() if validator != own and reached > self.round
+        ]
         if len(ahead) <= self.committee.tolerance:
             return False
         target = sorted(ahead, reverse=True)[self.committee.tolerance]
@@ -395,7 +399,7 @@ class Agreement:
             self._now.awaited = basis
             out.build = Build(self.height, self.round, self._timing.block_bytes_max())
             return True
-        attached = next(each.attachments for each in justification if each.statement == claims[0])
+        attached = next(change.attachments for change in justification if change.statement == claims[0])
         if attached.block is None:
             raise AssertionError("a justified ROUND-CHANGE must carry its prepared block")
         block = self._blocks.add(attached.block, self._pinned_hashes())
@@ -448,7 +452,11 @@ class Agreement:
             return
         self._now.has_failed = True
         validators = self.committee.validators
-        present = {each for each in validators if each == self._signer.address or self._peers.is_connected(each)}
+        present = {
+            validator
+            for validator in validators
+            if validator == self._signer.address or self._peers.is_connected(validator)
+        }
         proposer, running_ms = self.committee.proposer(self.round), self._now.running_ms(now_ms)
         # The proposer's timer often ends first. That cuts this node's timeout short, but not the time it has waited.
         gave_up = self._pool.reached.get(proposer, -1) > self.round and running_ms > self._policy.patience_min_ms
@@ -479,7 +487,7 @@ class Agreement:
         if validator == self._signer.address:
             return self.signing
         is_able = self._peers.is_connected(validator) and all(
-            each.may_sign for each in self._peers.reports([validator])
+            report.may_sign for report in self._peers.reports([validator])
         )
         return is_able and (not self.signing or self._pool.reached.get(validator, 0) == self.round)
 
@@ -516,7 +524,10 @@ class Agreement:
         """Whether the block is the current round's proposal, or a quorum has prepared it in any round."""
         if self._now.block is not None and self._now.block.hash == block_hash:
             return True
-        return any(block_hash == each for _, each in self._pool.quorums(MessageKind.PREPARE, self.committee.quorum))
+        return any(
+            block_hash == prepared_hash
+            for _, prepared_hash in self._pool.quorums(MessageKind.PREPARE, self.committee.quorum)
+        )
 
     def _pinned_hashes(self) -> tuple[bytes, ...]:
         """The hashes of blocks that must not be evicted."""
@@ -593,10 +604,10 @@ class Agreement:
         if self.round == 0:
             return False
         here = ahead = 0
-        for each in self.committee.validators:
-            lead = self._pool.reached.get(each, 0) - self.round
-            here += each == self._signer.address or (lead <= 1 and not self._peers.is_unresponsive(each))
-            ahead += 1 < lead <= FUTILE_ROUNDS_MAX and self._peers.is_connected(each)
+        for validator in self.committee.validators:
+            lead = self._pool.reached.get(validator, 0) - self.round
+            here += validator == self._signer.address or (lead <= 1 and not self._peers.is_unresponsive(validator))
+            ahead += 1 < lead <= FUTILE_ROUNDS_MAX and self._peers.is_connected(validator)
         return here < self.committee.quorum <= here + ahead
 
     def _propose_due_ms(self) -> int | None:
@@ -626,7 +637,10 @@ class Agreement:
         if not self._has_locks:
             return False
         heard = {sender for sender, message in self._round_changes.items() if message.statement.round >= self.round}
-        return any(each not in heard and not self._peers.is_unresponsive(each) for each in self.committee.validators)
+        return any(
+            validator not in heard and not self._peers.is_unresponsive(validator)
+            for validator in self.committee.validators
+        )
 
     def _resend_due_ms(self) -> int | None:
         if not self._now.own:
@@ -648,11 +662,13 @@ class Agreement:
         if message.attachments.block is None:
             return [None]
         return [
-            each
-            for each in self.committee.validators
-            if each != self._signer.address
-            and self._pool.reached.get(each, -1) <= self.round
-            and not any(self._pool.get(kind, self.round, each) for kind in (MessageKind.PREPARE, MessageKind.COMMIT))
+            validator
+            for validator in self.committee.validators
+            if validator != self._signer.address
+            and self._pool.reached.get(validator, -1) <= self.round
+            and not any(
+                self._pool.get(kind, self.round, validator) for kind in (MessageKind.PREPARE, MessageKind.COMMIT)
+            )
         ]
 
 

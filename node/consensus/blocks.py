@@ -30,7 +30,7 @@ class CandidateBlocks:
             return known
         check_body(block)
         while len(self._blocks) >= self._blocks_max + len(keep):
-            oldest = next((each for each in self._blocks if each not in keep), None)
+            oldest = next((kept_hash for kept_hash in self._blocks if kept_hash not in keep), None)
             if oldest is None:
                 break
             del self._blocks[oldest]
@@ -70,7 +70,9 @@ class CandidateBlocks:
 
     def abandon_fresh(self, is_wanted: Callable[[bytes], bool], out: Ready) -> None:
         """Abandon the execution of unwanted blocks for which no quorum has vouched. `is_valid` may request it again."""
-        for block_hash in [each for each in self._asked if each not in self._vouched and not is_wanted(each)]:
+        for block_hash in [
+            asked_hash for asked_hash in self._asked if asked_hash not in self._vouched and not is_wanted(asked_hash)
+        ]:
             del self._asked[block_hash]
             out.abandon.append(block_hash)
 

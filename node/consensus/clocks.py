@@ -35,7 +35,9 @@ class Clocks:
         been observed counts as agreeing with this node.
         """
         own_s = wall_s - now_ms // 1000
-        errors_s = sorted(own_s - self._ahead_s.get(each, own_s) if each != self._own else 0 for each in validators)
+        errors_s = sorted(
+            own_s - self._ahead_s.get(validator, own_s) if validator != self._own else 0 for validator in validators
+        )
         majority = len(errors_s) // 2 + 1
         error_s = max(errors_s[-majority], 0) or min(errors_s[majority - 1], 0)
         # Hysteresis prevents flapping: a reported error is cleared only when it has shrunk to half the tolerance.
@@ -48,5 +50,7 @@ class Clocks:
         If there are fewer, all of them count. One that has not been observed agrees with this node.
         """
         offset_s = own_s - now_ms // 1000
-        lags_s = sorted(offset_s - self._ahead_s.get(each, offset_s) if each != self._own else 0 for each in present)
+        lags_s = sorted(
+            offset_s - self._ahead_s.get(validator, offset_s) if validator != self._own else 0 for validator in present
+        )
         return own_s - max([0, *lags_s[:count]])

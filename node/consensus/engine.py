@@ -183,13 +183,15 @@ class Engine:
         A validator that is still catching up is not listed, since its guard may allow the next height.
         """
         head, own = self._head, self._signer.address
-        present = [each for each in head.validators if each == own or self._peers.is_connected(each)]
-        reports = self._peers.reports([each for each in present if each != own])
-        blocked = [each.peer for each in reports if not each.may_sign and each.height == head.header.number]
+        present = [
+            validator for validator in head.validators if validator == own or self._peers.is_connected(validator)
+        ]
+        reports = self._peers.reports([validator for validator in present if validator != own])
+        blocked = [report.peer for report in reports if not report.may_sign and report.height == head.header.number]
         if own is not None and own in present and not self.may_sign:
             blocked.append(own)
         committee = self._agreement.committee
-        is_behind = sum(each.height > head.header.number for each in reports) > committee.tolerance
+        is_behind = sum(report.height > head.header.number for report in reports) > committee.tolerance
         is_stuck = len(present) - len(blocked) < committee.quorum <= len(present)
         return tuple(sorted(blocked)) if is_stuck and not is_behind else ()
 
@@ -309,8 +311,10 @@ class Engine:
         if guard is None or guard.covers(statement) or not self._peers.is_connected(peer):
             return
         self._echoes[peer] = max(statement, self._echoes.get(peer, statement), key=_position_of)
-        echoed = [self._echoes[each] for each in self._head.validators if each in self._echoes]
-        unknown = sorted((each for each in echoed if not guard.covers(each)), key=_position_of, reverse=True)
+        echoed = [self._echoes[validator] for validator in self._head.validators if validator in self._echoes]
+        unknown = sorted(
+            (statement for statement in echoed if not guard.covers(statement)), key=_position_of, reverse=True
+        )
         liars = self._agreement.committee.tolerance
         if len(unknown) > liars:
             self._note_forgotten(guard, unknown[liars], guard.address)
@@ -365,10 +369,10 @@ class Engine:
         groups overlap, so at least one validator echoes the statement. The only exception is n = 3, where the groups
         need not overlap.
         """
-        others = [each for each in self._head.validators if each != self._signer.address]
+        others = [validator for validator in self._head.validators if validator != self._signer.address]
         reported_count = len(self._peers.reports(others))
         if reported_count < len(others) and self._status_wait_until_ms is not None:
-            is_on_its_way = any(each not in self._peers.statuses for each in self._timing.measured.opening)
+            is_on_its_way = any(peer not in self._peers.statuses for peer in self._timing.measured.opening)
             if is_on_its_way and now_ms < self._started_ms + ECHOES_WAIT_MS_MAX:
                 self._status_wait_until_ms = max(self._status_wait_until_ms, now_ms + ECHOES_POLL_MS)
             if now_ms < self._status_wait_until_ms:
@@ -408,7 +412,7 @@ class Engine:
         self._start = NO_START
         if not guard.needs_floor or guard.address not in head.validators:
             return
-        others = [each for each in head.validators if each != guard.address]
+        others = [validator for validator in head.validators if validator != guard.address]
         committee = self._agreement.committee
         if self.is_new and self._peers.all_started_at_genesis(others):
             guard.note_floor(0, asked)

@@ -149,7 +149,7 @@ class GuardState:
         if statement.height > self.height:
             return True
         if statement.kind is MessageKind.ROUND_CHANGE:  # its round must be above those of all signed statements
-            return all(statement.round > each.round for each in self.signed.values())
+            return all(statement.round > earlier.round for earlier in self.signed.values())
         before = self.signed.get(statement.kind)
         return before is None or statement.round > before.round
 
@@ -499,9 +499,9 @@ class Signer:
         If the guard forbids any of the statements, does nothing and returns False.
         """
         guard = self.guard
-        if guard is None or not all(guard.may_sign(each.statement, prepared) for each in unsigned):
+        if guard is None or not all(guard.may_sign(message.statement, prepared) for message in unsigned):
             return False
-        new = [each.statement for each in unsigned if not guard.has_signed(each.statement)]
+        new = [message.statement for message in unsigned if not guard.has_signed(message.statement)]
         if new:
             guard.note_signed(new, prepared)
         out.sign.extend(unsigned)

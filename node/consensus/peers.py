@@ -134,5 +134,5 @@ class PeerTable:
             self._first_statuses,
         )
         for table in tables:
-            for address in [each for each in table if each not in validators and each not in self._connected]:
+            for address in [peer for peer in table if peer not in validators and peer not in self._connected]:
                 del table[address]

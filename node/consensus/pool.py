@@ -17,7 +17,7 @@ class FutureMessages:
         """Buffer a message if its sender is within the limits. Keeps only the first per height, round and kind."""
         statement = message.statement
         held = self._held.setdefault(sender, {})
-        bytes_held = sum(each.bytes_count for each in held.values())
+        bytes_held = sum(entry.bytes_count for entry in held.values())
         if len(held) < self._policy.future_messages_max and (
             bytes_held + message.bytes_count <= self._policy.future_bytes_max
         ):
@@ -89,7 +89,11 @@ class StatementPool:
             if len(step) < needed:
                 continue
             hashes = [signed.statement.block_hash for signed in step.values()]
-            found.extend((round_, each) for each in dict.fromkeys(hashes) if each and hashes.count(each) >= needed)
+            found.extend(
+                (round_, block_hash)
+                for block_hash in dict.fromkeys(hashes)
+                if block_hash and hashes.count(block_hash) >= needed
+            )
         return found
 
     def _drop_lowest(self, rounds: dict[int, dict[bytes, SignedStatement]], signer: bytes) -> None:

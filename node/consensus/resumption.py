@@ -55,9 +55,9 @@ def others_can_go_on(guard: GuardState, committee: Committee, peers: PeerTable) 
     For a resumed guard, those that were resumed at this head do not count: they may need it, whatever a liar offers.
     """
     head = committee.parent.number
-    offers = [each for each in _reports(guard, committee, peers) if each.may_sign and each.height <= head]
+    offers = [report for report in _reports(guard, committee, peers) if report.may_sign and report.height <= head]
     if guard.resumption is not None:
-        offers = [each for each in offers if not peers.has_resumed(each.peer, head)]
+        offers = [offer for offer in offers if not peers.has_resumed(offer.peer, head)]
     return len(offers) >= committee.quorum
 
 
@@ -74,13 +74,13 @@ def find_start(guard: GuardState, committee: Committee, peers: PeerTable, forgot
     waits_for_all = named is None
     if len(reports) < (len(committee.validators) if waits_for_all else committee.quorum) - 1:
         return NO_START
-    ahead = {each.peer: (each.height + 1, each.round) for each in reports if each.height > head}
+    ahead = {report.peer: (report.height + 1, report.round) for report in reports if report.height > head}
     if len(ahead) > liars:
         return NO_START
     if ahead and named is None:
         return Start(claims=ahead)
 
-    level = [each for each in reports if each.height == head]
+    level = [report for report in reports if report.height == head]
     echoed = {peer: round_ for peer, (height, round_) in forgotten.items() if height == committee.height}
     own_round = max(guard.round if guard.height == committee.height else 0, echoed.get(guard.address, 0))
     credible = _credible_round(level, echoed, liars, own_round)
@@ -89,11 +89,11 @@ def find_start(guard: GuardState, committee: Committee, peers: PeerTable, forgot
 
     near = credible + ROUNDS_NEAR
     # Only a validator's first report can tell of forgotten PREPAREs. It may have followed a liar's claim since.
-    claimed = [*((each.peer, peers.lowest_round(each.peer)) for each in level), *echoed.items()]
-    rounds = [credible, *(each.round for each in level), *(round_ for _, round_ in claimed)]
+    claimed = [*((report.peer, peers.lowest_round(report.peer)) for report in level), *echoed.items()]
+    rounds = [credible, *(report.round for report in level), *(round_ for _, round_ in claimed)]
     near_round = _next(max(round_ for round_ in rounds if round_ <= near))
     # One of more than f witnesses is honest. It has resumed above every honest validator's round, so we may, too.
-    is_refuted = sum(peers.has_resumed(each.peer, head) and each.round <= near for each in level) > liars
+    is_refuted = sum(peers.has_resumed(report.peer, head) and report.round <= near for report in level) > liars
     lone = {peer: (committee.height, round_) for peer, round_ in sorted(claimed) if round_ > near and not is_refuted}
     if named is not None:  # at a later head, there is nothing that this validator could have signed and forgotten
         is_disputed = ahead or (head == named and (lone or others_can_go_on(guard, committee, peers)))
@@ -102,12 +102,12 @@ def find_start(guard: GuardState, committee: Committee, peers: PeerTable, forgot
 
 
 def _reports(guard: GuardState, committee: Committee, peers: PeerTable) -> list[PeerStatus]:
-    return peers.reports([each for each in committee.validators if each != guard.address])
+    return peers.reports([validator for validator in committee.validators if validator != guard.address])
 
 
 def _credible_round(level: list[PeerStatus], echoed: Mapping[bytes, int], liars: int, own_round: int) -> int:
     """The highest round that an honest validator has certainly reached."""
-    rounds = [each.round for each in level] + ([] if liars else list(echoed.values()))
+    rounds = [report.round for report in level] + ([] if liars else list(echoed.values()))
     return max([own_round, *sorted(rounds, reverse=True)[liars:]])
 
 

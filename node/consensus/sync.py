@@ -130,7 +130,9 @@ class Syncer:
 
     def credible_height(self, validators: Sequence[bytes]) -> int:
         """The greatest height that f + 1 of `validators` claim to have reached, so at least one claim is honest."""
-        claims = sorted((self._peers[each].height for each in validators if each in self._peers), reverse=True)
+        claims = sorted(
+            (self._peers[validator].height for validator in validators if validator in self._peers), reverse=True
+        )
         rank = tolerance(len(validators))
         return max(self._head_height, claims[rank] if rank < len(claims) else 0)
 
@@ -272,11 +274,11 @@ class Syncer:
         self._head_height = height
         self._behind_ms = None
         were_applied = height in self._held and self._held[height][1].hash == head_hash
-        for each in [each for each in self._held if each <= height]:
-            peer = self._held[each][0]
+        for held_height in [held_height for held_height in self._held if held_height <= height]:
+            peer = self._held[held_height][0]
             if were_applied and (faults := self._faults.pop(peer, 0)) > 1:
                 self._faults[peer] = faults - 1  # each good block cancels one fault
-            self._release(each)
+            self._release(held_height)
 
     def _expire(self, now_ms: int) -> None:
         for peer, known in list(self._peers.items()):
@@ -303,7 +305,7 @@ class Syncer:
             return []
         fetches: list[Fetch] = []
         # Peers with the fewest faults come first, then the quickest. The address breaks ties, for simulations.
-        for peer in sorted(self._peers, key=lambda each: (self._faults.get(each, 0), self._patience_ms(each), each)):
+        for peer in sorted(self._peers, key=lambda peer: (self._faults.get(peer, 0), self._patience_ms(peer), peer)):
             known = self._peers[peer]
             if known.asked is None and not self._should_skip(peer):
                 fetch = self._next_range(peer, known.height, now_ms)
@@ -319,8 +321,8 @@ class Syncer:
         if self._faults.get(peer, 0) <= self._policy.faults_max:
             return False
         return any(
-            known.height > self._head_height and self._faults.get(each, 0) <= self._policy.faults_max
-            for each, known in self._peers.items()
+            known.height > self._head_height and self._faults.get(peer, 0) <= self._policy.faults_max
+            for peer, known in self._peers.items()
         )
 
     def _patience_ms(self, peer: bytes) -> int:
@@ -330,10 +332,10 @@ class Syncer:
     def _next_block_retry_ms(self, peer: bytes, now_ms: int) -> int | None:
         """When to ask `peer`, too, for the first missing block; None if that time has come, or if none was asked."""
         missing = self._first_missing()
-        asked = {each: known.asked_ms for each, known in self._peers.items() if _covers(known.asked, missing)}
+        asked = {peer: known.asked_ms for peer, known in self._peers.items() if _covers(known.asked, missing)}
         if not asked:
             return None
-        sending_count = sum(self._is_sending(each) for each in asked if each in self._validators)
+        sending_count = sum(self._is_sending(peer) for peer in asked if peer in self._validators)
         if sending_count > max(1, tolerance(len(self._validators))):  # one is honest, and all may share one thin line
             return now_ms + self._policy.retry_after_ms
         at_ms = max(asked.values()) + self._patience_ms(peer)
@@ -356,8 +358,10 @@ class Syncer:
         asked = [known.asked for known in self._peers.values() if known.asked is not None]
         if self._next_block_retry_ms(peer, now_ms) is None:  # the answer is slow, so this peer may be asked the same
             first = self._first_missing()
-            asked = [each for each in asked if not _covers(each, first)]
-        taken = {height for each in asked for height in range(each.from_height, each.from_height + each.count)}
+            asked = [request for request in asked if not _covers(request, first)]
+        taken = {
+            height for request in asked for height in range(request.from_height, request.from_height + request.count)
+        }
         missing = (h for h in range(self._head_height + 1, last + 1) if h not in taken and h not in self._held)
         start = next(missing, None)
         if start is None:

@@ -81,7 +81,7 @@ class Gossip:
                 self._to_send.append(transaction)
 
     def _send(self) -> None:
-        pending = [each for each in self._to_send if self._mempool.should_announce(each.hash)]
+        pending = [transaction for transaction in self._to_send if self._mempool.should_announce(transaction.hash)]
         self._to_send = []
         for kind, payload in payloads.pack_gossip(pending):
             self._broadcast(kind, payload)

@@ -66,9 +66,11 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
     `own` is this node's address, and `folder` its folder.
     """
     count = len(status.validators)
-    names = ", ".join("this validator" if each == own else f"0x{each.hex()}" for each in status.blocking)
+    names = ", ".join("this validator" if validator == own else f"0x{validator.hex()}" for validator in status.blocking)
     problem = f"{TOO_FEW_SIGN} (a quorum is {quorum(count)} of {count}): sign guards hold back {names}"
-    absent = ", ".join(f"0x{each.hex()}" for each in status.validators if each != own and each not in status.heads)
+    absent = ", ".join(
+        f"0x{validator.hex()}" for validator in status.validators if validator != own and validator not in status.heads
+    )
     if status.guard_height > status.height:
         advice = (
             f"This validator has signed at height {status.guard_height}, but no peer has a block above "
@@ -78,7 +80,7 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
         advice = f"This validator was resumed above height {status.guard_floor}, but no peer has that block"
     elif status.claims:
         advice = (
-            f"This validator was resumed, and is held up by {', '.join(f'0x{each.hex()}' for each in status.claims)}"
+            f"This validator was resumed, and is held up by {', '.join(f'0x{peer.hex()}' for peer in status.claims)}"
         )
     elif status.is_resuming and absent:
         advice = (
@@ -115,10 +117,10 @@ def describe_overdue(status: EngineStatus, own: bytes, folder: Path, now_ms: int
     if status.overdue_ms(now_ms) < OVERDUE_MS or own not in status.validators:
         return ""
     names, advice = [], "Look at their logs, and at the links to them"
-    for each in status.waiting_for:
-        round_ = status.rounds.get(each, status.round)
+    for validator in status.waiting_for:
+        round_ = status.rounds.get(validator, status.round)
         where = "" if round_ == status.round else f" (last heard in round {round_})"
-        names.append("this validator" if each == own else f"0x{each.hex()}{where}")
+        names.append("this validator" if validator == own else f"0x{validator.hex()}{where}")
     if status.is_guard_recovering:
         advice = (
             "This validator's sign guard lets it sign nothing. If the others cannot go on without it, see "
@@ -138,7 +140,7 @@ def _resume_above(status: EngineStatus, folder: Path) -> str:
 
 def describe_doubters(peers: Sequence[bytes]) -> str:
     """Name the peers that show a statement of this validator which its sign guard lacks, and are not believed."""
-    names = ", ".join(f"0x{each.hex()}" for each in peers)
+    names = ", ".join(f"0x{peer.hex()}" for peer in peers)
     return (
         f"a statement that this validator signed, and that its sign guard lacks, was sent back by {names}. It may stem "
         "from before a restore or a recovery, so this validator goes on signing. If its guard was restored from a "

@@ -96,8 +96,8 @@ class LinkMeter:
 
     def link(self, *, now_ms: int) -> Link:
         """The figures so far."""
-        used = [each for each in (self._out, self._in) if each.is_used] or [self._out]
-        thin = [each for each in used if each.thin_ms]
+        used = [direction for direction in (self._out, self._in) if direction.is_used] or [self._out]
+        thin = [direction for direction in used if direction.thin_ms]
         slower = min(thin, key=_rate_of) if thin else max(used, key=_rate_of)
         busy_ms = now_ms if self.sent_bytes - self.delivered_bytes >= LARGE_BYTES else self._busy_ms
         quiet_ms = None if busy_ms is None else now_ms - busy_ms

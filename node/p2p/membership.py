@@ -53,7 +53,7 @@ class AdmittedPeers:
             return False
         now_s = self._now_s()
         removed, added = self._validators - chosen, chosen - self._validators
-        self._leaving = {each: at for each, at in self._leaving.items() if at > now_s and each not in chosen}
+        self._leaving = {address: at for address, at in self._leaving.items() if at > now_s and address not in chosen}
         self._leaving.update(dict.fromkeys(removed, now_s + LEAVING_S))
         self._validators = chosen
         log.warning(

@@ -198,7 +198,7 @@ class RpcListener:
     async def _page(self) -> web.Response:
         """The status page, for people with a browser."""
         answers = orjson.loads(await self._dispatcher.answer(_STATUS) or b"[]")
-        status, validators = (one.get("result") for one in answers)
+        status, validators = (answer.get("result") for answer in answers)
         if status is None or validators is None:
             return refusal(503, "this node's status is not available")
         return web.Response(text=status_page(status, validators), content_type="text/html", headers=HEADERS)

@@ -336,7 +336,9 @@ class Runtime:
         """Whether a validator's sign guard, this node's or a peer's, needs a few more blocks to recover."""
         awaited = self._awaited | {self._key.address: self.engine.awaited_height}
         height = self._ledger.head.number
-        return any(0 < awaited.get(each, 0) - height <= AWAITED_AHEAD_MAX for each in self._ledger.next_validators)
+        return any(
+            0 < awaited.get(validator, 0) - height <= AWAITED_AHEAD_MAX for validator in self._ledger.next_validators
+        )
 
     # -- consensus -----------------------------------------------------------------------------------------------
 
@@ -410,10 +412,10 @@ class Runtime:
             return []
         self._measure_due_ms = self._now_ms() + MEASURE_EVERY_MS
         validators = self._ledger.next_validators
-        links = {each: self._peers.link(each) for each in validators if each != self._key.address}
-        connected = [link for each, link in links.items() if each in self._greeted]
+        links = {validator: self._peers.link(validator) for validator in validators if validator != self._key.address}
+        connected = [link for validator, link in links.items() if validator in self._greeted]
         self.quorum_link = slowest_needed(connected, quorum(len(validators)) - (self._key.address in validators))
-        opening = tuple(each for each, link in links.items() if link.is_opening)
+        opening = tuple(validator for validator, link in links.items() if link.is_opening)
         return [consensus.LinksMeasured(self.quorum_link, self.mempool.bytes_count, opening)]
 
     def _send(self, send: consensus.Send) -> None:
@@ -492,7 +494,7 @@ class Runtime:
         The block is judged as of the time when its signed hash arrived: from then on, nothing could be added to it.
         """
         validators, round_ = self._ledger.next_validators, self.engine.position[1]
-        present = [each for each in validators if each in self._newest_rules]
+        present = [validator for validator in validators if validator in self._newest_rules]
         time_s = self._clocks.reached_s(present, quorum(len(validators)), self._time_s(), now_ms=self._now_ms())
         lag_s_max = self._clock_drift_max_s + self.engine.round_timeout_ms / 1000
         if self.quorum_link.is_thin:  # the block may have waited behind a frame of the largest size

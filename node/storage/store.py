@@ -150,7 +150,7 @@ class Store:
     def receipts(self, height: int) -> tuple[TransactionReceipt, ...] | None:
         """The receipts of the block at `height`, in the order of its transactions."""
         encoded = self.encoded_receipts(height)
-        return None if encoded is None else tuple(decode_receipt(one, is_certified=True) for one in encoded)
+        return None if encoded is None else tuple(decode_receipt(receipt, is_certified=True) for receipt in encoded)
 
     def encoded_block(self, height: int) -> tuple[bytes, list[bytes]] | None:
         """The block at `height` as header RLP and raw transactions."""
@@ -238,7 +238,7 @@ class Store:
         """
         validator, height, round_, kind = evidence.key
         if self._evidence_counts is None:
-            self._evidence_counts = Counter(each.validator for each in self.evidence(0, HEIGHT_MAX))
+            self._evidence_counts = Counter(evidence.validator for evidence in self.evidence(0, HEIGHT_MAX))
         key = _at(keyspace.EVIDENCE, height) + round_.to_bytes(4, "big") + bytes((kind,)) + validator
         if self._evidence_counts[validator] < EVIDENCE_MAX and self.database.get(key) is None:
             self._evidence_counts[validator] += 1

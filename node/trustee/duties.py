@@ -131,7 +131,7 @@ def _forget(newest: Ceremony | None, is_needed: Callable[[int], bool], kept: Tru
     """
     last = 0 if newest is None else newest.number
     over = last if newest is None or newest.phase >= Phase.CONFIRMED else last - 1
-    secrets = {number: each for number, each in kept.secrets.items() if number > over}
+    secrets = {number: secrets for number, secrets in kept.secrets.items() if number > over}
     shares = {number: share for number, share in kept.shares.items() if number > over or is_needed(number)}
     if len(secrets) == len(kept.secrets) and len(shares) == len(kept.shares):
         return None
@@ -157,7 +157,7 @@ def sums_duty(state: State, election: Election, form: BallotForm, kept: TrusteeS
     Raises SecondDecryption.
     """
     share, sums = kept.shares[election.ceremony], storage.read_encrypted(state, election)
-    kept = kept.decrypting(election, sha256(b"".join(point for one in sums for point in one)).digest())
+    kept = kept.decrypting(election, sha256(b"".join(point for ciphertext in sums for point in ciphertext)).digest())
     public = multiply_base(share)
     part = decrypt(form, share, public, sums, draw)
     packed = pack_decryption(part, prove_factors(form, share, public, sums, part.factors, draw))

@@ -18,7 +18,7 @@ def read_trustee_secrets(path: Path) -> TrusteeSecrets:
     content = read_private(path, "the trustee's secrets", whole=True)
     try:
         document = json.loads(content)
-        secrets = {int(number): _read_secrets(each) for number, each in document["ceremonies"].items()}
+        secrets = {int(number): _read_secrets(secrets) for number, secrets in document["ceremonies"].items()}
         shares = {int(number): _read_scalar(share) for number, share in document["shares"].items()}
         lists = {
             int(number): {int(id_): bytes.fromhex(hash_) for id_, hash_ in hashes.items()}
@@ -32,7 +32,7 @@ def read_trustee_secrets(path: Path) -> TrusteeSecrets:
 def write_trustee_secrets(path: Path, kept: TrusteeSecrets) -> None:
     """Replace the file atomically, so that a crash leaves either the old or the new content. Raises OSError."""
     document = {
-        "ceremonies": {str(number): _secrets_document(each) for number, each in kept.secrets.items()},
+        "ceremonies": {str(number): _secrets_document(secrets) for number, secrets in kept.secrets.items()},
         "shares": {str(number): hex(share) for number, share in kept.shares.items()},
         "lists": {
             str(number): {str(id_): hash_.hex() for id_, hash_ in hashes.items()}

@@ -105,10 +105,10 @@ class Shuffler:
         """The trustees whose upload for the next step could count, in their order; and how many of them are needed."""
         order, missing = self._ring(count.accepted[-1].trustee if count.accepted else self._election.number), 1
         if count.is_shuffled:  # the shufflers go first: they were there a moment ago, and have verified the list
-            shufflers = [one.trustee for one in count.accepted[: self._group.threshold]]
+            shufflers = [upload.trustee for upload in count.accepted[: self._group.threshold]]
             order = shufflers + [number for number in self._ring(self._election.number) if number not in shufflers]
             missing = self._group.threshold - len(count.decryptions)
-        done = {one.trustee for one in uploads if one.step == count.step}
+        done = {upload.trustee for upload in uploads if upload.step == count.step}
         return [number for number in order if count.needs(number) and number not in done], missing
 
     def _in_turn(self, before: int, work: Work, now_s: float) -> Next:

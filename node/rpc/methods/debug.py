@@ -87,7 +87,7 @@ def _config(value: object, names: Collection[str]) -> TraceConfig:
         raise BadValue(
             f"tracer {short_repr(tracer)} is not available; use callTracer, or omit the tracer to trace instructions"
         )
-    call_options = read_field(options, "tracerConfig", lambda each: _object(each, _CALL_FLAGS), {})
+    call_options = read_field(options, "tracerConfig", lambda given: _object(given, _CALL_FLAGS), {})
     flags = {name: read_field(options, name, BOOLEAN.parse, False) for name in _FLAGS}
     flags |= {name: read_field(call_options, name, BOOLEAN.parse, False) for name in _CALL_FLAGS}
     limit = read_field(options, "limit", COUNT.parse, 0)
@@ -190,7 +190,9 @@ class TraceMethods(MethodGroup):
             if position is not None:
                 return traces[0]
             pairs = zip(block.transactions, traces, strict=True)
-            return orjson.dumps([{"txHash": data(each.hash), "result": orjson.Fragment(text)} for each, text in pairs])
+            return orjson.dumps(
+                [{"txHash": data(transaction.hash), "result": orjson.Fragment(text)} for transaction, text in pairs]
+            )
 
         return await self._run(trace, config)
 

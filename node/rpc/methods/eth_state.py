@@ -278,7 +278,9 @@ class StateMethods(MethodGroup):
         if not tips:
             return ["0x0"] * len(percentiles)
         gas_sums = list(accumulate(gas for _, gas in tips))
-        positions = [bisect_left(gas_sums, header.gas_used * each / 100, hi=len(tips) - 1) for each in percentiles]
+        positions = [
+            bisect_left(gas_sums, header.gas_used * percentile / 100, hi=len(tips) - 1) for percentile in percentiles
+        ]
         return [quantity(tips[position][0]) for position in positions]
 
     def _state(self, ref: BlockRef) -> State:

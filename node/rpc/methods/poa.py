@@ -176,7 +176,7 @@ class PoaMethods(MethodGroup):
             "rules": {
                 "version": quantity(chain.rules.version),
                 "newest": quantity(NEWEST),
-                "decided": chain.upgrade and {name: quantity(each) for name, each in chain.upgrade._asdict().items()},
+                "decided": chain.upgrade and {name: quantity(value) for name, value in chain.upgrade._asdict().items()},
             },
             "syncing": syncing_view(self._node.syncing()),
             "validator": self._node.address in chain.validators(head.number + 1),

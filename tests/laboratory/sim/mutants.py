@@ -276,7 +276,7 @@ MEETING: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a run
 }
 ROLLBACK: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a run with `tests.laboratory.sim.rollback`
     "a resumed guard goes on without an absent validator": (
-        Change(FIND_START, "if waits_for_all", "if waits_for_all and not any(each.may_sign for each in reports)"),
+        Change(FIND_START, "if waits_for_all", "if waits_for_all and not any(report.may_sign for report in reports)"),
     ),
     "a fork is not named": (Change(f"{RUNTIME}._receive_blocks", "self._on_fork(parting.fork)", "pass"),),
     "a fork is named with a block that nobody sealed": (

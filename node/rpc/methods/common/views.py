@@ -42,7 +42,9 @@ def header_view(header: Header) -> View:
 def block_view(block: Block, transactions: list[Any]) -> View:
     """A block in JSON form. `transactions` lists its transactions, either as hashes or in JSON form."""
     view = header_view(block.header)
-    view["size"] = quantity(len(encode_block(block.header.encoded, [each.raw for each in block.transactions])))
+    view["size"] = quantity(
+        len(encode_block(block.header.encoded, [transaction.raw for transaction in block.transactions]))
+    )
     view["transactions"] = transactions
     view["uncles"] = []
     return view
