@@ -3,7 +3,7 @@
 `python -m bench NAME` runs `age.py` (a new network against an old one, which `ageing.py` makes), `growth.py` and
 `catchup.py` (a validator's storage, filled by `filling.py`), or `ranked.py` (the count of a shuffled election).
 `speed.py` watches the cores' speed meanwhile. The load generator is that of `psephos bench`, in `laboratory/bench/`.
-`links.py` runs the loads of `link_loads.py` on slow links, which `toxiproxy.py` makes.
+`slow_links.py` runs the loads of `link_loads.py` on slow links, which `toxiproxy.py` makes.
 
 `make bench-targets` runs `targets.py`, which repeats the benchmark of each figure that has a target (`targets.md`).
 `make bench-peers` runs `peers.py`, which sends the same transactions to Psephos and to anvil (`peers.md`). With

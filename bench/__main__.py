@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import uvloop
 from rich.console import Console
 
-from bench import age, catchup, growth, links, overload, ranked
+from bench import age, catchup, growth, overload, ranked, slow_links
 from chain.contracts.elections.lifecycle import BALLOTS_MIN
 from chain.errors import CommandError, OperatorError, describe
 from chain.evm.settings import EvmSettings
@@ -79,8 +79,8 @@ def build_parser() -> Parser:
     of_overload.add_argument("--plot", type=Path, metavar="FILE", help="draw the last run in a PNG file")
 
     of_links = names.add_parser("links", help="measure time and bytes on slow links, behind toxiproxy")
-    of_links.set_defaults(run=links.run)
-    links.add_options(of_links)
+    of_links.set_defaults(run=slow_links.run)
+    slow_links.add_options(of_links)
     return parser
 
 

@@ -19,7 +19,7 @@ from bench.ageing import REGISTRAR, AddedBlocks, add_blocks, signed_call
 from chain.contracts.addresses import ANCHORS
 from chain.contracts.elections.storage import ABI
 from chain.errors import CommandError
-from cluster.links import LinkFault
+from cluster.fault_injection import LinkFault
 from cluster.network import Process
 from cluster.probe import wait_for_start
 from laboratory.bench import machine, secretvotes, transactions, votes

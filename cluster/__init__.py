@@ -13,7 +13,7 @@ needs it too: `psephos init`, `genesis` and `trustee` write their folders with i
 
 Begin with `network.py`, which says which processes a network has, and on which ports. `creation.py` and `configs.py`
 write their keys, genesis and configuration files. `processes.py` starts, finds and signals them, `probe.py` asks how
-they are, and `supervisor.py` watches them for `psephos up`. `links.py` cuts and delays the links between nodes.
+they are, and `supervisor.py` watches them for `psephos up`. `fault_injection.py` cuts and delays links.
 `ownership.py` tells a network's own folder from a copy.
 `compose.py` acts on containers instead of processes, behind the same interface: `control.py`.
 `neighbours.py` does the part of that which is possible from inside a container.

@@ -23,12 +23,12 @@ from signal import SIGCONT, SIGKILL, SIGSTOP, Signals
 from typing import Any
 
 from chain.errors import CommandError
-from cluster import links
+from cluster import fault_injection
 from cluster.control import STOP_GRACE_S, Control, State
 from cluster.network import CONFIG_FILES, FILE, LOCAL, NetworkLayout, Process, parse
 
 ROOT = "/network"  # holds the folders of the processes, in every container
-LINKS = f"{ROOT}/{links.FILE}"
+LINKS = f"{ROOT}/{fault_injection.FILE}"
 # A base image may lack `find`, but never Python.
 _DELETE_FILES = """import pathlib, sys
 for path in sorted(pathlib.Path(sys.argv[1]).rglob("*")):

@@ -12,11 +12,11 @@ import httpx
 
 from chain.errors import CommandError
 from chain.finality import quorum
-from cluster.links import LinkFault
+from cluster.fault_injection import LinkFault
 from cluster.network import NODES, NetworkLayout, Process
 from cluster.processes import POLL_S, ProcessTable
 from serving.authorities import HTTPS
-from serving.links import delay_ms
+from serving.link_faults import delay_ms
 
 TIMEOUT_S = 1.0
 

@@ -22,7 +22,7 @@ import psutil
 
 from chain.errors import CommandError
 from cluster.control import STOP_GRACE_S, Control, State, read_if_any
-from cluster.links import FILE as LINKS
+from cluster.fault_injection import FILE as LINKS
 from cluster.network import COMMANDS, CONFIG_FILES, LOCAL, NetworkLayout, Process, ProcessKind
 from cluster.ownership import Home, is_locked, was_started_for, works_in, works_in_twin_of
 from cluster.ports import describe_pids, listeners, port_is_free

@@ -10,7 +10,7 @@ from pydantic_settings import SettingsConfigDict
 from chain.contracts.elections.records import RECORDS_MAX
 from chain.transaction import TRANSACTION_BYTES_MAX
 from gateway.outbox.disk import check_journal_format
-from serving import links
+from serving import link_faults
 from serving.endpoint import parse_bind, parse_endpoint
 from serving.http.hosts import is_loopback
 from serving.settings import (
@@ -338,7 +338,7 @@ class GatewayConfig(Settings):
     @property
     def faults_file(self) -> Path | None:
         """The file that slows links, in the folder above the gateway's. Only a development gateway has one."""
-        return self.state.parent.parent / links.FILE if self.elections.auto_create else None
+        return self.state.parent.parent / link_faults.FILE if self.elections.auto_create else None
 
     @field_validator("validators")
     @classmethod

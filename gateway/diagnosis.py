@@ -94,7 +94,7 @@ class Diagnosis:
         found, name, told = {}, validator.node.node_id, validator.delays
         # The smoothed round trip says whether the link is far, but takes a minute to reach the figure.
         is_far = (validator.link.round_trip_s or 0) >= SLOW_ROUND_TRIP_S
-        if figures := link_figures(validator.link.thin_bytes_per_s, is_far * (validator.latency_ms or 0) / 1000):
+        if figures := link_figures(validator.link.saturated_bytes_per_s, is_far * (validator.latency_ms or 0) / 1000):
             found[f"the link to {name}"] = f"this gateway's link to {name} is slow: {figures}"
         if told.slow_write_s:
             found[f"the disk of {name}"] = f"{name} says that its disk is slow: {disk_figure(told.slow_write_s)}"

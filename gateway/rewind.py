@@ -67,7 +67,7 @@ async def rewind_gateway(
         async with Source(genesis, nodes, overrides).agreed() as chain:
             files = await newest_published(config.publications, chain)
             others = [[block] for block in ((head.number, head.hash), *files.values())]
-            loss = await chain.loss([*journal.trails(), *others], forks.open)
+            loss = await chain.loss([*journal.confirmed_histories(), *others], forks.open)
             if apply:
                 delete_leftovers(config.journal, "*")
                 delete_leftovers(config.state.parent, config.state.name)
@@ -78,7 +78,7 @@ async def rewind_gateway(
                 return RewindResult(loss)
             if (head.number, head.hash) in loss.blocks:
                 loss = replace(loss, needed_point=await chain.point_against(head.number, head.timestamp))
-            gone = (await chain.loss(journal.all_trails(), ())).blocks
+            gone = (await chain.loss(journal.all_confirmed_histories(), ())).blocks
             missing = None if journal.reaches_back(gone) else await _missing(config, journal, chain, loss)
         records = _in_order(journal.lost(gone))
         report = _report(loss, records, missing)

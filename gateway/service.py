@@ -189,7 +189,7 @@ class Gateway:
         if self.journal is not None:
             self.publications.load()
             self.loss_watch.forks.remind()
-            self.loss_watch.remember(*self.journal.trails(), *self.publications.trails())
+            self.loss_watch.remember(*self.journal.confirmed_histories(), *self.publications.confirmed_histories())
             self.journal.delete_only_if(lambda: self.pool.verdict.is_backed and self.outbox.delivery.newer is None)
         self.outbox.recover(Prerequisites(self.chain, self.elections, self.outbox, self.address).wait)
         self.follower.watchers.append(self._note_head)

@@ -9,7 +9,7 @@ from chain.genesis import Genesis, domain_of
 from chain.override import Override
 from light.following.agreed import AgreedChain, find_agreed
 from light.following.follower import Follower
-from light.following.loss_watch import LossWatch, Trail
+from light.following.loss_watch import ConfirmedBlocks, LossWatch
 from light.following.pool import NoValidator, Pool, ValidatorNode
 from light.following.rpc_client import RpcClient
 from light.reading.reads import ChainReader
@@ -55,7 +55,9 @@ class Source:
             await self._rpc.close()
 
     @contextlib.asynccontextmanager
-    async def running(self, forks: Forks | None = None, remembered: Sequence[Trail] = ()) -> AsyncIterator[LossWatch]:
+    async def running(
+        self, forks: Forks | None = None, remembered: Sequence[ConfirmedBlocks] = ()
+    ) -> AsyncIterator[LossWatch]:
         """Follow the network inside the `with` block. If no validator can be reached, wait for one.
 
         No validator is followed that has another block in the place of a `remembered` one. It is reported to `forks`.

@@ -18,7 +18,7 @@ from node.rpc.limits import Limits
 from node.storage.guardfile import check_guard_format
 from node.storage.leveldb import check_database_format
 from node.storage.pruning import KEEP_MIN
-from serving import links
+from serving import link_faults
 from serving.endpoint import is_wildcard, parse_bind
 from serving.settings import (
     BLOCK_TIME_S_MAX,
@@ -215,7 +215,7 @@ class NodeConfig(Settings):
     @property
     def faults_file(self) -> Path | None:
         """The file that cuts and delays links, in the folder above the node's. Only a development node has one."""
-        return self.p2p.peers_file.parent.parent / links.FILE if self.rpc.dev_accounts else None
+        return self.p2p.peers_file.parent.parent / link_faults.FILE if self.rpc.dev_accounts else None
 
 
 def load_config(path: Path) -> NodeConfig:

@@ -6,9 +6,9 @@ import time
 
 import httpx
 
-from serving.link_estimate import LEAST_BYTES_PER_S, PROMISED_ROUND_TRIP_S, UPLOAD_BYTES_PER_S, silent_since
+from serving.link_estimate import LEAST_BYTES_PER_S, SLOWEST_ROUND_TRIP_S, UPLOAD_BYTES_PER_S, silent_since
 
-CONNECTING_S = 3 * PROMISED_ROUND_TRIP_S  # TCP and TLS 1.2
+CONNECTING_S = 3 * SLOWEST_ROUND_TRIP_S  # TCP and TLS 1.2
 
 
 def fetch(client: httpx.Client, method: str, url: str, bytes_max: int, body: object = None) -> tuple[int, bytes]:
@@ -18,7 +18,7 @@ def fetch(client: httpx.Client, method: str, url: str, bytes_max: int, body: obj
     Raises httpx.HTTPError, also if `url` is malformed, or the answer exceeds `bytes_max` or is compressed.
     """
     sent = _encoded(body)
-    limit_s = _silence_s(client, sent)
+    limit_s = _idle_timeout_s(client, sent)
     with client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as answer:
         download = _Download(answer, bytes_max, limit_s)
         for part in answer.iter_bytes():
@@ -31,7 +31,7 @@ async def fetch_async(
 ) -> tuple[int, bytes]:
     """Like `fetch`, on the event loop. Also raises TimeoutError, if the answer's headers trickle."""
     sent = _encoded(body)
-    limit_s = _silence_s(client, sent)
+    limit_s = _idle_timeout_s(client, sent)
     async with (
         asyncio.timeout(CONNECTING_S + limit_s) as for_headers,
         client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as answer,
@@ -46,11 +46,11 @@ async def fetch_async(
 class _Download:
     """The body of an answer, as far as it has arrived."""
 
-    def __init__(self, answer: httpx.Response, bytes_max: int, silence_s: float) -> None:
+    def __init__(self, answer: httpx.Response, bytes_max: int, idle_timeout_s: float) -> None:
         if answer.headers.get("Content-Encoding", "identity") != "identity":
             raise httpx.ReadError("the answer is compressed, which was not asked for")
         self.content = bytearray()
-        self._bytes_max, self._silence_s, self._since_s = bytes_max, silence_s, time.monotonic()
+        self._bytes_max, self._idle_timeout_s, self._since_s = bytes_max, idle_timeout_s, time.monotonic()
 
     def append(self, part: bytes) -> None:
         self.content += part
@@ -58,11 +58,11 @@ class _Download:
             raise httpx.ReadError(f"the answer has more than {self._bytes_max} bytes")
         now_s = time.monotonic()
         self._since_s = silent_since(self._since_s, len(part), now_s)
-        if now_s - self._since_s > self._silence_s:
+        if now_s - self._since_s > self._idle_timeout_s:
             raise httpx.ReadTimeout(f"timed out: the answer comes at less than {LEAST_BYTES_PER_S} bytes/s")
 
 
-def _silence_s(client: httpx.Client | httpx.AsyncClient, sent: str | None) -> float:
+def _idle_timeout_s(client: httpx.Client | httpx.AsyncClient, sent: str | None) -> float:
     if client.timeout.read is None:
         raise ValueError("the client's timeout is None; expected the seconds for which a server may be silent")
     return client.timeout.read + len(sent or "") / UPLOAD_BYTES_PER_S

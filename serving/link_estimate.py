@@ -1,11 +1,11 @@
 """Estimates a link's round trip and rate, from which time limits and sizes follow. Pure: the caller measures."""
 
 # On links that are at least this good, everything is slower and nothing stops.
-PROMISED_ROUND_TRIP_S = 2.0
-PROMISED_BYTES_PER_S = 125_000  # 1 Mbit/s
-LEAST_BYTES_PER_S = PROMISED_BYTES_PER_S // 32  # a slower transfer may be given up; many of them can share one link
+SLOWEST_ROUND_TRIP_S = 2.0
+SLOWEST_BYTES_PER_S = 125_000  # 1 Mbit/s
+LEAST_BYTES_PER_S = SLOWEST_BYTES_PER_S // 32  # a slower transfer may be given up; many of them can share one link
 # We do not see a request's progress once buffers have taken it. So it gets the time that it needs on a shared link.
-UPLOAD_BYTES_PER_S = PROMISED_BYTES_PER_S / 4
+UPLOAD_BYTES_PER_S = SLOWEST_BYTES_PER_S / 4
 
 SAMPLE_BYTES_MIN = 16 << 10  # less fits into TCP's first window, so its time says nothing about the rate
 SAMPLE_S_MIN = 0.05  # a shorter transfer may have been a burst, or have gone into a buffer
@@ -34,7 +34,7 @@ class RoundTrips:
         self._floor_s, self._ceiling_s = floor_s, ceiling_s
         self._variation_s = 0.0
         self.smoothed_s: float | None = None
-        self.limit_s = self._bounded(3 * PROMISED_ROUND_TRIP_S)
+        self.limit_s = self._bounded(3 * SLOWEST_ROUND_TRIP_S)
 
     def note(self, sample_s: float) -> None:
         """Take the time from a small request to its answer. This ends a back-off."""
@@ -62,7 +62,7 @@ class Rate:
     long enough to show the link's rate. Otherwise it is only an assumption or a lower bound.
     """
 
-    def __init__(self, bytes_per_s: float = PROMISED_BYTES_PER_S) -> None:
+    def __init__(self, bytes_per_s: float = SLOWEST_BYTES_PER_S) -> None:
         """`bytes_per_s` is assumed until a transfer shows something else."""
         self.bytes_per_s = max(bytes_per_s, LEAST_BYTES_PER_S)
         self.is_measured = False

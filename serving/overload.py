@@ -22,7 +22,7 @@ from serving.workers import THREADS
 if TYPE_CHECKING:  # BlockchainClient imports this module, and must not load aiohttp's server
     from serving.http.connections import GuardedConnection
 
-PATIENCE_S = 1.0  # how long a request may queue, unless its caller asks for longer
+QUEUE_TIMEOUT_S = 1.0  # how long a request may queue, unless its caller asks for longer
 SMALL_SHED_S, LARGE_SHED_S = 0.25, 0.7  # the same for small and large requests, once their caller has been refused
 FORGET_S = 1.0  # a caller starts afresh after this long without waiting work
 GRACE_S = 0.5  # this much longer if another caller has over twice as much work waiting
@@ -57,7 +57,7 @@ class Overloaded(Exception):
     """A request has waited too long for its turn. Nothing of it was done."""
 
 
-class Verdict(enum.Enum):
+class WaitOutcome(enum.Enum):
     """How a wait ends."""
 
     SERVE = enum.auto()
@@ -70,7 +70,7 @@ class Ticket:
 
     Args:
         caller: whose work it is.
-        patience_s: how long it may wait in all.
+        queue_timeout_s: how long it may wait in all.
     """
 
     __slots__ = (
@@ -78,37 +78,39 @@ class Ticket:
         "connection",
         "cpu_s",
         "loop_queue",
-        "on_verdict",
+        "on_outcome",
         "owner",
-        "patience_s",
+        "queue_timeout_s",
         "waited_s",
         "weight",
     )
 
-    on_verdict: Callable[[Verdict], None] | None
+    on_outcome: Callable[[WaitOutcome], None] | None
 
-    def __init__(self, caller: str, connection: "GuardedConnection | None", patience_s: float = PATIENCE_S) -> None:
+    def __init__(
+        self, caller: str, connection: "GuardedConnection | None", queue_timeout_s: float = QUEUE_TIMEOUT_S
+    ) -> None:
         self.owner = caller
         # A caller's patient requests have a lane of their own, where its newer ones do not overtake them.
-        self.caller = caller + " patient" if patience_s > PATIENCE_S else caller
-        self.connection, self.patience_s = connection, max(patience_s, PATIENCE_S)
+        self.caller = caller + " patient" if queue_timeout_s > QUEUE_TIMEOUT_S else caller
+        self.connection, self.queue_timeout_s = connection, max(queue_timeout_s, QUEUE_TIMEOUT_S)
         self.waited_s = self.cpu_s = 0.0
         self.weight = 0
         self.loop_queue: WorkQueue | None = None  # where it has had its first turn on the event loop
-        self.on_verdict = None
+        self.on_outcome = None
 
     @property
     def is_gone(self) -> bool:
         """Whether nobody would get the answer."""
         return self.connection is None or self.connection.transport is None or self.connection.transport.is_closing()
 
-    def end_wait(self, verdict: Verdict) -> None:
+    def end_wait(self, outcome: WaitOutcome) -> None:
         """Tell the request."""
-        on_verdict, self.on_verdict = self.on_verdict, None  # breaks a reference cycle
+        on_outcome, self.on_outcome = self.on_outcome, None  # breaks a reference cycle
         if self.connection is not None:
             self.connection.is_queued = False
-        if on_verdict is not None:
-            on_verdict(verdict)
+        if on_outcome is not None:
+            on_outcome(outcome)
 
 
 TICKET: ContextVar[Ticket | None] = ContextVar("ticket", default=None)
@@ -118,11 +120,11 @@ TICKET: ContextVar[Ticket | None] = ContextVar("ticket", default=None)
 class WorkQueue:
     """Admits work until its weight has reached `places`. More work waits, and callers take turns of equal weight.
 
-    `shed_patience_s` replaces PATIENCE_S for a caller who has been refused, until FORGET_S without waiting work.
+    `shed_timeout_s` replaces QUEUE_TIMEOUT_S for a caller who has been refused, until FORGET_S without waiting work.
     """
 
-    def __init__(self, places: int, shed_patience_s: float) -> None:
-        self._places, self._used, self._shed_patience_s = places, 0, shed_patience_s
+    def __init__(self, places: int, shed_timeout_s: float) -> None:
+        self._places, self._used, self._shed_timeout_s = places, 0, shed_timeout_s
         self._begun: FairQueue[Ticket] = FairQueue()  # those that come back for their next step go first
         self._new: FairQueue[Ticket] = FairQueue()
         # A turn weighs as much as the heaviest request that has queued, up to `places`. A heavier one costs several.
@@ -143,10 +145,10 @@ class WorkQueue:
         self._used += weight
 
     def put(
-        self, ticket: Ticket, weight: int, on_verdict: Callable[[Verdict], None], *, is_begun: bool = False
+        self, ticket: Ticket, weight: int, on_outcome: Callable[[WaitOutcome], None], *, is_begun: bool = False
     ) -> None:
-        """Queue work that `take` has not admitted. `on_verdict` is called once, and must not raise."""
-        ticket.weight, ticket.on_verdict = weight, on_verdict
+        """Queue work that `take` has not admitted. `on_outcome` is called once, and must not raise."""
+        ticket.weight, ticket.on_outcome = weight, on_outcome
         if ticket.connection is not None:
             ticket.connection.is_queued = True
         self._turn_weight = max(self._turn_weight, min(weight, self._places), 1)
@@ -156,23 +158,23 @@ class WorkQueue:
         """Wait until the work is admitted. Raises Overloaded, or ConnectionError if the caller has hung up."""
         if self.take(weight):
             return
-        future: asyncio.Future[Verdict] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[WaitOutcome] = asyncio.get_running_loop().create_future()
 
-        def on_verdict(verdict: Verdict) -> None:
+        def on_outcome(outcome: WaitOutcome) -> None:
             if not future.cancelled():
-                future.set_result(verdict)
-            elif verdict is Verdict.SERVE:
+                future.set_result(outcome)
+            elif outcome is WaitOutcome.SERVE:
                 self._used -= weight
 
-        self.put(ticket, weight, on_verdict, is_begun=is_begun)
+        self.put(ticket, weight, on_outcome, is_begun=is_begun)
         try:
-            verdict = await future
+            outcome = await future
         except asyncio.CancelledError:
-            if not future.cancelled() and future.result() is Verdict.SERVE:
+            if not future.cancelled() and future.result() is WaitOutcome.SERVE:
                 self.give_back(weight)
             raise
-        if verdict is not Verdict.SERVE:
-            raise Overloaded if verdict is Verdict.REFUSE else ConnectionResetError
+        if outcome is not WaitOutcome.SERVE:
+            raise Overloaded if outcome is WaitOutcome.REFUSE else ConnectionResetError
 
     def give_back(self, weight: int) -> None:
         """Free the places of work that is done, and admit waiting work."""
@@ -183,7 +185,7 @@ class WorkQueue:
                 self._drop(ticket)
             else:
                 self._used += ticket.weight
-                ticket.end_wait(Verdict.SERVE)
+                ticket.end_wait(WaitOutcome.SERVE)
 
     def _next_new(self) -> Ticket:
         """A caller that is being shed gets its newest request served: the oldest would be answered too late."""
@@ -198,8 +200,8 @@ class WorkQueue:
 
     def _drop(self, ticket: Ticket) -> None:
         if ticket.waited_s >= HANG_UP_S:
-            self._shed.setdefault(ticket.caller, PATIENCE_S)
-        ticket.end_wait(Verdict.GONE)
+            self._shed.setdefault(ticket.caller, QUEUE_TIMEOUT_S)
+        ticket.end_wait(WaitOutcome.GONE)
 
     def age(self, step_s: float, cpu_s: float, *, is_catching_up: bool) -> int:
         """Add time to each wait, and end those that are too long, or for nobody. Returns the number of refusals."""
@@ -210,7 +212,9 @@ class WorkQueue:
             weights[ticket.caller] += ticket.weight
         self._served = Counter({caller: weight for caller, weight in self._served.items() if caller in self._new})
         self._idle_s = {one: self._idle_s.get(one, 0) + step_s for one in self._shed if one not in weights}
-        self._shed = {one: patience_s for one, patience_s in self._shed.items() if self._idle_s.get(one, 0) < FORGET_S}
+        self._shed = {
+            one: queue_timeout_s for one, queue_timeout_s in self._shed.items() if self._idle_s.get(one, 0) < FORGET_S
+        }
         if not weights:
             self._turn_weight = 0
             return 0
@@ -219,9 +223,9 @@ class WorkQueue:
         def is_over(ticket: Ticket) -> bool:
             if ticket.is_gone:
                 return True
-            is_patient = ticket.patience_s > PATIENCE_S
-            patience_s = ticket.patience_s if is_patient else self._shed.get(ticket.caller, PATIENCE_S)
-            if ticket.waited_s < patience_s + GRACE_S * (2 * weights[ticket.caller] < heaviest):
+            is_patient = ticket.queue_timeout_s > QUEUE_TIMEOUT_S
+            queue_timeout_s = ticket.queue_timeout_s if is_patient else self._shed.get(ticket.caller, QUEUE_TIMEOUT_S)
+            if ticket.waited_s < queue_timeout_s + GRACE_S * (2 * weights[ticket.caller] < heaviest):
                 return False
             return ticket.caller in self._shed or (ticket.cpu_s >= CPU_S_MIN and not is_catching_up)
 
@@ -230,23 +234,23 @@ class WorkQueue:
                 self._drop(ticket)
             else:
                 refused += 1
-                self._shed[ticket.caller] = self._shed_patience_s
-                ticket.end_wait(Verdict.REFUSE)
+                self._shed[ticket.caller] = self._shed_timeout_s
+                ticket.end_wait(WaitOutcome.REFUSE)
         return refused
 
 
 class LoopQueue(WorkQueue):
     """Admits one slice of work for the event loop, lets the loop make a few passes, and admits the next slice."""
 
-    def __init__(self, shed_patience_s: float) -> None:
-        super().__init__(SLICE_BYTES, shed_patience_s)
+    def __init__(self, shed_timeout_s: float) -> None:
+        super().__init__(SLICE_BYTES, shed_timeout_s)
         self._is_due = False
         self._rests_since_s = 0.0
 
     def put(
-        self, ticket: Ticket, weight: int, on_verdict: Callable[[Verdict], None], *, is_begun: bool = False
+        self, ticket: Ticket, weight: int, on_outcome: Callable[[WaitOutcome], None], *, is_begun: bool = False
     ) -> None:
-        super().put(ticket, weight, on_verdict, is_begun=is_begun)
+        super().put(ticket, weight, on_outcome, is_begun=is_begun)
         if not self._is_due:
             self._is_due = True
             # The context is empty, so that this request's id and caller do not label the work of others.

@@ -1,4 +1,4 @@
-"""Leads a development gateway's calls through local relays, while a fault of `serving.links` slows its links."""
+"""Leads a development gateway's calls through local relays, while a fault of `serving.link_faults` slows its links."""
 
 import asyncio
 import contextlib

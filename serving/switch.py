@@ -1,4 +1,4 @@
-"""Plays the faults of `serving.links` inside a development process, by holding back the bytes of its connections."""
+"""Plays `serving.link_faults` inside a development process, by holding back the bytes of its connections."""
 
 import asyncio
 import logging
@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from serving.links import READ_EVERY_MS, LinkFault, decode_faults, delay_ms, mbit_s
+from serving.link_faults import READ_EVERY_MS, LinkFault, decode_faults, delay_ms, mbit_s
 
 READ_EVERY_S = READ_EVERY_MS / 1000
 TIMER_S_MIN = 0.000_5  # uvloop rounds its timers to milliseconds

@@ -74,7 +74,7 @@ class _Base:
         method, path, _, body, _ = step.request
         request = httpx.Request(method, step.gateway.url + path, headers=self._headers, content=body)
         request.headers.update(step.headers)
-        request.extensions = {"timeout": httpx.Timeout(step.silence_s).as_dict()}
+        request.extensions = {"timeout": httpx.Timeout(step.idle_timeout_s).as_dict()}
         return request
 
 

@@ -99,10 +99,10 @@ class Delivery:
             at_s = max(self.not_before_s.get(gateway, now_s), now_s)
             if gateway.is_down(now_s) and not all(one.is_down(now_s) for one in candidates):
                 # Rather wait for one that is only busy. But that one may stay so, and this one may be back.
-                return max(at_s, min(gateway.rests_until_s, call.end_s - call.timeout_s / 2))
+                return max(at_s, min(gateway.backoff_until_s, call.end_s - call.timeout_s / 2))
             return at_s
 
-        best = min(candidates, key=lambda one: (due_s(one), max(one.rests_until_s, now_s)))
+        best = min(candidates, key=lambda one: (due_s(one), max(one.backoff_until_s, now_s)))
         return due_s(best), best
 
     def claim(self, call: Call, gateway: Gateway) -> bool:

@@ -15,10 +15,10 @@ from psephos_client import shapes
 
 T = TypeVar("T")
 
-SILENCE_S_MIN, SILENCE_S_MAX = 5.0, 60.0  # the least covers two round trips of 2 s
+IDLE_TIMEOUT_S_MIN, IDLE_TIMEOUT_S_MAX = 5.0, 60.0  # the least covers two round trips of 2 s
 UPLOAD_BYTES_PER_S = 16_000  # an upload that waits in the kernel looks like silence, so it may be as slow as this
 GATEWAY_WAIT_S = 2  # how long a gateway waits for finality unless it is asked otherwise
-REST_S_MIN, REST_S_MAX = 1.0, 300.0
+BACKOFF_S_MIN, BACKOFF_S_MAX = 1.0, 300.0
 PAUSE_S_MIN, PAUSE_S_MAX = 0.1, 2.0
 DEPTH_MAX = 64  # of the arrays and objects in an answer
 _NO_MARKS = bytes(set(range(256)) - set(b'"[]{}'))
@@ -30,22 +30,22 @@ class Gateway:
 
     url: str
     failures: int = 0
-    rests_until_s: float = -math.inf
-    silence_s: float = SILENCE_S_MIN  # how long it may be silent, besides an agreed wait
+    backoff_until_s: float = -math.inf
+    idle_timeout_s: float = IDLE_TIMEOUT_S_MIN  # how long it may be silent, besides an agreed wait
 
     def is_down(self, now_s: float) -> bool:
         """Whether it rests because it gave no answer."""
-        return self.failures > 0 and now_s < self.rests_until_s
+        return self.failures > 0 and now_s < self.backoff_until_s
 
     def note_failure(self, now_s: float, lost_s: float) -> None:
         """Let it rest: the longer, the more time the attempt has cost, and the more often it has failed."""
-        rest_s = max(4 * lost_s, REST_S_MIN) * 2 ** min(self.failures, 3)
+        backoff_s = max(4 * lost_s, BACKOFF_S_MIN) * 2 ** min(self.failures, 3)
         self.failures += 1
-        self.rests_until_s = now_s + min(rest_s, REST_S_MAX)
+        self.backoff_until_s = now_s + min(backoff_s, BACKOFF_S_MAX)
 
     def note_delay(self, delay_s: float) -> None:
         """Allow twice this silence from now on. The limit rises at once, and falls slowly."""
-        self.silence_s = min(max(2 * delay_s, 0.9 * self.silence_s, SILENCE_S_MIN), SILENCE_S_MAX)
+        self.idle_timeout_s = min(max(2 * delay_s, 0.9 * self.idle_timeout_s, IDLE_TIMEOUT_S_MIN), IDLE_TIMEOUT_S_MAX)
 
 
 class KeyClaim(NamedTuple):
@@ -85,12 +85,12 @@ class Request(NamedTuple):
 
 
 class Send(NamedTuple):
-    """A step: make one attempt. Give it up after `silence_s` without progress, and at the time `end_s`."""
+    """A step: make one attempt. Give it up after `idle_timeout_s` without progress, and at the time `end_s`."""
 
     gateway: Gateway
     request: Request
     headers: dict[str, str]
-    silence_s: float
+    idle_timeout_s: float
     end_s: float
 
 
@@ -166,17 +166,19 @@ class Call:
         wait_s = min(request.wait_s, int(share_s / 2))
         # A gateway that is not asked to wait answers at once under overload, and without a quorum.
         is_usual = not request.wait_s or request.wait_s == wait_s == GATEWAY_WAIT_S
-        silence_s = min(wait_s + gateway.silence_s + len(request.body) / UPLOAD_BYTES_PER_S, share_s)
+        idle_timeout_s = min(wait_s + gateway.idle_timeout_s + len(request.body) / UPLOAD_BYTES_PER_S, share_s)
         if failures:  # one call finds out whether it is back, while the others stay away
-            gateway.rests_until_s = max(gateway.rests_until_s, began_s + silence_s)
-        result = yield Send(gateway, request, {} if is_usual else {"Prefer": f"wait={wait_s}"}, silence_s, self.end_s)
+            gateway.backoff_until_s = max(gateway.backoff_until_s, began_s + idle_timeout_s)
+        result = yield Send(
+            gateway, request, {} if is_usual else {"Prefer": f"wait={wait_s}"}, idle_timeout_s, self.end_s
+        )
         answer: Answer | NoAnswer = _read(result, request.shape) if isinstance(result, Response) else result
         now_s = self.pool.clock()
         gateway.note_delay(now_s - began_s - wait_s)
         if isinstance(answer, Answer) and not answer.document.get("code", "").startswith("http-"):
             gateway.failures = 0
-            rest_s = min(max(answer.retry_after_s, REST_S_MIN), REST_S_MAX)
-            gateway.rests_until_s = now_s + rest_s if answer.status >= 500 else -math.inf
+            backoff_s = min(max(answer.retry_after_s, BACKOFF_S_MIN), BACKOFF_S_MAX)
+            gateway.backoff_until_s = now_s + backoff_s if answer.status >= 500 else -math.inf
         elif gateway.failures == failures:  # attempts that fail together count once
             gateway.note_failure(now_s, now_s - began_s)
         return answer

@@ -6,13 +6,13 @@ from collections.abc import Callable, Hashable, Sequence
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-from light.following.link import Transfer
+from light.following.call_meter import Transfer
 from light.following.rpc_client import RpcClient, RpcFailure, gather_answers, hex_int
-from serving.link_estimate import PROMISED_BYTES_PER_S
+from serving.link_estimate import SLOWEST_BYTES_PER_S
 
 TIMEOUT_S = 10.0
 ANSWER_BYTES_MAX = 32 << 20  # the largest blocks, with their transactions, are a few megabytes in size
-LARGE_WITHIN_S = TIMEOUT_S + ANSWER_BYTES_MAX / PROMISED_BYTES_PER_S
+LARGE_WITHIN_S = TIMEOUT_S + ANSWER_BYTES_MAX / SLOWEST_BYTES_PER_S
 
 T = TypeVar("T", bound=Hashable)
 

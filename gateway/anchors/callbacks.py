@@ -35,7 +35,7 @@ SHARE = 9
 URL_BYTES_MAX = 2_048
 BACKOFF_S_MAX = 3_600.0
 AT_ONCE = 8  # callbacks that are sent to one host at the same time
-REST_S = 0.1  # a sender's pause after a failure, so that a host which refuses connections costs little work
+BACKOFF_S = 0.1  # a sender's pause after a failure, so that a host which refuses connections costs little work
 HOLD_S = 1.25  # the caller has a second to store the answer to its anchor, and that answer has time to travel
 KEPT = {"delivered": 10_000, "failed": 100_000}  # the newest callbacks that have ended are remembered
 WRITERS = 16
@@ -230,7 +230,7 @@ class Callbacks:
     async def _send_due(self, host: str) -> None:
         while self._due[host]:
             if self._is_in_doubt():
-                await asyncio.sleep(REST_S)
+                await asyncio.sleep(BACKOFF_S)
                 continue
             callback, _ = self._due[host].popitem(last=False)
             if (held_s := callback.held_until_s - asyncio.get_running_loop().time()) > 0:
@@ -241,7 +241,7 @@ class Callbacks:
                     if self._open.get(callback.batch_id) is callback and callback.body is body:
                         await self._note_attempt(callback, fault)
                 if fault is not None:
-                    await asyncio.sleep(REST_S)
+                    await asyncio.sleep(BACKOFF_S)
         self._senders[host] -= 1
 
     async def _note_attempt(self, callback: Callback, fault: str | None) -> None:

@@ -22,7 +22,7 @@ from light.checking.publication import (
     publication_document,
 )
 from light.checking.receipt import InvalidReceipt
-from light.following.loss_watch import Trail
+from light.following.loss_watch import ConfirmedBlocks
 from light.reading.reads import ChainReader
 from serving.files import make_folder, write_atomically
 
@@ -70,7 +70,7 @@ class Publications:
             return None
         return found
 
-    def trails(self) -> list[Trail]:
+    def confirmed_histories(self) -> list[ConfirmedBlocks]:
         """The newest published block of each public chain."""
         return [[(publication.named.height, publication.named.block_hash)] for publication in self._newest()]
 

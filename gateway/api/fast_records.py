@@ -46,7 +46,7 @@ from light.checking.records import Anchor
 from serving.batcher import UNLIMITED, Batcher, BatchFailed
 from serving.http.fast_requests import FastHandler, PendingRequest
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
-from serving.overload import RETRY_AFTER_S, Ticket, Verdict
+from serving.overload import RETRY_AFTER_S, Ticket, WaitOutcome
 
 log = logging.getLogger(__name__)
 
@@ -267,14 +267,14 @@ class QueuedRecord(PendingRequest):
         self.handler, self.began_s, self.body, self.caller = handler, began_s, body, CALLER.get()
         self.ticket = ticket_for(message.path, message.headers, self.connection, handler.records.gateway)
 
-    def on_verdict(self, verdict: Verdict) -> None:
+    def on_outcome(self, outcome: WaitOutcome) -> None:
         """Begin the request, or refuse it. If its caller has hung up, `hand_over` only ends it."""
         handler = self.handler
         CALLER.set(self.caller)
         try:
-            if verdict is Verdict.REFUSE:
+            if outcome is WaitOutcome.REFUSE:
                 handler.refuse(self)
-            elif verdict is Verdict.SERVE and (
+            elif outcome is WaitOutcome.SERVE and (
                 begun := handler.begin_in_turn(self.message, self.body, self.began_s, self.ticket)
             ):
                 handler.replace(self, begun)
@@ -305,7 +305,7 @@ class FastRecordHandler(RequestHandler, FastHandler):
         if queue.take(weight):
             return self.begin_in_turn(message, body, began_s, None)
         queued = QueuedRecord(self, message, began_s, body)
-        queue.put(queued.ticket, weight, queued.on_verdict)
+        queue.put(queued.ticket, weight, queued.on_outcome)
         return queued
 
     def begin_in_turn(

@@ -31,7 +31,7 @@ ROWS_KEPT = 200_000  # in memory, at about 150 bytes each
 _ROWS_MIN = 20  # what a verdict counts at least
 
 
-class Verdict(NamedTuple):
+class CheckedCount(NamedTuple):
     """The decrypted ballots of a count that holds; or else the `fault` for which it is disputed."""
 
     sums: Sums | None
@@ -48,15 +48,15 @@ class Boards:
 
     def __init__(self, pool: Pool, follower: Follower, chain: ChainReader, folder: Path | None) -> None:
         self._reader, self._folder = BoardReader(pool, follower, chain), folder
-        self._kept: OrderedDict[str, Verdict] = OrderedDict()  # the one that was used longest ago comes first
+        self._kept: OrderedDict[str, CheckedCount] = OrderedDict()  # the one that was used longest ago comes first
         self._size = 0
-        self._tasks: dict[str, asyncio.Task[Verdict | None]] = {}
+        self._tasks: dict[str, asyncio.Task[CheckedCount | None]] = {}
         self._lanes = asyncio.Lock(), asyncio.Lock()
 
     async def stop(self) -> None:
         await cancel_and_wait(*self._tasks.values())
 
-    async def verdict(self, election: ProvenElection, tally: ProvenTally) -> Verdict | None:
+    async def verdict(self, election: ProvenElection, tally: ProvenTally) -> CheckedCount | None:
         """The verdict on a counted election; None if the check is not done in WAIT_S, or no validator answers.
 
         All callers share one check.
@@ -72,18 +72,18 @@ class Boards:
         done, _ = await asyncio.wait((task,), timeout=WAIT_S)
         return task.result() if done else None
 
-    async def _find(self, name: str, election: ProvenElection, is_large: bool) -> Verdict | None:
+    async def _find(self, name: str, election: ProvenElection, is_large: bool) -> CheckedCount | None:
         path = None if self._folder is None else self._folder / name
         found = None if path is None else await in_thread(_load, path)
         if found is None:
             try:
                 async with self._lanes[is_large]:
-                    found = Verdict(await self._reader.check(election))
+                    found = CheckedCount(await self._reader.check(election))
             except NoValidator:
                 return None
             except Disputed as fault:
                 log.error("the count of election %d is disputed: %s", election.id, fault)
-                found = Verdict(None, str(fault))
+                found = CheckedCount(None, str(fault))
             if path is not None:
                 await in_thread(_save, path, found)
         self._kept[name], self._size = found, self._size + found.size
@@ -92,7 +92,7 @@ class Boards:
         return found
 
 
-def _save(path: Path, verdict: Verdict) -> None:
+def _save(path: Path, verdict: CheckedCount) -> None:
     """The file has the SHA-256 of a JSON text, in hex, and then that text."""
     sums = verdict.sums
     rows = [({row.hex(): n for row, n in rows.weights.items()}, rows.undecoded) for rows in (sums.rows if sums else ())]
@@ -104,7 +104,7 @@ def _save(path: Path, verdict: Verdict) -> None:
         log.warning("%s cannot be written, so the count will be checked again after a restart: %s", path, error)
 
 
-def _load(path: Path) -> Verdict | None:
+def _load(path: Path) -> CheckedCount | None:
     """The saved verdict; None if the file is missing or damaged."""
     content = b""
     with contextlib.suppress(OSError):
@@ -113,9 +113,9 @@ def _load(path: Path) -> Verdict | None:
         return None
     saved = json.loads(content[64:])
     if saved["sums"] is None:
-        return Verdict(None, saved["fault"])
+        return CheckedCount(None, saved["fault"])
     rows = tuple(
         Rows({bytes.fromhex(row): n for row, n in weights.items()}, undecoded) for weights, undecoded in saved["rows"]
     )
     marks, voters, weight = saved["sums"]
-    return Verdict(Sums(tuple(marks), voters, weight, rows=rows))
+    return CheckedCount(Sums(tuple(marks), voters, weight, rows=rows))

@@ -22,7 +22,7 @@ from light.reading.reads import ChainReader
 
 log = logging.getLogger(__name__)
 
-PATIENCE_S = 600.0  # for all records together, since newer ones wait behind them
+TIMEOUT_S = 600.0  # for all records together, since newer ones wait behind them
 ASK_AGAIN_S = 0.5
 
 
@@ -31,7 +31,7 @@ class Prerequisites:
 
     def __init__(self, chain: ChainReader, elections: Elections, outbox: Outbox, address: bytes) -> None:
         self._chain, self._elections, self._outbox, self._address = chain, elections, outbox, address
-        self._left_s = PATIENCE_S
+        self._left_s = TIMEOUT_S
 
     async def wait(self, entries: Sequence[Entry[Any]]) -> Refusal | None:
         """Wait while another gateway may bring what is missing. Returns a refusal if the election does not exist.

@@ -28,7 +28,7 @@ from gateway.outbox.format import (
 )
 from gateway.outbox.kind import Kind
 from gateway.outbox.segments import Replay, Replayed, Segments, segment_name
-from light.following.loss_watch import Trail
+from light.following.loss_watch import ConfirmedBlocks
 from serving.batcher import Batcher, BatchFailed
 from serving.tasks import call_later
 from serving.warnings import WriteTimer
@@ -88,9 +88,9 @@ class Journal:
         oldest = next((group for group in self._unsettled if not (skip_failed and group.failed)), None)
         return None if oldest is None else oldest.received_at_ms
 
-    def trails(self) -> list[Trail]:
+    def confirmed_histories(self) -> list[ConfirmedBlocks]:
         """The blocks in which the records of both folders were settled. Call this before `recover`."""
-        return self._main.replay.trails() + self._spool.replay.trails()
+        return self._main.replay.confirmed_histories() + self._spool.replay.confirmed_histories()
 
     def delete_only_if(self, may_delete: Callable[[], bool]) -> None:
         """Keep all settled records while this is false: their blocks may be lost. It runs in the journal's thread."""

@@ -15,7 +15,7 @@ from gateway.outbox.format import Accepted, Start, encode_start, frame
 from gateway.outbox.journal import newer_in_spool
 from gateway.outbox.segments import Replayed, Segments, copy_events, segment_name
 from light.checking.records import Refusal
-from light.following.loss_watch import BlockId, Trail
+from light.following.loss_watch import BlockId, ConfirmedBlocks
 from serving.files import write_atomically
 
 WITHDRAWN = Refusal.unnamed("it was meant for a history that is lost")
@@ -32,14 +32,18 @@ class StoppedJournal:
         self.first = self._main.replay.first  # the oldest record that is kept
         self.has_deleted = bool(self.first.sequence if self.first else self._main.replay.next_sequence)
 
-    def trails(self) -> list[Trail]:
+    def confirmed_histories(self) -> list[ConfirmedBlocks]:
         """The blocks from which the gateway would answer."""
-        return self._main.replay.trails() + self._spool.replay.trails()
+        return self._main.replay.confirmed_histories() + self._spool.replay.confirmed_histories()
 
-    def all_trails(self) -> list[Trail]:
+    def all_confirmed_histories(self) -> list[ConfirmedBlocks]:
         """All blocks that the journal names, also for records that were replaced, deleted or rewound since."""
         replays = self._main.replay, self._spool.replay
-        return [trail for replay in replays for trail in replay.trails(set(range(len(replay.settlings))))]
+        return [
+            confirmed
+            for replay in replays
+            for confirmed in replay.confirmed_histories(set(range(len(replay.settlings))))
+        ]
 
     def lost(self, blocks: Collection[BlockId]) -> list[Accepted]:
         """The records of these blocks, in the chain's order; then those that an earlier rewind has left pending."""

@@ -27,7 +27,7 @@ from gateway.outbox.format import (
 )
 from light.checking.records import Location, Refusal
 from light.following.follower import JUMP_HEIGHTS
-from light.following.loss_watch import BlockId, Trail
+from light.following.loss_watch import BlockId, ConfirmedBlocks
 
 SEGMENT_BYTES = 32 << 20
 SEGMENTS_KEPT = 2
@@ -97,7 +97,7 @@ class Replay:
     first: Accepted | None = None
     sizes: dict[int, int] = field(default_factory=dict)
 
-    def trails(self, settlings: set[int] | None = None) -> list[Trail]:
+    def confirmed_histories(self, settlings: set[int] | None = None) -> list[ConfirmedBlocks]:
         """The blocks of these SETTLED events; by default, those from which the gateway would answer.
 
         Release 1.0.0 may have changed to another history at each start and each jump. So a new trail begins there.
@@ -105,15 +105,15 @@ class Replay:
         if settlings is None:
             newest = (record if record.location else record.earlier for record in self.records.values())
             settlings = {record.settling for record in newest if record is not None}
-        trails: defaultdict[int, set[BlockId]] = defaultdict(set)
+        histories: defaultdict[int, set[BlockId]] = defaultdict(set)
         begin, last_segment, top = 0, -1, 0
         for position, (segment, block) in enumerate(self.settlings):
             if segment != last_segment or block[0] > top + JUMP_HEIGHTS:
                 begin, last_segment, top = position, segment, 0
             top = max(top, block[0])
             if position in settlings:
-                trails[begin].add(block)
-        return [sorted(blocks) for blocks in trails.values()]
+                histories[begin].add(block)
+        return [sorted(blocks) for blocks in histories.values()]
 
 
 class Segments:

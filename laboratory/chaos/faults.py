@@ -42,7 +42,7 @@ def parse_kinds(text: str) -> tuple[str, ...]:
     return kinds
 
 
-def draw_faults(
+def generate_faults(
     seed: int, duration_s: float, kinds: Sequence[str], network: NetworkLayout, *, every_s: float
 ) -> list[Fault]:
     """Plan random faults for `duration_s` seconds, with one fault every `every_s` seconds on average.

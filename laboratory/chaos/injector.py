@@ -26,7 +26,7 @@ from gateway.outbox.check import check_journal
 from gateway.outbox.format import JournalCorrupt
 from laboratory.plan import KINDS, Fault, Plan
 from laboratory.record import NOT_REACHED, InjectedFault, SkippedFault
-from serving.links import LINK_KINDS, LinkFault
+from serving.link_faults import LINK_KINDS, LinkFault
 
 START_TRIES_S = 10.0
 STOP_GRACE_S = 15.0

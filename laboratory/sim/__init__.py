@@ -7,5 +7,5 @@
 - Faults: `faults.py` draws random plans, and `injector.py` causes their faults, as far as `budget.py` allows.
   `governor.py` changes the validators, `override.py` destroys their quorum, and `byzantine.py` plays the liars.
 - Users: `client.py` stands in for the gateway and its voters, and `researcher.py` calls a contract.
-- Watchers: `referee.py` checks every step against `model.py` and `forks.py`. `recorder.py` keeps what the report shows.
+- Watchers: `invariants.py` checks every step against `model.py` and `forks.py`. `recorder.py` feeds the report.
 """

@@ -46,7 +46,7 @@ class FaultBudget:
             return False
         if not all(self.tolerates(each, machine.index) for each in self._sets()):
             return False
-        self.recovering[machine.index] = self._world.referee.height
+        self.recovering[machine.index] = self._world.checker.height
         return True
 
     def allow_stale_guard(self, machine: Machine) -> bool:
@@ -59,7 +59,7 @@ class FaultBudget:
         return self.allow_data_loss(machine)
 
     def _sets(self) -> list[tuple[bytes, ...]]:
-        return [self._world.referee.validators, *([self.proposed_set] if self.proposed_set else [])]
+        return [self._world.checker.validators, *([self.proposed_set] if self.proposed_set else [])]
 
     def _machines(self, indexes: Iterable[int]) -> list[Machine]:
         return [self._world.machines[index] for index in indexes]
@@ -72,5 +72,5 @@ class FaultBudget:
         if process is None or process.ledger.head.number < height:
             return False
         status = process.runtime.engine.status()
-        is_member = machine.key.address in self._world.referee.validators
+        is_member = machine.key.address in self._world.checker.validators
         return status.signs or not (is_member or status.is_guard_recovering)

@@ -18,7 +18,7 @@ from laboratory.sim.node import SimProcess, Stage
 from laboratory.sim.override import OLD_PREPARES_LIE, Prepares
 from laboratory.sim.restore import LostHistory
 from node.consensus.codec import decode_message, encode_message
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.consensus.messages import NOTHING_ATTACHED, Attachments, Message, SignedStatement, Unsigned
 from node.p2p import payloads
 from node.p2p.kinds import FrameKind
@@ -29,7 +29,7 @@ QUOTE_US = 200_000
 FALSE_ROUNDS = (2, 10, 50, 2**31)
 
 
-class Liar:
+class ByzantineValidator:
     """Wraps the `Peers` of a Byzantine node, and alters or adds outgoing messages. `lie` names the kind of attack."""
 
     def __init__(self, world: Stage, process: SimProcess, peers: Peers, lie: str, old_prepares: Prepares) -> None:
@@ -275,7 +275,7 @@ class Liar:
                 self._peers.send(key.address, FrameKind.CONSENSUS, payload)
 
 
-class HistoryLiar(Liar):
+class ByzantineHistory(ByzantineValidator):
     """Lies in its STATUS, and after a restore uses the `lost` history. At each start, it draws how.
 
     Nobody knows how far a lost history went. So above a recovery point, it has everybody's ROUND-CHANGE of any round.

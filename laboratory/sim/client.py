@@ -53,7 +53,7 @@ class Client:
         self.in_flight: dict[int, InFlight] = {}  # by nonce
         self.is_dead = self.is_frozen = False
         self._world, self._number = world, number
-        self._scheduler, self._random, self._referee = world.scheduler, world.random, world.referee
+        self._scheduler, self._random, self._checker = world.scheduler, world.random, world.checker
         self._processes, self._now_s = world.honest_processes, world.recorder.now_s
         self._ballots_left = ballots_max
         self._interval_us = interval_us
@@ -128,7 +128,7 @@ class Client:
 
     def _new_ballot(self) -> OwedBallot:
         random = self._random
-        known = list(self._referee.election_model.ballots)
+        known = list(self._checker.election_model.ballots)
         votes_again = known and random.random() < 0.1
         voter = random.choice(known) if votes_again else random.randbytes(32)
         return OwedBallot(
@@ -154,11 +154,11 @@ class Client:
         for ballot in sent.ballots:
             standing = ballot_by_nullifier(state, election, ballot.nullifier)
             if standing is None or standing.content == ballot.content:
-                self._referee.acknowledge(ballot.nullifier, ballot.content)
+                self._checker.acknowledge(ballot.nullifier, ballot.content)
             if standing is None or standing.record_id != ballot.record_id:
                 self._answer(ballot, "refused")
             else:
-                block = self._referee.blocks[standing.block_number]
+                block = self._checker.blocks[standing.block_number]
                 cast = next(one for one in block.transactions if ballot.record_id in one.data)
                 self._answer(ballot, "ok", ReceiptPlace(cast.hash, block.number, block.hash, standing.at))
 

@@ -23,7 +23,7 @@ DATA_LOSS_FAULTS = ("wipe", "lose-guard", "stale-guard")
 Whom = Literal["one", "two", "some", "all", "a gateway"]
 
 
-class SimDraw(NamedTuple):
+class FaultGenerator(NamedTuple):
     """A fault that can be drawn: its kind, the bounds of its duration, and whom it hits."""
 
     kind: str
@@ -32,32 +32,32 @@ class SimDraw(NamedTuple):
     whom: Whom
 
 
-_DRAWS = (
-    SimDraw("blackout", 50, 3_000, "all"),
-    SimDraw("kill", 0, 0, "a gateway"),
-    SimDraw("clock-jump", 0, 0, "one"),
-    _CRASH := SimDraw("crash-at-disk-operation", 1, 2_000, "one"),
-    SimDraw("disk-full", 100, 4_000, "one"),
-    SimDraw("failing-sync", 0, 0, "one"),
-    _ISOLATE := SimDraw("partition", 3_000, 30_000, "one"),
-    _KILL := SimDraw("kill", 1, 3_000, "one"),
-    _LOSE_GUARD := SimDraw("lose-guard", 10, 1_000, "one"),
-    SimDraw("one-way-cut", 100, 8_000, "two"),
-    SimDraw("partition", 100, 12_000, "some"),
-    _PAUSE := SimDraw("pause", 50, 9_000, "one"),
-    SimDraw("power-loss", 50, 8_000, "one"),
-    SimDraw("restart-storm", 20, 500, "some"),  # so long for each restart
-    SimDraw("shatter", 100, 8_000, "all"),
-    _SLOW := SimDraw("slow", 200, 6_000, "one"),
-    SimDraw("stale-guard", 10, 1_000, "one"),
-    SimDraw("wipe", 10, 1_000, "one"),
+_GENERATORS = (
+    FaultGenerator("blackout", 50, 3_000, "all"),
+    FaultGenerator("kill", 0, 0, "a gateway"),
+    FaultGenerator("clock-jump", 0, 0, "one"),
+    _CRASH := FaultGenerator("crash-at-disk-operation", 1, 2_000, "one"),
+    FaultGenerator("disk-full", 100, 4_000, "one"),
+    FaultGenerator("failing-sync", 0, 0, "one"),
+    _ISOLATE := FaultGenerator("partition", 3_000, 30_000, "one"),
+    _KILL := FaultGenerator("kill", 1, 3_000, "one"),
+    _LOSE_GUARD := FaultGenerator("lose-guard", 10, 1_000, "one"),
+    FaultGenerator("one-way-cut", 100, 8_000, "two"),
+    FaultGenerator("partition", 100, 12_000, "some"),
+    _PAUSE := FaultGenerator("pause", 50, 9_000, "one"),
+    FaultGenerator("power-loss", 50, 8_000, "one"),
+    FaultGenerator("restart-storm", 20, 500, "some"),  # so long for each restart
+    FaultGenerator("shatter", 100, 8_000, "all"),
+    _SLOW := FaultGenerator("slow", 200, 6_000, "one"),
+    FaultGenerator("stale-guard", 10, 1_000, "one"),
+    FaultGenerator("wipe", 10, 1_000, "one"),
 )
 
 
-def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Plan:
+def generate_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Plan:
     """The plan for a seed. `nodes` and `twins` override what the seed would choose."""
     if not twins and nodes != 1 and Random(f"slow links {seed}").random() < SLOW_LINKS_SHARE:
-        return draw_slow_links(seed, nodes=nodes)
+        return generate_slow_links(seed, nodes=nodes)
     random, changes = Random(f"plan {seed}"), Random(f"changes {seed}")
     drawn = random.choices(list(NODES_WEIGHTS), list(NODES_WEIGHTS.values()))[0]
     loses_quorum = changes.random() < 0.15
@@ -71,23 +71,23 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
     count = nodes or (max(4, drawn) if twins else drawn)
     plan = Plan(count, seed, duration_s=random.choice((4, 8, 12, 20)), cold_start=True)
     validators = plan.nodes
-    plan.links = _draw_link_quality(random, Random(f"steps {seed}"))
-    plan.machines = _draw_machines(random, validators, skews_s=(3, 40))
+    plan.links = _generate_link_quality(random, Random(f"steps {seed}"))
+    plan.machines = _generate_machines(random, validators, skews_s=(3, 40))
     plan.erratic_ballots = random.choice((6, 12, 20))
     if tolerance(count) and (twins or random.random() < 0.5):
         for liar in random.sample(validators, random.randint(1, tolerance(count))):
             plan.liars[liar] = "twin" if twins else random.choice(("twin", *_PLAIN_LIES))
             if not twins and Random(f"backdate {seed} {liar}").random() < 0.1:  # apart, so that seeds keep their faults
                 plan.liars[liar] = _BACKDATE
-    draws = random.sample(_DRAWS, random.randint(1, len(_DRAWS)))  # each seed uses only some kinds
+    draws = random.sample(_GENERATORS, random.randint(1, len(_GENERATORS)))  # each seed uses only some kinds
     for _ in range(random.choice((0, 2, 4, 8, 16))):
         draw = random.choice(draws)
         if (count == quorum(count) and draw.kind in DATA_LOSS_FAULTS) or (count == 1 and draw.whom == "two"):
             continue
-        plan.faults.append(_draw_fault(random, draw, plan))
+        plan.faults.append(_generate_fault(random, draw, plan))
     if "stale-guard" in plan.kinds and seed % 4:
         plan.links = replace(plan.links, loss=0.0, prepare_loss=0.0, commit_loss=0.0, in_order=True)
-    _draw_changes(changes, plan, loses_quorum=loses_quorum)
+    _generate_changes(changes, plan, loses_quorum=loses_quorum)
     if count >= 3 and (lonely := Random(f"lonely {seed}")).random() < 0.1:
         plan.faults.append(_fault(ISOLATED_PROPOSERS, (), _moment(lonely, plan, 0.5), lonely.randint(8_000, 16_000)))
     if not plan.liars and (guards := Random(f"guards {seed}")).random() < 0.2:
@@ -96,37 +96,39 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
         plan.faults.append(_fault(SEVERAL_GUARDS, victims, at_ms, for_ms))
     if count >= 2 and (far := Random(f"delay {seed}")).random() < 0.1:
         plan.faults.append(
-            replace(_draw_fault(far, SimDraw("delay", 200, 8_000, "some"), plan), ms=far.randint(20, 800))
+            replace(_generate_fault(far, FaultGenerator("delay", 200, 8_000, "some"), plan), ms=far.randint(20, 800))
         )
     if count >= 2 and (thin := Random(f"throttle {seed}")).random() < 0.1:
-        throttle = _draw_fault(thin, SimDraw("throttle", 200, 8_000, "some"), plan)
+        throttle = _generate_fault(thin, FaultGenerator("throttle", 200, 8_000, "some"), plan)
         plan.faults.append(replace(throttle, mbit_s=thin.choice((0.1, 1, 10))))
         plan.filler_mbit_s = thin.choice((0, 1))
     if is_restored:
-        _draw_restores(restores, plan)
+        _generate_restores(restores, plan)
     plan.faults = [one for one in plan.faults if one.kind != "partition" or len(one.nodes) < len(plan.nodes)]
     plan.faults.sort(key=lambda fault: fault.at_s)
     return plan
 
 
-def draw_slow_links(seed: int, *, nodes: int | None = None) -> Plan:
+def generate_slow_links(seed: int, *, nodes: int | None = None) -> Plan:
     """A long plan with large transactions, whose links change at any moment, and always keep the promise."""
     random = Random(f"slow plan {seed}")
     plan = Plan(nodes or random.choice((2, 3, 3, 4, 4, 5, 7)), seed, duration_s=150, rate=0.3)
     plan.filler_mbit_s, plan.observers = random.choice((0.2, 0.7, 1.5)), random.choice((0, 0, 1))
     throttled: tuple[Whom, ...] = ("all", "some", "one")
     for whom in throttled[random.randrange(2) :]:
-        throttle = _draw_fault(random, SimDraw("throttle", 40_000, 300_000, whom), plan)
+        throttle = _generate_fault(random, FaultGenerator("throttle", 40_000, 300_000, whom), plan)
         plan.faults.append(replace(throttle, at_s=round(throttle.at_s / 3, 3), mbit_s=random.choice((1, 1, 2, 10))))
     for ms in random.choice(((), (50,), (150, 850), (1_000,))):  # delays add up
-        delay = _draw_fault(random, SimDraw("delay", 20_000, 300_000, "some"), plan)
+        delay = _generate_fault(random, FaultGenerator("delay", 20_000, 300_000, "some"), plan)
         plan.faults.append(replace(delay, at_s=round(delay.at_s / 2, 3), ms=ms))
-    plan.faults += [_draw_fault(random, SimDraw("kill", 100, 60_000, "one"), plan) for _ in range(random.randrange(3))]
+    plan.faults += [
+        _generate_fault(random, FaultGenerator("kill", 100, 60_000, "one"), plan) for _ in range(random.randrange(3))
+    ]
     plan.faults.sort(key=lambda fault: fault.at_s)
     return plan
 
 
-def _draw_restores(random: Random, plan: Plan) -> None:
+def _generate_restores(random: Random, plan: Plan) -> None:
     """Let the whole network be restored, mostly beside a liar that keeps the lost history.
 
     A quarter of these plans have no other fault, and last so long that the chain must go on while the liar is there.
@@ -150,7 +152,7 @@ def _draw_restores(random: Random, plan: Plan) -> None:
         plan.faults.append(_fault(RESTORE, (), at_ms + random.randint(1, 6_000), for_ms))
 
 
-def _draw_changes(random: Random, plan: Plan, *, loses_quorum: bool) -> None:
+def _generate_changes(random: Random, plan: Plan, *, loses_quorum: bool) -> None:
     """In half of the runs, add validator set changes. If `loses_quorum` is set, add a permanent loss of the quorum."""
     if random.random() < 0.5:
         plan.observers = random.randint(0, min(2, max(0, NODES_MAX - plan.validators)))
@@ -158,21 +160,21 @@ def _draw_changes(random: Random, plan: Plan, *, loses_quorum: bool) -> None:
         for _ in range(random.choice((1, 2, 4, 8))):
             plan.faults.append(_fault("set-change", (), _moment(random, plan), 0))
         for _ in range(random.choice((0, 0, 1, 2)) if plan.observers else 0):
-            fault = _draw_fault(random, random.choice((_KILL, _ISOLATE, _PAUSE, _CRASH, _SLOW, _LOSE_GUARD)), plan)
+            fault = _generate_fault(random, random.choice((_KILL, _ISOLATE, _PAUSE, _CRASH, _SLOW, _LOSE_GUARD)), plan)
             plan.faults.append(replace(fault, nodes=(random.choice(plan.nodes[plan.validators :]),)))
     if loses_quorum and plan.validators >= 2:
         plan.faults.append(_fault("quorum-lost", (), _moment(random, plan, 0.75), 50 + random.randint(0, 3_000)))
-    plan.machines |= _draw_machines(random, plan.nodes[plan.validators :], skews_s=(3,))
+    plan.machines |= _generate_machines(random, plan.nodes[plan.validators :], skews_s=(3,))
 
 
-def _draw_machines(random: Random, names: list[str], skews_s: tuple[int, ...]) -> dict[str, Hardware]:
+def _generate_machines(random: Random, names: list[str], skews_s: tuple[int, ...]) -> dict[str, Hardware]:
     skews = [random.choice((0.0, *(random.uniform(-most, most) for most in skews_s))) for _ in names]
     rates = [random.choice((1.0, random.uniform(0.9, 1.1))) for _ in names]
     syncs = [random.choice((500, 2_000, 20_000)) for _ in names]
     return dict(zip(names, map(Hardware, skews, rates, syncs), strict=True))
 
 
-def _draw_link_quality(random: Random, by_step: Random) -> LinkQuality:
+def _generate_link_quality(random: Random, by_step: Random) -> LinkQuality:
     return LinkQuality(
         loss=random.choice((0.0, 0.0, 0.01, 0.1, 0.3)),
         duplication=random.choice((0.0, 0.05, 0.3)),
@@ -189,7 +191,7 @@ def _moment(random: Random, plan: Plan, share: float = 1) -> int:
     return random.randint(0, int(1000 * plan.duration_s * share))
 
 
-def _draw_fault(random: Random, draw: SimDraw, plan: Plan) -> Fault:
+def _generate_fault(random: Random, draw: FaultGenerator, plan: Plan) -> Fault:
     at_ms = _moment(random, plan)
     kind, low_ms, high_ms, whom = draw
     for_ms = int(low_ms * (high_ms / low_ms) ** random.random()) if low_ms else 0

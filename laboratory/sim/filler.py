@@ -12,7 +12,7 @@ from merkle.keccak import keccak256
 DATA_BYTES_MAX = TRANSACTION_BYTES_MAX - 1_024  # eight such transactions fill the largest block
 SIZES = (16 << 10, 128 << 10, DATA_BYTES_MAX)
 PENDING_BYTES_MAX = 16 << 20  # like a gateway, the filler waits while so much is not final
-_STRANGER = SigningKey(keccak256(b"sim filler"))
+_NON_MEMBER = SigningKey(keccak256(b"sim filler"))
 
 
 class Filler:
@@ -21,7 +21,7 @@ class Filler:
     def __init__(self, world: Stage) -> None:
         self._world = world
         self._random = Random(f"filler {world.plan.seed}")
-        self._key = GATEWAY_KEYS[1] if len(world.plan.gateways) == 1 else _STRANGER
+        self._key = GATEWAY_KEYS[1] if len(world.plan.gateways) == 1 else _NON_MEMBER
         self._sent: list[Transaction] = []  # by nonce
 
     def start(self) -> None:
@@ -38,7 +38,7 @@ class Filler:
     def send(self, sizes: Iterable[int], processes: Iterable[SimProcess]) -> None:
         """Give these nodes new transactions with so many bytes of data, and the earlier ones that they lack."""
         for data in map(bytes, sizes):
-            nonce, to, gas = len(self._sent), _STRANGER.address, intrinsic_gas_of(data)
+            nonce, to, gas = len(self._sent), _NON_MEMBER.address, intrinsic_gas_of(data)
             self._sent.append(
                 sign_transaction(self._key, chain_id=CHAIN_ID, nonce=nonce, to=to, gas_limit=gas, data=data)
             )

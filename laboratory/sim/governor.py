@@ -9,13 +9,13 @@ from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from laboratory.sim.budget import FaultBudget
 from laboratory.sim.foundation import CHAIN_ID
+from laboratory.sim.invariants import BrokenInvariant
 from laboratory.sim.model import ADD, REMOVE, REPLACE
 from laboratory.sim.node import Stage
-from laboratory.sim.referee import BrokenInvariant
 
 GAS = 5_000_000
 WORK_US = 400_000
-STRANGERS = 0.4  # the share of changes on which a non-member votes, too
+NON_MEMBERS = 0.4  # the share of changes on which a non-member votes, too
 Change = tuple[int, bytes, bytes]  # arguments of `propose`: kind, account, replacement
 
 
@@ -36,7 +36,7 @@ class Governor:
         self._campaign: Campaign | None = None
         self._is_retired = False
         self._nonces: dict[bytes, int] = {}
-        self._strangers: list[Transaction] = []  # non-members' votes that are not on the chain yet
+        self._non_members: list[Transaction] = []  # non-members' votes that are not on the chain yet
         self.changes_count = 0
 
     @property
@@ -56,7 +56,7 @@ class Governor:
         """Propose a change that the network can tolerate now, and return it; None if there is none. One at a time."""
         if self._campaign is not None or self._is_retired:
             return None
-        random, members = self._world.random, set(self._world.referee.validators)
+        random, members = self._world.random, set(self._world.checker.validators)
         changes = self._changes(members)
         random.shuffle(changes)
         for change in changes:
@@ -76,14 +76,14 @@ class Governor:
         return self._world.random.choice(([*adds, *swaps], removals, [*adds, *removals, *swaps]))
 
     def _begin(self, change: Change, target: tuple[bytes, ...]) -> None:
-        members = self._world.referee.validators
+        members = self._world.checker.validators
         voters = self._world.random.sample(list(members), len(members) // 2 + 1)
         keys = {key.address: key for key in self._world.foundation.keys}
         self._campaign = Campaign(target, [self._vote(keys[voter], change) for voter in voters])
         self._budget.proposed_set = target
         outsiders = [address for address in keys if address not in members]
-        if outsiders and self._world.random.random() < STRANGERS:  # a former member or a candidate votes, too
-            self._strangers.append(self._vote(keys[self._world.random.choice(outsiders)], change))
+        if outsiders and self._world.random.random() < NON_MEMBERS:  # a former member or a candidate votes, too
+            self._non_members.append(self._vote(keys[self._world.random.choice(outsiders)], change))
         self._submit_all(self._campaign)
 
     def _vote(self, key: SigningKey, change: Change) -> Transaction:
@@ -97,19 +97,19 @@ class Governor:
         world.scheduler.after(world.random.randint(WORK_US // 4, 2 * WORK_US), self._work)
         if campaign is None:
             return
-        if world.referee.validators == campaign.target:
+        if world.checker.validators == campaign.target:
             self._campaign, self._budget.proposed_set = None, None
             self.changes_count += 1
             return
-        if world.referee.are_final(campaign.votes):
+        if world.checker.are_final(campaign.votes):
             raise BrokenInvariant(
                 "set changes", "a majority voted for a change, but the validator set does not match it"
             )
         self._submit_all(campaign)
 
     def _submit_all(self, campaign: Campaign) -> None:
-        self._strangers = [vote for vote in self._strangers if not self._world.referee.are_final([vote])]
-        for vote in (*self._strangers, *campaign.votes):
+        self._non_members = [vote for vote in self._non_members if not self._world.checker.are_final([vote])]
+        for vote in (*self._non_members, *campaign.votes):
             self._submit(vote)
 
     def _submit(self, vote: Transaction) -> None:

@@ -326,7 +326,7 @@ class SimInjector:
 
         With `slow_one`, messages from new validators reach one node before it sees the change.
         """
-        world, before = self._world, set(self._world.referee.validators)
+        world, before = self._world, set(self._world.checker.validators)
         campaign = self._governor.ask()
         if campaign is None:
             self._skip(order, (), "another change was under way, or the drawn one was not possible or not safe")
@@ -336,12 +336,12 @@ class SimInjector:
         awaited = self._expect(order, names, "the votes did not become final")
 
         def look() -> None:
-            is_voted = world.referee.validators == target and not world.referee.set_model.overridden
+            is_voted = world.checker.validators == target and not world.checker.set_model.overridden
             if is_voted and awaited in self._awaited:
                 self._awaited.remove(awaited)
                 self._note(order, names, 0)
 
-        world.referee.on_new_block = look  # the next change is proposed only after this one
+        world.checker.on_new_block = look  # the next change is proposed only after this one
         if order.fault.slow_one:
             self._slow(order, [world.random.choice(self._remaining())], SLOW_CHANGE_S)
 
@@ -429,7 +429,7 @@ class SimInjector:
 
         def is_lost(sender: bytes, receiver: bytes, payload: bytes) -> bool:
             statement = decode_message(payload).statement
-            validators, round_ = world.referee.set_model.at(statement.height), statement.round
+            validators, round_ = world.checker.set_model.at(statement.height), statement.round
             if statement.kind is Step.PREPARE:
                 return receiver != proposer(validators, statement.height, round_)
             if statement.kind is Step.ROUND_CHANGE:
@@ -492,7 +492,7 @@ class SimInjector:
         fault = order.fault
         victims = self._kill_to_lose_data(order, machines)
         for victim in victims:
-            self._world.referee.forgets(victim.key.address)
+            self._world.checker.forgets(victim.key.address)
             victim.storage.replace_guard(None)
         if fault.wipe:
             for victim in victims:
@@ -521,7 +521,7 @@ class SimInjector:
         if is_recovering or self._budget.proposed_set or self._quorum_loss.happened:
             self._skip(order, fault.nodes, "a node has yet to recover, or the validators were changing")
             return
-        if world.referee.may_liar_hold_next_block():
+        if world.checker.may_byzantine_hold_next_block():
             self._skip(order, fault.nodes, "a liar may be the only one with the newest block, which needs a `restore`")
             return
         for_s, victims = self._finite_s(order), [self._machines[name] for name in fault.nodes]
@@ -534,10 +534,10 @@ class SimInjector:
             self._attend(order, present)
 
         self._all_lose_power(order, for_s / 4, "power-loss")
-        self._restore.keep_history(world.referee.height)
+        self._restore.keep_history(world.checker.height)
         for victim in victims:
-            self._budget.recovering[victim.index] = world.referee.height
-            world.referee.forgets(victim.key.address)
+            self._budget.recovering[victim.index] = world.checker.height
+            world.checker.forgets(victim.key.address)
             victim.storage.replace_guard(None)
         self._note(order, fault.nodes, for_s)
         self._until(for_s, resume)
@@ -611,7 +611,7 @@ class SimInjector:
             if not guard.has_recovered:
                 guard.note_resumption(above)
                 victim.storage.replace_guard(guard.snapshot_records())
-                self._world.referee.resumes(victim.key.address)
+                self._world.checker.resumes(victim.key.address)
                 self.resumed_count += 1
 
     def _stale_guard(self, order: Order) -> None:
@@ -627,7 +627,7 @@ class SimInjector:
                 self._skip(order, [machine.name], _TOO_MANY)
             else:
                 self._budget.stale.add(machine.index)
-                world.referee.faulty.add(machine.key.address)
+                world.checker.faulty.add(machine.key.address)
                 self._hold(machine, order.fault.for_s)
                 victims.append(machine)
         self._note(order, _names(victims), order.fault.for_s)

@@ -14,7 +14,7 @@ from chain.rules import NEWEST
 from laboratory.plan import LinkQuality
 from laboratory.sim.scheduler import Scheduler
 from laboratory.sim.wire import Line, WireEnd
-from node.consensus import links as measured
+from node.consensus import link_quality as measured
 from node.p2p.events import Connected, Disconnected, FrameReceived, PeerEvent, PeerInfo, Transit
 from node.p2p.kinds import URGENT_KINDS, FrameKind
 

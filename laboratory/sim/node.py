@@ -23,9 +23,9 @@ from laboratory.plan import Plan
 from laboratory.sim.clock import Clock
 from laboratory.sim.disk import DiskFailed, MachineStorage, SimDisk
 from laboratory.sim.foundation import RUN_KEYS, Foundation
+from laboratory.sim.invariants import BrokenInvariant, InvariantChecker
 from laboratory.sim.network import SimNetwork, SimPeers
 from laboratory.sim.recorder import Recorder
-from laboratory.sim.referee import BrokenInvariant, Referee
 from laboratory.sim.scheduler import Scheduler, Timer
 from laboratory.sim.tasks import Resume, Suspension, Task
 from node.consensus import events as consensus
@@ -72,9 +72,9 @@ class Stage(ABC):
         self.scheduler = Scheduler()
         is_slow = bool(plan.delay_ms or plan.kinds & {"throttle", "delay"})
         self.network = SimNetwork(self.scheduler, self.random, plan.links, has_wires=is_slow)
-        self.referee = Referee(foundation.domain, foundation.genesis.validators, foundation.blocks, recover)
+        self.checker = InvariantChecker(foundation.domain, foundation.genesis.validators, foundation.blocks, recover)
         names = {key.address: name for key, name in zip(foundation.keys, plan.nodes, strict=True)}
-        self.recorder = Recorder(plan, self.scheduler, self.referee, names)
+        self.recorder = Recorder(plan, self.scheduler, self.checker, names)
         self.machines: list[Machine] = []
         self.faults_ended = False
         self.senders: dict[bytes, bytes] = {}  # a transaction's hash → its sender, recovered once for all nodes
@@ -95,7 +95,7 @@ class Stage(ABC):
 
     def has_quorum(self) -> bool:
         """Whether a quorum of the validators can sign, and each of them hears a quorum. A liar need hear nobody."""
-        validators = self.referee.validators
+        validators = self.checker.validators
         needed = quorum(len(validators))
         if self.network.is_lost is not None and needed > 1:  # no COMMIT arrives
             return False
@@ -219,9 +219,9 @@ class SimProcess:
         self._filter_rebuild = self.ledger.rebuild_index_filters()
         self._rebuild_every = SLOW_WARM_EVENTS if machine.starts % 2 else 1  # events between rebuild steps
         self._events_count = 0
-        world.referee.forks.add(self.ledger.head)
+        world.checker.forks.add(self.ledger.head)
         if machine.honest:
-            world.referee.booted(machine.name, self.ledger, database.head_height)
+            world.checker.booted(machine.name, self.ledger, database.head_height)
         guard = self._open_guard()
         self._noted, self._noted_bytes = self._replay_durable()
         self._noted_file = machine.storage.guard_files
@@ -254,7 +254,7 @@ class SimProcess:
             on_final=self._on_final,
             on_added=self._on_added,
             on_evidence=self._on_evidence,
-            on_fork=lambda fork: world.referee.names(machine.name, self.ledger.head.hash, fork),
+            on_fork=lambda fork: world.checker.names(machine.name, self.ledger.head.hash, fork),
             trace=world.recorder.started(machine.name, self.address, self.ledger),
         )
         runtime = self.runtime
@@ -368,7 +368,7 @@ class SimProcess:
             self._note_early(event)
         if isinstance(event, FrameReceived) and event.kind is FrameKind.STATUS and self._world.faults_ended:
             heads = self.ledger.head.hash, payloads.unpack_status(event.payload)[1]
-            self._world.referee.shown(self.machine.name, *heads, self._world.scheduler.now_us)
+            self._world.checker.shown(self.machine.name, *heads, self._world.scheduler.now_us)
         height = self.runtime.engine.height
         self._spawn(self.runtime.handle(event), lambda _result: self._handled(height))
 
@@ -386,7 +386,7 @@ class SimProcess:
         if not self.runtime.peer_chains.is_heard(event.peer):
             return
         ahead = read_height(event.payload) - self.runtime.engine.height
-        if 0 < ahead <= self.machine.policy.future_heights_max and event.peer not in self._world.referee.faulty:
+        if 0 < ahead <= self.machine.policy.future_heights_max and event.peer not in self._world.checker.faulty:
             message = decode_message(event.payload)
             if authenticate(self._world.foundation.domain, message, self._world.recover) == event.peer:
                 self._early.setdefault(message.statement.height, []).append((event.peer, message.statement))
@@ -469,28 +469,28 @@ class SimProcess:
 
     def _on_drop(self, peer: bytes, reason: str) -> None:
         """Check that an honest node drops an honest peer only because the peer did not answer in time."""
-        if self.machine.honest and peer not in self._world.referee.faulty and "did not answer" not in reason:
+        if self.machine.honest and peer not in self._world.checker.faulty and "did not answer" not in reason:
             raise BrokenInvariant("honest peers are kept", f"{self.machine.name} drops 0x{peer.hex()}: {reason}")
 
     def _watch_message(self, message: Message, payload: bytes) -> None:
-        referee, statement = self._world.referee, message.statement
+        checker, statement = self._world.checker, message.statement
         try:
             signer = message.signed.signer(self._world.foundation.domain, self._world.recover)
         except InvalidSignature:
             return  # only a Byzantine node sends an invalid signature
         self._world.overhear(payload, signer, message)
         if signer == self.address:  # an echo says nothing new, and may stem from a lost history
-            referee.said(signer, statement, message.attachments.block)
+            checker.said(signer, statement, message.attachments.block)
         if self.machine.old_guard is not None and signer == self.address:
             self._check_stale_guard(statement, self.machine.old_guard)
             self.machine.old_guard = None
-        if self.machine.honest and signer == self.address and signer not in referee.faulty:
+        if self.machine.honest and signer == self.address and signer not in checker.faulty:
             if statement.kind is Step.PROPOSAL:
-                referee.proposes(self.machine.name, statement, message.attachments.round_changes)
+                checker.proposes(self.machine.name, statement, message.attachments.round_changes)
             noted = self._noted_state()
             is_noted = noted.covers(statement) or noted.has_signed(statement)
             durable_height = self.machine.storage.database.head_height
-            referee.signed(self.machine.name, signer, statement, durable_height, is_noted=is_noted)
+            checker.signed(self.machine.name, signer, statement, durable_height, is_noted=is_noted)
             while self.machine.after_signing and statement.kind in (Step.PROPOSAL, Step.PREPARE):
                 self._world.scheduler.after(0, self.machine.after_signing.pop(0))
 
@@ -501,13 +501,13 @@ class SimProcess:
         certain to include a validator that holds one of the forgotten signatures.
         """
         world, engine = self._world, self.runtime.engine
-        validators = world.referee.set_model.at(statement.height)
+        validators = world.checker.set_model.at(statement.height)
         known, _ = replay(old_guard, world.foundation.domain, self.address)
-        honest = [each for each in world.honest_processes() if each.address in {*validators} - world.referee.faulty]
+        honest = [each for each in world.honest_processes() if each.address in {*validators} - world.checker.faulty]
         held = [each.runtime.engine._peers.latest(self.address) for each in honest]
         unknown = [each.statement for each in held if each is not None and not known.covers(each.statement)]
-        liars_count = len(world.referee.faulty.intersection(validators) - {self.address})
-        enough = len(validators) - quorum(len(validators)) + 1 + liars_count
+        byzantine_count = len(world.checker.faulty.intersection(validators) - {self.address})
+        enough = len(validators) - quorum(len(validators)) + 1 + byzantine_count
         is_safe = engine.guard is not None and all(each.height <= engine.guard.floor for each in unknown)
         is_safe |= any(world.foundation.domain.is_above_recovery(each.height) for each in unknown)  # needs more peers
         if len(unknown) >= enough and not is_safe and world.network.link_quality.keeps_order:
@@ -529,18 +529,18 @@ class SimProcess:
         return self._noted
 
     def _on_final(self, executed: Executed, certificate: Certificate) -> None:
-        self._world.referee.forks.add(executed.block.header)
+        self._world.checker.forks.add(executed.block.header)
         self._world.recorder.final(self.machine.name, self.ledger, executed.block.number)
         if self.machine.honest:
             self._world.announce_block()
             durable_height = self.machine.storage.database.head_height
-            self._world.referee.final(
+            self._world.checker.final(
                 self.machine.name, self.ledger, durable_height, executed.block, executed.receipts, certificate
             )
 
     def _on_evidence(self, evidence: Evidence) -> None:
         if self.machine.honest:
-            self._world.referee.accused(self.machine.name, evidence.validator)
+            self._world.checker.accused(self.machine.name, evidence.validator)
             self._world.recorder.accused(self.machine.name, evidence)
         self.ledger.keep_evidence(evidence)
 

@@ -13,7 +13,7 @@ from node.consensus.messages import SignedStatement
 from node.storage.ledger import Ledger
 
 # How long to wait for a block to be in its PREPARE phase. After this time, the quorum is destroyed in any phase.
-PATIENCE_US = 4_000_000
+TIMEOUT_US = 4_000_000
 DRAWS = 30  # number of random survivor sets to draw; the one most vulnerable to a liar is used
 OLD_PREPARES_LIE = "clings to what the lost prepared"
 Prepares = dict[bytes, dict[bytes, SignedStatement]]  # by block hash, and then by signer
@@ -31,7 +31,7 @@ class QuorumLoss:
         self.awaited: Fault | None = None
         self.prepares: Prepares = {}  # those for the next height
         self.happened = False
-        self._stop_all: Callable[[Machine | None], None] = lambda _liar: None
+        self._stop_all: Callable[[Machine | None], None] = lambda _byzantine: None
 
     def await_moment(self, fault: Fault, stop_all: Callable[[Machine | None], None]) -> None:
         """Destroy the quorum soon, preferably while the PREPAREs for a block are in transit.
@@ -39,25 +39,25 @@ class QuorumLoss:
         At that moment `stop_all` must cut the power of every machine. It gets the one that will lie, if any.
         """
         self.awaited, self._stop_all = fault, stop_all
-        self._world.scheduler.after(PATIENCE_US, lambda: self._destroy_quorum(at_last=True))
+        self._world.scheduler.after(TIMEOUT_US, lambda: self._destroy_quorum(at_last=True))
 
     def overhear(self, signer: bytes, signed: SignedStatement) -> None:
         """Record a PREPARE for the next height, from any node."""
         statement = signed.statement
         if self.awaited is None or statement.kind is not MessageKind.PREPARE or statement.block_hash is None:
             return
-        if statement.height != self._world.referee.height + 1:
+        if statement.height != self._world.checker.height + 1:
             return
         signers = self.prepares.setdefault(statement.block_hash, {})
         signers[signer] = signed
-        if len(signers) >= 2 and len(signers) > len(self._world.referee.validators) // 2:
+        if len(signers) >= 2 and len(signers) > len(self._world.checker.validators) // 2:
             self._world.scheduler.after(self._world.random.randint(0, 3_000), self._destroy_quorum)
 
     def _destroy_quorum(self, *, at_last: bool = False) -> None:
         world, fault = self._world, self.awaited
         if fault is None or world.faults_ended:
             return
-        members = [each for each in world.machines if each.key.address in world.referee.validators]
+        members = [each for each in world.machines if each.key.address in world.checker.validators]
         survivors = self._survivors(members)
         if not survivors or not (at_last or tolerance(len(survivors)) == 0 or self._could_forge_quorum(survivors)):
             return
@@ -73,7 +73,7 @@ class QuorumLoss:
         self._resume(survivors)
         if liar is not None:
             liar.honest = False
-            world.referee.faulty.add(liar.key.address)
+            world.checker.faulty.add(liar.key.address)
             world.lies[liar.index] = OLD_PREPARES_LIE
 
     def _survivors(self, members: list[Machine]) -> list[Machine]:
@@ -87,12 +87,12 @@ class QuorumLoss:
         most = min(len(healthy), quorum(len({each.key.address for each in members})) - 1)
         if most < 1:
             return []
-        can_bear_liar = tolerance(most) > 0  # a survivor may lie only if the new set tolerates a liar
-        size = most if world.random.random() < (0.9 if can_bear_liar else 0.6) else world.random.randint(1, most)
+        tolerates_byzantine = tolerance(most) > 0  # a survivor may lie only if the new set tolerates a liar
+        size = most if world.random.random() < (0.9 if tolerates_byzantine else 0.6) else world.random.randint(1, most)
         highest = max(machine.storage.database.head_height for machine in healthy)
         draws = [world.random.sample(healthy, size) for _ in range(DRAWS)]
         draws = [draw for draw in draws if any(each.storage.database.head_height == highest for each in draw)]
-        if not draws or highest < world.referee.height:
+        if not draws or highest < world.checker.height:
             return []
         return next((draw for draw in draws if self._could_forge_quorum(draw)), draws[0])
 
@@ -103,7 +103,7 @@ class QuorumLoss:
             block, round_ = self._world.proposed.get(block_hash), min(vote.statement.round for vote in votes.values())
             signers = [each for each in validators if each in votes and votes[each].statement.round == round_]
             enough = tolerance(len(validators)) > 0 and len(signers) + 1 >= quorum(len(validators))
-            if block is not None and enough and block.number == self._world.referee.height + 1:
+            if block is not None and enough and block.number == self._world.checker.height + 1:
                 return proposed_by_round(validators, block.header.miner, block.number, round_)
         return False
 
@@ -123,10 +123,10 @@ class QuorumLoss:
             override = override.signed(machine.key)
         for machine in world.machines:
             machine.overrides = (override,)
-        world.referee.override(addresses)
+        world.checker.override(addresses)
 
     def _look_at(self, machine: Machine) -> Ledger:
         world, database = self._world, machine.storage.database
         ledger = Ledger(database, world.foundation.genesis, run_keys=RUN_KEYS)
-        world.referee.booted(machine.name, ledger, database.head_height)
+        world.checker.booted(machine.name, ledger, database.head_height)
         return ledger

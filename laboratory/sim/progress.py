@@ -5,9 +5,9 @@ from itertools import combinations
 
 from chain.transaction import TRANSACTION_BYTES_MAX
 from laboratory.sim.faults import LOST_HISTORY, RESTORE, SEVERAL_GUARDS
+from laboratory.sim.invariants import BrokenInvariant
 from laboratory.sim.node import SimProcess, Stage
-from laboratory.sim.referee import BrokenInvariant
-from serving.link_estimate import PROMISED_BYTES_PER_S, PROMISED_ROUND_TRIP_S
+from serving.link_estimate import SLOWEST_BYTES_PER_S, SLOWEST_ROUND_TRIP_S
 
 CHECK_US = 500_000
 WAIT_S, WAIT_ROUND_TRIPS, WAIT_TRANSFERS = 20, 10, 4  # the longest wait for a block is the sum of these
@@ -44,7 +44,7 @@ class ProgressWatch:
         pairs = list(combinations(range(len(world.machines)), 2)) or [(0, 0)]
         bytes_per_s = min(network.mbit_s(*pair) for pair in pairs) * 1e6 / 8
         round_trip_s = 2 * (max(network.delay_us(*pair) for pair in pairs) + network.link_quality.jitter_us) / 1e6
-        is_promised = bytes_per_s >= PROMISED_BYTES_PER_S and round(round_trip_s, 2) <= PROMISED_ROUND_TRIP_S
+        is_promised = bytes_per_s >= SLOWEST_BYTES_PER_S and round(round_trip_s, 2) <= SLOWEST_ROUND_TRIP_S
         timeouts, network.timeouts = network.timeouts, []
         if timeouts and is_promised:
             raise BrokenInvariant("honest peers are kept", f"a session on a slow link ended: {timeouts[0]}")
@@ -53,7 +53,7 @@ class ProgressWatch:
             name, head = process.machine.name, process.ledger.head.number
             if error_s := process.runtime.clock_error_s:
                 raise BrokenInvariant("transit is not skew", f"{name} takes its clock to be off by {error_s} s")
-            if not (is_promised and world.has_quorum() and (head < world.referee.height or has_executable(process))):
+            if not (is_promised and world.has_quorum() and (head < world.checker.height or has_executable(process))):
                 continue
             wait = head, world.scheduler.now_us, bytes_per_s, round_trip_s
             if (old := before.get(process)) is not None and old[0] == head:
@@ -87,7 +87,7 @@ class RestoreWatch:
         is_sound = plan.links.keeps_order and not (plan.machines or plan.delay_ms or plan.is_beyond_tolerance)
         if self._wait is None and is_calm and is_sound:
             world.scheduler.after(CHECK_US, self._check)
-        self._wait = world.referee.height, world.scheduler.now_us
+        self._wait = world.checker.height, world.scheduler.now_us
 
     def _check(self) -> None:
         world, processes = self._world, self._world.honest_processes()
@@ -95,8 +95,8 @@ class RestoreWatch:
             return
         world.scheduler.after(CHECK_US, self._check)
         height, since_us = self._wait
-        if height != world.referee.height or not any(map(has_executable, processes)):
-            self._wait = world.referee.height, world.scheduler.now_us
+        if height != world.checker.height or not any(map(has_executable, processes)):
+            self._wait = world.checker.height, world.scheduler.now_us
         elif world.scheduler.now_us - since_us > RESTORED_WAIT_S * 1_000_000:
             states = "; ".join(f"{process.machine.name}: {process.describe()}" for process in processes)
             raise BrokenInvariant("liveness", f"no block for {RESTORED_WAIT_S} s after a restore: {states}")

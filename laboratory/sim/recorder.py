@@ -8,7 +8,7 @@ from laboratory.plan import Plan
 from laboratory.record import Accusation, HeightSample, Period, RunRecord
 from laboratory.sim.clock import WALL_START_S
 from laboratory.sim.foundation import ELECTION
-from laboratory.sim.referee import Referee
+from laboratory.sim.invariants import InvariantChecker
 from laboratory.sim.scheduler import Scheduler
 from node.consensus.evidence import Evidence
 from node.monitoring.trace import Trace
@@ -25,13 +25,13 @@ STAND_IN = (
 class Recorder:
     """Fills `record`. `names` maps the nodes' addresses to their names. The plan's time begins at `origin_us`."""
 
-    def __init__(self, plan: Plan, scheduler: Scheduler, referee: Referee, names: Mapping[bytes, str]) -> None:
+    def __init__(self, plan: Plan, scheduler: Scheduler, checker: InvariantChecker, names: Mapping[bytes, str]) -> None:
         self._scheduler, self._names = scheduler, names
         self._traces: dict[str, tuple[bytes, Trace, Ledger]] = {}  # by the name of a running node
         self.is_tracing = False
         self._no_quorum_since_s: float | None = None
         self.origin_us = 0 if plan.cold_start else WARM_UP_US
-        traces = TracedHeights(lambda height: {f"0x{one.hex()}": names[one] for one in referee.set_model.at(height)})
+        traces = TracedHeights(lambda height: {f"0x{one.hex()}": names[one] for one in checker.set_model.at(height)})
         self.record = RunRecord("sim", plan, plan.nodes[: plan.validators], traces, notes=[STAND_IN])
 
     def now_s(self) -> float:

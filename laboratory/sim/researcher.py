@@ -4,8 +4,8 @@ from chain.evm.calls import created_address
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
 from laboratory.sim.foundation import CHAIN_ID
+from laboratory.sim.invariants import BrokenInvariant
 from laboratory.sim.node import SimProcess
-from laboratory.sim.referee import BrokenInvariant
 from merkle.keccak import keccak256
 
 KEY = SigningKey(keccak256(b"sim researcher"))

@@ -53,7 +53,7 @@ class Restore:
 
     def choose_backup(self, *, is_old: bool) -> SimDatabase:
         """The newest copy. Or, if it `is_old` and there is one, a backup that lacks some final blocks."""
-        older = [backup for backup in self._backups if backup.head_height < self._world.referee.height]
+        older = [backup for backup in self._backups if backup.head_height < self._world.checker.height]
         return self._world.random.choice(older) if is_old and older else self.newest_copy()
 
     def choose_timestamp(self, within_s: float) -> int | None:
@@ -84,7 +84,7 @@ class Restore:
             machine.storage.database, machine.old_guard = SimDatabase(image), None
             machine.storage.replace_guard(None)
         self.give_up_blocks(point.height)
-        world.referee.declare(point)
+        world.checker.declare(point)
 
     def keep_history(self, height: int) -> None:
         """Let liars keep all that was said or decided above `height`."""
@@ -99,12 +99,12 @@ class Restore:
 
     def give_up_blocks(self, height: int) -> None:
         """Rewind the gateways: the first sends the ballots of the lost blocks again. The referee still demands each."""
-        referee = self._world.referee
-        ballots = referee.election_model.ballots
-        self.lost_blocks_count += max(0, referee.height - height)
-        referee.roll_back(height)
+        checker = self._world.checker
+        ballots = checker.election_model.ballots
+        self.lost_blocks_count += max(0, checker.height - height)
+        checker.roll_back(height)
         now_s = self._world.recorder.now_s()
-        lost = [OwedBallot(one, *ballots[one], now_s) for one in ballots if one not in referee.election_model.ballots]
+        lost = [OwedBallot(one, *ballots[one], now_s) for one in ballots if one not in checker.election_model.ballots]
         for client in self._clients:
             client.rewind({ballot.nullifier for ballot in lost})
         self._clients[0].owed[:0] = lost

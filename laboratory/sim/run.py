@@ -9,8 +9,8 @@ from dataclasses import dataclass, replace
 from laboratory import history
 from laboratory.plan import Fault, LinkQuality, Plan
 from laboratory.record import RunRecord
-from laboratory.sim.faults import draw_plan
-from laboratory.sim.referee import BrokenInvariant
+from laboratory.sim.faults import generate_plan
+from laboratory.sim.invariants import BrokenInvariant
 from laboratory.sim.scheduler import Scheduler
 from laboratory.sim.world import Guest, World
 
@@ -76,7 +76,7 @@ def record_plan(plan: Plan, on_progress: Callable[[float], None] = lambda _: Non
 def _play(world: World) -> SeedResult:
     """An unexpected exception from the code under test is reported as a broken invariant."""
     invariant = detail = ""
-    referee, record = world.referee, world.recorder.record
+    checker, record = world.checker, world.recorder.record
     logging.disable(logging.CRITICAL)
     try:
         with _step_limit(world.scheduler):
@@ -87,15 +87,15 @@ def _play(world: World) -> SeedResult:
         )
         invariant, detail = broken.invariant, str(broken)
         record.violations.append(history.Violation(invariant, broken.detail))
-        record.traces.marked[broken.height or referee.height + 1] = "where a promise broke"
+        record.traces.marked[broken.height or checker.height + 1] = "where a promise broke"
     finally:
         logging.disable(logging.NOTSET)
     return _result(world, invariant, detail)
 
 
 def _result(world: World, invariant: str = "", detail: str = "") -> SeedResult:
-    plan, referee = world.plan, world.referee
-    figures = referee.height, world.scheduler.now_us // 1000, len(referee.acknowledged)
+    plan, checker = world.plan, world.checker
+    figures = checker.height, world.scheduler.now_us // 1000, len(checker.acknowledged)
     return SeedResult(plan.seed, plan.validators, invariant, detail, *figures)
 
 
@@ -121,7 +121,7 @@ def _step_limit(scheduler: Scheduler) -> Iterator[None]:
 
 def run_seed(seed: int, *, nodes: int | None = None, twins: bool = False) -> SeedResult:
     """Draw the seed's plan, and run it."""
-    return run_plan(draw_plan(seed, nodes=nodes, twins=twins))
+    return run_plan(generate_plan(seed, nodes=nodes, twins=twins))
 
 
 def shrink(plan: Plan, runs_max: int = SHRINK_RUNS_MAX) -> tuple[Plan, SeedResult]:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from chain.rules import NEWEST
 from laboratory.sim.scheduler import Scheduler
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.p2p.events import Transit
 from node.p2p.kinds import BLOCK_BYTES_MAX_DEFAULT, FrameKind, payload_bytes_max
 from node.p2p.policy import NetworkPolicy

@@ -12,7 +12,7 @@ from chain.genesis import Genesis
 from laboratory.plan import Hardware, LinkQuality, Plan
 from laboratory.sim import researcher
 from laboratory.sim.budget import FaultBudget
-from laboratory.sim.byzantine import HistoryLiar, Liar
+from laboratory.sim.byzantine import ByzantineHistory, ByzantineValidator
 from laboratory.sim.client import Client, SteadyClient
 from laboratory.sim.clock import Clock
 from laboratory.sim.disk import MachineStorage, SimDatabase
@@ -21,10 +21,10 @@ from laboratory.sim.filler import Filler
 from laboratory.sim.foundation import foundation
 from laboratory.sim.governor import Governor
 from laboratory.sim.injector import SimInjector
+from laboratory.sim.invariants import BrokenInvariant
 from laboratory.sim.node import Machine, SimProcess, Stage
 from laboratory.sim.override import QuorumLoss
 from laboratory.sim.progress import ProgressWatch, has_executable
-from laboratory.sim.referee import BrokenInvariant
 from laboratory.sim.restore import Restore
 from merkle import patricia, trienode
 from merkle.trienode import Node
@@ -103,7 +103,7 @@ class World(Stage):
         self._keeps_history = LOST_HISTORY in plan.liars.values()
         self.machines = [self._machine(index, of=index) for index in range(len(plan.nodes))]
         for index, lie in sorted(self.lies.items()):
-            self._make_liar(self.machines[index], lie)
+            self._make_byzantine(self.machines[index], lie)
         self.clients = [self._client(number) for number in range(len(plan.gateways))]
         self.filler = Filler(self)
         self.budget = FaultBudget(self)
@@ -135,9 +135,9 @@ class World(Stage):
         machine.sync_us = hardware.sync_us
         return machine
 
-    def _make_liar(self, machine: Machine, lie: str) -> None:
+    def _make_byzantine(self, machine: Machine, lie: str) -> None:
         machine.honest = False
-        self.referee.faulty.add(machine.key.address)
+        self.checker.faulty.add(machine.key.address)
         if lie == "twin":
             twin = self._machine(len(self.machines), of=machine.index, name=f"twin of {machine.name}")
             twin.honest = False
@@ -162,8 +162,8 @@ class World(Stage):
         if lie is None or lie == "twin":
             return peers
         if lie == LOST_HISTORY:
-            return HistoryLiar(self, process, peers, self.restore.lost)
-        return Liar(self, process, peers, lie, self.quorum_loss.prepares)
+            return ByzantineHistory(self, process, peers, self.restore.lost)
+        return ByzantineValidator(self, process, peers, lie, self.quorum_loss.prepares)
 
     def overhear(self, payload: bytes, signer: bytes, message: Message) -> None:
         """Save a consensus message for liars to reuse.
@@ -205,7 +205,7 @@ class World(Stage):
                 raise BrokenInvariant("liveness", f"no end after {events_max} events, {self._describe()}")
         for process in self.honest_processes():
             self.contract_calls = researcher.check(process)
-            self.referee.audit(process.machine.name, process.ledger, process.machine.storage.database.image())
+            self.checker.audit(process.machine.name, process.ledger, process.machine.storage.database.image())
 
     def _begin(self) -> None:
         """Start the load and the plan's time."""
@@ -231,26 +231,26 @@ class World(Stage):
     def _end_faults(self) -> None:
         """End all faults, and stop the liars. If no quorum is left without them, they restart and lie no more."""
         self.faults_ended = True
-        self._faults_ended_us, self._faults_ended_height = self.scheduler.now_us, self.referee.height
+        self._faults_ended_us, self._faults_ended_height = self.scheduler.now_us, self.checker.height
         self.network.link_quality = FAULT_FREE_LINKS
         self.injector.stop()
         if not self.plan.links.keeps_order or ISOLATED_PROPOSERS in self.plan.kinds:
             self.network.reset()  # messages were lost, and only a new session sends them again
-        needs_liars = self.plan.validators - len(self.plan.liars) < quorum(self.plan.validators)
+        needs_byzantine = self.plan.validators - len(self.plan.liars) < quorum(self.plan.validators)
         for machine in self.machines:
             machine.end_faults()
             if machine.honest:
                 machine.start()
             else:
                 machine.kill()
-                if needs_liars and machine.index in self.lies:
+                if needs_byzantine and machine.index in self.lies:
                     del self.lies[machine.index]
                     machine.start()
         self.scheduler.after(CHECK_INTERVAL_US, self._check_recovery)
 
     def _check_recovery(self) -> None:
         """Check periodically how the network recovers from the faults, and set `has_recovered` once it has."""
-        now_us, height = self.scheduler.now_us, self.referee.height
+        now_us, height = self.scheduler.now_us, self.checker.height
         if now_us - self._faults_ended_us > RECOVERY_US:
             raise BrokenInvariant("liveness", f"not recovered after {RECOVERY_US // 1_000_000} s: {self._describe()}")
         processes = self.honest_processes()
@@ -287,7 +287,7 @@ class World(Stage):
             )
 
     def _is_recovered(self, processes: list[SimProcess], everyone: int) -> bool:
-        height = self.referee.height
+        height = self.checker.height
         self.has_recovered = (
             self.reconnected_us is not None
             and len(processes) == everyone
@@ -300,10 +300,10 @@ class World(Stage):
         return self.has_recovered
 
     def _has_gone_on(self, processes: list[SimProcess]) -> bool:
-        return self.referee.height > self._faults_ended_height + 1 and self._do_all_sign(processes)
+        return self.checker.height > self._faults_ended_height + 1 and self._do_all_sign(processes)
 
     def _do_all_sign(self, processes: list[SimProcess]) -> bool:
-        members = [process for process in processes if process.address in self.referee.validators]
+        members = [process for process in processes if process.address in self.checker.validators]
         return all(process.runtime.engine.status().signs for process in members)
 
     def _describe(self) -> str:

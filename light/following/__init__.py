@@ -1,7 +1,7 @@
 """Follows the chain: asks the validators, keeps a verified head, and notices when the network has lost blocks.
 
 - `pool` chooses a validator, and `rpc_client` calls it. `delays` reads what it says is slow.
-- `link` measures the way to a validator, and `race` decides when to ask a second one.
+- `call_meter` measures the way to a validator, and `hedging` decides when to ask a second one.
 - `follower` keeps a verified head; `walk` visits every block instead. `overrides` reads the files that replace a set
   of validators.
 - `loss_watch` notices a lost block: it compares the blocks that this process remembers with the validators'. `verdict`

@@ -13,7 +13,7 @@ from chain.override import OverrideError
 from light.checking.proofs import NotProven, VerifiedHead
 from light.checking.validator_sets import ValidatorSets
 from light.following.follower import Follower
-from light.following.loss_watch import BlockId, Trail, count_shared
+from light.following.loss_watch import BlockId, ConfirmedBlocks, count_shared
 from light.following.pool import AllFailed, NoValidator, Pool, Validator
 from light.following.rpc_client import RpcFailure
 
@@ -119,13 +119,13 @@ class AgreedChain:
                 earlier = middle
         return NeededPoint(earlier, await self.time_of(later))
 
-    async def loss(self, trails: Iterable[Trail], forks: Iterable[Fork]) -> Loss:
+    async def loss(self, histories: Iterable[ConfirmedBlocks], forks: Iterable[Fork]) -> Loss:
         """Compare this chain with the blocks that a process remembers, and the forks that it has seen."""
         shared, lost, seen = {0}, set[BlockId](), []
-        for trail in trails:
-            count = await count_shared(trail, self.has)
-            shared.update(height for height, _ in trail[:count])
-            lost.update(trail[count:])
+        for confirmed in histories:
+            count = await count_shared(confirmed, self.has)
+            shared.update(height for height, _ in confirmed[:count])
+            lost.update(confirmed[count:])
         for fork in forks:
             if await self.has((fork.height, fork.ours)):
                 seen.append(fork)

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from chain.transaction import TRANSACTION_BYTES_MAX
 from light.following.rpc_client import hex_bytes, hex_int
-from serving.link_estimate import PROMISED_BYTES_PER_S
+from serving.link_estimate import SLOWEST_BYTES_PER_S
 
 FIGURE_MAX = 10**9  # a liar's figures must not make a sentence long
 
@@ -32,7 +32,7 @@ class Delays(NamedTuple):
     @property
     def transfer_s(self) -> float:
         """How long the largest transaction takes on its usual link: 0 unless that is thin, and at most as promised."""
-        rates = [max(link.bytes_per_s, PROMISED_BYTES_PER_S) if link.bytes_per_s else math.inf for link in self.links]
+        rates = [max(link.bytes_per_s, SLOWEST_BYTES_PER_S) if link.bytes_per_s else math.inf for link in self.links]
         return TRANSACTION_BYTES_MAX / median_low(rates or [math.inf])
 
 

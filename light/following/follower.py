@@ -14,19 +14,19 @@ from chain.genesis import validators_hash
 from chain.override import override_after
 from light.checking.proofs import FinalBlock, NotProven, VerifiedHead, check_final, check_next
 from light.checking.validator_sets import ValidatorSets
-from light.following.link import Transfer
+from light.following.call_meter import Transfer
+from light.following.hedging import SECOND_AFTER_S, HedgedRequest
 from light.following.pool import Pool, Validator
-from light.following.race import SECOND_AFTER_S, Race
 from light.following.rpc_client import (
     ANSWER_BYTES_MAX,
+    IdleTimeout,
     RpcFailure,
-    Silence,
     ValidatorRefusal,
     hex_bytes,
     hex_int,
     hex_list,
 )
-from serving.link_estimate import PROMISED_BYTES_PER_S
+from serving.link_estimate import SLOWEST_BYTES_PER_S
 from serving.tasks import cancel_and_wait, spawn
 
 log = logging.getLogger(__name__)
@@ -36,7 +36,7 @@ JUMP_HEIGHTS = 2_000
 PAUSE_S = 0.2
 CHANGES_MAX = 4_096  # the maximum number of validator set changes in one jump
 CLOCK_SKEW_S_MAX = 10.0  # the local clock is ignored if it differs this much from the validators' time
-TIMELY_BYTES_MAX = PROMISED_BYTES_PER_S  # a larger block may have been long on its way, so it does not tell the time
+TIMELY_BYTES_MAX = SLOWEST_BYTES_PER_S  # a larger block may have been long on its way, so it does not tell the time
 
 Change = tuple[Header, Certificate, tuple[bytes, ...]]  # a block that changes the validator set, and the new set
 
@@ -82,7 +82,7 @@ class Follower:
         self.head = VerifiedHead(head.header, sets.latest)
         self.sets = sets
         self.first_header = first_header  # the header of block 0
-        self._steps = Race[Validator, None]()
+        self._steps = HedgedRequest[Validator, None]()
         self._aims: dict[Validator, int] = {}  # the height that the last step with each validator was to reach
         self.watchers: list[Callable[[FinalBlock], None]] = []  # called with each new block, maybe without its contents
         # The validators' Unix time minus time.monotonic(). None until a block has arrived as soon as it was made.
@@ -349,7 +349,7 @@ class Follower:
         claimed = validator.height
         try:
             items = await self._get_items(validator, height, count, transfer)
-        except Silence:
+        except IdleTimeout:
             if claimed >= height and self.head.header.number < height:
                 raise BlockWithheld(f"holds back block {height}") from None
             raise

@@ -30,15 +30,15 @@ FOLLOWED_MAX = 2_048  # beyond this, ever fewer of the older blocks are remember
 
 BlockId = tuple[int, bytes]  # a height and a hash
 # Blocks of one chain, ascending, perhaps with gaps. So whoever has one of them has all before it.
-Trail = Sequence[BlockId]
+ConfirmedBlocks = Sequence[BlockId]
 
 
-async def count_shared(trail: Trail, has: Callable[[BlockId], Awaitable[bool]]) -> int:
+async def count_shared(confirmed: ConfirmedBlocks, has: Callable[[BlockId], Awaitable[bool]]) -> int:
     """How many blocks of a trail another chain `has`. It asks about the newest first, and then by bisection."""
-    low, high = 0, len(trail)
+    low, high = 0, len(confirmed)
     at = high - 1
     while low < high:
-        if await has(trail[at]):
+        if await has(confirmed[at]):
             low = at + 1
         else:
             high = at
@@ -64,7 +64,7 @@ class LossWatch:
         head = follower.head.header
         self._followed = [(head.number, head.hash)]
         # The first head is also a trail of its own, since the follower may skip from it on one validator's word.
-        self._trails: list[Trail] = [self._followed, self._followed.copy()]
+        self._histories: list[ConfirmedBlocks] = [self._followed, self._followed.copy()]
         self._seen: dict[Validator, _Seen] = {}
         self.newest = head.number  # the height of the newest block that is remembered
         self._ruled_out = ""  # why an override or a recovery point rules out a remembered block
@@ -82,10 +82,10 @@ class LossWatch:
         self.check_time(head.number, head.timestamp)
         self.remember(*([(fork.height, fork.ours)] for fork in forks.open))
 
-    def remember(self, *trails: Trail) -> None:
+    def remember(self, *histories: ConfirmedBlocks) -> None:
         """Add blocks that an earlier process has verified. They count from the next probe on."""
-        self._trails += [trail for trail in trails if trail and trail not in self._trails[1:]]
-        self.newest = max(trail[-1][0] for trail in self._trails)
+        self._histories += [confirmed for confirmed in histories if confirmed and confirmed not in self._histories[1:]]
+        self.newest = max(confirmed[-1][0] for confirmed in self._histories)
         self._seen.clear()
         self.judge()
 
@@ -168,12 +168,12 @@ class LossWatch:
         if seen.fork is not None and await self._has(validator, head, (seen.fork.height, seen.fork.theirs)):
             return
         missing: list[BlockId] = []
-        for number, trail in enumerate(self._trails):
-            end = bisect_left(trail, (head[0] + 1,))
+        for number, confirmed in enumerate(self._histories):
+            end = bisect_left(confirmed, (head[0] + 1,))
             # The followed blocks are compared each time: this process may have slept through a whole recovery.
-            if end and (trail is self._followed or seen.matched.get(number) != trail[end - 1]):
-                reached = trail[:end]  # a copy: the follower goes on meanwhile
-                has = self._has if trail is self._followed else self._shows
+            if end and (confirmed is self._followed or seen.matched.get(number) != confirmed[end - 1]):
+                reached = confirmed[:end]  # a copy: the follower goes on meanwhile
+                has = self._has if confirmed is self._followed else self._shows
                 if (count := await count_shared(reached, partial(has, validator, head))) < end:
                     missing.append(reached[count])
                 else:
@@ -239,7 +239,7 @@ class LossWatch:
             nodes=len(pool.validators),
             all_probed=all(validator.probed for validator in pool.validators),
             newest=self.newest,
-            has_grown=self._followed[-1][0] > max(trail[-1][0] for trail in self._trails[1:]),
+            has_grown=self._followed[-1][0] > max(confirmed[-1][0] for confirmed in self._histories[1:]),
             ruled_out=self._ruled_out,
             claims=self._claims(),
         )

@@ -18,12 +18,12 @@ from chain.errors import describe
 from chain.finality import quorum, tolerance
 from chain.genesis import RECOVERIES_MAX
 from light.checking.identifiers import JSON_SAFE_MAX
+from light.following.call_meter import IDLE_TIMEOUT_S_MIN, Link, Transfer
 from light.following.delays import Delays, read_delays
-from light.following.link import SILENCE_S_MIN, Link, Transfer
-from light.following.race import TRUST_S_MAX, Race
-from light.following.rpc_client import Request, RpcClient, RpcFailure, Silence, ValidatorRefusal, hex_bytes, hex_int
+from light.following.hedging import TRUST_S_MAX, HedgedRequest
+from light.following.rpc_client import IdleTimeout, Request, RpcClient, RpcFailure, ValidatorRefusal, hex_bytes, hex_int
 from light.following.verdict import ALL_BLOCKS, FinalityVerdict
-from serving.link_estimate import PROMISED_ROUND_TRIP_S
+from serving.link_estimate import SLOWEST_ROUND_TRIP_S
 from serving.settings import BLOCK_TIME_S_MAX
 from serving.tasks import cancel_and_wait, spawn, wait_at_most
 
@@ -39,7 +39,7 @@ _PRUNED = "historical state"  # how the error for a deleted state begins, as in 
 FORKED = "has another history"
 ADDRESS_BYTES = 20
 SLOW_FOR_S = 30.0  # for so long, others are asked before a validator that has kept a reader waiting
-STRAGGLER_S = 8 * PROMISED_ROUND_TRIP_S  # how long the rest may take after a quorum that does not agree
+STRAGGLER_S = 8 * SLOWEST_ROUND_TRIP_S  # how long the rest may take after a quorum that does not agree
 _STRAGGLES = "has not answered, long after the others"
 # Their answers are short, so a validator gains no time by trickling one.
 SHORT_ANSWERS = frozenset(
@@ -152,7 +152,7 @@ class Pool:
         self.validators = [Validator(node) for node in nodes]
         self._rpc = rpc
         self._domain = domain
-        self._work_s = timeout_s - SILENCE_S_MIN  # what a call may take beyond a probe
+        self._work_s = timeout_s - IDLE_TIMEOUT_S_MIN  # what a call may take beyond a probe
         self._probe_interval_s = probe_interval_s
         self._tasks: list[asyncio.Task[None]] = []
         self._changed = asyncio.Event()
@@ -206,7 +206,7 @@ class Pool:
     def own_round_trip_s(self) -> float:
         """The round trip from here to the nearest quorum of those that answer; at most the promised one."""
         measured = sorted([validator.link.round_trip_s or 0.0 for validator in self.validators if validator.reachable])
-        return min(max(measured[: quorum(self.set_size)], default=0.0), PROMISED_ROUND_TRIP_S)
+        return min(max(measured[: quorum(self.set_size)], default=0.0), SLOWEST_ROUND_TRIP_S)
 
     @property
     def spare_count(self) -> int:
@@ -285,14 +285,14 @@ class Pool:
         asked = [validator for validator in self.validators if validator.reachable and not validator.is_forked]
         if not asked:
             return -1
-        liars = tolerance(self.set_size)
-        if liars == 0:
+        tolerated = tolerance(self.set_size)
+        if tolerated == 0:
             least = min(validator.faults for validator in asked)
             asked = [validator for validator in asked if validator.faults == least]
         else:
             further_hosts = max(len(asked) - self.set_size, 0)
-            liars = min(liars + further_hosts, quorum(self.set_size) - 1)
-        highest = sorted([validator.height for validator in asked], reverse=True)[: liars + 1]
+            tolerated = min(tolerated + further_hosts, quorum(self.set_size) - 1)
+        highest = sorted([validator.height for validator in asked], reverse=True)[: tolerated + 1]
         verified = self._heads[-1][1] if self._heads else 0
         return max(highest[-1], verified)
 
@@ -338,14 +338,14 @@ class Pool:
         one asks through `first` or `each`.
         """
         transfer = transfer or Transfer(is_short=method in SHORT_ANSWERS)
-        with self._calling(validator, transfer) as silence_s:
-            return await self._rpc.call(validator.node.rpc_url, method, parameters, silence_s, transfer)
+        with self._calling(validator, transfer) as idle_timeout_s:
+            return await self._rpc.call(validator.node.rpc_url, method, parameters, idle_timeout_s, transfer)
 
     async def batch(self, validator: Validator, requests: Sequence[Request]) -> list[Any]:
         """Send a batch of calls to one validator, and return the results. See `RpcClient.batch`. Raises RpcFailure."""
         transfer = Transfer(is_short=all(method in SHORT_ANSWERS for method, _ in requests))
-        with self._calling(validator, transfer) as silence_s:
-            return await self._rpc.batch(validator.node.rpc_url, requests, silence_s, transfer)
+        with self._calling(validator, transfer) as idle_timeout_s:
+            return await self._rpc.batch(validator.node.rpc_url, requests, idle_timeout_s, transfer)
 
     @contextlib.contextmanager
     def _calling(self, validator: Validator, transfer: Transfer) -> Iterator[float]:
@@ -353,11 +353,11 @@ class Pool:
         link = validator.link
         # In an outage, the probes grow patient. Callers need not wait with them.
         is_lost = validator.probed and not validator.reachable
-        silence_s = SILENCE_S_MIN + 3 * (link.round_trip_s or 0.0) if is_lost else link.silence_s
+        idle_timeout_s = IDLE_TIMEOUT_S_MIN + 3 * (link.round_trip_s or 0.0) if is_lost else link.idle_timeout_s
         validator.busy += 1
         link.begin(transfer)
         try:
-            yield silence_s + self._work_s
+            yield idle_timeout_s + self._work_s
         except RpcFailure as failure:
             self._failed(validator, failure)
             raise
@@ -366,27 +366,27 @@ class Pool:
             link.end(transfer)
 
     async def first(self, validators: Iterable[Validator], ask: Ask[T]) -> T:
-        """The first result of `ask`. The next validator is asked when the others have failed, or are late: see `Race`.
+        """The first result of `ask`. The next validator is asked when the others fail or are late (`HedgedRequest`).
 
         Raises AllFailed. Any error counts, since a validator may send anything, and must not end this process.
         Once a quorum has failed and nobody is left to ask, the rest have as long again, and STRAGGLER_S more. If fewer
         have failed, the last few may still all be liars, so they have as long as the largest block needs.
         """
-        waiting, errors, race = list(validators), dict[Validator, Exception](), Race[Validator, T]()
+        waiting, errors, hedged = list(validators), dict[Validator, Exception](), HedgedRequest[Validator, T]()
         began_s, end_s = time.monotonic(), math.inf
         try:
             while True:
                 following = next(filter(self._is_worth_asking, waiting), None)
-                if following is not None and race.is_due(following, self.spare_count + 1):
+                if following is not None and hedged.is_due(following, self.spare_count + 1):
                     waiting.remove(following)
-                    race.start(following, ask(following))
+                    hedged.start(following, ask(following))
                 if following is None and len(errors) >= quorum(self.set_size):
                     end_s = min(end_s, 2 * time.monotonic() - began_s + STRAGGLER_S)
-                elif following is None and errors and len(race.attempts) <= self.spare_count:
+                elif following is None and errors and len(hedged.attempts) <= self.spare_count:
                     end_s = min(end_s, 2 * time.monotonic() - began_s + TRUST_S_MAX)
-                if not race.attempts or time.monotonic() >= end_s:
-                    raise AllFailed(errors | {attempt.validator: RpcFailure(_STRAGGLES) for attempt in race.attempts})
-                attempts, ended = race.attempts.copy(), await race.wait()
+                if not hedged.attempts or time.monotonic() >= end_s:
+                    raise AllFailed(errors | {attempt.validator: RpcFailure(_STRAGGLES) for attempt in hedged.attempts})
+                attempts, ended = hedged.attempts.copy(), await hedged.wait()
                 for attempt in attempts:
                     if attempt.delay_s(0.0) > 0 and attempt.delay_s(self.own_round_trip_s) > 0:
                         attempt.validator.link.slow_at_s = time.monotonic()
@@ -401,7 +401,7 @@ class Pool:
                 if results:
                     return results[0]
         finally:
-            await race.stop()
+            await hedged.stop()
 
     async def each(self, validators: Sequence[Validator], ask: Ask[T]) -> list[T | RpcFailure | ValidatorRefusal]:
         """Ask all these validators at once. Returns the result of each, or the RpcFailure or ValidatorRefusal.
@@ -431,7 +431,7 @@ class Pool:
                 pending -= done
                 said = [_comparable(outcome) for outcome in outcomes.values() if not isinstance(outcome, RpcFailure)]
                 if len(said) >= needed:
-                    more_s = SILENCE_S_MIN if max(map(said.count, said)) >= needed else STRAGGLER_S
+                    more_s = IDLE_TIMEOUT_S_MIN if max(map(said.count, said)) >= needed else STRAGGLER_S
                     end_s = min(end_s, 2 * time.monotonic() - began_s + more_s)
         finally:
             await cancel_and_wait(*pending)
@@ -527,7 +527,7 @@ class Pool:
 
         began_s = time.monotonic()
         await until(lambda: self.has_heard_enough)
-        more_s = time.monotonic() - began_s + SILENCE_S_MIN
+        more_s = time.monotonic() - began_s + IDLE_TIMEOUT_S_MIN
         await wait_at_most(more_s, until(lambda: all(validator.probed for validator in self.validators)))
 
     async def probe(self, validator: Validator) -> None:
@@ -554,7 +554,7 @@ class Pool:
             others = [peer for named, peer in peers.items() if named in self._members]
             validator.delays = read_delays(status, others)
             trips_ms = [hex_int(told) for peer in others if (told := peer.get("roundTripMs")) is not None]
-            validator.round_trip_s = min(median_low(trips_ms or [0]), PROMISED_ROUND_TRIP_S * 1000) / 1000
+            validator.round_trip_s = min(median_low(trips_ms or [0]), SLOWEST_ROUND_TRIP_S * 1000) / 1000
             if self.witness is not None:
                 await self.witness.compare(validator, (height, hex_bytes(status.get("blockHash"))), due, newest)
             validator.height = height
@@ -588,7 +588,7 @@ class Pool:
         link, transfer = validator.link, Transfer(is_short=True)
         link.begin(transfer)
         try:
-            return await self._rpc.call(validator.node.rpc_url, method, parameters, link.silence_s, transfer)
+            return await self._rpc.call(validator.node.rpc_url, method, parameters, link.idle_timeout_s, transfer)
         finally:
             link.end(transfer)
 
@@ -609,7 +609,7 @@ class Pool:
             await asyncio.sleep(pause_s)
 
     def _failed(self, validator: Validator, failure: RpcFailure) -> None:
-        if isinstance(failure, Silence):
+        if isinstance(failure, IdleTimeout):
             validator.link.back_off()
         validator.last_error = str(failure)
         validator.recent.append(False)

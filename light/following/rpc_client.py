@@ -14,7 +14,7 @@ import aiohttp
 import orjson
 
 from chain.errors import NotAdmitted, describe
-from light.following.link import Transfer
+from light.following.call_meter import Transfer
 from serving.authorities import HTTPS
 from serving.bounded_json import BadDocument, parse_json
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
@@ -29,7 +29,7 @@ class RpcFailure(RuntimeError):
         self.status = status
 
 
-class Silence(RpcFailure):
+class IdleTimeout(RpcFailure):
     """An answer did not begin in time, stopped, or trickled."""
 
 
@@ -92,14 +92,21 @@ class RpcClient:
             await self._relays.close()
 
     async def call(
-        self, url: str, method: str, parameters: Sequence[object], silence_s: float, transfer: Transfer | None = None
+        self,
+        url: str,
+        method: str,
+        parameters: Sequence[object],
+        idle_timeout_s: float,
+        transfer: Transfer | None = None,
     ) -> Any:
         """The result of one call. Raises RpcFailure or ValidatorRefusal.
 
-        The server may be silent for `silence_s`. With a `transfer` that is not short, the call may take longer while
+        The server may be idle for `idle_timeout_s`. With a `transfer` that is not short, the call may take longer while
         its answer keeps the least rate. The caller must then see to it that a server which trickles holds nobody.
         """
-        answer = await self._post(url, rpc_call(method, *parameters), silence_s, transfer or Transfer(is_short=True))
+        answer = await self._post(
+            url, rpc_call(method, *parameters), idle_timeout_s, transfer or Transfer(is_short=True)
+        )
         if not isinstance(answer, dict):
             raise RpcFailure(f"answered a call of {method} with something other than an object")
         outcome = _outcome(answer)
@@ -108,7 +115,7 @@ class RpcClient:
         return outcome
 
     async def batch(
-        self, url: str, requests: Sequence[Request], silence_s: float, transfer: Transfer | None = None
+        self, url: str, requests: Sequence[Request], idle_timeout_s: float, transfer: Transfer | None = None
     ) -> list[Any]:
         """Send several calls in one request, and return their results in order. Raises RpcFailure.
 
@@ -117,7 +124,7 @@ class RpcClient:
         if not requests:  # JSON-RPC refuses an empty batch
             return []
         body = [rpc_call(method, *parameters, number=number) for number, (method, parameters) in enumerate(requests)]
-        answers = await self._post(url, body, silence_s, transfer or Transfer(is_short=True))
+        answers = await self._post(url, body, idle_timeout_s, transfer or Transfer(is_short=True))
         if isinstance(answers, dict):  # the whole batch was refused
             raise RpcFailure(f"refused a batch of {len(requests)}: {_outcome(answers)}")
         if not isinstance(answers, list):
@@ -128,18 +135,20 @@ class RpcClient:
             raise RpcFailure(f"answered {len(by_id)} calls of a batch of {len(requests)}")
         return [by_id[number] for number in range(len(requests))]
 
-    async def _post(self, url: str, body: object, silence_s: float, transfer: Transfer) -> Any:
+    async def _post(self, url: str, body: object, idle_timeout_s: float, transfer: Transfer) -> Any:
         if self._relays is not None:
             url = await self._relays.route(url)
         # A call made on behalf of a client reuses the client's request id. Any other call gets a new id.
         request_id = REQUEST_ID.get() or f"{self._name}-{next(self._numbers)}"
         sent = orjson.dumps(body)
         try:
-            async with transfer.limit(len(sent), silence_s):
+            async with transfer.limit(len(sent), idle_timeout_s):
                 return await self._exchange(url, sent, request_id, transfer)
         except TimeoutError:
             stopped = f"its answer stopped or trickled after {transfer.received_bytes} bytes"
-            failure: RpcFailure = Silence(stopped if transfer.answered_s else f"no answer within {silence_s:.3g} s")
+            failure: RpcFailure = IdleTimeout(
+                stopped if transfer.answered_s else f"no answer within {idle_timeout_s:.3g} s"
+            )
         except RpcFailure as error:
             failure = error
         log.debug("request %s to %s: %s", request_id, url, failure)

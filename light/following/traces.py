@@ -266,8 +266,10 @@ def explain(trace: MergedTrace) -> list[str]:
         what = f"the PROPOSAL of {missing}" if wait.kind == "proposal" else what
         lines.append(f"{trace.listed(addresses)} wait{'' if addresses[1:] else 's'} in round {wait.round} for {what}.")
     said = {event[1:] for lane in trace.lanes.values() for event in lane}
-    if liars := [step[2] for step, count in Counter(statement[:3] for statement in said).items() if count > 1]:
-        lines.append(f"The traces say that {trace.listed(liars)} named different blocks at one step: an equivocation.")
+    if equivocators := [step[2] for step, count in Counter(statement[:3] for statement in said).items() if count > 1]:
+        lines.append(
+            f"The traces say that {trace.listed(equivocators)} named different blocks at one step: an equivocation."
+        )
     if len({event.block_hash for event in trace.finals.values()}) > 1:
         lines.append("The traces name different final blocks: if they are true, the chain has forked.")
     if silent := trace.names.keys() - trace.lanes.keys():

@@ -16,7 +16,7 @@ changes count. `messages` and `codec` are the formats, and `evidence` keeps equi
 that a node has missed. `resumption` says when a guard that an operator has resumed may sign.
 
 `pool` holds a height's statements. Across heights, `peers` knows who is silent, and `clocks` our clock's error.
-`timing` derives a round's time and a block's size from the `links`.
+`timing` derives a round's time and a block's size from the `link_quality`.
 
 Begin with `events`, then read `agreement`.
 """

@@ -459,7 +459,9 @@ class Agreement:
         }
         proposer, running_ms = self.committee.proposer(self.round), self._now.running_ms(now_ms)
         # The proposer's timer often ends first. That cuts this node's timeout short, but not the time it has waited.
-        gave_up = self._pool.reached.get(proposer, -1) > self.round and running_ms > self._policy.patience_min_ms
+        gave_up = (
+            self._pool.reached.get(proposer, -1) > self.round and running_ms > self._policy.proposal_timeout_min_ms
+        )
         waited_ms = min(running_ms, self.full_timeout_ms() if gave_up else self._timeout_ms())
         self._timing.note_failure(proposer, waited_ms, present, len(validators))
 
@@ -591,7 +593,7 @@ class Agreement:
             elif self._peers.is_unresponsive(proposer):
                 return max(self._policy.dead_proposer_timeout_ms, self._needed_ms())
             elif self.round == 0:
-                return max(self._peers.patience_ms, self._needed_ms())
+                return max(self._peers.proposal_timeout_ms, self._needed_ms())
         elif self._now.fresh and self._now.block is not None and self._blocks.refused_as_fresh(self._now.block.hash):
             return self._policy.dead_proposer_timeout_ms  # the block was refused, so end the round early
         return self.full_timeout_ms()

@@ -37,10 +37,10 @@ from node.consensus.peers import PeerTable
 from node.consensus.pool import FutureMessages
 from node.consensus.resumption import NO_START, Position
 from node.consensus.timing import RoundTiming
-from serving.link_estimate import PROMISED_ROUND_TRIP_S
+from serving.link_estimate import SLOWEST_ROUND_TRIP_S
 
 # The longest wait for echoes: two round trips to the bootnode, two to connect, two for hello and echo, and a spare one.
-ECHOES_WAIT_MS_MAX = int(7_000 * PROMISED_ROUND_TRIP_S)
+ECHOES_WAIT_MS_MAX = int(7_000 * SLOWEST_ROUND_TRIP_S)
 ECHOES_POLL_MS = 100
 
 
@@ -315,9 +315,9 @@ class Engine:
         unknown = sorted(
             (statement for statement in echoed if not guard.covers(statement)), key=_position_of, reverse=True
         )
-        liars = self._agreement.committee.tolerance
-        if len(unknown) > liars:
-            self._note_forgotten(guard, unknown[liars], guard.address)
+        tolerated = self._agreement.committee.tolerance
+        if len(unknown) > tolerated:
+            self._note_forgotten(guard, unknown[tolerated], guard.address)
 
     def _note_forgotten(self, guard: GuardState, statement: Statement, peer: bytes) -> None:
         self._forgotten[peer] = max(self._forgotten.get(peer, (0, 0)), _position_of(statement))

@@ -7,7 +7,7 @@ from chain.block import Block, Header
 from chain.finality import Certificate, MessageKind
 from chain.override import Override
 from node.consensus.evidence import Evidence
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.consensus.messages import Message, Unsigned
 
 
@@ -22,7 +22,7 @@ class Policy:
     block_time_ms: int = 0  # unless 0: a fixed time between blocks, which replaces the two intervals above
     round_timeout_ms: int = 1_000  # timeout of round 0 on quick links; `node.consensus.timing` lengthens it
     # The minimum wait for round 0's PROPOSAL. Normally a node waits four times as long as recent proposals took.
-    patience_min_ms: int = 300
+    proposal_timeout_min_ms: int = 300
     # A shorter timeout for a proposer that seems dead: it is disconnected, or has sent nothing after missing a turn.
     dead_proposer_timeout_ms: int = 30
     # A message that arrives within this time after its height was decided does not show that its sender is lagging.

@@ -6,19 +6,19 @@ from typing import Any
 from node.consensus.events import PeerStatus, Policy
 from node.consensus.messages import Message
 
-PATIENCE_FACTOR = 4  # wait for round 0's PROPOSAL this many times as long as recent proposals took to arrive
+PROPOSAL_TIMEOUT_FACTOR = 4  # wait for round 0's PROPOSAL this many times as long as recent proposals took to arrive
 TRACKED_MAX = 4096  # the maximum number of addresses to track; further addresses are ignored
 
 
 class PeerTable:
     """Tracks which peers are connected, which are silent, and which head each has reported.
 
-    `patience_ms` is how long to wait for round 0's PROPOSAL.
+    `proposal_timeout_ms` is how long to wait for round 0's PROPOSAL.
     """
 
     def __init__(self, policy: Policy) -> None:
         self._policy = policy
-        self.patience_ms = policy.round_timeout_ms
+        self.proposal_timeout_ms = policy.round_timeout_ms
         self._connected: dict[bytes, None] = {}
         self._missed: dict[bytes, None] = {}  # validators that missed their turn to propose, and have been silent since
         self._latest: dict[bytes, Message] = {}  # each validator's newest statement, without attachments
@@ -65,9 +65,11 @@ class PeerTable:
         self._missed[address] = None
 
     def note_proposal(self, after_ms: int) -> None:
-        """Update `patience_ms` after waiting `after_ms` for round 0's PROPOSAL. It rises at once but falls slowly."""
-        patience_ms = max(PATIENCE_FACTOR * after_ms, self.patience_ms * 7 // 8, self._policy.patience_min_ms)
-        self.patience_ms = min(patience_ms, self._policy.round_timeout_ms)
+        """Update `proposal_timeout_ms` after round 0's PROPOSAL took `after_ms`. It rises at once but falls slowly."""
+        proposal_timeout_ms = max(
+            PROPOSAL_TIMEOUT_FACTOR * after_ms, self.proposal_timeout_ms * 7 // 8, self._policy.proposal_timeout_min_ms
+        )
+        self.proposal_timeout_ms = min(proposal_timeout_ms, self._policy.round_timeout_ms)
 
     def is_unresponsive(self, address: bytes) -> bool:
         """Whether a proposer is disconnected, or has sent nothing after missing its turn."""

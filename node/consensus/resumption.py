@@ -66,7 +66,7 @@ def find_start(guard: GuardState, committee: Committee, peers: PeerTable, forgot
 
     Under this node's own address, it has what needs no further witness.
     """
-    head, liars, named = committee.parent.number, committee.tolerance, named_height(guard)
+    head, tolerated, named = committee.parent.number, committee.tolerance, named_height(guard)
     reports = _reports(guard, committee, peers)
     later = {peer: position for peer, position in forgotten.items() if position[0] > committee.height}
     if later or head < guard.floor or guard.height > committee.height:
@@ -75,7 +75,7 @@ def find_start(guard: GuardState, committee: Committee, peers: PeerTable, forgot
     if len(reports) < (len(committee.validators) if waits_for_all else committee.quorum) - 1:
         return NO_START
     ahead = {report.peer: (report.height + 1, report.round) for report in reports if report.height > head}
-    if len(ahead) > liars:
+    if len(ahead) > tolerated:
         return NO_START
     if ahead and named is None:
         return Start(claims=ahead)
@@ -83,7 +83,7 @@ def find_start(guard: GuardState, committee: Committee, peers: PeerTable, forgot
     level = [report for report in reports if report.height == head]
     echoed = {peer: round_ for peer, (height, round_) in forgotten.items() if height == committee.height}
     own_round = max(guard.round if guard.height == committee.height else 0, echoed.get(guard.address, 0))
-    credible = _credible_round(level, echoed, liars, own_round)
+    credible = _credible_round(level, echoed, tolerated, own_round)
     if any(named == point.height for point in committee.domain.recoveries):
         return Start(_next(credible))  # all that was signed above the point is declared lost
 
@@ -93,7 +93,7 @@ def find_start(guard: GuardState, committee: Committee, peers: PeerTable, forgot
     rounds = [credible, *(report.round for report in level), *(round_ for _, round_ in claimed)]
     near_round = _next(max(round_ for round_ in rounds if round_ <= near))
     # One of more than f witnesses is honest. It has resumed above every honest validator's round, so we may, too.
-    is_refuted = sum(peers.has_resumed(report.peer, head) and report.round <= near for report in level) > liars
+    is_refuted = sum(peers.has_resumed(report.peer, head) and report.round <= near for report in level) > tolerated
     lone = {peer: (committee.height, round_) for peer, round_ in sorted(claimed) if round_ > near and not is_refuted}
     if named is not None:  # at a later head, there is nothing that this validator could have signed and forgotten
         is_disputed = ahead or (head == named and (lone or others_can_go_on(guard, committee, peers)))
@@ -105,10 +105,10 @@ def _reports(guard: GuardState, committee: Committee, peers: PeerTable) -> list[
     return peers.reports([validator for validator in committee.validators if validator != guard.address])
 
 
-def _credible_round(level: list[PeerStatus], echoed: Mapping[bytes, int], liars: int, own_round: int) -> int:
+def _credible_round(level: list[PeerStatus], echoed: Mapping[bytes, int], tolerated: int, own_round: int) -> int:
     """The highest round that an honest validator has certainly reached."""
-    rounds = [report.round for report in level] + ([] if liars else list(echoed.values()))
-    return max([own_round, *sorted(rounds, reverse=True)[liars:]])
+    rounds = [report.round for report in level] + ([] if tolerated else list(echoed.values()))
+    return max([own_round, *sorted(rounds, reverse=True)[tolerated:]])
 
 
 def _next(round_: int) -> int:

@@ -9,7 +9,7 @@ from chain.block import Block
 from chain.domain import Domain
 from chain.finality import Certificate, InvalidCertificate, Recover, tolerance, verify_certificate
 from node.consensus.events import Head, HeadAdvanced, PeerGone, PeerStatus, Tick
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 
 
 @dataclass(frozen=True, slots=True)
@@ -305,7 +305,9 @@ class Syncer:
             return []
         fetches: list[Fetch] = []
         # Peers with the fewest faults come first, then the quickest. The address breaks ties, for simulations.
-        for peer in sorted(self._peers, key=lambda peer: (self._faults.get(peer, 0), self._patience_ms(peer), peer)):
+        for peer in sorted(
+            self._peers, key=lambda peer: (self._faults.get(peer, 0), self._fetch_timeout_ms(peer), peer)
+        ):
             known = self._peers[peer]
             if known.asked is None and not self._should_skip(peer):
                 fetch = self._next_range(peer, known.height, now_ms)
@@ -325,7 +327,7 @@ class Syncer:
             for peer, known in self._peers.items()
         )
 
-    def _patience_ms(self, peer: bytes) -> int:
+    def _fetch_timeout_ms(self, peer: bytes) -> int:
         """How long to wait for others before this peer is asked the same. They cannot lengthen it by trickling."""
         return max(self._policy.retry_after_ms, 2 * self._peers[peer].took_ms, 2 * self._link(peer).round_trip_ms)
 
@@ -338,7 +340,7 @@ class Syncer:
         sending_count = sum(self._is_sending(peer) for peer in asked if peer in self._validators)
         if sending_count > max(1, tolerance(len(self._validators))):  # one is honest, and all may share one thin line
             return now_ms + self._policy.retry_after_ms
-        at_ms = max(asked.values()) + self._patience_ms(peer)
+        at_ms = max(asked.values()) + self._fetch_timeout_ms(peer)
         return at_ms if at_ms > now_ms else None
 
     def _is_sending(self, peer: bytes) -> bool:

@@ -7,7 +7,7 @@ of its turns. So nothing here follows from one validator's messages or link. See
 from chain.finality import quorum, tolerance
 from chain.transaction import TRANSACTION_BYTES_MAX
 from node.consensus.events import LinksMeasured, Policy
-from serving.link_estimate import PROMISED_BYTES_PER_S
+from serving.link_estimate import SLOWEST_BYTES_PER_S
 
 DOUBLINGS_MAX = 3  # a round's number doubles its timeout only so often, so up to eight times the base
 MARGIN = 2  # a round may take this many times as long as its messages should
@@ -61,9 +61,9 @@ class RoundTiming:
         bytes_count = max(fresh_bytes, 2 * prepared_bytes)
         transfer_ms = link.transfer_ms(bytes_count)
         if self._doubts_links:
-            transfer_ms = max(transfer_ms, 1000 * bytes_count // PROMISED_BYTES_PER_S)
+            transfer_ms = max(transfer_ms, 1000 * bytes_count // SLOWEST_BYTES_PER_S)
         needed_ms = max(self._learned_ms, int(MARGIN * (ROUND_TRIPS * link.round_trip_ms + transfer_ms)))
-        return needed_ms if needed_ms > self._policy.patience_min_ms else 0
+        return needed_ms if needed_ms > self._policy.proposal_timeout_min_ms else 0
 
     def block_bytes_max(self) -> int:
         """The bytes of transactions for a new block. One transaction may go beyond them."""

@@ -6,7 +6,7 @@ from functools import cache
 from typing import Protocol
 
 from chain.transaction import Transaction
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.p2p import payloads
 from node.p2p.kinds import FrameKind
 
@@ -159,7 +159,7 @@ class TransactionFetches:
         chosen, link_to = [], cache(self._link)
         for digest in hashes:
             times, asked_ms, asked = self._asked.get(digest, (0, now_ms, peer))
-            if not times or now_ms >= asked_ms + _patience_ms(times, link_to(asked), link_to(peer)):
+            if not times or now_ms >= asked_ms + _fetch_timeout_ms(times, link_to(asked), link_to(peer)):
                 self._asked[digest] = min(times + 1, _LEVELS - 1), now_ms, peer
                 self._asked.move_to_end(digest)
                 chosen.append(digest)
@@ -168,10 +168,10 @@ class TransactionFetches:
         return chosen
 
 
-def _patience_ms(times: int, asked: Link, offering: Link) -> int:
+def _fetch_timeout_ms(times: int, asked: Link, offering: Link) -> int:
     """How long to wait for the answer to request number `times`. No trickle holds back a peer with a quick link."""
     is_arriving = asked.quiet_ms is not None and asked.quiet_ms < ASK_AGAIN_MS + asked.round_trip_ms
-    if is_arriving and (offering is asked or offering.thin_ms):
+    if is_arriving and (offering is asked or offering.saturated_ms):
         return ASK_AGAIN_MS_MAX
     return (ASK_AGAIN_MS << times - 1) + offering.round_trip_ms
 

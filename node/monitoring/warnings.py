@@ -8,7 +8,7 @@ from pathlib import Path
 
 from chain.finality import quorum
 from node.consensus.events import EngineStatus
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.consensus.resumption import ROUNDS_NEAR
 from node.storage.recovery_checks import MANUAL
 from serving.shell import shell_word
@@ -49,7 +49,7 @@ def list_slow_links(links: Mapping[bytes, Link]) -> dict[str, str]:
     """Name the slow ones among the links to these peers, with their figures. The result is as in `list_warnings`."""
     warnings = {}
     for peer, link in links.items():
-        if figures := link_figures(link.thin_bytes_per_s, link.round_trip_ms / 1000):
+        if figures := link_figures(link.saturated_bytes_per_s, link.round_trip_ms / 1000):
             about = f"the link to 0x{peer.hex()}"
             warnings[about] = f"{about} is slow, so blocks take longer: {figures}"
     return warnings

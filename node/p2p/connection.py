@@ -8,7 +8,7 @@ from typing import Protocol, cast
 
 from chain.domain import Domain
 from chain.errors import PeerError, describe
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.p2p.events import FrameReceived, PeerInfo
 from node.p2p.identity import InvalidIdentity, PeerIdentity
 from node.p2p.kinds import FrameKind
@@ -190,7 +190,7 @@ class PeerConnection(asyncio.Protocol):
             bytes_sent=self.bytes_sent,
             round_trip_ms=session.round_trip_ms,
             newest_rules=session.peer_hello.newest_rules,
-            thin_bytes_per_s=self.link().thin_bytes_per_s,
+            saturated_bytes_per_s=self.link().saturated_bytes_per_s,
         )
 
     # Writing

@@ -23,7 +23,7 @@ from chain.signing import SigningKey
 from node.p2p.policy import NetworkPolicy
 from serving.authorities import HTTPS
 from serving.bounded_json import BadDocument, parse_json
-from serving.link_estimate import PROMISED_BYTES_PER_S
+from serving.link_estimate import SLOWEST_BYTES_PER_S
 from serving.tasks import wait_at_most
 
 RECORDS_MAX = 1024
@@ -81,9 +81,9 @@ class Discovery:
         self._endpoint = endpoint
         if not self._bootnodes:
             return
-        silence_s = self._policy.bootnode_ms_max / 1000
-        total_s = 2 * silence_s + ANSWER_BYTES_MAX / PROMISED_BYTES_PER_S
-        timeout = aiohttp.ClientTimeout(total=total_s, connect=silence_s, sock_read=silence_s)
+        idle_timeout_s = self._policy.bootnode_ms_max / 1000
+        total_s = 2 * idle_timeout_s + ANSWER_BYTES_MAX / SLOWEST_BYTES_PER_S
+        timeout = aiohttp.ClientTimeout(total=total_s, connect=idle_timeout_s, sock_read=idle_timeout_s)
         async with aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(ssl=HTTPS),
             timeout=timeout,

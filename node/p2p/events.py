@@ -26,7 +26,7 @@ class PeerInfo:
     """The least round-trip time of the latest answered pings."""
     newest_rules: int
     """The newest version of the ledger's rules that the peer says it knows."""
-    thin_bytes_per_s: int = 0
+    saturated_bytes_per_s: int = 0
     """The link's rate, if that has lately held up transfers. Otherwise 0."""
 
 

@@ -14,7 +14,7 @@ from chain.domain import Domain
 from chain.errors import PeerError
 from chain.rules import NEWEST
 from chain.signing import SigningKey
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.p2p.connection import PeerConnection
 from node.p2p.dialer import Dialer
 from node.p2p.discovery import Discovery
@@ -53,7 +53,7 @@ class PeerNetwork:
         head_height: returns the height to report in our hello message.
         bootnodes: http(s) URLs.
         peers_file: stores the known peers across restarts.
-        faults_file: lists the partitions and delays to play (`serving.links`). None outside of development.
+        faults_file: lists the partitions and delays to play (`serving.link_faults`). None outside of development.
     """
 
     def __init__(

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from node.p2p.framing import encode_frame
 from node.p2p.kinds import URGENT_KINDS, FrameKind
-from node.p2p.link import LARGE_BYTES, LinkMeter
+from node.p2p.link_meter import LARGE_BYTES, LinkMeter
 
 _GOSSIP_KINDS = (FrameKind.TRANSACTIONS, FrameKind.TRANSACTION_HASHES)
 

@@ -10,20 +10,20 @@ import msgpack
 
 from bootnode.endpoint import parse_endpoint
 from chain.errors import PeerError
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.p2p.events import Transit
 from node.p2p.framing import FrameDecoder, encode_frame
 from node.p2p.kinds import MEBIBYTE, OWN_KINDS, URGENT_KINDS, FrameKind
-from node.p2p.link import LinkMeter
+from node.p2p.link_meter import LinkMeter
 from node.p2p.outbox import Outbox
-from serving.link_estimate import LEAST_BYTES_PER_S, PROMISED_ROUND_TRIP_S
+from serving.link_estimate import LEAST_BYTES_PER_S, SLOWEST_ROUND_TRIP_S
 
 PROTOCOL_VERSION_MIN = 1
 PROTOCOL_VERSION_MAX = 1
 NAME_CHARACTERS_MAX = 64
 U64_MAX = 2**64 - 1
 BEGINNING_BYTES = 256  # however it is encoded, the signed statement of a consensus message ends within these
-OPENING_MS = int(2_000 * PROMISED_ROUND_TRIP_S)  # the peer's first messages follow the handshake by one round trip
+OPENING_MS = int(2_000 * SLOWEST_ROUND_TRIP_S)  # the peer's first messages follow the handshake by one round trip
 
 
 class LocalError(RuntimeError):
@@ -68,7 +68,7 @@ class SessionLimits:
     """Time limit from the end of the TLS handshake to the peer's hello."""
     ping_after_ms: int = 1_000
     """The time between two pings. They also show a peer which is sending a long frame that we are alive."""
-    silence_ms_max: int = 5_000
+    idle_timeout_ms: int = 5_000
     """Silence, beyond the measured round trip, after which the peer counts as dead."""
     frame_ms_max: int = 30_000
     """Time limit for a frame, in either direction, beyond the time that its bytes take at `bytes_per_s_min`."""
@@ -105,7 +105,9 @@ class Session:
         self._decoder = FrameDecoder()
         self._began_ms = self._heard_ms = self._ticked_ms = self._awake_ms = now_ms
         self._frame_ms = self._beginning_ms = now_ms  # when a frame's first byte came, and its first BEGINNING_BYTES
-        self._meter = LinkMeter(ping_every_ms=limits.ping_after_ms, silence_ms_min=limits.silence_ms_max, now_ms=now_ms)
+        self._meter = LinkMeter(
+            ping_every_ms=limits.ping_after_ms, idle_timeout_ms_min=limits.idle_timeout_ms, now_ms=now_ms
+        )
         self._outbox = Outbox(self._meter, lane_bytes_max=limits.lane_bytes_max, lane_frames_max=limits.lane_frames_max)
         self._frames = _Bucket(limits.frames_per_s_max, now_ms)
         self._bytes = _Bucket(limits.bytes_per_s_max, now_ms)
@@ -200,7 +202,7 @@ class Session:
             self._awake_ms = now_ms
         if not self.is_open and now_ms - self._began_ms > limits.hello_ms_max:
             raise PeerTimeout(f"no hello within {limits.hello_ms_max} ms")
-        if now_ms - self._heard_ms > self._meter.silence_ms_max:
+        if now_ms - self._heard_ms > self._meter.idle_timeout_ms:
             raise PeerTimeout(f"silent for {now_ms - self._heard_ms} ms")
         pending_bytes, frame_ms = self._decoder.pending_bytes, now_ms - self._frame_ms
         if pending_bytes and self._is_too_slow(pending_bytes, frame_ms):

@@ -1,4 +1,4 @@
-"""Plays the faults of `serving.links` at a development node, by holding back what arrives. Both ends of a link do so.
+"""Plays `serving.link_faults` at a development node, by holding back what arrives. Both ends of a link do so.
 
 As with TCP across a pulled cable, a cut is silence: even the news that the peer has closed the connection is held back.
 If the cut ends before the session gives up, everything arrives late and in order. A connection that is dialled during

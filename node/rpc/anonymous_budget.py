@@ -23,7 +23,7 @@ SUBMISSIONS_MAX = 4  # large messages with transactions that one stranger may ha
 T = TypeVar("T")
 
 
-class Strangers:
+class UntrustedClients:
     """One budget for all calls of strangers. It is charged only while a member's transaction is pending.
 
     A member is a validator or a gateway. A stranger is a client from whose IP address this node has not yet accepted a

@@ -10,7 +10,7 @@ from contextlib import nullcontext
 from chain.errors import InvalidTransaction, NotAdmitted
 from chain.hexes import parse_data
 from node.rpc import jsonrpc
-from node.rpc.anonymous_budget import Strangers
+from node.rpc.anonymous_budget import UntrustedClients
 from node.rpc.definitions import Method
 from node.rpc.jsonrpc import Invalid, Request, RpcError, setting
 from node.rpc.limits import Limits
@@ -52,14 +52,14 @@ class Dispatcher:
         calls: Calls | None = None,
         turns: Turns | None = None,
         values: Allowance | None = None,
-        strangers: Strangers | None = None,
+        untrusted: UntrustedClients | None = None,
     ) -> None:
         self._methods = methods
         self._bulk_names = [name.encode() for name, method in methods.items() if method.bulk]
         self._limits = limits
         self._operator_only = operator_only
         self._calls = calls or Calls()
-        self._strangers = strangers
+        self._untrusted = untrusted
         self._turns = turns or Turns()
         self._values = values or Allowance(DENSE_MESSAGES_MAX * limits.json_values_max)
 
@@ -69,22 +69,22 @@ class Dispatcher:
         `is_connected` returns whether the caller is still connected. If not, a long batch ends early and returns None.
         """
         ANSWER_STARTED.set(False)
-        if self._strangers is None or not self._strangers.is_calling:
+        if self._untrusted is None or not self._untrusted.is_calling:
             return await self._answer(body, is_connected)
         if len(body) > DENSE_BYTES:
-            return await self._answer_in_turn(self._strangers, body, is_connected)
-        await self._strangers.wait()
-        return await self._strangers.charge(self._answer(body, is_connected))
+            return await self._answer_in_turn(self._untrusted, body, is_connected)
+        await self._untrusted.wait()
+        return await self._untrusted.charge(self._answer(body, is_connected))
 
     async def _answer_in_turn(
-        self, strangers: Strangers, body: bytes, is_connected: Callable[[], bool]
+        self, untrusted: UntrustedClients, body: bytes, is_connected: Callable[[], bool]
     ) -> bytes | None:
         """Let a stranger's large message wait before it is parsed, and drop it if its caller has left by then."""
-        async with strangers.submissions() if any(name in body for name in self._bulk_names) else nullcontext():
+        async with untrusted.submissions() if any(name in body for name in self._bulk_names) else nullcontext():
             if is_connected():
-                await strangers.arrive()
-                await strangers.wait()
-            return await strangers.charge(self._answer(body, is_connected)) if is_connected() else None
+                await untrusted.arrive()
+                await untrusted.wait()
+            return await untrusted.charge(self._answer(body, is_connected)) if is_connected() else None
 
     async def _answer(self, body: bytes, is_connected: Callable[[], bool]) -> bytes | None:
         limits = self._limits
@@ -174,8 +174,8 @@ class Dispatcher:
                 left = max(0, left - len(response))
             if time.monotonic() - resumed_s >= READ_SLICE_S:
                 await self._turns.throttle()
-                if self._strangers is not None and self._strangers.is_calling:
-                    await self._strangers.wait()
+                if self._untrusted is not None and self._untrusted.is_calling:
+                    await self._untrusted.wait()
                 if not is_connected():
                     return None
                 resumed_s = time.monotonic()
@@ -238,8 +238,8 @@ class Dispatcher:
         self, method: Method, calls: Sequence[Sequence[object]], deadline_s: float
     ) -> Sequence[object]:
         results = await run_until(deadline_s, method.handler(calls))
-        if self._strangers is not None and self._strangers.is_calling and isinstance(results[0], str):
-            self._strangers.note_accepted(parse_data(results[0]))  # the only bulk method returns transactions' hashes
+        if self._untrusted is not None and self._untrusted.is_calling and isinstance(results[0], str):
+            self._untrusted.note_accepted(parse_data(results[0]))  # the only bulk method returns transactions' hashes
         return [_as_rpc_error(result, method.name) if isinstance(result, Exception) else result for result in results]
 
     def _find(self, name: str) -> Method:

@@ -11,7 +11,7 @@ from aiohttp.typedefs import Handler
 
 from node.monitoring.interfaces import NodePort
 from node.rpc import jsonrpc
-from node.rpc.anonymous_budget import Strangers
+from node.rpc.anonymous_budget import UntrustedClients
 from node.rpc.api import Api
 from node.rpc.definitions import methods_of
 from node.rpc.dispatch import DENSE_MESSAGES_MAX, Dispatcher
@@ -70,7 +70,7 @@ class RpcListener:
         calls: Calls,
         cors_origins: Collection[str] = (),
         secret: bytes | None = None,
-        strangers: Strangers | None = None,
+        untrusted: UntrustedClients | None = None,
         stop: StopSignal | None = None,
     ) -> None:
         self._node = node
@@ -90,7 +90,7 @@ class RpcListener:
             calls=calls,
             turns=api.blocks.turns,
             values=values,
-            strangers=strangers,
+            untrusted=untrusted,
         )
         self._dispatcher = self._make_dispatcher(self._methods)
         self._connections: set[WebSocketCaller] = set()

@@ -10,7 +10,7 @@ from aiohttp import web
 
 from chain.hexes import data
 from node.monitoring.interfaces import NodePort
-from node.rpc.anonymous_budget import Strangers
+from node.rpc.anonymous_budget import UntrustedClients
 from node.rpc.api import Api
 from node.rpc.limits import Limits
 from node.rpc.listener import JSON, RpcListener
@@ -69,8 +69,8 @@ class RpcServer:
         self._api = api = Api(node, limits, accounts, public_traces=dev_accounts)
         names = (*hosts, DOCKER_HOST) if dev_accounts else hosts
         listener = partial(RpcListener, node, api, limits, hosts=names, calls=calls or Calls())
-        strangers = Strangers(node.mempool, limits.strangers_share)
-        self._public = listener(cors_origins=cors_origins, strangers=strangers, stop=stop)
+        untrusted = UntrustedClients(node.mempool, limits.strangers_share)
+        self._public = listener(cors_origins=cors_origins, untrusted=untrusted, stop=stop)
         self._public.app.add_routes([web.get("/health", self._health), web.get("/ready", self._ready)])
         self._operators = operators
         self._private = listener(secret=operators.secret) if operators else None

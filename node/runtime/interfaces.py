@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.p2p.kinds import FrameKind
 
 

@@ -29,7 +29,7 @@ from node.consensus.codec import decode_message, encode_message
 from node.consensus.engine import Engine
 from node.consensus.evidence import Evidence
 from node.consensus.guard import GuardState
-from node.consensus.links import Link, slowest_needed
+from node.consensus.link_quality import Link, slowest_needed
 from node.consensus.messages import Message, SignedStatement, authenticate
 from node.consensus.sync import Fetched, FetchFailed, Syncer, SyncEvent, SyncPolicy
 from node.mempool.gossip import Offers, TransactionAnswers, TransactionFetches
@@ -39,7 +39,7 @@ from node.monitoring.trace import Trace
 from node.p2p import payloads
 from node.p2p.events import Connected, Disconnected, FrameReceived, Transit
 from node.p2p.kinds import FrameKind
-from node.p2p.link import LARGE_BYTES
+from node.p2p.link_meter import LARGE_BYTES
 from node.runtime.block_building import BuildTimeLimit, CodeThrottle, limit_bytes
 from node.runtime.block_checks import SLICE_MS, BlockChecks, Spawn, refuse, spawn_task
 from node.runtime.fork_detection import PeerChains
@@ -48,7 +48,7 @@ from node.runtime.interfaces import DurableDisk, Peers
 from node.runtime.rules_upgrade import is_quorum_ready
 from node.runtime.signer_cache import SignerCache
 from node.storage.ledger import Ledger, Run
-from serving.link_estimate import PROMISED_BYTES_PER_S
+from serving.link_estimate import SLOWEST_BYTES_PER_S
 
 log = logging.getLogger(__name__)
 
@@ -435,7 +435,7 @@ class Runtime:
         if statement.kind is Step.ROUND_CHANGE:
             return peer == proposer(self._ledger.next_validators, statement.height, statement.round)
         is_near = statement.height <= self.peer_chains.head_of(peer) + 1 + self._policy.future_heights_max
-        return is_near or not ((link := self._peers.link(peer)).thin_ms or link.has_backlog)
+        return is_near or not ((link := self._peers.link(peer)).saturated_ms or link.has_backlog)
 
     def _report(self, ready: consensus.Ready) -> None:
         for lagging in ready.lagging:
@@ -497,8 +497,8 @@ class Runtime:
         present = [validator for validator in validators if validator in self._newest_rules]
         time_s = self._clocks.reached_s(present, quorum(len(validators)), self._time_s(), now_ms=self._now_ms())
         lag_s_max = self._clock_drift_max_s + self.engine.round_timeout_ms / 1000
-        if self.quorum_link.is_thin:  # the block may have waited behind a frame of the largest size
-            lag_s_max += self._ledger.genesis.block_bytes_max / max(self.quorum_link.bytes_per_s, PROMISED_BYTES_PER_S)
+        if self.quorum_link.is_low_bandwidth:  # the block may have waited behind a frame of the largest size
+            lag_s_max += self._ledger.genesis.block_bytes_max / max(self.quorum_link.bytes_per_s, SLOWEST_BYTES_PER_S)
         proposal, began_ms = self._proposed.get(block.header.miner, (None, 0))
         if proposal is not None and (proposal.round, proposal.block_hash) == (round_, block.hash):
             time_s -= (self._now_ms() - began_ms) // 1000

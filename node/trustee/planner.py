@@ -20,7 +20,7 @@ from chain.receipt import TransactionReceipt
 from chain.secret.group import Draw
 from chain.state import State
 from merkle.keccak import keccak256
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.trustee.concerns import describe_missing, describe_refusal
 from node.trustee.duties import Duty, SecondDecryption, TrusteeSecrets, key_duty, lacks_share, sums_duty
 from node.trustee.search import Search

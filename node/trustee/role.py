@@ -18,7 +18,7 @@ from chain.receipt import TransactionReceipt
 from chain.signing import SigningKey
 from chain.state import Reader, State
 from chain.transaction import intrinsic_gas_of, sign_transaction, usable_gas
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.mempool.pool import Mempool
 from node.storage.ledger import Ledger
 from node.trustee.concerns import describe_missing

@@ -20,18 +20,18 @@ from chain.contracts.trustees import Ceremony
 from chain.secret.ballot import BallotForm, ciphertexts_count
 from chain.secret.board import Count, begin, upload_bytes
 from chain.state import State
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.trustee.duties import Duty, TrusteeSecrets
 
 log = logging.getLogger(__name__)
 
 # A trustee waits this long for each one before it: about twice the time that a step takes.
-PATIENCE_S, PATIENCE_ANSWER_S = 3.0, 0.0025
+TIMEOUT_S, TIMEOUT_PER_ANSWER_S = 3.0, 0.0025
 SUMMED_MARKS_AN_ANSWER = 20  # so many marks of questions that choose are as much work as one shuffled answer
 CHUNKS_AT_ONCE = 4  # for one block, so that ballots do not wait behind megabytes
 # On slow links, it waits longer: so many round trips for each such block, and so many times the upload's transfer.
 # That is also twice the need, since an upload travels first as gossip and then in a block.
-PATIENCE_ROUND_TRIPS, PATIENCE_TRANSFERS = 8, 4
+TIMEOUT_ROUND_TRIPS, TIMEOUT_TRANSFERS = 8, 4
 
 Work = Callable[[State], None]
 
@@ -114,9 +114,9 @@ class Shuffler:
     def _in_turn(self, before: int, work: Work, now_s: float) -> Next:
         """Work once so many trustees `before` this one have had their time."""
         link, blocks = self._link(), 1 + self._shuffle_bytes // (CHUNKS_AT_ONCE * board.CHUNK_BYTES)
-        transit_ms = PATIENCE_ROUND_TRIPS * blocks * link.round_trip_ms
-        transit_ms += PATIENCE_TRANSFERS * link.transfer_ms(self._shuffle_bytes)
-        at_s = self._still[1] + before * (PATIENCE_S + PATIENCE_ANSWER_S * self.size + transit_ms / 1000)
+        transit_ms = TIMEOUT_ROUND_TRIPS * blocks * link.round_trip_ms
+        transit_ms += TIMEOUT_TRANSFERS * link.transfer_ms(self._shuffle_bytes)
+        at_s = self._still[1] + before * (TIMEOUT_S + TIMEOUT_PER_ANSWER_S * self.size + transit_ms / 1000)
         return Next(work=work) if at_s <= now_s else Next(at_s=at_s)
 
     def _post(self, count: Count, posted: board.Upload, kept: TrusteeSecrets) -> Next:

@@ -14,14 +14,14 @@ from gateway.api.common import GATEWAY, Json
 from gateway.api.operations import number_or_name, operation
 from gateway.problems import Problem, not_valid
 from gateway.service import Gateway
-from light.following.link import Transfer
+from light.following.call_meter import Transfer
 from light.following.pool import Validator
 from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from light.following.traces import HEIGHTS_KEPT, OWN_WORD, explain, merge
 from portal.diagram import drawing
 from portal.explorer import answers
 from portal.explorer.lookups import EXPLORER, TRANSACTION_PRICE
-from serving.link_estimate import PROMISED_ROUND_TRIP_S
+from serving.link_estimate import SLOWEST_ROUND_TRIP_S
 from serving.tasks import in_thread
 
 FRESH_S = 1.0  # for so long, all callers get the same drawing of a height
@@ -81,7 +81,7 @@ async def trace(request: web.Request) -> Json[answers.ShownTrace]:
 
 async def _collect(gateway: Gateway, height: int) -> bytes:
     async def ask(validator: Validator) -> object:
-        within_s = ANSWER_WITHIN_S + 3 * min(validator.link.assumed_round_trip_s, PROMISED_ROUND_TRIP_S)
+        within_s = ANSWER_WITHIN_S + 3 * min(validator.link.assumed_round_trip_s, SLOWEST_ROUND_TRIP_S)
         # Not the call's own timeout, which would mark the validator as unreachable for ballots, too.
         with suppress(RpcFailure, ValidatorRefusal, TimeoutError):
             async with asyncio.timeout(within_s):

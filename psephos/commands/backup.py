@@ -27,7 +27,7 @@ from serving.keyfiles import read_secret
 from serving.settings import load_genesis
 
 EXAMPLES = ("psephos backup backups/monday --node data/validator-1",)
-SILENCE_S_MAX = 60.0
+IDLE_TIMEOUT_S_MAX = 60.0
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -101,7 +101,7 @@ def _snapshot(config: NodeConfig) -> Iterator[dict[bytes, bytes]]:
             "GET",
             f"{url}/snapshot",
             headers={"Authorization": SCHEME + token},
-            timeout=SILENCE_S_MAX,
+            timeout=IDLE_TIMEOUT_S_MAX,
             trust_env=False,
             verify=HTTPS,
         ) as answer:

@@ -31,7 +31,7 @@ from laboratory.chaos.attacks.catalogue import BALLOTS, OBSERVER, RETRIES, TOGET
 from laboratory.chaos.attacks.runner import AttackRunner
 from laboratory.chaos.attacks.target import attack_target_of, random_source_address
 from laboratory.chaos.chaos import SCOPES, Chaos
-from laboratory.chaos.faults import DRAWS, draw_faults, parse_kinds
+from laboratory.chaos.faults import DRAWS, generate_faults, parse_kinds
 from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import Load
 from laboratory.chaos.record import ChaosRecord
@@ -42,7 +42,7 @@ from psephos.helpers.output import add_json
 from psephos.helpers.target import add_target, open_target
 from serving.interrupts import ECHO_S, end_at_next_signal
 from serving.keyfiles import load_key
-from serving.links import LINK_KINDS
+from serving.link_faults import LINK_KINDS
 from serving.outputs import drop_refused_output
 
 DURATION_S, EVERY_S = 120.0, 4.0
@@ -201,7 +201,7 @@ def _draw(options: argparse.Namespace, seed: int, network: NetworkLayout) -> Pla
     plan = Plan(seed=seed, duration_s=options.duration or DURATION_S)
     if not options.attack:
         every_s = options.every or EVERY_S
-        plan.faults = draw_faults(seed, plan.duration_s * FAULTS_SHARE, kinds, network, every_s=every_s)
+        plan.faults = generate_faults(seed, plan.duration_s * FAULTS_SHARE, kinds, network, every_s=every_s)
     return plan
 
 

@@ -27,7 +27,7 @@ from cluster.console import make_console
 from gateway.timestamps import format_time
 from light.reading.contents import read_anchored, read_cast
 from node.storage.store import KEY_CLASSES
-from psephos.helpers.integrity import Verdict, verify
+from psephos.helpers.integrity import IntegrityReport, verify
 from psephos.helpers.offline import StoppedNode, open_stopped_node
 from psephos.helpers.options import add_database_options
 from psephos.helpers.output import add_json
@@ -219,7 +219,7 @@ def block_line(node: StoppedNode, block: Block) -> Document:
     }
 
 
-def _verdict_document(verdict: Verdict) -> Document:
+def _verdict_document(verdict: IntegrityReport) -> Document:
     return {
         "holds": verdict.is_intact,
         "blocks": verdict.blocks,

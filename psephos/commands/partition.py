@@ -3,7 +3,7 @@
 import argparse
 
 from chain.errors import CommandError
-from cluster.links import LinkFault, check_faults
+from cluster.fault_injection import LinkFault, check_faults
 from psephos.helpers.target import add_target, open_target
 
 EXAMPLES = ("psephos partition validator-3", "psephos partition validator-1 validator-2")

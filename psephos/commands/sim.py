@@ -13,7 +13,7 @@ from laboratory import folder, report
 from laboratory.plan import VALIDATORS_MAX, Plan
 from laboratory.planfile import SHIPPED, PlanError, dump_plan, read_plan
 from laboratory.record import RunRecord
-from laboratory.sim.faults import draw_plan
+from laboratory.sim.faults import generate_plan
 from laboratory.sim.run import SeedResult, record_plan, run_plan, shrink
 from laboratory.workers import CORES, workers
 from psephos.helpers.output import add_json
@@ -67,7 +67,7 @@ def run(options: argparse.Namespace) -> int:
     elif count < 1:
         raise PlanError(f"--seeds {count}: expected at least 1")
     elif count == 1:
-        document = _play(draw_plan(first, nodes=options.nodes, twins=options.twins), options.out or OUT, console)
+        document = _play(generate_plan(first, nodes=options.nodes, twins=options.twins), options.out or OUT, console)
     else:
         document = _play_seeds(range(first, first + count), options, console)
     if options.json:
@@ -105,7 +105,7 @@ def _play(plan: Plan, out: Path, console: Console, source: str | None = None) ->
 
 
 def _play_seed(out: Path | None, nodes: int | None, twins: bool, seed: int) -> SeedResult:
-    plan, place = draw_plan(seed, nodes=nodes, twins=twins), (out or OUT) / f"seed-{seed}"
+    plan, place = generate_plan(seed, nodes=nodes, twins=twins), (out or OUT) / f"seed-{seed}"
     folder.begin(place, plan)
     if out is None:
         return run_plan(plan)
@@ -137,7 +137,7 @@ def _play_seeds(seeds: range, options: argparse.Namespace, console: Console) -> 
     )
     failed.sort(key=lambda each: each.seed)
     for result in failed[:SHOWN_MAX]:
-        plan = draw_plan(result.seed, nodes=options.nodes, twins=options.twins)
+        plan = generate_plan(result.seed, nodes=options.nodes, twins=options.twins)
         _raise_if_interrupted(_play(plan, out / f"seed-{result.seed}", console))
     violations = [{"seed": each.seed, "rule": each.invariant, "detail": each.detail} for each in failed]
     return {"seeds": len(seeds), "violations": violations, "violations_count": len(failed)}

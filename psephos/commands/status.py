@@ -16,7 +16,7 @@ from chain.errors import CommandError
 from cluster import view
 from cluster.console import make_console
 from cluster.control import Control
-from cluster.links import LinkFault
+from cluster.fault_injection import LinkFault
 from cluster.network import NetworkLayout, Process
 from cluster.probe import Health, Prober, can_sign
 from cluster.processes import SUPERVISOR

@@ -27,7 +27,7 @@ PRUNING_KEYS = (keyspace.META + b"oldest state", keyspace.META + b"sweeping")  #
 
 
 @dataclass(slots=True)
-class Verdict:
+class IntegrityReport:
     """The result of a check: how much was checked, and the first FAULTS_MAX faults.
 
     On a pruned node, the states below height `oldest_state` cannot be compared. `forgotten` is the number of trie nodes
@@ -53,7 +53,7 @@ class Verdict:
             self.faults.append(text)
 
 
-def verify(node: StoppedNode, scratch: Path | None, update_bar: UpdateBar) -> Verdict:
+def verify(node: StoppedNode, scratch: Path | None, update_bar: UpdateBar) -> IntegrityReport:
     """Check a chain from genesis on: its links, certificates, roots, indexes, logs and tallies.
 
     All signatures are recovered again, and all blocks are replayed into a new database. At the end, both databases must
@@ -62,7 +62,7 @@ def verify(node: StoppedNode, scratch: Path | None, update_bar: UpdateBar) -> Ve
     The new database takes as much space as the chain. It is created below `scratch`, or in the system's temporary
     folder if `scratch` is None.
     """
-    verdict = Verdict()
+    verdict = IntegrityReport()
     counted: dict[int, Recount] = {}
     with tempfile.TemporaryDirectory(prefix="psephos-", dir=scratch) as folder, closing(LevelDB(Path(folder))) as anew:
         ledger = Ledger(anew, node.genesis, node.overrides)
@@ -80,7 +80,7 @@ def verify(node: StoppedNode, scratch: Path | None, update_bar: UpdateBar) -> Ve
 
 
 def _verify_block(
-    node: StoppedNode, ledger: Ledger, anew: LevelDB, height: int, verdict: Verdict, counted: dict[int, Recount]
+    node: StoppedNode, ledger: Ledger, anew: LevelDB, height: int, verdict: IntegrityReport, counted: dict[int, Recount]
 ) -> bool:
     """Check one block against its parent, and make it the head of the new database. Returns False if it is invalid."""
     encoded, certificate = node.store.encoded_block(height), node.store.certificate(height)
@@ -118,7 +118,7 @@ def _count(ledger: Ledger, executed: Executed, counted: dict[int, Recount]) -> N
         recount.add_transaction(transaction, receipt, executed.block.header.timestamp)
 
 
-def _compare_tallies(ledger: Ledger, counted: dict[int, Recount], verdict: Verdict) -> None:
+def _compare_tallies(ledger: Ledger, counted: dict[int, Recount], verdict: IntegrityReport) -> None:
     state = ledger.state()
     for id_, recount in counted.items():
         election = storage.require_election(state, id_)
@@ -133,7 +133,7 @@ def _compare_tallies(ledger: Ledger, counted: dict[int, Recount], verdict: Verdi
         verdict.ballots += recount.log.size
 
 
-def _check_kept_states(stored: LevelDB, ledger: Ledger, verdict: Verdict) -> None:
+def _check_kept_states(stored: LevelDB, ledger: Ledger, verdict: IntegrityReport) -> None:
     """Check that a pruned node has complete states from its oldest retained height up to the head."""
     try:
         kept_nodes(stored, ledger)
@@ -141,7 +141,7 @@ def _check_kept_states(stored: LevelDB, ledger: Ledger, verdict: Verdict) -> Non
         verdict.add_fault(f"states from height {verdict.oldest_state} on: {error}")
 
 
-def _compare(stored: LevelDB, anew: LevelDB, verdict: Verdict, update_bar: UpdateBar) -> None:
+def _compare(stored: LevelDB, anew: LevelDB, verdict: IntegrityReport, update_bar: UpdateBar) -> None:
     """Check that both databases have the same entries.
 
     Evidence of double signing is skipped, because it does not come from blocks. A pruned database lacks the trie nodes

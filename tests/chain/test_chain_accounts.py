@@ -17,10 +17,10 @@ from tests.support.chain import (
     GATEWAY,
     GENESIS,
     KEYS,
+    NON_MEMBER,
     OTHER_GATEWAY,
     POOR,
     RICH,
-    STRANGER,
     VALIDATORS_CONTRACT,
     Chain,
     apply_block,
@@ -80,7 +80,7 @@ def test_closed_network_accepts_only_listed_accounts_and_members(
 def test_block_with_an_unlisted_sender_is_invalid() -> None:
     """The block is built on an open network with the same accounts, so its only fault is the unlisted sender."""
     closed, open_ = Chain(CLOSED), Chain(GENESIS)
-    block = open_.build([open_.sign(STRANGER, POOR.address)]).block
+    block = open_.build([open_.sign(NON_MEMBER, POOR.address)]).block
     forged = replace(block, header=replace(block.header, parent_hash=closed.head.hash))
     with pytest.raises(InvalidBlock, match=f"transaction 0: {NOT_AUTHORIZED}"):
         apply_block(
@@ -92,12 +92,12 @@ def test_added_gateway_may_send_and_removed_gateway_may_not() -> None:
     chain = Chain(replace(CLOSED, accounts=()))
     mempool = pool_of(chain)
     with pytest.raises(InvalidTransaction, match=NOT_AUTHORIZED):
-        mempool.add(chain.sign(STRANGER, POOR.address), state=chain.state())
-    for kind, account in ((ProposalKind.ADD_GATEWAY, STRANGER), (ProposalKind.REMOVE_GATEWAY, OTHER_GATEWAY)):
+        mempool.add(chain.sign(NON_MEMBER, POOR.address), state=chain.state())
+    for kind, account in ((ProposalKind.ADD_GATEWAY, NON_MEMBER), (ProposalKind.REMOVE_GATEWAY, OTHER_GATEWAY)):
         for key in KEYS[:2]:
             chain.send(key, VALIDATORS_CONTRACT, "propose", kind, account.address, NOBODY)
-    assert members.is_gateway(chain.state(), STRANGER.address)
-    mempool.add(chain.sign(STRANGER, POOR.address), state=chain.state())
+    assert members.is_gateway(chain.state(), NON_MEMBER.address)
+    mempool.add(chain.sign(NON_MEMBER, POOR.address), state=chain.state())
     mempool.add(chain.sign(GATEWAY, POOR.address), state=chain.state())
     with pytest.raises(InvalidTransaction, match=NOT_AUTHORIZED):
         mempool.add(chain.sign(OTHER_GATEWAY, POOR.address), state=chain.state())

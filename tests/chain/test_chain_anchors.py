@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from chain.contracts import anchors, flatlog
 from merkle import log
-from tests.support.chain import ABIS, ANCHORS, GATEWAY, OTHER_GATEWAY, STRANGER, VALIDATORS, Chain, word
+from tests.support.chain import ABIS, ANCHORS, GATEWAY, NON_MEMBER, OTHER_GATEWAY, VALIDATORS, Chain, word
 
 
 def leaf(chain: Chain, batch: int, root: int, count: int, algorithm: bytes) -> bytes:
@@ -39,8 +39,8 @@ def test_refused_anchors_revert_with_named_errors() -> None:
     for key, root in ((GATEWAY, 6), (OTHER_GATEWAY, 7)):
         refused = chain.refusal(key, ANCHORS, "anchor", word(5), word(root), 1, "sha256")
         assert refused == ("AnchorExists", (word(5), word(6)))
-    refused = chain.refusal(STRANGER, ANCHORS, "anchor", word(8), word(6), 1, "")
-    assert refused == ("NotGateway", (STRANGER.address,))
+    refused = chain.refusal(NON_MEMBER, ANCHORS, "anchor", word(8), word(6), 1, "")
+    assert refused == ("NotGateway", (NON_MEMBER.address,))
     for algorithm in ("x" * 65, "π"):
         name, (reason,) = chain.refusal(GATEWAY, ANCHORS, "anchor", word(8), word(6), 1, algorithm)
         assert name == "InvalidAnchor"

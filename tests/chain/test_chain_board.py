@@ -13,7 +13,7 @@ from chain.errors import InvalidTransaction
 from chain.secret import group
 from chain.secret.board import upload_bytes
 from chain.secret.packed import encrypt_and_pack
-from tests.support.chain import ELECTIONS, GATEWAY, KEYS, STRANGER, pack, word
+from tests.support.chain import ELECTIONS, GATEWAY, KEYS, NON_MEMBER, pack, word
 from tests.support.elections import question
 from tests.support.secret_chain import TRUSTED, SecretChain
 
@@ -118,7 +118,7 @@ def test_only_trustees_post_and_only_after_the_end() -> None:
     for id_ in (1, 2, 3):
         chain.close(id_)
     for name, *rest in calls:
-        assert chain.refusal(STRANGER, ELECTIONS, str(name), 1, *rest)[0] == "NotTrustee"
+        assert chain.refusal(NON_MEMBER, ELECTIONS, str(name), 1, *rest)[0] == "NotTrustee"
         assert "fewer than 5 voters" in chain.refusal(TRUSTED[0], ELECTIONS, str(name), 2, *rest)[1][1]
         assert "by `decrypt` and `count`" in chain.refusal(TRUSTED[0], ELECTIONS, str(name), 3, *rest)[1][1]
     assert "on the board" in chain.refusal(TRUSTED[0], ELECTIONS, "decrypt", 1, bytes(96 * 5 + 64))[1][1]

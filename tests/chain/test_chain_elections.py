@@ -22,11 +22,11 @@ from tests.support.chain import (
     GATEWAY,
     GENESIS,
     KEYS,
+    NON_MEMBER,
     OTHER_GATEWAY,
     POOR,
     RICH,
     START,
-    STRANGER,
     VALIDATORS,
     Chain,
     create_election,
@@ -116,9 +116,9 @@ def test_only_gateways_create_elections_unless_genesis_allows_anyone() -> None:
     assert chain.genesis.validators == VALIDATORS
     written = document(chain.domain, 3)
     assert not chain.run(ELECTIONS, "create", 3, written, sender=VALIDATORS[1]).succeeded
-    assert chain.refusal(STRANGER, ELECTIONS, "create", 3, written) == ("NotAllowedToCreate", (STRANGER.address,))
+    assert chain.refusal(NON_MEMBER, ELECTIONS, "create", 3, written) == ("NotAllowedToCreate", (NON_MEMBER.address,))
     anyone = Chain(replace(chain.genesis, anyone_creates_elections=True))
-    assert create_election(anyone, 3, key=STRANGER).succeeded
+    assert create_election(anyone, 3, key=NON_MEMBER).succeeded
 
 
 def test_the_contract_refuses_a_definition_that_is_invalid_here_and_now() -> None:
@@ -169,7 +169,7 @@ def test_an_election_belongs_to_its_registrars_and_not_to_its_creator() -> None:
     create_election(chain, 2, registrars=[POOR.address], closes_at=START + 50, roll=True)
     assert [bool(chain.view(ELECTIONS, "election", id_)[1] & Flag.BY_GATEWAY) for id_ in (1, 2)] == [False, True]
     calls = (("close",), ("cancel",), ("extend", START + 60), ("delivered", START + 50), ("changeRoll", True, b""))
-    for key, id_ in ((validator, 1), (STRANGER, 1), (GATEWAY, 2), (OTHER_GATEWAY, 2)):
+    for key, id_ in ((validator, 1), (NON_MEMBER, 1), (GATEWAY, 2), (OTHER_GATEWAY, 2)):
         for name, *arguments in calls:
             assert chain.refusal(key, ELECTIONS, str(name), id_, *arguments) == ("NotRegistrar", (key.address,))
     assert chain.refusal(GATEWAY, ELECTIONS, "close", 4) == ("UnknownElection", (4,))
@@ -265,9 +265,9 @@ def test_only_registrars_may_cast_ballots() -> None:
     create_election(chain, 1)
     create_election(chain, 2, registrars=[POOR.address, RICH.address])
     record = (word(1), word(1), 0, one_of(0))
-    refused = ("NotRegistrar", (STRANGER.address,))
-    assert chain.refusal(STRANGER, ELECTIONS, "castBatch", 1, pack(record)) == refused
-    assert chain.refusal(STRANGER, ELECTIONS, "cast", 1, *record) == refused
+    refused = ("NotRegistrar", (NON_MEMBER.address,))
+    assert chain.refusal(NON_MEMBER, ELECTIONS, "castBatch", 1, pack(record)) == refused
+    assert chain.refusal(NON_MEMBER, ELECTIONS, "cast", 1, *record) == refused
     assert chain.refusal(GATEWAY, ELECTIONS, "cast", 2, *record) == ("NotRegistrar", (GATEWAY.address,))
     assert cast(chain, record, key=OTHER_GATEWAY) == [0]
     assert cast(chain, record, key=POOR, election=2) == [0]

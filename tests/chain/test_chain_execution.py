@@ -26,10 +26,10 @@ from tests.support.chain import (
     ETHER,
     GATEWAY,
     KEYS,
+    NON_MEMBER,
     POOR,
     RICH,
     START,
-    STRANGER,
     VALIDATORS,
     VALIDATORS_CONTRACT,
     Chain,
@@ -197,7 +197,7 @@ def test_every_mutated_block_is_refused() -> None:
         for name, value in vars(header).items()
         if name not in ("encoded", "hash")
     }
-    flipped["miner"].append(STRANGER.address)
+    flipped["miner"].append(NON_MEMBER.address)
     flipped["timestamp"] = [header.timestamp - 1]  # not + 1, since a later timestamp is valid
     assert len(flipped) == 16
     for name, values in flipped.items():
@@ -230,7 +230,7 @@ def test_block_with_an_invalid_transaction_is_refused() -> None:
         assert executed.block.transactions == ()
 
     refused(chain.sign(RICH, POOR.address, nonce=1), "nonce too high: next nonce 0, tx nonce 1")
-    refused(chain.sign(STRANGER, POOR.address, value=1), "insufficient funds for gas")
+    refused(chain.sign(NON_MEMBER, POOR.address, value=1), "insufficient funds for gas")
     refused(chain.sign(RICH, b""), "contract creation is not supported")
     refused(chain.sign(RICH, POOR.address, gas_limit=20_999), "intrinsic gas too low")
     refused(chain.sign(RICH, POOR.address, gas_limit=2 * 10**9 + 1), "exceeds block gas limit")
@@ -255,7 +255,7 @@ def test_transactions_that_do_not_fit_wait_for_the_next_block() -> None:
     assert chain.blocks[-1].transactions == (big[0], small)
     assert chain.dropped == []
     assert chain.blocks[-1].bytes_count <= chain.genesis.block_bytes_max
-    hungry = [chain.sign(key, POOR.address, gas_limit=30_000_000) for key in (GATEWAY, POOR, STRANGER)]
+    hungry = [chain.sign(key, POOR.address, gas_limit=30_000_000) for key in (GATEWAY, POOR, NON_MEMBER)]
     chain.take(hungry)
     assert chain.blocks[-1].transactions == tuple(hungry)  # unused gas of earlier transactions is free again
     executed = chain.build([])
@@ -345,12 +345,12 @@ def test_estimates_are_exact_for_every_call() -> None:
         less = chain.build([chain.sign(GATEWAY, to, data, gas_limit=gas - 1)])
         assert not less.receipts or not less.receipts[0].succeeded
     with pytest.raises(CallRefused) as refusal:
-        estimate(chain, STRANGER, ANCHORS, ANCHOR_CALL)
-    assert ABIS[ANCHORS].decode_error(refusal.value.output) == ("NotGateway", (STRANGER.address,))
+        estimate(chain, NON_MEMBER, ANCHORS, ANCHOR_CALL)
+    assert ABIS[ANCHORS].decode_error(refusal.value.output) == ("NotGateway", (NON_MEMBER.address,))
     with pytest.raises(CallRefused):
         estimate(chain, GATEWAY, ANCHORS, ANCHOR_CALL, gas=60_000)
     with pytest.raises(InvalidTransaction, match="insufficient funds for transfer"):
-        estimate(chain, STRANGER, POOR.address, b"", value=1)
+        estimate(chain, NON_MEMBER, POOR.address, b"", value=1)
     with pytest.raises(InvalidTransaction, match="contract creation is not supported"):
         estimate(chain, RICH, b"", b"")
     access_list = ((POOR.address, (bytes(32), bytes(32))),)

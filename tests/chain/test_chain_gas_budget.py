@@ -19,7 +19,7 @@ from chain.execution import build_block
 from chain.secret import edwards
 from chain.state import StateValues
 from chain.transaction import intrinsic_gas_of
-from tests.support.chain import ABIS, ANCHORS, ELECTIONS, GATEWAY, STRANGER, word
+from tests.support.chain import ABIS, ANCHORS, ELECTIONS, GATEWAY, NON_MEMBER, word
 from tests.support.costly_calls import GAS, SCHEDULED, SMALL, CostlyChain, NativeCall, records_of
 
 FACTOR = 5  # how much more than an honest call any call may cost for a unit of gas
@@ -173,7 +173,11 @@ def test_no_proof_is_checked_for_a_call_that_will_not_pay(chain: CostlyChain, mo
     price = in_block(made)()
     assert len(checked) == 1
     assert price > 100_000_000, "the call reverts, and pays all the same"
-    for unpaid in (in_block(made, price - 1), in_block(made._replace(value=1)), in_block(made._replace(key=STRANGER))):
+    for unpaid in (
+        in_block(made, price - 1),
+        in_block(made._replace(value=1)),
+        in_block(made._replace(key=NON_MEMBER)),
+    ):
         unpaid()
     assert len(checked) == 1
     block = chain.build(chain.sign(GATEWAY, ELECTIONS, made.data, ahead=n, gas_limit=price) for n in range(20)).block

@@ -24,8 +24,8 @@ from tests.support.chain import (
     GATEWAY,
     GENESIS,
     KEYS,
+    NON_MEMBER,
     RICH,
-    STRANGER,
     VALIDATORS_CONTRACT,
     Chain,
     create_election,
@@ -83,7 +83,7 @@ def test_validators_activate_newer_rules_by_voting() -> None:
     assert chain.view(VALIDATORS_CONTRACT, "gateways") == GENESIS.gateways
     while chain.head.number < changed.height - 1:
         assert cast_sealed(chain, chain.head.number, BALLOT_MAX[NOW] + 1) == Outcome.NOT_ALLOWED
-    waiting = chain.sign(RICH, STRANGER.address, value=1)
+    waiting = chain.sign(RICH, NON_MEMBER.address, value=1)
     assert chain.take([waiting]) == ()  # the block that changes the rules has no transactions
     assert chain.head.number == changed.height
     assert version(chain) == NEXT
@@ -141,7 +141,7 @@ def test_a_later_decision_replaces_the_pending_one() -> None:
 
 def test_no_proposal_leads_back_to_rules_that_are_or_were_in_force() -> None:
     chain = Chain()
-    assert chain.refusal(STRANGER, VALIDATORS_CONTRACT, "proposeRules", NEXT, 1)[0] == "NotValidator"
+    assert chain.refusal(NON_MEMBER, VALIDATORS_CONTRACT, "proposeRules", NEXT, 1)[0] == "NotValidator"
     assert chain.refusal(KEYS[0], VALIDATORS_CONTRACT, "proposeRules", *NO_UPGRADE) == ("NoUpgrade", ())
     propose(chain, Upgrade(NEXT, 1))
     propose(chain, Upgrade(NEXT, 900), voters=KEYS[:1])
@@ -249,11 +249,11 @@ def test_a_later_method_counts() -> None:
 def test_a_transaction_may_ask_for_all_of_the_gas_limit() -> None:
     chain = Chain()
     limit = chain.genesis.gas_limit
-    asked = [chain.sign(RICH, STRANGER.address, value=1, ahead=ahead, gas_limit=limit // 2) for ahead in range(30)]
+    asked = [chain.sign(RICH, NON_MEMBER.address, value=1, ahead=ahead, gas_limit=limit // 2) for ahead in range(30)]
     assert len(chain.take(asked)) == 30  # unused gas does not count against the block's limit
-    (receipt,) = chain.take([chain.sign(RICH, STRANGER.address, gas_limit=limit)])
+    (receipt,) = chain.take([chain.sign(RICH, NON_MEMBER.address, gas_limit=limit)])
     assert receipt.succeeded
-    assert chain.take([chain.sign(RICH, STRANGER.address, gas_limit=limit + 1)]) == ()
+    assert chain.take([chain.sign(RICH, NON_MEMBER.address, gas_limit=limit + 1)]) == ()
     assert chain.dropped[0][1].reason == "exceeds block gas limit"
 
 

@@ -16,8 +16,8 @@ from tests.support.chain import (
     ELECTIONS,
     GATEWAY,
     KEYS,
+    NON_MEMBER,
     START,
-    STRANGER,
     TRUSTEES,
     pack,
     word,
@@ -79,7 +79,7 @@ def test_decryption_by_a_non_trustee_or_with_a_bad_proof_is_refused(chain: Secre
     chain.cast(*(chain.ballot(voter, [0]) for voter in range(1, 6)))
     chain.close()
     part = chain.part(0)
-    assert chain.refusal(STRANGER, ELECTIONS, "decrypt", 1, part)[0] == "NotTrustee"
+    assert chain.refusal(NON_MEMBER, ELECTIONS, "decrypt", 1, part)[0] == "NotTrustee"
     assert chain.refusal(TRUSTED[1], ELECTIONS, "decrypt", 1, part)[0] == "InvalidDecryption"
     for spoiled in (part[:-64], part[:-64] + part[-32:] + part[-64:-32]):  # no second proof, and a false one
         assert chain.refusal(TRUSTED[0], ELECTIONS, "decrypt", 1, spoiled)[0] == "InvalidDecryption"
@@ -173,14 +173,14 @@ def test_complaints_are_counted_and_limited_per_trustee() -> None:
 
 def test_trustee_sends_one_message_per_round_and_only_in_that_round() -> None:
     chain = SecretChain()
-    assert chain.refusal(STRANGER, TRUSTEES, "propose", [KEYS[0].address], 1)[0] == "NotValidator"
+    assert chain.refusal(NON_MEMBER, TRUSTEES, "propose", [KEYS[0].address], 1)[0] == "NotValidator"
     assert chain.refusal(TRUSTED[0], TRUSTEES, "propose", [key.address for key in TRUSTED], 1)[0] == "InvalidSet"
     chain.propose(TRUSTED[:2])
     secrets = ceremony.new_secrets(1, 3, 2, chain.draw)
     part = ceremony.certificate(secrets, chain.draw).encode(), ceremony.commitment(secrets)
     assert chain.refusal(TRUSTED[0], TRUSTEES, "deal", 1, b"{}", b"")[0] == "NotNow"
     assert chain.refusal(TRUSTED[1], TRUSTEES, "commit", 1, *part)[0] == "InvalidPart"
-    assert chain.refusal(STRANGER, TRUSTEES, "commit", 1, *part)[0] == "NotTrustee"
+    assert chain.refusal(NON_MEMBER, TRUSTEES, "commit", 1, *part)[0] == "NotTrustee"
     assert chain.send(TRUSTED[0], TRUSTEES, "commit", 1, *part).succeeded
     assert chain.refusal(TRUSTED[0], TRUSTEES, "commit", 1, *part)[0] == "AlreadySaid"
     assert chain.view(TRUSTEES, "ceremony", 1)[3] == tuple(key.address for key in TRUSTED[1:])

@@ -15,7 +15,7 @@ from chain.errors import InvalidBlock
 from chain.execution import build_block
 from chain.genesis import validators_hash
 from chain.signing import SigningKey
-from tests.support.chain import GENESIS, KEYS, STRANGER, VALIDATORS_CONTRACT, Chain, apply_block
+from tests.support.chain import GENESIS, KEYS, NON_MEMBER, VALIDATORS_CONTRACT, Chain, apply_block
 
 CONTRACT = VALIDATORS_CONTRACT
 ABI = validators.ABI
@@ -147,7 +147,7 @@ def test_adding_a_member_beyond_the_limit_is_refused(monkeypatch: pytest.MonkeyP
         (7, NEWCOMER, NOBODY, ("UnknownKind", (7,))),
         (ADD, KEYS[0].address, NOBODY, ("AlreadyMember", (KEYS[0].address,))),
         (REMOVE, NEWCOMER, NOBODY, ("NotMember", (NEWCOMER,))),
-        (REPLACE, NEWCOMER, STRANGER.address, ("NotMember", (NEWCOMER,))),
+        (REPLACE, NEWCOMER, NON_MEMBER.address, ("NotMember", (NEWCOMER,))),
         (REPLACE, KEYS[0].address, KEYS[1].address, ("AlreadyMember", (KEYS[1].address,))),
         (REPLACE, KEYS[0].address, KEYS[0].address, ("AlreadyMember", (KEYS[0].address,))),
         (ADD, NOBODY, NOBODY, ("InvalidAccount", (NOBODY, "nobody can sign as this address"))),
@@ -173,9 +173,9 @@ def test_no_native_contract_becomes_a_member(reserved: bytes) -> None:
 
 def test_non_validators_and_unknown_proposals_are_refused() -> None:
     chain = Chain()
-    error = ("NotValidator", (STRANGER.address,))
-    assert chain.refusal(STRANGER, CONTRACT, "propose", ADD, STRANGER.address, NOBODY) == error
-    assert chain.refusal(STRANGER, CONTRACT, "vote", 0) == error
+    error = ("NotValidator", (NON_MEMBER.address,))
+    assert chain.refusal(NON_MEMBER, CONTRACT, "propose", ADD, NON_MEMBER.address, NOBODY) == error
+    assert chain.refusal(NON_MEMBER, CONTRACT, "vote", 0) == error
     assert chain.refusal(KEYS[0], CONTRACT, "vote", 0) == ("UnknownProposal", (0,))
     assert not chain.run(CONTRACT, "votes", 0).succeeded
 

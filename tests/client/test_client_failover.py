@@ -13,7 +13,7 @@ import pytest
 from hypothesis import strategies as st
 
 from psephos_client import OutcomeUnknown, PsephosError, Refused, calls
-from psephos_client.pool import DEPTH_MAX, REST_S_MAX, Gateway, NoAnswer, Pause, Pool, Response, Send, Steps
+from psephos_client.pool import BACKOFF_S_MAX, DEPTH_MAX, Gateway, NoAnswer, Pause, Pool, Response, Send, Steps
 
 DEAD, LOST, PAUSED = NoAnswer("refused", False), NoAnswer("reset", True), NoAnswer("silent", True)
 VOTE = ("voter-17", 42, "Ada", "vote-of-voter-17")
@@ -63,8 +63,8 @@ class World:
         self.sent.append(Sent(self.now_s, step.gateway.url, step))
         results = self.results[step.gateway.url]
         result = results.pop(0) if len(results) > 1 else results[0]
-        if result is PAUSED or self.delay_s > step.silence_s:
-            self.now_s += step.silence_s
+        if result is PAUSED or self.delay_s > step.idle_timeout_s:
+            self.now_s += step.idle_timeout_s
             return PAUSED
         self.now_s += self.delay_s
         return result(step.request) if callable(result) else result
@@ -298,7 +298,7 @@ def test_errors_survive_a_task_queue_and_name_no_voter(is_final: bool) -> None:
 def test_no_retry_after_makes_a_gateway_rest_longer_than_a_failure_can() -> None:
     world = World(a=[problem(503, "overloaded", 10**9)], b=[ok()])
     world.vote()
-    assert world.pool.gateways[0].rests_until_s <= world.pool.clock() + REST_S_MAX
+    assert world.pool.gateways[0].backoff_until_s <= world.pool.clock() + BACKOFF_S_MAX
 
 
 def test_a_vote_without_an_id_is_not_sent() -> None:

@@ -8,7 +8,7 @@ import { fileURLToPath } from "node:url";
 import { account, ask, send, until, url } from "./network.mjs";
 
 const A = account(40).address.toLowerCase(); // anvil does not fund this account, and no other test uses it
-const STRANGER = "0x" + "99".repeat(20);
+const NON_MEMBER = "0x" + "99".repeat(20);
 const H = "0x" + "11".repeat(32);
 
 const SPEC = "JSON-RPC 2.0 demands it: what is no JSON is -32700, and each bad member of a batch gets an error of its own";
@@ -77,11 +77,11 @@ const CALLS = [
   ["eth_sendRawTransaction", ["0x00"], DECODING], ["eth_sendRawTransaction", ["0x02c0"], DECODING],
   ["eth_call", [{ to: A }]], ["eth_call", [{ to: A, data: "0x1" }]], ["eth_call", [{}], NO_EVM],
   ["eth_call", [{ to: A, data: "0x01", input: "0x02" }], INPUT], ["eth_call", [{ to: A, gas: "0x1" }]],
-  ["eth_call", [{ to: A, from: STRANGER, value: "0x1" }], FUNDS], ["eth_call", [{ to: A }, "0xffffff"], NO_HEADER],
-  ["eth_estimateGas", [{ to: A, from: A }]], ["eth_estimateGas", [{ to: A, from: STRANGER, value: "0x1" }], FUNDS],
+  ["eth_call", [{ to: A, from: NON_MEMBER, value: "0x1" }], FUNDS], ["eth_call", [{ to: A }, "0xffffff"], NO_HEADER],
+  ["eth_estimateGas", [{ to: A, from: A }]], ["eth_estimateGas", [{ to: A, from: NON_MEMBER, value: "0x1" }], FUNDS],
   ["eth_feeHistory", ["0x1", "latest", [50]]], ["eth_feeHistory", [1, "latest", [50, 10]], FEES],
   ["eth_feeHistory", ["0x1", "0xffffff", []], FEES], ["eth_feeHistory", ["0x1", "latest", [101]], FEES],
-  ["eth_sendTransaction", [{ from: STRANGER, to: A }], SIGNER], ["eth_sign", [STRANGER, "0x00"], SIGNER],
+  ["eth_sendTransaction", [{ from: NON_MEMBER, to: A }], SIGNER], ["eth_sign", [NON_MEMBER, "0x00"], SIGNER],
   ["web3_sha3", ["0x"]], ["web3_sha3", []], ["web3_sha3", ["x"]], ["net_version", []], ["net_listening", []],
   ["eth_syncing", []], ["eth_accounts", []], ["eth_gasPrice", []], ["eth_maxPriorityFeePerGas", []],
   ["eth_blobBaseFee", []], ["txpool_status", []], ["txpool_inspect", []], ["txpool_content", []],

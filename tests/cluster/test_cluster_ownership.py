@@ -14,7 +14,7 @@ import pytest
 
 from chain.errors import CommandError
 from cluster import processes
-from cluster.links import LinkFault
+from cluster.fault_injection import LinkFault
 from cluster.network import Ports, Process, local_network
 from cluster.ports import free_ports
 from cluster.processes import SUPERVISOR, ProcessIdentity, ProcessTable, identify

@@ -1,6 +1,6 @@
 """After a real recovery, a proxy before validator-4 answers from a copy of its old folder. No reader is misled.
 
-Each lie has an honest proxy as its control. tests/attacks/test_one_liar.py searches for further lies.
+Each lie has an honest proxy as its control. tests/attacks/test_one_byzantine_validator.py searches for further lies.
 """
 
 import asyncio

@@ -19,7 +19,7 @@ from light.reading.contents import read_anchored
 from tests.support.gateway_network import until
 from tests.support.records import DOMAIN
 
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 words = st.binary(min_size=32, max_size=32)
 ascii_text = st.text(st.characters(min_codepoint=0, max_codepoint=127), max_size=64)
 
@@ -66,26 +66,26 @@ async def test_concurrent_lookups_are_batched_and_each_gets_its_answer() -> None
     pool = FakeValidators(set(batches[::3]))
     lookups = lookups_of(pool)
     groups = [batches[:1], *(batches[first : first + 6] for first in range(0, 600, 6))]
-    found = await asyncio.gather(*(lookups.find_anchored(group, PATIENCE_S) for group in groups))
+    found = await asyncio.gather(*(lookups.find_anchored(group, TIMEOUT_S) for group in groups))
     assert found == [set(group[::3]) for group in groups]
     assert pool.asked == [246, 246, 108], "each call is as full as LOOKUPS_MAX allows, and nothing is asked twice"
 
 
 async def test_pause_after_a_large_lookup_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("gateway.anchors.lookups.LOOKUP_PAUSE_S", PATIENCE_S)
+    monkeypatch.setattr("gateway.anchors.lookups.LOOKUP_PAUSE_S", TIMEOUT_S)
     batches = [number.to_bytes(32, "big") for number in range(10)]
     lookups = lookups_of(FakeValidators(set(batches)))
     for asked in (batches[1:], batches[:1]):
-        assert await lookups.find_anchored(asked, PATIENCE_S) == set(asked)
+        assert await lookups.find_anchored(asked, TIMEOUT_S) == set(asked)
 
 
 async def test_lookup_tries_the_next_validator_and_finds_nothing_if_all_fail() -> None:
     batch = b"\x01" * 32
     faults = RpcFailure("no answer"), ValidatorRefusal(-32601, "the method does not exist"), True
     pool = FakeValidators({batch}, faults=(*faults, False))
-    assert await lookups_of(pool).find_anchored([batch], PATIENCE_S) == {batch}
+    assert await lookups_of(pool).find_anchored([batch], TIMEOUT_S) == {batch}
     assert pool.asked == [1, 1, 1, 1]
-    assert await lookups_of(FakeValidators({batch}, faults)).find_anchored([batch], PATIENCE_S) == set()
+    assert await lookups_of(FakeValidators({batch}, faults)).find_anchored([batch], TIMEOUT_S) == set()
 
 
 async def test_abandoned_lookup_does_not_affect_other_waiters() -> None:
@@ -93,8 +93,8 @@ async def test_abandoned_lookup_does_not_affect_other_waiters() -> None:
     pool = FakeValidators({batch})
     pool.hold.clear()
     lookups = lookups_of(pool)
-    cancelled = asyncio.create_task(lookups.find_anchored([batch], PATIENCE_S))
-    patient = asyncio.create_task(lookups.find_anchored([batch], PATIENCE_S))
+    cancelled = asyncio.create_task(lookups.find_anchored([batch], TIMEOUT_S))
+    patient = asyncio.create_task(lookups.find_anchored([batch], TIMEOUT_S))
     assert await lookups.find_anchored([batch], 0.01) == set(), "no validator has answered in time"
     cancelled.cancel()
     pool.hold.set()
@@ -106,7 +106,7 @@ async def test_lookup_is_cancelled_even_if_its_answer_has_just_arrived() -> None
     pool = FakeValidators(set())
     pool.hold.clear()
     lookups = lookups_of(pool)
-    lookup = asyncio.create_task(lookups.find_anchored([bytes(32)], PATIENCE_S))
+    lookup = asyncio.create_task(lookups.find_anchored([bytes(32)], TIMEOUT_S))
     await asyncio.sleep(0)
     (call,) = lookups._calls._open.values()
     call._result = (set(),)
@@ -122,9 +122,9 @@ async def test_lookup_abandoned_before_it_is_sent_is_dropped() -> None:
     pool.hold.clear()
     lookups = lookups_of(pool)
     batches = [number.to_bytes(32, "big") for number in range(5)]
-    first = asyncio.create_task(lookups.find_anchored(batches[:1], PATIENCE_S))
-    await until(lambda: pool.asked == [1], "the first lookup is sent", PATIENCE_S)
-    gone = asyncio.create_task(lookups.find_anchored(batches[1:2], PATIENCE_S))
+    first = asyncio.create_task(lookups.find_anchored(batches[:1], TIMEOUT_S))
+    await until(lambda: pool.asked == [1], "the first lookup is sent", TIMEOUT_S)
+    gone = asyncio.create_task(lookups.find_anchored(batches[1:2], TIMEOUT_S))
     assert await asyncio.gather(*(lookups.find_anchored([batch], 0.01) for batch in batches[1:])) == [set()] * 4
     gone.cancel()
     await asyncio.gather(gone, return_exceptions=True)

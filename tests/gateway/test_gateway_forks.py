@@ -183,7 +183,7 @@ async def test_journal_of_two_histories_is_found_out(network: Network, monkeypat
     network.go_on(3)
     (network.folder / "gateway" / "verified.json").unlink()
     with monkeypatch.context() as blind:
-        blind.setattr("gateway.outbox.journal.Journal.trails", lambda _: [])
+        blind.setattr("gateway.outbox.journal.Journal.confirmed_histories", lambda _: [])
         async with network.gateway() as (_, api):
             assert (await vote(api, "later"))["status"] == "confirmed"
     async with network.gateway() as (gateway, _):

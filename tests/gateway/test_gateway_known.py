@@ -12,7 +12,7 @@ from chain.signing import SigningKey
 from light.following.follower import Follower
 from tests.support.gateway_network import Caller, Network, until
 
-STRANGER = SigningKey(bytes([77] * 32))
+NON_MEMBER = SigningKey(bytes([77] * 32))
 
 
 async def create(api: Caller, **more: object) -> None:
@@ -124,10 +124,10 @@ async def test_gateway_without_permission_refuses_votes_and_anchors_at_once(netw
     anchor = {"batch_id": "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11", "merkle_root": "ab" * 32, "product_count": 1}
     async with network.gateway() as (_, api):
         await create(api)
-        await create(api, election_id=2, registrars=["0x" + STRANGER.address.hex()])
+        await create(api, election_id=2, registrars=["0x" + NON_MEMBER.address.hex()])
         listed = await api.vote("ann", election_id=2, wait=0)
         assert (listed.status_code, listed.json()["code"]) == (403, "not-registrar")
-    async with network.gateway("stranger", key=STRANGER) as (gateway, api):
+    async with network.gateway("stranger", key=NON_MEMBER) as (gateway, api):
         await gateway._read_membership()  # no caller waits long for the first check
         for refused in (await api.vote("ann", wait=0), await api.post("/v1/anchor", anchor)):
             assert (refused.status_code, refused.json()["code"]) == (403, "not-gateway")

@@ -230,7 +230,7 @@ LIES = (
 )
 
 
-class Liar:
+class ByzantineValidator:
     """Changes one part of the answers to one method; the seed chooses the part."""
 
     def __init__(self, seed: int, method: str) -> None:
@@ -292,7 +292,7 @@ async def test_lying_validators_cannot_cause_a_false_receipt(network: Network, m
         honest = [await retry_get(api, where, query) for where, query in requests]
         told = refused = 0
         for seed in range(5):
-            liar = Liar(seed, method)
+            liar = ByzantineValidator(seed, method)
             for proxy in network.proxies:
                 proxy.tamper = liar
             app = make_app(running)  # use a new app, because the old one has cached the honest answers

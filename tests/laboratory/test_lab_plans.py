@@ -8,7 +8,7 @@ from cluster.creation import create
 from cluster.network import Ports, local_network
 from laboratory.plan import Runner
 from laboratory.planfile import PlanError, dump_plan, parse_plan
-from laboratory.sim.faults import draw_plan
+from laboratory.sim.faults import generate_plan
 from psephos.cli import main
 
 KILL = '[[faults]]\nkind = "kill"\nnodes = ["validator-1"]\n'
@@ -54,7 +54,7 @@ def test_a_wrong_plan_is_refused_with_what_would_be_accepted(runner: Runner, tex
 
 def test_each_drawn_plan_is_read_as_it_was_written() -> None:
     for seed in range(150):
-        plan = draw_plan(seed, nodes=None if seed % 50 else 31)
+        plan = generate_plan(seed, nodes=None if seed % 50 else 31)
         plan.machines = {name: one for name, one in plan.machines.items() if one != type(one)()}
         assert parse_plan(dump_plan(plan), "sim") == plan
 

@@ -8,8 +8,8 @@ import pytest
 from chain.errors import PeerError
 from light.checking.proofs import FinalBlock, NotProven, VerifiedHead
 from light.checking.validator_sets import ValidatorSets
+from light.following.call_meter import Link
 from light.following.follower import Follower
-from light.following.link import Link
 from tests.support.receipt_world import World, make_anchor
 
 

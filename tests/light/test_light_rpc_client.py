@@ -9,9 +9,9 @@ import orjson
 import pytest
 from aiohttp import web
 
-from light.following.link import Transfer
+from light.following.call_meter import Transfer
 from light.following.pool import REVERTED, NoValidator, Pool, ValidatorNode
-from light.following.rpc_client import MESSAGE_CHARS_MAX, RpcClient, RpcFailure, Silence, ValidatorRefusal, hex_int
+from light.following.rpc_client import MESSAGE_CHARS_MAX, IdleTimeout, RpcClient, RpcFailure, ValidatorRefusal, hex_int
 from light.reading.reads import ChainReader
 from tests.support.fake_time import run_on_fake_time
 from tests.support.gateway_network import until
@@ -81,7 +81,7 @@ async def test_an_answer_may_outlast_the_limit_unless_it_trickles(part_bytes: in
     client, server = RpcClient(connections_max=2), Server({})
     server._post = slowly  # type: ignore[assignment]
     async with server:
-        with contextlib.nullcontext() if passes else pytest.raises(Silence, match="stopped or trickled"):
+        with contextlib.nullcontext() if passes else pytest.raises(IdleTimeout, match="stopped or trickled"):
             assert await client.call(server.url, "m", (), 2, Transfer()) == 7
     await client.close()
 

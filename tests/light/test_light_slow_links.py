@@ -26,9 +26,9 @@ from gateway.problems import Forbidden
 from gateway.requests import read_vote
 from gateway.service import Gateway
 from gateway.views import vote_status
-from light.following.link import PORTION_S
+from light.following.call_meter import PORTION_S
+from light.following.hedging import TRUST_S_MAX
 from light.following.pool import STRAGGLER_S, NoValidator
-from light.following.race import TRUST_S_MAX
 from light.following.rpc_client import RpcFailure
 from light.following.walk import Walk
 from light.reading.reads import ChainReader
@@ -43,7 +43,7 @@ pytestmark = pytest.mark.slow
 Shape = tuple[float, float]  # Mbit/s, and the round trip in seconds
 SHAPE = st.tuples(st.sampled_from((1, 3, 10, 100)), st.sampled_from((0.02, 0.1, 0.7, 1.2, 2.0)))
 SHAPES = st.lists(SHAPE, min_size=4, max_size=4) | SHAPE.map(lambda shape: [shape] * 4)
-THIN, FAR, QUICK = [(1, 0.02)] * 4, [(1, 2.0)] * 4, [(1_000, 0.001)] * 4
+LOW_BANDWIDTH, FAR, QUICK = [(1, 0.02)] * 4, [(1, 2.0)] * 4, [(1_000, 0.001)] * 4
 SEALED_BYTES = 4_000
 WORK = ("poa_getBlocks", "eth_call", "eth_getProof", "eth_sendRawTransaction", "poa_getLog")
 TRICKLES = st.builds(
@@ -102,7 +102,7 @@ async def mirrored_height(world: TwoHistories, within_s: float) -> int:
 
 @settings(max_examples=5)
 @given(before=SHAPES, shapes=SHAPES)
-@example(before=THIN, shapes=THIN)
+@example(before=LOW_BANDWIDTH, shapes=LOW_BANDWIDTH)
 @example(before=QUICK, shapes=FAR)
 def test_a_backlog_is_confirmed_in_time_and_without_waste(before: list[Shape], shapes: list[Shape]) -> None:
     async def story(world: TwoHistories) -> None:
@@ -169,7 +169,7 @@ def test_a_lone_vote_takes_few_round_trips(before: list[Shape], shapes: list[Sha
 
 @settings(max_examples=5)
 @given(shapes=SHAPES, sizes=st.lists(st.sampled_from((100, 100, 50_000, 500_000)), min_size=1, max_size=10))
-@example(shapes=THIN, sizes=[100] * 5 + [3_500_000])
+@example(shapes=LOW_BANDWIDTH, sizes=[100] * 5 + [3_500_000])
 @example(shapes=FAR, sizes=[100, 8_000_000])
 @example(shapes=[(100, 1.2)] * 4, sizes=[100])
 def test_a_mirror_copies_the_whole_chain(shapes: list[Shape], sizes: list[int]) -> None:
@@ -223,7 +223,7 @@ def test_an_election_is_not_unknown_on_the_word_of_a_near_validator_that_lags() 
 def test_requests_for_blocks_are_sized_by_the_last_ones() -> None:
     async def story(world: TwoHistories) -> None:
         fill(world, [100_000] * 12)
-        shape(world, THIN)
+        shape(world, LOW_BANDWIDTH)
         source = world.source()
         async with source.running():
             await source.head()
@@ -244,7 +244,7 @@ def test_requests_for_blocks_are_sized_by_the_last_ones() -> None:
 def test_impatient_callers_get_a_large_block_in_the_end() -> None:
     async def story(world: TwoHistories) -> None:
         fill(world, [2_000_000] + [100] * 6)
-        shape(world, THIN)
+        shape(world, LOW_BANDWIDTH)
         async with world.source().newest() as chain:
 
             async def has_block(chain: ChainReader = chain) -> bool:
@@ -294,7 +294,7 @@ def test_on_quick_links_a_validator_that_stops_delays_a_vote_by_a_moment(is_paus
 
 def test_a_public_endpoint_that_trickles_holds_no_publisher() -> None:
     async def story(world: TwoHistories) -> None:
-        shape(world, THIN)
+        shape(world, LOW_BANDWIDTH)
         fill(world, [2_000_000])
         world.lines[0].trickle = Trickle(70_000)
         endpoints = Endpoints([node.rpc_url for node in world.nodes()])
@@ -312,8 +312,8 @@ def test_a_public_endpoint_that_trickles_holds_no_publisher() -> None:
 @given(shapes=SHAPES, liar=st.integers(0, 3), trickle=st.none() | TRICKLES)
 @example(shapes=QUICK, liar=0, trickle=None)
 @example(shapes=QUICK, liar=0, trickle=Trickle(70_000, None, WORK))
-@example(shapes=THIN, liar=0, trickle=Trickle(5_000, 200_000_000, WORK))
-@example(shapes=THIN, liar=0, trickle=Trickle(1_000_000, None, ()))
+@example(shapes=LOW_BANDWIDTH, liar=0, trickle=Trickle(5_000, 200_000_000, WORK))
+@example(shapes=LOW_BANDWIDTH, liar=0, trickle=Trickle(1_000_000, None, ()))
 def test_a_validator_that_trickles_or_withholds_holds_nobody(
     shapes: list[Shape], liar: int, trickle: Trickle | None
 ) -> None:
@@ -344,7 +344,7 @@ def test_a_validator_that_trickles_or_withholds_holds_nobody(
 def test_a_liar_who_promises_to_be_done_sooner_gains_only_the_time_of_an_honest_answer() -> None:
     async def story(world: TwoHistories) -> None:
         fill(world, [1_000_000] + [100] * 6)
-        shape(world, [QUICK[0], *THIN[1:]])
+        shape(world, [QUICK[0], *LOW_BANDWIDTH[1:]])
         async with world.source().newest() as chain:
             world.lines[0].trickle = Trickle(100_000, 1_500_000, WORK, slows_after_s=10)
             async with asyncio.timeout(3 * 16):
@@ -356,7 +356,7 @@ def test_a_liar_who_promises_to_be_done_sooner_gains_only_the_time_of_an_honest_
 
 def test_a_gateway_behind_a_thin_link_names_it_and_never_blames_the_validators() -> None:
     async def story(world: TwoHistories) -> None:
-        shape(world, THIN)
+        shape(world, LOW_BANDWIDTH)
         async with world.gateway() as gateway:
             assert_confirmed(world, await vote(gateway, "first", wait_s=120))
             causes, sentences = set[str | None](), set[str]()

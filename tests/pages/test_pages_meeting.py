@@ -101,7 +101,7 @@ def vote(page: Page, board: list[str], fee: str, statutes: str) -> str:
     return page.locator(".tracker").inner_text()
 
 
-def mend_the_roll(secretary: Page, lost: str) -> list[str]:
+def fix_the_roll(secretary: Page, lost: str) -> list[str]:
     """Replace slip 40 and add a member. Returns the two new links."""
     secretary.goto(page_of(lost, "/manage"))
     confirm(secretary, "Replace slip 40 (Member 40)")
@@ -169,7 +169,7 @@ def test_a_club_holds_its_meeting_while_a_validator_dies(
         list(threads.map(cast_by_http, links[1:], BY_HTTP))
     network.verb("kill", "validator-2")
     try:
-        again, late = mend_the_roll(secretary, links[39])
+        again, late = fix_the_roll(secretary, links[39])
         tablet = open_page(links[39], viewport=PHONE)
         first, last = vote_at_one_tablet(tablet, links, again, late)
         expect(secretary.get_by_text("Not voted: 11")).to_be_visible(timeout=SLOW_MS)

@@ -86,7 +86,7 @@ async def test_failures_do_not_show_a_validators_address() -> None:
     client = RpcClient(connections_max=2)
     for _ in ("it answers nonsense", "it is gone"):
         with pytest.raises(RpcFailure) as failure:
-            await client.call(f"http://127.0.0.1:{port}/access-token", "poa_status", (), silence_s=20)
+            await client.call(f"http://127.0.0.1:{port}/access-token", "poa_status", (), idle_timeout_s=20)
         assert not re.search(f"127.0.0.1|{port}|access-token", str(failure.value))
         server.close()
     await client.close()

@@ -20,7 +20,7 @@ from node.storage.leveldb import LevelDB
 from node.storage.pruning import prune
 from node.storage.store import Store
 from psephos.cli import main
-from psephos.helpers.integrity import Verdict, verify
+from psephos.helpers.integrity import IntegrityReport, verify
 from psephos.helpers.offline import StoppedNode, open_stopped_node
 from tests.support.disk_chain import ELECTION, Chain, number
 from tests.support.held_meeting import KINDS, SUMS, Meeting
@@ -48,7 +48,7 @@ def offline(chain: Chain) -> StoppedNode:
     )
 
 
-def checked(chain: Chain) -> Verdict:
+def checked(chain: Chain) -> IntegrityReport:
     return verify(offline(chain), None, lambda **_: None)
 
 

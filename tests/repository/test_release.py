@@ -16,7 +16,7 @@ from serving.version import VERSION
 
 ROOT = Path(__file__).resolve().parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-ROOMS = sorted({path.parent.name for path in ROOT.glob("*/__init__.py")} - {"tests", "bench"})
+PACKAGES = sorted({path.parent.name for path in ROOT.glob("*/__init__.py")} - {"tests", "bench"})
 
 
 @pytest.mark.parametrize(
@@ -36,7 +36,7 @@ def test_every_place_names_the_same_version(name: str, pattern: str) -> None:
 @pytest.mark.slow
 def test_the_package_holds_every_file_of_the_product(tmp_path: Path) -> None:
     """`pipx install .` and `uv tool install .` install this wheel, while `make up` runs the checkout."""
-    for room in ROOMS:
+    for room in PACKAGES:
         shutil.copytree(ROOT / room, tmp_path / room, ignore=shutil.ignore_patterns("__pycache__", "node_modules"))
     wanted = {str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*") if path.is_file()}
     for name in ("pyproject.toml", "README.md", "LICENSE"):

@@ -77,7 +77,7 @@ def lost_statements(signers: Signers, liar: int, last_round: int) -> tuple[Messa
     return tuple(Message(sign(signers, index, statement)) for statement in statements for index in others)
 
 
-class Liar:
+class ByzantineValidator:
     """A Byzantine validator. It builds two blocks in each of its rounds, and forges no signature.
 
     After a recovery, it also quotes the lost history. It cannot send another's statement alone: nodes refuse relays.

@@ -11,7 +11,7 @@ from chain.finality import MessageKind
 from node.consensus.codec import decode_message, encode_message
 from node.consensus.events import MessageReceived, PeerStatus
 from node.consensus.messages import authenticate
-from tests.search.adversary import Liar, gist, lost_block
+from tests.search.adversary import ByzantineValidator, gist, lost_block
 from tests.search.validator import Disk, Said, Validator, empty_disk
 from tests.support.engines import GENESIS, Signers, make_header
 
@@ -89,7 +89,7 @@ class Scenario:
         return Validator(self.signers, index, disk, self.restarts + 1)
 
     def lies(self, said: Sequence[Said]) -> Iterable[Said]:
-        return () if self.liar is None else Liar(self.signers, self.liar, self.last_round).lies(said)
+        return () if self.liar is None else ByzantineValidator(self.signers, self.liar, self.last_round).lies(said)
 
     def judge(self, said: Iterable[Said], finals: frozenset[bytes], before_loss: frozenset[bytes]) -> str:
         """Name the broken promise, or return "". `said` are the honest messages since the start, or since the loss."""

@@ -26,10 +26,10 @@ class Schedule:
 
     def __init__(self, seed: int) -> None:
         self._chance = chance = Random(f"schedule {seed}")
-        self.last_round, self._liar = chance.randrange(1, ROUNDS_MAX), chance.randrange(4)
+        self.last_round, self._byzantine = chance.randrange(1, ROUNDS_MAX), chance.randrange(4)
         self._reach, self._restarts = chance.choice((0.7, 0.9, 1.0)), chance.choice((0.0, 0.2, 0.5))
         self._quiet_rounds = chance.randrange(self.last_round + 1)
-        self._scenario = Scenario(validators=4, liar=self._liar, recovered=bool(seed % 4))
+        self._scenario = Scenario(validators=4, liar=self._byzantine, recovered=bool(seed % 4))
         self._signers = SCENARIOS[self._scenario.recovered].signers  # shared, so that signatures are cached
         self._said: list[Said] = []
         self.validators: dict[int, Validator] = {}
@@ -42,7 +42,7 @@ class Schedule:
             self._play_round(round_)
             if broken := self._scenario.judge(self._said, finals_of(self.validators.values()), frozenset()):
                 return broken
-        if not settles(self._signers, self._liar, list(self.validators.values()), self._said):
+        if not settles(self._signers, self._byzantine, list(self.validators.values()), self._said):
             return STALL
         finals = finals_of(self.validators.values())  # `settles` does not tell their COMMITs
         return self._scenario.judge(self._said, finals, finals)
@@ -57,10 +57,10 @@ class Schedule:
             self._restart(index)
         if round_:
             self._change_to(round_)
-        is_liars_turn = proposer(self._signers.validators, self._signers.height, round_) == self._address
-        proposals = [self._propose(round_)] if is_liars_turn else self._sent(Kind.PROPOSAL, round_)
+        is_byzantine_turn = proposer(self._signers.validators, self._signers.height, round_) == self._address
+        proposals = [self._propose(round_)] if is_byzantine_turn else self._sent(Kind.PROPOSAL, round_)
         for index in self._some(self._reach):
-            self._deliver(index, [self._propose(round_)] if is_liars_turn and chance.random() < 0.2 else proposals)
+            self._deliver(index, [self._propose(round_)] if is_byzantine_turn and chance.random() < 0.2 else proposals)
         for index in self._some(self._restarts / 2):
             self._restart(index)
         # Early PREPAREs mostly reach only the liar, which can show them later.
@@ -117,10 +117,10 @@ class Schedule:
 
     @property
     def _address(self) -> bytes:
-        return self._address_of(self._liar)
+        return self._address_of(self._byzantine)
 
     def _say(self, statement: Statement, attached: Attachments = NOTHING_ATTACHED) -> MessageReceived:
-        return MessageReceived(Message(sign(self._signers, self._liar, statement), attached), self._address)
+        return MessageReceived(Message(sign(self._signers, self._byzantine, statement), attached), self._address)
 
     def _proofs(self, below: int) -> list[Proof]:
         """Each block for which the liar's own PREPARE completes a quorum, in a round below this one."""
@@ -162,7 +162,7 @@ class Schedule:
             theirs = [each.message for each in self._sent(Kind.ROUND_CHANGE, round_)]
             if self._scenario.recovered:
                 plain = Statement(Kind.ROUND_CHANGE, signers.height, round_, None)
-                theirs = [each for each in lost_statements(signers, self._liar, round_) if each.statement == plain]
+                theirs = [each for each in lost_statements(signers, self._byzantine, round_) if each.statement == plain]
             quoted = sorted(theirs, key=_claimed_round)[: signers.quorum - 1]
             changes, attached = tuple(each.signed for each in (own, *quoted)), own.attachments
             if chance.random() < 0.7:

@@ -71,7 +71,7 @@ async def callback(url: str) -> str | None:
 async def call_of_a_validator(url: str) -> str | None:
     client = RpcClient(connections_max=2)
     try:
-        await client.call(url, "eth_chainId", [], silence_s=60)
+        await client.call(url, "eth_chainId", [], idle_timeout_s=60)
     except RpcFailure as error:
         return str(error)
     finally:

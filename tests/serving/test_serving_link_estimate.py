@@ -4,12 +4,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from serving.link_estimate import PROMISED_BYTES_PER_S, PROMISED_ROUND_TRIP_S, Rate, RoundTrips
+from serving.link_estimate import SLOWEST_BYTES_PER_S, SLOWEST_ROUND_TRIP_S, Rate, RoundTrips
 
 
 def test_round_trips_follow_rfc_6298() -> None:
     trips = RoundTrips(floor_s=0.1, ceiling_s=60)
-    assert trips.limit_s > 2 * PROMISED_ROUND_TRIP_S  # a connection and a call
+    assert trips.limit_s > 2 * SLOWEST_ROUND_TRIP_S  # a connection and a call
     trips.note(1.0)
     assert (trips.smoothed_s, trips.limit_s) == (1.0, 3.0)
     trips.note(2.0)
@@ -49,9 +49,9 @@ def test_sizes_find_any_new_rate(before: list[tuple[int, float]], failures: int,
 
 
 def test_small_and_short_transfers_do_not_lower_the_rate_but_a_failure_does() -> None:
-    rate = Rate(100 * PROMISED_BYTES_PER_S)
+    rate = Rate(100 * SLOWEST_BYTES_PER_S)
     rate.note(500, 2.0)
     rate.note(20_000, 0.01)
-    assert (rate.bytes_per_s, rate.is_measured) == (100 * PROMISED_BYTES_PER_S, False)
+    assert (rate.bytes_per_s, rate.is_measured) == (100 * SLOWEST_BYTES_PER_S, False)
     rate.back_off()
-    assert rate.bytes_in(1.0, 1 << 30) == 50 * PROMISED_BYTES_PER_S
+    assert rate.bytes_in(1.0, 1 << 30) == 50 * SLOWEST_BYTES_PER_S

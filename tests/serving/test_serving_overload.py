@@ -10,7 +10,7 @@ from typing import Any, cast
 import pytest
 
 from serving.http.connections import GuardedConnection
-from serving.overload import LASTS_S, PATIENCE_S, SLICE_BYTES, THREAD_PLACES, TICKET, Overload, Overloaded, Ticket
+from serving.overload import LASTS_S, QUEUE_TIMEOUT_S, SLICE_BYTES, THREAD_PLACES, TICKET, Overload, Overloaded, Ticket
 from tests.support.fake_time import run_on_fake_time
 
 BATCH, VOTE = 50_000, 100  # bytes
@@ -39,7 +39,7 @@ class Server:
         size: int = BATCH,
         *,
         stays_s: float = 99,
-        patience_s: float = 0,
+        queue_timeout_s: float = 0,
         cost_s: float = 0,
         again: int = 0,
     ) -> None:
@@ -48,7 +48,7 @@ class Server:
         connection = cast(GuardedConnection, SimpleNamespace(transport=transport))
 
         async def serve() -> None:
-            TICKET.set(Ticket(caller, connection, patience_s))
+            TICKET.set(Ticket(caller, connection, queue_timeout_s))
             try:
                 await self.overload.wait_for_loop(size)
                 if again:
@@ -100,7 +100,7 @@ def test_four_times_the_capacity_is_answered_in_time_without_idling_and_is_soon_
     async def then(server: Server) -> None:
         await flood(server)
         assert server.overload.is_on
-        await asyncio.sleep(PATIENCE_S + LASTS_S + 0.5)
+        await asyncio.sleep(QUEUE_TIMEOUT_S + LASTS_S + 0.5)
         assert not server.overload.is_on
 
     server = play(then)
@@ -122,9 +122,9 @@ def test_a_caller_who_was_refused_may_send_a_burst_again_later() -> None:
     assert play(then).outcomes() == {"served": 43}
 
 
-@pytest.mark.parametrize("patience_s", [0, 30])
-def test_callers_who_give_up_early_get_their_newest_requests_served(patience_s: float) -> None:
-    server = play(lambda one: one.offer("hasty", 200, 5, stays_s=0.5, patience_s=patience_s))
+@pytest.mark.parametrize("queue_timeout_s", [0, 30])
+def test_callers_who_give_up_early_get_their_newest_requests_served(queue_timeout_s: float) -> None:
+    server = play(lambda one: one.offer("hasty", 200, 5, stays_s=0.5, queue_timeout_s=queue_timeout_s))
     assert server.outcomes()["served"] >= 0.9 * 5 * 50
     assert not server.overload.refused_count
 
@@ -154,14 +154,14 @@ def test_the_caller_with_most_work_waiting_is_refused_first() -> None:
 
     server = play(bursts)
     assert server.outcomes("light") == {"served": 30}
-    assert max(took_s for name, _, took_s in server.ends if name == "light") > PATIENCE_S
+    assert max(took_s for name, _, took_s in server.ends if name == "light") > QUEUE_TIMEOUT_S
     assert server.outcomes("heavy")["refused"] > 200
 
 
 def test_a_patient_burst_queues_as_long_as_it_asks_and_no_longer() -> None:
     async def burst(server: Server) -> None:
         for _ in range(400):
-            server.send("patient", patience_s=5)
+            server.send("patient", queue_timeout_s=5)
 
     assert 245 <= play(burst).outcomes()["served"] <= 260
 
@@ -234,12 +234,12 @@ def test_one_callers_long_batches_leave_another_a_place_in_the_threads() -> None
     async def script(server: Server) -> None:
         connection = cast(GuardedConnection, SimpleNamespace(transport=SimpleNamespace(is_closing=lambda: False)))
 
-        async def hold(caller: str, seconds: float, patience_s: float = 0) -> None:
-            TICKET.set(Ticket(caller, connection, patience_s))
+        async def hold(caller: str, seconds: float, queue_timeout_s: float = 0) -> None:
+            TICKET.set(Ticket(caller, connection, queue_timeout_s))
             async with server.overload.threads(100 * THREAD_PLACES, is_batch=True):
                 await asyncio.sleep(seconds)
 
-        began_s, long = time.monotonic(), asyncio.gather(hold("one", 9), hold("one", 9, patience_s=30))
+        began_s, long = time.monotonic(), asyncio.gather(hold("one", 9), hold("one", 9, queue_timeout_s=30))
         await asyncio.sleep(0.2)
         await hold("other", 0.5)
         assert time.monotonic() - began_s < 1

@@ -11,7 +11,7 @@ from aiohttp import web
 from aiohttp.test_utils import BaseTestServer, RawTestServer
 
 from light.following.rpc_client import RpcClient, RpcFailure
-from serving.links import LinkFault, encode_faults
+from serving.link_faults import LinkFault, encode_faults
 from serving.relays import Relays
 from serving.switch import Switch
 

@@ -56,7 +56,7 @@ STATEFUL = (
 ORDINARY = tuple(name for name in OPCODES if name not in LEAVING and not name.startswith(("PUSH", "DUP", "SWAP")))
 
 
-def draw_case(seed: int) -> dict[str, Any]:
+def generate_case(seed: int) -> dict[str, Any]:
     """A state test with `env`, `pre` and `transaction`, and the signed transaction as `raw`."""
     random = Random(seed)
     contracts = {one: _account(random.randrange(3), random.randrange(1_000), _program(random, 30)) for one in CONTRACTS}

@@ -7,7 +7,7 @@ import sys
 from collections import Counter
 from pathlib import Path
 
-from tests.specification.programs import draw_case
+from tests.specification.programs import generate_case
 from tests.support.environments import install
 from tests.support.state_tests import Case, check
 
@@ -20,7 +20,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=500, help="how many (default: 500)")
     parser.add_argument("--from", type=int, default=0, dest="first", help="the first one (default: 0)")
     options = parser.parse_args()
-    tests = [draw_case(seed) for seed in range(options.first, options.first + options.seeds)]
+    tests = [generate_case(seed) for seed in range(options.first, options.first + options.seeds)]
     lines = "".join(json.dumps(test) + "\n" for test in tests)
     command = [str(install(FOLDER / "requirements.txt", "specification")), str(FOLDER / "specified.py")]
     said = subprocess.run(command, input=lines, stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines()

@@ -23,7 +23,7 @@ from tests.support.elections import document
 
 KEYS = sorted((SigningKey(bytes([number]) * 32) for number in range(1, 9)), key=lambda key: key.address)
 VALIDATORS = tuple(key.address for key in KEYS[:3])
-GATEWAY, OTHER_GATEWAY, RICH, POOR, STRANGER = KEYS[3:8]
+GATEWAY, OTHER_GATEWAY, RICH, POOR, NON_MEMBER = KEYS[3:8]
 ETHER = 10**18
 START = 1_700_000_000
 GENESIS = Genesis(

@@ -23,8 +23,8 @@ from tests.support.chain import (
     ELECTIONS,
     GATEWAY,
     GENESIS,
+    NON_MEMBER,
     START,
-    STRANGER,
     TRUSTEES,
     VALIDATORS_CONTRACT,
     Chain,
@@ -148,7 +148,7 @@ class CostlyChain(SecretChain):
         self.note(GATEWAY, ELECTIONS, "close", OPEN)
         self.note(GATEWAY, ELECTIONS, "closeAt", OPEN, START + HOUR)
         self.note(GATEWAY, ELECTIONS, "cancel", OPEN)
-        self.note(STRANGER, ELECTIONS, "markClient", True)
+        self.note(NON_MEMBER, ELECTIONS, "markClient", True)
         anchors = [ABIS[ANCHORS].encode_call("anchor", word(n), word(n), n, "a" * 64) for n in range(1_024)]
         self.add(*(self.sign(GATEWAY, ANCHORS, data, ahead=n) for n, data in enumerate(anchors)))
         self.note(GATEWAY, ANCHORS, "anchor", word(1 << 20), word(1), 1, "a" * 64)
@@ -186,7 +186,7 @@ class CostlyChain(SecretChain):
         registrars = (GATEWAY, *MEMBERS[: len(REGISTRARS) - 1])
         self.do(ELECTIONS, "delivered", *((key, DELIVERING, START) for key in registrars))
         self.do(ELECTIONS, "decrypt", *((key, SECRET, self.part(n, SECRET)) for n, key in enumerate(TRUSTED)))
-        self.do(ELECTIONS, "count", (STRANGER, SECRET, [5] + [0] * (SECRET_MARKS - 1)))
+        self.do(ELECTIONS, "count", (NON_MEMBER, SECRET, [5] + [0] * (SECRET_MARKS - 1)))
 
     def _shuffle(self) -> None:
         self._create(RANKED, questions=(question("a", "b", type="rank", method="stv"),) * 32, **SECRET_FIELDS)
@@ -228,8 +228,8 @@ class CostlyChain(SecretChain):
         for kept in self.calls:
             if (kept.to, kept.data[:4]) == (to, function.id):
                 yield kept
-                if kept.key is not STRANGER:
-                    yield kept._replace(key=STRANGER)
+                if kept.key is not NON_MEMBER:
+                    yield kept._replace(key=NON_MEMBER)
                 yield kept._replace(value=1)
                 last = len(kept.data.rstrip(b"\0")) - 4  # a fault near the end is found last
                 yield kept._replace(data=kept.data[:last] + bytes((kept.data[last] ^ 1,)) + kept.data[last + 1 :])

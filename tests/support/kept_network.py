@@ -36,7 +36,7 @@ RANK_AND_SCORE = [
 ]
 STORE = assemble("0 CALLDATALOAD 0 SSTORE  7 0 0 LOG1 STOP")  # stores its input in slot 0, and emits an event
 PENDING_BATCH = "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11"
-STRANGER = "0x" + "ab" * 20
+NON_MEMBER = "0x" + "ab" * 20
 UNCOUNTED_OPEN_S = 40
 LEFT_OUT = ("logs", "run", "LOG", "LOG.old", "metrics.url", "operators.url")
 
@@ -136,10 +136,10 @@ class Maker:
         self.facts["calls"].append([method, parameters, self.cluster.call(1, method, *parameters)])
 
     def transfer_and_contract(self) -> None:
-        self.transact(to=STRANGER, value="0x2a")
+        self.transact(to=NON_MEMBER, value="0x2a")
         contract = self.transact(data="0x" + creation_of(STORE).hex())["contractAddress"]
         self.transact(to=contract, data="0x" + "cd" * 32)
-        self.note("eth_getBalance", STRANGER, "latest")
+        self.note("eth_getBalance", NON_MEMBER, "latest")
         self.note("eth_getStorageAt", contract, "0x0", "latest")
         self.note("eth_getLogs", {"fromBlock": "0x0", "address": contract})
 

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from light.following.link import Transfer
+from light.following.call_meter import Transfer
 from light.following.rpc_client import RpcFailure
 from serving.link_estimate import LEAST_BYTES_PER_S
 

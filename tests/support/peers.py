@@ -26,7 +26,7 @@ from node.p2p.tls import make_context, make_credentials
 DOMAIN = Domain(7770, bytes(range(32)))
 DEADLINE_S = 10.0
 QUICK = NetworkPolicy(
-    session=SessionLimits(hello_ms_max=700, ping_after_ms=100, silence_ms_max=600, frame_ms_max=700),
+    session=SessionLimits(hello_ms_max=700, ping_after_ms=100, idle_timeout_ms=600, frame_ms_max=700),
     dial=DialPolicy(first_ms=20, cap_ms=200, steady_ms=500),
     tick_ms=20,
     announce_first_ms=20,

@@ -24,7 +24,7 @@ from chain.transaction import Transaction, sign_transaction
 from light.checking.receipt import LogHead, PaperProof, Receipt, SlotProof, StorageProof, ValidatorSet
 from light.checking.receipt_check import leaf_data, log_contract
 from light.checking.records import Anchor, Ballot
-from light.following.link import Link
+from light.following.call_meter import Link
 from merkle import log
 from tests.support.elections import document
 

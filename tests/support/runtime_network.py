@@ -18,7 +18,7 @@ from chain.transaction import Transaction, sign_transaction
 from node.consensus.codec import decode_message
 from node.consensus.events import Policy
 from node.consensus.guard import create_records, replay
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.mempool.pool import MempoolLimits
 from node.p2p import payloads
 from node.p2p.events import Connected, Disconnected, FrameReceived, PeerInfo

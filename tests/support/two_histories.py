@@ -24,7 +24,7 @@ from gateway.blockchain_client import BlockchainClient, ClientConfig
 from gateway.config import ElectionsConfig, GatewayConfig, ValidatorConfig
 from gateway.outbox.journal import open_journal
 from gateway.service import Gateway
-from light.following.link import Transfer
+from light.following.call_meter import Transfer
 from light.following.pool import ValidatorNode
 from light.following.rpc_client import RpcClient, RpcFailure
 from light.source import Source
@@ -41,7 +41,7 @@ T = TypeVar("T")
 KEYS = sorted((SigningKey(bytes([7] * 31 + [n])) for n in (1, 2, 3, 4)), key=lambda key: key.address)
 SECRET = bytes([5] * 32)
 PUBLIC_URL = "http://public"  # a public chain with the id 137, on which each transaction is final at once
-HONEST_S, LIAR_S, LATE_S = 0.004, 0.001, 0.9  # how long an answer takes
+HONEST_S, BYZANTINE_S, LATE_S = 0.004, 0.001, 0.9  # how long an answer takes
 INVENTED = RecoveryPoint(0, EPOCH_S + 10**9)
 LIES = ("true", "lost", "another height", "one block", "refused", "late", "late and lost", "never", "nonsense")
 BY_HEIGHT = ("poa_getBlocks", "poa_getCertificate", "poa_getValidators")
@@ -157,7 +157,7 @@ class TwoHistories:
         conduct, method = self.liars.get(host, Conduct(host)), call["method"]
         lie = self._next(host, method, conduct.lies.get(method) or conduct.lies.get("*") or ["true"])
         stall_s = max(self.stalled_until_s - time.monotonic(), 0)
-        await asyncio.sleep(stall_s + (LIAR_S if host in self.liars else HONEST_S))
+        await asyncio.sleep(stall_s + (BYZANTINE_S if host in self.liars else HONEST_S))
         if host in self.down:
             raise RpcFailure("cannot connect")
         if lie == "never":

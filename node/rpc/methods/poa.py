@@ -165,7 +165,7 @@ class PoaMethods(MethodGroup):
                     "height": quantity(consensus.heads[peer.address]) if peer.address in consensus.heads else None,
                     "newestRules": quantity(peer.newest_rules),
                     "roundTripMs": None if peer.round_trip_ms is None else quantity(peer.round_trip_ms),
-                    "thinBytesPerS": quantity(peer.thin_bytes_per_s),
+                    "thinBytesPerS": quantity(peer.saturated_bytes_per_s),
                 }
                 for peer in peers
             ],

@@ -25,9 +25,9 @@ from tests.support.chain import (
     ELECTIONS,
     GATEWAY,
     GENESIS,
+    NON_MEMBER,
     POOR,
     RICH,
-    STRANGER,
     VALIDATORS_CONTRACT,
     Chain,
     apply_block,
@@ -96,7 +96,7 @@ def test_an_endless_loop_stops_at_the_evm_gas_budget() -> None:
 def test_the_transactions_of_a_block_share_one_evm_gas_budget() -> None:
     chain = Chain(WITH_CODE)
     spinner = create(chain, SPINNER)
-    sent = [chain.sign(key, spinner, gas_limit=GAS_LIMIT_MAX) for key in (RICH, POOR, STRANGER)]
+    sent = [chain.sign(key, spinner, gas_limit=GAS_LIMIT_MAX) for key in (RICH, POOR, NON_MEMBER)]
     anchor = chain.sign(GATEWAY, ANCHORS, ABIS[ANCHORS].encode_call("anchor", word(1), word(2), 3, ""), gas_limit=10**6)
     # The first call uses up the block's EVM gas budget. The anchor still fits, because it calls a native contract.
     assert len(chain.take([*sent, anchor])) == 2
@@ -122,7 +122,7 @@ def test_a_proposer_runs_only_one_transaction_in_vain() -> None:
     chain = Chain(replace(WITH_CODE, evm=EvmSettings(GAS)))
     counter, spinner = create(chain, COUNTER), create(chain, assemble("1 0 SSTORE again: @again JUMP"))
     cheap = [chain.sign(RICH, counter, gas_limit=limit, ahead=ahead) for ahead, limit in enumerate((10**6, 50_000))]
-    loops = [chain.sign(key, spinner, gas_limit=10**6) for key in (POOR, STRANGER, GATEWAY)]
+    loops = [chain.sign(key, spinner, gas_limit=10**6) for key in (POOR, NON_MEMBER, GATEWAY)]
 
     def build(*sent: Transaction) -> tuple[Block, int]:
         ticks: list[None] = []
@@ -165,7 +165,7 @@ def test_largest_contract_deploys_and_code_over_the_block_budget_waits() -> None
     chain = Chain(WITH_CODE)
     large = b"\x5b" * 24_576
     assert create(chain, large)
-    sent = [chain.sign(key, b"", creation_of(large), gas_limit=8_000_000) for key in (RICH, POOR, STRANGER, GATEWAY)]
+    sent = [chain.sign(key, b"", creation_of(large), gas_limit=8_000_000) for key in (RICH, POOR, NON_MEMBER, GATEWAY)]
     count = len(chain.take(sent))
     assert 1 <= count < 4
     assert len(chain.take(sent[count:])) >= 1

@@ -21,7 +21,7 @@ from cluster.processes import ProcessTable
 from laboratory.bench.chart import Band, Curve, Panel, draw
 from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.disks import read_disk
-from laboratory.chaos.faults import DRAWS, draw_faults, parse_kinds
+from laboratory.chaos.faults import DRAWS, generate_faults, parse_kinds
 from laboratory.history import LoggedBallot
 from laboratory.plan import Plan
 from laboratory.planfile import dump_plan, parse_plan
@@ -41,9 +41,9 @@ def network() -> NetworkLayout:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_fault_plan_depends_on_its_seed_and_stays_within_bounds(network: NetworkLayout, seed: int) -> None:
-    plan = draw_faults(seed, 100.0, tuple(DRAWS), network, every_s=2.0)
-    assert plan == draw_faults(seed, 100.0, tuple(DRAWS), network, every_s=2.0)
-    assert plan != draw_faults(seed + 1, 100.0, tuple(DRAWS), network, every_s=2.0)
+    plan = generate_faults(seed, 100.0, tuple(DRAWS), network, every_s=2.0)
+    assert plan == generate_faults(seed, 100.0, tuple(DRAWS), network, every_s=2.0)
+    assert plan != generate_faults(seed + 1, 100.0, tuple(DRAWS), network, every_s=2.0)
     assert len(plan) > 10
     assert parse_plan(dump_plan(Plan(duration_s=100, faults=plan)), "chaos").faults == plan
     held: dict[str, float] = {}
@@ -56,12 +56,12 @@ def test_fault_plan_depends_on_its_seed_and_stays_within_bounds(network: Network
 
 
 def test_fault_plan_contains_only_the_requested_kinds(network: NetworkLayout) -> None:
-    plan = draw_faults(1, 200.0, parse_kinds("pause, blackout"), network, every_s=1.0)
+    plan = generate_faults(1, 200.0, parse_kinds("pause, blackout"), network, every_s=1.0)
     assert {fault.kind for fault in plan} == {"pause", "blackout"}
     with pytest.raises(CommandError, match="expected a comma-separated list of kill, pause"):
         parse_kinds("kill,meteor")
     without_bootnode = replace(network, processes=network.processes[1:])
-    assert draw_faults(1, 50.0, ("bootnode",), without_bootnode, every_s=1.0) == []
+    assert generate_faults(1, 50.0, ("bootnode",), without_bootnode, every_s=1.0) == []
 
 
 # -- disks -----------------------------------------------------------------------------------------------------------

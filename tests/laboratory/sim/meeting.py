@@ -25,8 +25,8 @@ from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from laboratory.sim.clock import WALL_START_S
 from laboratory.sim.foundation import CHAIN_ID
+from laboratory.sim.invariants import BrokenInvariant
 from laboratory.sim.node import SimProcess
-from laboratory.sim.referee import BrokenInvariant
 from laboratory.sim.world import World
 from merkle.keccak import keccak256
 from tests.support.elections import document, question

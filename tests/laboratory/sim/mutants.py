@@ -8,12 +8,12 @@ from itertools import count, islice
 from rich.console import Console
 
 from laboratory.plan import Plan
-from laboratory.sim.faults import ISOLATED_PROPOSERS, LOST_HISTORY, draw_plan
+from laboratory.sim.faults import ISOLATED_PROPOSERS, LOST_HISTORY, generate_plan
 from laboratory.sim.run import SeedResult, run_plan
 from laboratory.workers import CORES, workers
 from tests.laboratory.sim.meeting import Meeting
 from tests.laboratory.sim.mutation import Change
-from tests.laboratory.sim.rollback import Rollback, draw_rollback
+from tests.laboratory.sim.rollback import Rollback, generate_rollback
 from tests.laboratory.sim.tellers import SecretElection
 from tests.search.schedules import Schedule
 
@@ -210,7 +210,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         Change(
             "laboratory.sim.client:Client._submit",
             "process.submit([sent.transaction.raw], self._answered)",
-            "[self._referee.acknowledge(each.nullifier, each.content) for each in sent.ballots]",
+            "[self._checker.acknowledge(each.nullifier, each.content) for each in sent.ballots]",
         ),
     ),
     "a nonce that is used up counts as success": (
@@ -315,7 +315,7 @@ NEEDS = {
 
 
 @dataclass(frozen=True)
-class Verdict:
+class HuntResult:
     """The outcome for one mutant. `caught` is the result of the first run that failed, or None if all runs passed."""
 
     mutant: str
@@ -323,14 +323,14 @@ class Verdict:
     seeds: int
 
 
-def hunt(mutant: str, seeds_max: int = SEEDS_MAX) -> Verdict:
+def hunt(mutant: str, seeds_max: int = SEEDS_MAX) -> HuntResult:
     """Plant the bug permanently in this process, and run seeds until one fails."""
     for change in MUTANTS[mutant]:
         change.apply()
     for played, result in enumerate(islice(_runs(mutant), seeds_max), 1):
         if result.invariant:
-            return Verdict(mutant, result, played)
-    return Verdict(mutant, None, seeds_max)
+            return HuntResult(mutant, result, played)
+    return HuntResult(mutant, None, seeds_max)
 
 
 def _runs(mutant: str) -> Iterator[SeedResult]:
@@ -338,13 +338,13 @@ def _runs(mutant: str) -> Iterator[SeedResult]:
     if mutant in LOCK:
         return (SeedResult(seed, 4, Schedule(seed).play(), "", 0, 0, 0) for seed in count())
     needed = NEEDS.get(mutant)
-    draw: Callable[[int], Plan] = draw_rollback if mutant in ROLLBACK else draw_plan
+    draw: Callable[[int], Plan] = generate_rollback if mutant in ROLLBACK else generate_plan
     plans = (plan for plan in map(draw, count()) if not needed or needed in plan.kinds)
     guest = SecretElection if mutant in SECRET else Meeting if mutant in MEETING else None
     return (run_plan(plan, Rollback if mutant in ROLLBACK else guest) for plan in plans)
 
 
-def _hunt_job(job: tuple[str, int]) -> Verdict:
+def _hunt_job(job: tuple[str, int]) -> HuntResult:
     return hunt(*job)
 
 

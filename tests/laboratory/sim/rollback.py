@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from chain.genesis import Genesis
 from laboratory.plan import Plan
 from laboratory.sim.disk import SimDatabase
-from laboratory.sim.faults import draw_plan
+from laboratory.sim.faults import generate_plan
 from laboratory.sim.node import Machine, SimProcess
 from laboratory.sim.world import World
 
@@ -17,9 +17,9 @@ POLL_US = 20_000
 LATE_US = 40_000_000  # release 1.0.0 waited for 30 s
 
 
-def draw_rollback(seed: int) -> Plan:
+def generate_rollback(seed: int) -> Plan:
     """A plan for `Rollback`, with the links of a random run. They stay faulty for the first 60 s."""
-    links = draw_plan(seed).links
+    links = generate_plan(seed).links
     return Plan((3, 4, 3, 7)[seed % 4], seed, duration_s=60, rate=0.2, links=links, observers=seed % 3 % 2)
 
 
@@ -68,15 +68,15 @@ class Rollback:
         while not world.faults_ended:
             yield POLL_US
         _start(late)
-        while not all(world.referee.forks.named[machine.name] for machine in world.machines):
+        while not all(world.checker.forks.named[machine.name] for machine in world.machines):
             yield POLL_US
-        yield from self._grow([behind, *restored], world.referee.height + 2)
+        yield from self._grow([behind, *restored], world.checker.height + 2)
 
         _stop(late)
         for machine in late:
             machine.storage.database, machine.honest = SimDatabase(), True
             machine.storage.replace_guard(None)
-            world.referee.resumes(machine.key.address)
+            world.checker.resumes(machine.key.address)
         _start(late)
         self._is_done = True
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from laboratory.sim.disk import MachineStorage, Operation, SimDatabase, SimDisk
-from laboratory.sim.faults import draw_plan
+from laboratory.sim.faults import generate_plan
 from laboratory.sim.tasks import Resume
 from laboratory.sim.world import World
 from node.consensus.guard import replay
@@ -137,4 +137,4 @@ def test_the_guard_can_be_read_after_a_power_loss_during_any_sync(monkeypatch: p
         begin(disk, operation, resume)
 
     monkeypatch.setattr(SimDisk, "_begin", lose_power_on_copies)
-    World(replace(draw_plan(1, nodes=4), liars={}, faults=[], observers=0)).run()
+    World(replace(generate_plan(1, nodes=4), liars={}, faults=[], observers=0)).run()

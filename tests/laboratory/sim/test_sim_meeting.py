@@ -3,7 +3,7 @@
 import pytest
 
 from chain.contracts.elections.records import Outcome
-from laboratory.sim.faults import draw_plan
+from laboratory.sim.faults import generate_plan
 from laboratory.sim.world import World
 from tests.laboratory.sim.meeting import Meeting
 
@@ -13,7 +13,7 @@ from tests.laboratory.sim.meeting import Meeting
 def test_the_last_ballot_counts_under_faults(first: int) -> None:
     seen: set[Outcome] = set()
     for seed in range(first, first + 8):
-        world = World(draw_plan(seed), Meeting)
+        world = World(generate_plan(seed), Meeting)
         world.run()
         assert world.has_recovered
         assert isinstance(world.guest, Meeting)

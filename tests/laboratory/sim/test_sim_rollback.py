@@ -4,14 +4,14 @@ import pytest
 
 from laboratory.sim.run import run_plan
 from tests.laboratory.sim.mutants import ROLLBACK
-from tests.laboratory.sim.rollback import Rollback, draw_rollback
+from tests.laboratory.sim.rollback import Rollback, generate_rollback
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("seed", range(8))
 def test_a_recovery_with_lost_blocks_holds_every_invariant(seed: int) -> None:
-    result = run_plan(draw_rollback(seed), Rollback)
+    result = run_plan(generate_rollback(seed), Rollback)
     assert not result.invariant, result.detail
 
 
@@ -26,4 +26,4 @@ def test_a_recovery_with_lost_blocks_holds_every_invariant(seed: int) -> None:
 def test_the_referee_catches_a_planted_bug(monkeypatch: pytest.MonkeyPatch, bug: str, invariant: str) -> None:
     for change in ROLLBACK[bug]:
         change.apply_in(monkeypatch)
-    assert run_plan(draw_rollback(0), Rollback).invariant == invariant
+    assert run_plan(generate_rollback(0), Rollback).invariant == invariant

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from laboratory.planfile import dump_plan
-from laboratory.sim.faults import CHANGES, draw_plan
+from laboratory.sim.faults import CHANGES, generate_plan
 from laboratory.sim.run import run_plan, run_seed, shrink
 from laboratory.sim.world import World
 
@@ -28,7 +28,7 @@ def test_seeds_hold_every_invariant(first: int) -> None:
 @pytest.mark.parametrize("seed", REGRESSIONS)
 def test_regression_seeds_hold_every_invariant(seed: int) -> None:
     """These seeds found bugs when the simulator did not yet change validators, so the test omits validator changes."""
-    plan = draw_plan(seed)
+    plan = generate_plan(seed)
     faults = [fault for fault in plan.faults if fault.kind not in CHANGES and "observer" not in str(fault)]
     result = run_plan(replace(plan, observers=0, faults=faults))
     assert not result.invariant, result.detail
@@ -50,7 +50,7 @@ def test_invariants_hold_for_every_network_size(nodes: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("nodes", range(4, 8))
 def test_invariants_hold_when_two_nodes_share_a_key(nodes: int) -> None:
-    plan = draw_plan(nodes, nodes=nodes, twins=True)
+    plan = generate_plan(nodes, nodes=nodes, twins=True)
     assert plan.liars
     result = run_plan(plan)
     assert not result.invariant, result.detail
@@ -60,27 +60,27 @@ def test_invariants_hold_when_two_nodes_share_a_key(nodes: int) -> None:
 @pytest.mark.parametrize("kind", CHANGES)
 def test_planned_set_changes_and_quorum_losses_really_happen(kind: str) -> None:
     """The planned changes must really happen. Otherwise the invariants about them would prove nothing."""
-    plans = [plan for plan in map(draw_plan, range(200)) if any(fault.kind == kind for fault in plan.faults)]
+    plans = [plan for plan in map(generate_plan, range(200)) if any(fault.kind == kind for fault in plan.faults)]
     worlds = [World(plan) for plan in plans[:6]]
     for world in worlds:
         world.run()
     happened = [world.governor.changes_count or world.quorum_loss.happened for world in worlds]
     assert sum(map(bool, happened)) >= 3
     assert sum(world.contract_calls for world in worlds) > 10
-    assert any(world.referee.set_model.at(0) != world.referee.validators for world in worlds)
+    assert any(world.checker.set_model.at(0) != world.checker.validators for world in worlds)
 
 
 def _check_seed(seed: int) -> None:
     result = run_seed(seed)
     if result.invariant:
-        plan, smallest = shrink(draw_plan(seed), runs_max=60)
+        plan, smallest = shrink(generate_plan(seed), runs_max=60)
         pytest.fail(f"{smallest.detail}\n{dump_plan(plan)}")
 
 
 def test_a_failure_is_shrunk_to_the_faults_that_it_needs(monkeypatch: pytest.MonkeyPatch) -> None:
     from node.runtime.loop import Runtime
 
-    plan = next(plan for plan in map(draw_plan, range(100)) if len(plan.faults) >= 8 and plan.validators >= 3)
+    plan = next(plan for plan in map(generate_plan, range(100)) if len(plan.faults) >= 8 and plan.validators >= 3)
     monkeypatch.setattr(Runtime, "_status", lambda self: _false_status(self))
     result = run_plan(plan)
     assert result.invariant == "durable before shown"

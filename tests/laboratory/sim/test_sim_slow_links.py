@@ -8,7 +8,7 @@ import pytest
 from chain.finality import MessageKind
 from laboratory import report
 from laboratory.plan import Fault, Plan
-from laboratory.sim.faults import draw_slow_links
+from laboratory.sim.faults import generate_slow_links
 from laboratory.sim.filler import DATA_BYTES_MAX
 from laboratory.sim.run import record_plan, run_plan
 from laboratory.sim.world import World
@@ -98,7 +98,7 @@ def test_a_lone_transaction_takes_two_round_trips_of_2_s(count: int) -> None:
 )
 def test_a_prepared_block_of_8_mib_passes_at_1_mbit_s_after_a_restart(count: int, restarts: int) -> None:
     world = Network(count)
-    height = world.referee.height + 1
+    height = world.checker.height + 1
     world.network.is_lost = lambda _sender, _receiver, payload: payload[2] == MessageKind.COMMIT
     with patch.object(RoundTiming, "block_bytes_max", return_value=8 << 20):  # as after a time of heavy load
         world.filler.send([DATA_BYTES_MAX] * 8, world.honest_processes())
@@ -113,7 +113,7 @@ def test_a_prepared_block_of_8_mib_passes_at_1_mbit_s_after_a_restart(count: int
         machine.kill()
         machine.start()
     world.settle(within_s=goal_s([8 << 20], 1))
-    assert world.referee.blocks[height].bytes_count > 8_380_000
+    assert world.checker.blocks[height].bytes_count > 8_380_000
 
 
 @SLOW
@@ -123,7 +123,7 @@ def test_a_validator_that_trickles_neither_holds_rounds_nor_keeps_blocks_small()
     for _ in range(12):
         world.filler.send([60_000] * 6, world.honest_processes())
         world.settle(within_s=1.3, at=slice(1, None))
-    assert [len(block.transactions) for block in world.referee.blocks[-4:]] == [6] * 4
+    assert [len(block.transactions) for block in world.checker.blocks[-4:]] == [6] * 4
 
 
 @SLOW
@@ -140,7 +140,7 @@ def test_a_validator_whose_link_is_slower_than_the_chain_keeps_gaining_blocks() 
 
 @pytest.mark.parametrize("seed", [pytest.param(seed, marks=pytest.mark.long if seed else SLOW) for seed in range(20)])
 def test_drawn_slow_links_stop_nothing(seed: int) -> None:
-    result = run_plan(draw_slow_links(seed))
+    result = run_plan(generate_slow_links(seed))
     assert not result.invariant, result
 
 

@@ -17,7 +17,7 @@ from laboratory import folder, report
 from laboratory.plan import KINDS, Fault, Plan
 from laboratory.record import LIE, RunRecord
 from laboratory.sim import run
-from laboratory.sim.faults import draw_plan
+from laboratory.sim.faults import generate_plan
 from laboratory.sim.network import DEAD_PEER_US
 from laboratory.sim.node import Machine
 from laboratory.sim.world import World
@@ -133,12 +133,12 @@ class WitnessedWorld(World):
             network.is_lost,
             [(one.is_dead, one.is_frozen) for one in self.clients],
         )
-        return Look([_look_at(machine) for machine in self.machines], self.referee.validators, rest)
+        return Look([_look_at(machine) for machine in self.machines], self.checker.validators, rest)
 
     def _keep(self, before: Look, now: Look) -> None:
         at_s = (self.scheduler.now_us - self.recorder.origin_us) / 1e6
         happened = self.moments[at_s].happened if at_s in self.moments else set()
-        is_overridden = self.referee.height + 1 in self.referee.set_model.overridden
+        is_overridden = self.checker.height + 1 in self.checker.set_model.overridden
         changed = set() if is_overridden else {*before.validators} ^ {*now.validators}
         for machine, old, new in zip(self.machines, before.machines, now.machines, strict=True):
             has_other_guard = new.guard_files != old.guard_files
@@ -314,7 +314,7 @@ def test_no_kind_and_no_variant_is_left_out() -> None:
 
 
 def test_drawn_plans_reach_every_kind_with_and_without_each_variant() -> None:
-    faults = [fault for seed in range(200) for fault in draw_plan(seed).faults]
+    faults = [fault for seed in range(200) for fault in generate_plan(seed).faults]
     for kind in PLAYED:
         drawn = [fault for fault in faults if fault.kind == kind]
         assert drawn, kind
@@ -334,7 +334,7 @@ def test_each_kind_does_what_its_history_says(kind: str, variant: dict[str, Any]
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(12), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(12, 100))])
 def test_a_drawn_plan_does_what_its_history_says(seed: int) -> None:
-    play(draw_plan(seed))
+    play(generate_plan(seed))
 
 
 @pytest.mark.slow

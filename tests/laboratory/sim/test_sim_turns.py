@@ -43,7 +43,7 @@ def test_a_slow_validator_takes_its_turns(nodes: int, cost_us: int, sync_us: int
     slow = world.machines[0]
     slow.cost_us = cost_us
     world.run()
-    miners = [block.header.miner for block in world.referee.blocks[len(world.foundation.blocks) :]]
+    miners = [block.header.miner for block in world.checker.blocks[len(world.foundation.blocks) :]]
     assert len(miners) > BUSY_MS / 100, "blocks come sooner than full ones would"
     assert miners.count(slow.key.address) >= SHARE * len(miners) / nodes
 
@@ -55,7 +55,7 @@ def test_blocks_become_final_although_every_check_outlasts_the_first_round(check
     world, final = World(plan), list[bool]()
     for machine in world.machines:
         machine.check_us = check_ms * 1_000
-    blocks, first = world.referee.blocks, len(world.foundation.blocks)
+    blocks, first = world.checker.blocks, len(world.foundation.blocks)
     world.scheduler.after(29_000_000, lambda: final.extend(bool(block.transactions) for block in blocks[first:]))
     world.run()
     assert 1 <= sum(final) <= 29_000 // check_ms
@@ -64,10 +64,10 @@ def test_blocks_become_final_although_every_check_outlasts_the_first_round(check
 @pytest.mark.slow
 def test_paused_validator_delays_blocks_by_less_than_a_round() -> None:
     world = _busy_world(3, Fault("pause", ("validator-1",), 2.5))
-    seen = {world.referee.height: 0}
+    seen = {world.checker.height: 0}
 
     def look() -> None:
-        seen.setdefault(world.referee.height, world.scheduler.now_us)
+        seen.setdefault(world.checker.height, world.scheduler.now_us)
         if not world.faults_ended:
             world.scheduler.after(LOOK_US, look)
 

@@ -8,7 +8,7 @@ from chain.contracts.addresses import VALIDATORS
 from chain.contracts.validators import ABI
 from chain.genesis import Genesis
 from chain.transaction import sign_transaction
-from laboratory.sim.faults import draw_plan
+from laboratory.sim.faults import generate_plan
 from laboratory.sim.foundation import CHAIN_ID
 from laboratory.sim.governor import GAS, WORK_US
 from laboratory.sim.node import SimProcess
@@ -44,7 +44,7 @@ class UpgradingWorld(World):
         ]
 
         def send_votes() -> None:
-            if not self.referee.are_final(votes):
+            if not self.checker.are_final(votes):
                 self.scheduler.after(WORK_US, send_votes)
                 for process in self.honest_processes():
                     process.submit([vote.raw for vote in votes], lambda _outcomes: None)
@@ -63,7 +63,7 @@ class UpgradingWorld(World):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_the_rules_change_under_faults(seed: int) -> None:
-    world = UpgradingWorld(draw_plan(seed), FirstRules)
+    world = UpgradingWorld(generate_plan(seed), FirstRules)
     world.run()
     assert world.has_recovered
     assert {process.ledger.rules.version for process in world.honest_processes()} == {2}

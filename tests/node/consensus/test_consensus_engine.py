@@ -28,7 +28,7 @@ from node.consensus.events import (
     WorkChanged,
 )
 from node.consensus.guard import create_records, replay
-from node.consensus.links import PORTION_BYTES_MIN
+from node.consensus.link_quality import PORTION_BYTES_MIN
 from node.consensus.messages import Attachments, Message, SignedStatement
 from node.consensus.timing import RoundTiming
 from tests.support.engines import GENESIS, RECOVER, Network, Signers, assert_proves_equivocation, make_header
@@ -312,18 +312,18 @@ def test_a_proposer_that_is_gone_or_has_left_the_round_gets_a_short_timer(signer
 def test_proposal_timeout_is_four_times_the_recent_proposal_delay(signers: Signers) -> None:
     bench = EngineHarness(signers, 0)
     peers = bench.engine._peers
-    assert peers.patience_ms == POLICY.round_timeout_ms, "nothing is known yet"
+    assert peers.proposal_timeout_ms == POLICY.round_timeout_ms, "nothing is known yet"
     for _ in range(20):
         peers.note_proposal(5)
-    assert peers.patience_ms == POLICY.patience_min_ms
+    assert peers.proposal_timeout_ms == POLICY.proposal_timeout_min_ms
     peers.note_proposal(100)
-    assert peers.patience_ms == 400
+    assert peers.proposal_timeout_ms == 400
     bench.step(WorkChanged(True))
     bench.wait(POLICY.block_interval_min_ms + 399)
     assert bench.round == 0
     bench.wait(1)
     assert bench.round == 1
-    assert peers.patience_ms == POLICY.round_timeout_ms, "it may have been too soon"
+    assert peers.proposal_timeout_ms == POLICY.round_timeout_ms, "it may have been too soon"
 
 
 def test_with_a_block_time_blocks_keep_their_period_although_work_waits_or_a_proposer_is_dead() -> None:
@@ -517,11 +517,11 @@ def test_one_proposer_lengthens_no_wait_and_quick_rounds_undo_what_two_have_taug
     assert waits_ms == [4_000, 2_000, 1_000, 500, 0]
 
 
-@pytest.mark.parametrize(("count", "liars"), [(3, 0), (4, 1), (7, 2)])
-def test_liars_that_waste_their_turns_do_not_make_quick_links_count_as_thin(count: int, liars: int) -> None:
+@pytest.mark.parametrize(("count", "tolerated"), [(3, 0), (4, 1), (7, 2)])
+def test_liars_that_waste_their_turns_do_not_make_quick_links_count_as_thin(count: int, tolerated: int) -> None:
     timing, validators = RoundTiming(POLICY), Signers(count).validators
     timing.measured = LinksMeasured(pending_bytes=8 << 20)
-    for proposer in validators[: liars + 1]:
+    for proposer in validators[: tolerated + 1]:
         assert timing.needed_ms(prepared_bytes=8 << 20) == 0
         timing.note_failure(proposer, 1_000, set(validators), count)
     assert timing.needed_ms(prepared_bytes=8 << 20) > 2 * 67_000

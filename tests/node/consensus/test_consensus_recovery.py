@@ -14,7 +14,7 @@ from tests.search.validator import Said, Validator, empty_disk
 from tests.support.engines import RECOVER, Signers
 
 SIGNERS = Signers(4)
-OWN, FIRST, SECOND, LIAR = SIGNERS.validators
+OWN, FIRST, SECOND, BYZANTINE = SIGNERS.validators
 HONEST = PeerStatus(FIRST, 0), PeerStatus(SECOND, 0)
 
 
@@ -26,7 +26,7 @@ def resumed(*points: RecoveryPoint, above: int | None = 0) -> Engine:
     engine = Engine(
         domain=domain, address=OWN, policy=Policy(), guard=guard, head=SIGNERS.head(), now_ms=0, recover=RECOVER
     )
-    engine.step(*map(PeerConnected, (FIRST, SECOND, LIAR)), now_ms=0)
+    engine.step(*map(PeerConnected, (FIRST, SECOND, BYZANTINE)), now_ms=0)
     return engine
 
 
@@ -39,10 +39,10 @@ def first_round(engine: Engine) -> int | None:
 @pytest.mark.parametrize(
     "lie",
     [
-        PeerStatus(LIAR, 10**6),
-        PeerStatus(LIAR, 0, may_sign=False, round=2**31),
-        PeerStatus(LIAR, 0, may_sign=True),
-        MessageReceived(SIGNERS.say(0, MessageKind.ROUND_CHANGE, 9, None), OWN, echoed_by=LIAR),
+        PeerStatus(BYZANTINE, 10**6),
+        PeerStatus(BYZANTINE, 0, may_sign=False, round=2**31),
+        PeerStatus(BYZANTINE, 0, may_sign=True),
+        MessageReceived(SIGNERS.say(0, MessageKind.ROUND_CHANGE, 9, None), OWN, echoed_by=BYZANTINE),
     ],
     ids=["a higher head", "a far round", "an offer to make blocks", "an old statement"],
 )
@@ -55,13 +55,13 @@ def test_one_liar_holds_back_a_resumed_guard_only_without_a_point(lie: PeerStatu
 
 def test_a_higher_head_of_two_validators_is_awaited() -> None:
     engine = resumed(RecoveryPoint(0, 1))
-    engine.step(PeerStatus(FIRST, 0), PeerStatus(SECOND, 5), PeerStatus(LIAR, 5), now_ms=0)
+    engine.step(PeerStatus(FIRST, 0), PeerStatus(SECOND, 5), PeerStatus(BYZANTINE, 5), now_ms=0)
     assert not engine.may_sign
 
 
 def test_a_round_that_two_validators_have_echoed_is_skipped() -> None:
     engine = resumed(RecoveryPoint(0, 1))
-    for peer, round_ in ((FIRST, 4), (LIAR, 9)):
+    for peer, round_ in ((FIRST, 4), (BYZANTINE, 9)):
         engine.step(MessageReceived(SIGNERS.say(0, MessageKind.ROUND_CHANGE, round_, None), OWN, peer), now_ms=0)
     engine.step(*HONEST, now_ms=0)
     assert first_round(engine) == 5
@@ -71,16 +71,16 @@ def test_echoes_of_the_lost_history_do_not_accuse_their_signer() -> None:
     engine = resumed(RecoveryPoint(0, 1))
     engine.step(*HONEST, now_ms=0)
     old = (SIGNERS.say(0, MessageKind.PREPARE, 0, bytes([number]) * 32) for number in (1, 2))
-    assert engine.step(*(MessageReceived(each, OWN, LIAR) for each in old), now_ms=0).evidence == []
+    assert engine.step(*(MessageReceived(each, OWN, BYZANTINE) for each in old), now_ms=0).evidence == []
 
 
 def test_a_validator_that_kept_its_guard_refutes_no_claim() -> None:
     """FIRST may have prepared a block with our and the liar's PREPAREs, while SECOND was cut off."""
     for has_second_resumed in (False, True):
         engine = resumed(above=None)
-        before = PeerStatus(SECOND, 0, may_sign=not has_second_resumed), PeerStatus(LIAR, 0, may_sign=False)
+        before = PeerStatus(SECOND, 0, may_sign=not has_second_resumed), PeerStatus(BYZANTINE, 0, may_sign=False)
         engine.step(PeerStatus(FIRST, 0, round=2**31), *before, now_ms=0)
-        engine.step(PeerStatus(SECOND, 0, round=1), PeerStatus(LIAR, 0, round=1), now_ms=10**9)
+        engine.step(PeerStatus(SECOND, 0, round=1), PeerStatus(BYZANTINE, 0, round=1), now_ms=10**9)
         assert first_round(engine) == (2 if has_second_resumed else None)
 
 

@@ -8,7 +8,7 @@ import pytest
 from chain.block import Block
 from chain.finality import Certificate, MessageKind, Statement
 from node.consensus.events import Head, HeadAdvanced, PeerGone, PeerStatus, Tick
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.consensus.sync import Fetch, Fetched, FetchFailed, Syncer, SyncPolicy, SyncReady
 from tests.support.engines import RECOVER, Signers, make_header
 

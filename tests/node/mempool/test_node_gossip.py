@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from node.mempool.gossip import (
     ANNOUNCE_AFTER_S,
     ANNOUNCE_MAX,
@@ -167,7 +167,7 @@ def test_many_offers_of_one_transaction_are_one_request() -> None:
 
 
 def test_a_transaction_that_may_be_arriving_is_requested_again_only_from_a_quick_peer() -> None:
-    links = {b"asked": Link(thin_ms=5_000, quiet_ms=0), b"thin": Link(thin_ms=5_000), b"quick": Link()}
+    links = {b"asked": Link(saturated_ms=5_000, quiet_ms=0), b"thin": Link(saturated_ms=5_000), b"quick": Link()}
     requests = TransactionFetches(links.__getitem__)
     requests.choose([b"hash"], b"asked", now_ms=0)
     assert [peer for peer in links if requests.choose([b"hash"], peer, now_ms=9_000)] == [b"quick"]

@@ -11,7 +11,7 @@ from chain.errors import InvalidTransaction
 from chain.signing import SigningKey
 from chain.transaction import Transaction
 from node.mempool.pool import REPLACEMENTS_MAX, SENDERS_MAX, Mempool
-from tests.support.chain import GATEWAY, KEYS, POOR, RICH, STRANGER
+from tests.support.chain import GATEWAY, KEYS, NON_MEMBER, POOR, RICH
 from tests.support.mempools import GAS_MAX, NEWCOMER, Accounts, make, pool, select, strangers
 
 SENDERS = [GATEWAY, RICH, NEWCOMER]
@@ -88,7 +88,7 @@ def test_light_sender_does_not_wait_behind_a_heavy_sender() -> None:
     for transaction in flood:
         mempool.add(transaction, state=accounts)
     modest = [make(POOR, nonce) for nonce in range(2)]
-    paying = make(STRANGER, tip=7)
+    paying = make(NON_MEMBER, tip=7)
     for transaction in (*modest, paying):
         mempool.add(transaction, state=accounts)
     chosen = select(mempool, accounts, gas_max=21_000 * 6)
@@ -148,7 +148,7 @@ def test_capacity_is_bounded_and_partly_reserved_for_light_senders() -> None:
     mempool.add(make(RICH, 3, tip=1), state=accounts)  # a replacement needs no extra capacity
     for nonce in range(4):
         mempool.add(make(POOR, nonce), state=accounts)
-        mempool.add(make(STRANGER, nonce), state=accounts)
+        mempool.add(make(NON_MEMBER, nonce), state=accounts)
     assert refusal(mempool, make(POOR, 4), accounts).startswith("txpool is full")
     for key in KEYS[:2]:
         mempool.add(make(key), state=accounts)
@@ -171,13 +171,15 @@ def test_bytes_and_each_sender_are_bounded() -> None:
         mempool.add(make(RICH, nonce, **large), state=accounts)
     assert refusal(mempool, make(RICH, 2), accounts).startswith("txpool is full: this sender already has 2 waiting")
     mempool.add(make(POOR, 0, **large), state=accounts)
-    assert refusal(mempool, make(STRANGER), accounts).startswith(
+    assert refusal(mempool, make(NON_MEMBER), accounts).startswith(
         "txpool is full: 3 transactions (3321 bytes) are waiting (see bytes_max in [mempool])"
     )
     mempool.remove(next(iter(mempool)).hash)
     for nonce in (0, 1, 2):
-        mempool.add(make(STRANGER, nonce), state=accounts)
-    assert refusal(mempool, make(STRANGER, 3), accounts).startswith("txpool is full: this sender already has 3 waiting")
+        mempool.add(make(NON_MEMBER, nonce), state=accounts)
+    assert refusal(mempool, make(NON_MEMBER, 3), accounts).startswith(
+        "txpool is full: this sender already has 3 waiting"
+    )
 
 
 def fill(mempool: Mempool, accounts: Accounts, transactions: list[Transaction]) -> int:
@@ -246,7 +248,7 @@ def test_queued_transactions_become_evictable_and_finally_expire() -> None:
 def test_high_gas_limits_do_not_crowd_out_other_transactions() -> None:
     accounts, mempool = Accounts(), pool()
     greedy = [make(key, gas_limit=GAS_MAX) for key in strangers(200, accounts)]
-    modest = [make(key, gas_limit=GAS_MAX // 2) for key in (POOR, STRANGER, RICH)]
+    modest = [make(key, gas_limit=GAS_MAX // 2) for key in (POOR, NON_MEMBER, RICH)]
     for transaction in (*greedy, *modest):
         mempool.add(transaction, state=accounts)
     for position in range(3):

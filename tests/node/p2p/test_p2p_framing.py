@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from node.p2p.framing import FrameDecoder, MalformedFrame, encode_frame
 from node.p2p.kinds import FrameKind, payload_bytes_max
-from node.p2p.link import LinkMeter
+from node.p2p.link_meter import LinkMeter
 from node.p2p.outbox import Outbox
 
 CAPS = dict.fromkeys(FrameKind, 300)
@@ -82,7 +82,7 @@ takes = st.tuples(st.just("take"), st.integers(1, 70))
 @given(st.lists(pushes | takes, max_size=60))
 def test_outbox_sends_urgent_frames_before_bulk_frames(steps: list[tuple[str, bool, bytes] | tuple[str, int]]) -> None:
     """A partly sent frame is finished first. Urgent frames then precede bulk frames. Each kind keeps its order."""
-    meter = LinkMeter(ping_every_ms=1_000, silence_ms_min=5_000, now_ms=1)  # so no PING is due at time 0
+    meter = LinkMeter(ping_every_ms=1_000, idle_timeout_ms_min=5_000, now_ms=1)  # so no PING is due at time 0
     outbox = Outbox(meter, lane_bytes_max=150, lane_frames_max=5)
     urgent: deque[bytes] = deque()
     bulk: deque[bytes] = deque()

@@ -155,7 +155,7 @@ async def test_frozen_peer_is_dropped_after_the_silence_limit(peer_group: PeerGr
 @pytest.mark.slow
 async def test_a_quiet_peer_that_answers_is_kept(peer_group: PeerGroup) -> None:
     first, second = await pair(peer_group)
-    await asyncio.sleep(3 * QUICK.session.silence_ms_max / 1000)
+    await asyncio.sleep(3 * QUICK.session.idle_timeout_ms / 1000)
     assert first.lost() == []
     assert second.lost() == []
 
@@ -210,7 +210,7 @@ async def test_a_peer_that_does_not_keep_up_with_consensus_is_dropped(peer_group
 
 @pytest.mark.slow
 async def test_a_peer_that_talks_too_fast_is_slowed_down_and_not_dropped(peer_group: PeerGroup) -> None:
-    slow = replace(QUICK, session=replace(QUICK.session, frames_per_s_max=1000, silence_ms_max=5000))
+    slow = replace(QUICK, session=replace(QUICK.session, frames_per_s_max=1000, idle_timeout_ms=5000))
     first = await peer_group.start(1, policy=slow)
     peer = await hand_made(peer_group, first)
     began = time.monotonic()

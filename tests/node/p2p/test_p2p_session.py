@@ -158,7 +158,7 @@ def ticks_until_timeout(ours: Session, *, step_ms: int = 250, end_ms: int = 100_
 
 
 def test_silence_ends_a_session() -> None:
-    assert ticks_until_timeout(opened()) == LIMITS.silence_ms_max + 250
+    assert ticks_until_timeout(opened()) == LIMITS.idle_timeout_ms + 250
 
 
 def test_incomplete_hello_times_out_even_while_bytes_arrive() -> None:

@@ -10,11 +10,11 @@ from node.p2p.kinds import FrameKind
 from node.p2p.policy import NetworkPolicy
 from node.p2p.session import SessionLimits
 from node.p2p.switch import SwitchedConnection
-from serving.links import READ_EVERY_MS, LinkFault, delay_ms, encode_faults, mbit_s
+from serving.link_faults import READ_EVERY_MS, LinkFault, delay_ms, encode_faults, mbit_s
 from tests.support.peers import QUICK, Node, PeerGroup, key_of, until
 
 CUT = LinkFault("partition", ("1",))
-PATIENT = replace(QUICK, session=SessionLimits(hello_ms_max=60_000, ping_after_ms=60_000, silence_ms_max=60_000))
+PATIENT = replace(QUICK, session=SessionLimits(hello_ms_max=60_000, ping_after_ms=60_000, idle_timeout_ms=60_000))
 
 
 async def put(group: PeerGroup, *faults: LinkFault) -> None:

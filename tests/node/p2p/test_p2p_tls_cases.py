@@ -26,7 +26,7 @@ from tests.support.peers import (
     until,
 )
 
-MEMBER, STRANGER, SERVER = 2, 99, 1
+MEMBER, NON_MEMBER, SERVER = 2, 99, 1
 MESSAGE = encode_frame(FrameKind.STATUS, b"let me in")
 
 
@@ -89,7 +89,7 @@ async def test_member_with_a_valid_certificate_is_accepted(peer_group: PeerGroup
 
 async def test_1_non_member_is_refused(peer_group: PeerGroup) -> None:
     server = await peer_group.start(SERVER)
-    await assert_refused(server, client_context(STRANGER))
+    await assert_refused(server, client_context(NON_MEMBER))
 
 
 async def test_2_peer_without_a_certificate_is_refused(peer_group: PeerGroup) -> None:

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from node.rpc.anonymous_budget import SUBMISSIONS_MAX, Strangers
+from node.rpc.anonymous_budget import SUBMISSIONS_MAX, UntrustedClients
 from node.rpc.api import Api
 from node.rpc.dispatch import DENSE_BYTES, Dispatcher
 from node.rpc.limits import Limits
@@ -18,8 +18,8 @@ async def test_only_strangers_wait_and_only_while_a_member_does(monkeypatch: pyt
     monkeypatch.setattr("node.rpc.anonymous_budget.PAUSE_S_MAX", 3_600.0)
     node = LoneNode()
     node.mempool.set_members({GATEWAY_KEY.address})
-    strangers = Strangers(node.mempool, share=1e-9)  # the shortest call overdraws it for hours
-    dispatcher = Dispatcher(Api(node, Limits(), {}).methods, Limits(), strangers=strangers)
+    untrusted = UntrustedClients(node.mempool, share=1e-9)  # the shortest call overdraws it for hours
+    dispatcher = Dispatcher(Api(node, Limits(), {}).methods, Limits(), untrusted=untrusted)
 
     async def is_answered(client: str) -> bool:
         CLIENT.set(client)
@@ -41,8 +41,8 @@ async def test_only_strangers_wait_and_only_while_a_member_does(monkeypatch: pyt
 
 async def test_a_crowds_large_messages_begin_one_by_one_and_not_for_callers_who_left() -> None:
     node = LoneNode()
-    strangers = Strangers(node.mempool, share=1)
-    dispatcher = Dispatcher(Api(node, Limits(), {}).methods, Limits(), strangers=strangers)
+    untrusted = UntrustedClients(node.mempool, share=1)
+    dispatcher = Dispatcher(Api(node, Limits(), {}).methods, Limits(), untrusted=untrusted)
     CLIENT.set("crowd")
     reads = [asyncio.create_task(dispatcher.answer(call().ljust(DENSE_BYTES + 1))) for _ in range(50)]
     await reads[0]
@@ -50,7 +50,7 @@ async def test_a_crowds_large_messages_begin_one_by_one_and_not_for_callers_who_
     assert all(await asyncio.gather(*reads))
 
     sending = call("eth_sendRawTransaction", "0x" + node.sign(ALICE, BOB.address).raw.hex()).ljust(DENSE_BYTES + 1)
-    places, is_connected = strangers.submissions(), True
+    places, is_connected = untrusted.submissions(), True
     for _ in range(SUBMISSIONS_MAX):
         await places.acquire()
     waiting = asyncio.create_task(dispatcher.answer(sending, lambda: is_connected))
@@ -65,15 +65,15 @@ async def test_one_strangers_long_read_does_not_lock_the_others_out(monkeypatch:
     monkeypatch.setattr("node.rpc.anonymous_budget.BURST_S", 0.0)
     node = LoneNode()
     node.mempool.set_members({GATEWAY_KEY.address})
-    strangers = Strangers(node.mempool, share=1e-9)
-    dispatcher = Dispatcher(Api(node, Limits(), {}).methods, Limits(), strangers=strangers)
+    untrusted = UntrustedClients(node.mempool, share=1e-9)
+    dispatcher = Dispatcher(Api(node, Limits(), {}).methods, Limits(), untrusted=untrusted)
     await dispatcher.answer(call("eth_sendRawTransaction", "0x" + node.sign(GATEWAY_KEY, BOB.address).raw.hex()))
     assert node.mempool.has_member_transactions  # and the call has cost hours of this budget
-    await asyncio.wait_for(strangers.wait(), 10)
+    await asyncio.wait_for(untrusted.wait(), 10)
 
 
 async def test_charged_work_can_be_cancelled_and_can_fail() -> None:
-    strangers, ended = Strangers(LoneNode().mempool, share=1.0), []
+    untrusted, ended = UntrustedClients(LoneNode().mempool, share=1.0), []
 
     async def work() -> None:
         try:
@@ -83,7 +83,7 @@ async def test_charged_work_can_be_cancelled_and_can_fail() -> None:
             ended.append(True)
 
     async def charged() -> None:
-        await strangers.charge(work())
+        await untrusted.charge(work())
 
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(charged(), 0.01)

@@ -20,7 +20,7 @@ from serving.pacing import READ_SLICE_S, Turns
 from tests.support.lone_node import ABIS, ADDRESSES, ANCHOR_CALL, GATEWAY_KEY, Caller, LoneNode, RpcFailure
 from tests.support.system import needs_loopback_addresses
 
-STRANGER = "127.0.0.2"
+NON_MEMBER = "127.0.0.2"
 
 
 @given(st.integers(1, 40), st.lists(st.integers(0, 6), max_size=200))
@@ -111,14 +111,14 @@ async def test_new_client_is_admitted_when_another_holds_all_slots(
         await rpc("eth_newBlockFilter")
     with pytest.raises(RpcFailure, match="too many filters"):
         await rpc("eth_newBlockFilter")
-    async with httpx.AsyncClient(transport=httpx.AsyncHTTPTransport(local_address=STRANGER)) as client:
+    async with httpx.AsyncClient(transport=httpx.AsyncHTTPTransport(local_address=NON_MEMBER)) as client:
         assert await Caller(client, server_url)("eth_newBlockFilter")
         polls = [await begin_poll(rpc, node) for _ in range(4)]
         assert await rpc("poa_getBlocks", 1, 1, 20_000) == []  # returns at once: this client is at its limit of polls
         polls.append(await begin_poll(Caller(client, server_url), node))
         node.include()
         assert [len(blocks) for blocks in await asyncio.gather(*polls)] == [1] * 5
-    here, there = aiohttp.TCPConnector(), aiohttp.TCPConnector(local_addr=(STRANGER, 0))
+    here, there = aiohttp.TCPConnector(), aiohttp.TCPConnector(local_addr=(NON_MEMBER, 0))
     async with aiohttp.ClientSession(connector=here) as greedy, aiohttp.ClientSession(connector=there) as stranger:
         held = [await greedy.ws_connect(server_url) for _ in range(4)]
         with pytest.raises(aiohttp.WSServerHandshakeError):

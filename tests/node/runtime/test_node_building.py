@@ -8,14 +8,14 @@ from chain.errors import InvalidTransaction
 from chain.evm.settings import CONTRACT_GAS, EvmSettings
 from node.runtime.block_building import PAUSE_FACTOR, UNTHROTTLE_AFTER_MS, BuildTimeLimit, CodeThrottle
 from tests.support.assembler import creation_of
-from tests.support.chain import GENESIS, POOR, RICH, STRANGER, Chain
+from tests.support.chain import GENESIS, NON_MEMBER, POOR, RICH, Chain
 
 
 def test_contract_calls_go_last_and_are_throttled_while_other_transactions_wait() -> None:
     chain, now_ms = Chain(replace(GENESIS, evm=EvmSettings())), 0
     code = chain.sign(RICH, b"", creation_of(b"\0"))
-    behind_code = chain.sign(RICH, STRANGER.address, ahead=1)
-    other = chain.sign(POOR, STRANGER.address)
+    behind_code = chain.sign(RICH, NON_MEMBER.address, ahead=1)
+    other = chain.sign(POOR, NON_MEMBER.address)
     waiting, state = [code, behind_code, other], chain.state()
     throttle = CodeThrottle(lambda: now_ms)
     assert list(throttle.put_code_last(waiting, state, 1)) == [other], "another round has failed"

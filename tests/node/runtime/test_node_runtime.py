@@ -15,7 +15,7 @@ from merkle import rlp
 from node.consensus import events as consensus
 from node.consensus.codec import encode_message
 from node.consensus.events import Policy
-from node.consensus.links import UNLIMITED_BYTES_PER_S, Link
+from node.consensus.link_quality import UNLIMITED_BYTES_PER_S, Link
 from node.consensus.messages import Message, SignedStatement
 from node.mempool.pool import MempoolLimits
 from node.p2p import payloads

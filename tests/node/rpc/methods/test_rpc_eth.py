@@ -29,7 +29,7 @@ HEADER_FIELDS = (
     *("parentHash", "sha3Uncles", "miner", "stateRoot", "transactionsRoot", "receiptsRoot", "logsBloom", "difficulty"),
     *("number", "gasLimit", "gasUsed", "timestamp", "extraData", "mixHash", "nonce", "baseFeePerGas"),
 )
-STRANGER = "0x" + "99" * 20
+NON_MEMBER = "0x" + "99" * 20
 
 
 def hx(value: bytes) -> str:
@@ -119,7 +119,7 @@ async def test_query_beyond_the_head_returns_an_error_not_an_empty_result(node: 
 
 KINDS: list[dict[str, Any]] = [
     {"gasPrice": 3},
-    {"gasPrice": 3, "accessList": [{"address": STRANGER, "storageKeys": ["0x" + "01" * 32]}]},
+    {"gasPrice": 3, "accessList": [{"address": NON_MEMBER, "storageKeys": ["0x" + "01" * 32]}]},
     {"maxFeePerGas": 9, "maxPriorityFeePerGas": 2, "accessList": []},
 ]
 
@@ -129,7 +129,7 @@ async def test_transactions_of_each_type_are_accepted_and_reported(rpc: Caller, 
     fields: dict[str, Any] = {
         "chainId": CHAIN_ID,
         "nonce": 0,
-        "to": STRANGER,
+        "to": NON_MEMBER,
         "value": 7,
         "gas": 60_000,
         "data": "0x0102",
@@ -151,7 +151,7 @@ async def test_transactions_of_each_type_are_accepted_and_reported(rpc: Caller, 
         "hash": hx(signed.hash),
         "type": hex(type_),
         "from": hx(ALICE.address),
-        "to": STRANGER,
+        "to": NON_MEMBER,
         "nonce": "0x0",
         "value": "0x7",
         "gas": hex(60_000),
@@ -213,14 +213,14 @@ async def test_receipts_count_gas_and_event_logs_through_the_block(rpc: Caller, 
 
 async def test_state_is_readable_at_every_height(rpc: Caller, node: LoneNode) -> None:
     for value in (1, 2, 3):
-        node.include(node.sign(ALICE, bytes.fromhex(STRANGER[2:]), value=value))
+        node.include(node.sign(ALICE, bytes.fromhex(NON_MEMBER[2:]), value=value))
     for height, balance in enumerate((0, 1, 3, 6)):
         block_hash = (await rpc("eth_getBlockByNumber", hex(height)))["hash"]
         for block in (hex(height), block_hash, {"blockNumber": hex(height)}, {"blockHash": block_hash}):
-            assert await rpc("eth_getBalance", STRANGER, block) == hex(balance)
+            assert await rpc("eth_getBalance", NON_MEMBER, block) == hex(balance)
             assert await rpc("eth_getTransactionCount", hx(ALICE.address), block) == hex(height)
-    assert await rpc("eth_getBalance", STRANGER) == "0x6"
-    assert await rpc("eth_getCode", STRANGER) == "0x"
+    assert await rpc("eth_getBalance", NON_MEMBER) == "0x6"
+    assert await rpc("eth_getCode", NON_MEMBER) == "0x"
     assert await rpc("eth_getCode", hx(ADDRESSES["Elections"])) == hx(b"\xfepsephos:Elections:1")
 
 
@@ -239,7 +239,7 @@ async def test_state_is_readable_at_every_height(rpc: Caller, node: LoneNode) ->
 async def test_state_query_for_an_unknown_or_malformed_block_is_refused(
     rpc: Caller, block: Any, code: int, message: str
 ) -> None:
-    refused = await failure(rpc, "eth_getBalance", STRANGER, block)
+    refused = await failure(rpc, "eth_getBalance", NON_MEMBER, block)
     assert refused.code == code
     assert message in refused.message
 
@@ -271,8 +271,8 @@ async def test_transaction_errors_use_geths_wording(rpc: Caller, node: LoneNode)
     await rpc("eth_sendRawTransaction", hx(waiting.raw))
     cases = {
         "already known": waiting,
-        "nonce too low: next nonce 1, tx nonce 0": node.sign(ALICE, STRANGER_BYTES, nonce=0),
-        "replacement transaction underpriced": node.sign(ALICE, STRANGER_BYTES, nonce=1),
+        "nonce too low: next nonce 1, tx nonce 0": node.sign(ALICE, NON_MEMBER_BYTES, nonce=0),
+        "replacement transaction underpriced": node.sign(ALICE, NON_MEMBER_BYTES, nonce=1),
         "insufficient funds for gas * price + value": node.sign(BOB, ALICE.address, value=5_000 * ETHER),
         "intrinsic gas too low": node.sign(BOB, ALICE.address, gas_limit=20_999),
         "exceeds block gas limit": node.sign(BOB, ALICE.address, gas_limit=10**10),
@@ -288,7 +288,7 @@ async def test_transaction_errors_use_geths_wording(rpc: Caller, node: LoneNode)
     assert (await failure(rpc, "eth_sendRawTransaction", "f8")).code == -32602
 
 
-STRANGER_BYTES = bytes.fromhex(STRANGER[2:])
+NON_MEMBER_BYTES = bytes.fromhex(NON_MEMBER[2:])
 
 
 async def test_batch_of_transactions_is_submitted_as_one_list(rpc: Caller, node: LoneNode) -> None:
@@ -320,12 +320,12 @@ async def test_eth_call_returns_the_output_or_an_error(rpc: Caller, node: LoneNo
     assert (await failure(rpc, "eth_call", {"data": "0x00"})).message.startswith("contract creation is not supported")
     both = await failure(rpc, "eth_call", {"to": elections, "data": "0x00", "input": "0x01"})
     assert both.code == -32602
-    assert await rpc("eth_call", {"to": STRANGER}, "latest", {}) == "0x"
-    assert await rpc("eth_call", {"to": STRANGER}, "latest", {STRANGER: {"balance": "0x1"}}) == "0x"
+    assert await rpc("eth_call", {"to": NON_MEMBER}, "latest", {}) == "0x"
+    assert await rpc("eth_call", {"to": NON_MEMBER}, "latest", {NON_MEMBER: {"balance": "0x1"}}) == "0x"
 
 
 async def test_value_and_fees_of_calls_need_funds(rpc: Caller) -> None:
-    poor = {"from": STRANGER, "to": hx(BOB.address)}
+    poor = {"from": NON_MEMBER, "to": hx(BOB.address)}
     assert (await failure(rpc, "eth_call", poor | {"value": "0x1"})).message.startswith("insufficient funds")
     refused = await failure(rpc, "eth_estimateGas", poor | {"gasPrice": "0x1"})
     assert refused.message.startswith("insufficient funds for gas * price + value")
@@ -341,14 +341,14 @@ async def test_estimates_are_exact(rpc: Caller, node: LoneNode) -> None:
         nonce = node.chain.state().nonce(GATEWAY_KEY.address)
         exact = node.sign(GATEWAY_KEY, transaction.to, transaction.data, gas_limit=limit, nonce=nonce)
         assert node.include(exact).receipts[0].succeeded is succeeds
-    assert await rpc("eth_estimateGas", {"to": STRANGER, "data": "0x0001"}) == hex(21_020)
+    assert await rpc("eth_estimateGas", {"to": NON_MEMBER, "data": "0x0001"}) == hex(21_020)
 
 
 async def test_proofs_hold_for_present_and_absent_accounts_and_slots(rpc: Caller, node: LoneNode) -> None:
     node.include(node.create_election(1))
     for height in ("0x0", "0x1"):
         root = bytes.fromhex((await rpc("eth_getBlockByNumber", height))["stateRoot"][2:])
-        for address in (ADDRESSES["Elections"], ADDRESSES["Validators"], ALICE.address, STRANGER_BYTES):
+        for address in (ADDRESSES["Elections"], ADDRESSES["Validators"], ALICE.address, NON_MEMBER_BYTES):
             keys = ["0x0", "0x4", "0x" + "00" * 31 + "05", "0x" + "ff" * 32]
             proof = await rpc("eth_getProof", hx(address), keys, height)
             nodes = [bytes.fromhex(node_hex[2:]) for node_hex in proof["accountProof"]]
@@ -356,7 +356,7 @@ async def test_proofs_hold_for_present_and_absent_accounts_and_slots(rpc: Caller
             numbers = (int(proof["nonce"], 16), int(proof["balance"], 16))
             hashes = (bytes.fromhex(proof["storageHash"][2:]), bytes.fromhex(proof["codeHash"][2:]))
             if account is None:
-                assert (address, numbers) == (STRANGER_BYTES, (0, 0))
+                assert (address, numbers) == (NON_MEMBER_BYTES, (0, 0))
                 assert hashes == (patricia.EMPTY_ROOT, keccak256(b""))
             else:
                 assert account == rlp.encode([*numbers, *hashes])

@@ -10,7 +10,7 @@ import time
 from collections.abc import Coroutine
 from typing import Any, Generic, Protocol, TypeVar
 
-from light.following.link import Link, Transfer
+from light.following.call_meter import Link, Transfer
 from serving.tasks import cancel_and_wait
 
 SECOND_AFTER_S = 0.25  # without a byte of an answer, if round trips are short
@@ -54,7 +54,7 @@ class Attempt(Generic[V, T]):
         return self.delay_s(other.assumed_round_trip_s) >= 2 * min(needed_s, other.portion_s)
 
 
-class Race(Generic[V, T]):
+class HedgedRequest(Generic[V, T]):
     """The attempts that are under way, oldest first. `stop` it at the end."""
 
     def __init__(self) -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from laboratory.sim.scheduler import Scheduler
 from laboratory.sim.wire import Line, WireEnd
-from node.consensus.links import Link, slowest_needed
+from node.consensus.link_quality import Link, slowest_needed
 from node.monitoring.warnings import list_slow_links
 from node.p2p.events import Transit
 from node.p2p.kinds import FrameKind

@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from serving.link_estimate import (
-    PROMISED_ROUND_TRIP_S,
     SAMPLE_BYTES_MIN,
+    SLOWEST_ROUND_TRIP_S,
     UPLOAD_BYTES_PER_S,
     Rate,
     RoundTrips,
@@ -17,13 +17,13 @@ from serving.link_estimate import (
 )
 from serving.warnings import LATELY_S
 
-SILENCE_S_MIN = 1.0
+IDLE_TIMEOUT_S_MIN = 1.0
 # Enough for TCP, TLS 1.2 and the call, also if the link was quick when it was last measured.
-SILENCE_S_MAX = 4 * PROMISED_ROUND_TRIP_S + SILENCE_S_MIN
+IDLE_TIMEOUT_S_MAX = 4 * SLOWEST_ROUND_TRIP_S + IDLE_TIMEOUT_S_MIN
 CONNECTING_ROUND_TRIPS = 2  # any call may need a new connection: TCP and TLS 1.3
 OWN_STALL_S = 0.1  # a timer that is so late shows that this process has stalled
 PORTION_S = 2.0  # how long the bytes of one call should take, if the round trip is short
-THIN_S = 1.0  # an answer that arrives for so long is held up by its link, not by a busy process
+SATURATED_S = 1.0  # an answer that arrives for so long is held up by its link, not by a busy process
 
 
 class Transfer:
@@ -39,8 +39,8 @@ class Transfer:
         self.announced_bytes: int | None = None  # the answer's length, as its server claims
 
     @contextlib.asynccontextmanager
-    async def limit(self, sent_bytes: int, silence_s: float) -> AsyncIterator[None]:
-        """Raise TimeoutError in the `with` block once the answer has been silent, or has trickled, for `silence_s`."""
+    async def limit(self, sent_bytes: int, idle_timeout_s: float) -> AsyncIterator[None]:
+        """Raise TimeoutError in the `with` block once the answer has been idle or trickling for `idle_timeout_s`."""
 
         timer: asyncio.TimerHandle
 
@@ -49,7 +49,7 @@ class Transfer:
             now_s = time.monotonic()
             if may_excuse and now_s - due_s > OWN_STALL_S:  # the answer may have come while this process stood still
                 self._silent_since_s, may_excuse = now_s, False
-            if (end_s := self._silent_since_s + silence_s) > now_s + 0.001:
+            if (end_s := self._silent_since_s + idle_timeout_s) > now_s + 0.001:
                 timer = loop.call_later(end_s - now_s, check, end_s, may_excuse)
             else:
                 timeout.reschedule(loop.time())
@@ -57,7 +57,7 @@ class Transfer:
         loop, excused_s = asyncio.get_running_loop(), self.wait_s + sent_bytes / UPLOAD_BYTES_PER_S
         self.sent_bytes, self._silent_since_s = sent_bytes, time.monotonic() + excused_s
         async with asyncio.timeout(None) as timeout:
-            timer = loop.call_later(excused_s + silence_s, check, self._silent_since_s + silence_s, True)
+            timer = loop.call_later(excused_s + idle_timeout_s, check, self._silent_since_s + idle_timeout_s, True)
             try:
                 yield
             finally:
@@ -104,30 +104,30 @@ class Link:
         self.slow_at_s = -math.inf  # when it last kept a reader waiting
         self.watched: dict[asyncio.Task[Any] | None, list[Transfer]] = {}  # the calls of each task that is in a race
         self._large: Transfer | None = None  # the latest answer that was large enough to show the rate
-        self._round_trips = RoundTrips(floor_s=SILENCE_S_MIN, ceiling_s=SILENCE_S_MAX)
+        self._round_trips = RoundTrips(floor_s=IDLE_TIMEOUT_S_MIN, ceiling_s=IDLE_TIMEOUT_S_MAX)
 
     @property
     def assumed_round_trip_s(self) -> float:
         """The round trip; the promised one until it is measured."""
-        return PROMISED_ROUND_TRIP_S if self.round_trip_s is None else self.round_trip_s
+        return SLOWEST_ROUND_TRIP_S if self.round_trip_s is None else self.round_trip_s
 
     @property
-    def silence_s(self) -> float:
+    def idle_timeout_s(self) -> float:
         """How long to wait for an answer that takes the validator no work."""
         return self._round_trips.limit_s + CONNECTING_ROUND_TRIPS * self.assumed_round_trip_s
 
     @property
     def portion_s(self) -> float:
         """How long the bytes of one call should take. Long enough that the round trip does not idle the link."""
-        return PORTION_S + 2 * min(self.assumed_round_trip_s, PROMISED_ROUND_TRIP_S)
+        return PORTION_S + 2 * min(self.assumed_round_trip_s, SLOWEST_ROUND_TRIP_S)
 
     @property
-    def thin_bytes_per_s(self) -> float:
+    def saturated_bytes_per_s(self) -> float:
         """The rate to tell people, if the link holds up an answer, or has lately held up the last large one. Else 0."""
         arriving = [transfer for calls in self.watched.values() for transfer in calls if transfer.ended_s is None]
         lately_s = time.monotonic() - LATELY_S
         for transfer in arriving + ([self._large] if self._large else []):
-            is_long = transfer.receiving_s >= THIN_S and transfer.received_bytes >= SAMPLE_BYTES_MIN
+            is_long = transfer.receiving_s >= SATURATED_S and transfer.received_bytes >= SAMPLE_BYTES_MIN
             if is_long and (transfer.ended_s or math.inf) > lately_s:
                 return transfer.received_bytes / transfer.receiving_s
         return 0
@@ -138,7 +138,7 @@ class Link:
         self.round_trip_s = min(self._round_trips.smoothed_s or 0.0, took_s)
 
     def back_off(self) -> None:
-        """Lengthen `silence_s` after it has run out."""
+        """Lengthen `idle_timeout_s` after it has run out."""
         self._round_trips.back_off()
 
     def begin(self, transfer: Transfer) -> None:

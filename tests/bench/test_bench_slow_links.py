@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from bench.__main__ import main
-from bench.links import table, with_goals
+from bench.slow_links import table, with_goals
 from bench.toxiproxy import PROGRAM, Link
 
 

@@ -48,7 +48,7 @@ class Promise:
     committed: Statement | None = None  # its latest COMMIT
 
 
-class Referee:
+class InvariantChecker:
     """Tracks the chain that all honest nodes must agree on, and every statement that honest validators have signed."""
 
     def __init__(
@@ -293,7 +293,7 @@ class Referee:
         signers = (self._said.get((kind, height, round_, block_hash), set()) | self.faulty) & validators
         return 3 * len(signers) >= 2 * len(validators)
 
-    def may_liar_hold_next_block(self) -> bool:
+    def may_byzantine_hold_next_block(self) -> bool:
         """Whether faulty validators could complete a certificate for a block that no honest node has."""
         seals = (key for key in self._said if key[0] is MessageKind.COMMIT and key[1] > self.height)
         return bool(self.faulty) and any(self._quorum_may_have_signed(*key) for key in seals)

@@ -7,7 +7,7 @@ every release answers a PING. So PINGs serve as acknowledgements.
 from collections import deque
 from typing import NamedTuple
 
-from node.consensus.links import Link
+from node.consensus.link_quality import Link
 from serving.link_estimate import SAMPLE_BYTES_MIN, Rate, RoundTrips
 
 LARGE_BYTES = SAMPLE_BYTES_MIN  # the transfer of a frame of this size is timed
@@ -25,7 +25,7 @@ class _Direction:
     def __init__(self) -> None:
         self.rate = Rate()
         self.is_used = False
-        self.thin_ms = 0
+        self.saturated_ms = 0
 
     def note(self, bytes_count: int, took_ms: int, *, was_alone: bool = True) -> None:
         """Take a transfer. If it was short, or has waited for others, it can only show that the link is faster."""
@@ -35,9 +35,9 @@ class _Direction:
         if is_limited or took_ms < expected_ms:
             self.rate.note(bytes_count, took_ms / 1000)
         if is_limited:
-            self.thin_ms += took_ms
+            self.saturated_ms += took_ms
         elif took_ms < expected_ms / 2:
-            self.thin_ms = 0
+            self.saturated_ms = 0
 
 
 class _Moment(NamedTuple):
@@ -61,10 +61,10 @@ class LinkMeter:
     `sent_bytes` and `delivered_bytes` count messages. Whatever arrives now was written after `answered_ms`.
     """
 
-    def __init__(self, *, ping_every_ms: int, silence_ms_min: int, now_ms: int) -> None:
+    def __init__(self, *, ping_every_ms: int, idle_timeout_ms_min: int, now_ms: int) -> None:
         self._ping_every_ms = ping_every_ms
-        self._silence = RoundTrips(floor_s=silence_ms_min / 1000, ceiling_s=4 * silence_ms_min / 1000)
-        self._silence.note(0)  # the floor alone covers the promised round trip
+        self._idle_timeout = RoundTrips(floor_s=idle_timeout_ms_min / 1000, ceiling_s=4 * idle_timeout_ms_min / 1000)
+        self._idle_timeout.note(0)  # the floor alone covers the promised round trip
         self._round_trips_ms: deque[int] = deque(maxlen=ROUND_TRIPS_KEPT)
         self._out, self._in = _Direction(), _Direction()
         self.sent_bytes = self.delivered_bytes = self._received_bytes = 0
@@ -82,9 +82,9 @@ class LinkMeter:
         return min(self._round_trips_ms, default=None)
 
     @property
-    def silence_ms_max(self) -> int:
+    def idle_timeout_ms(self) -> int:
         """The silence after which the peer counts as dead."""
-        return round(1000 * self._silence.limit_s)
+        return round(1000 * self._idle_timeout.limit_s)
 
     @property
     def has_room(self) -> bool:
@@ -97,11 +97,11 @@ class LinkMeter:
     def link(self, *, now_ms: int) -> Link:
         """The figures so far."""
         used = [direction for direction in (self._out, self._in) if direction.is_used] or [self._out]
-        thin = [direction for direction in used if direction.thin_ms]
+        thin = [direction for direction in used if direction.saturated_ms]
         slower = min(thin, key=_rate_of) if thin else max(used, key=_rate_of)
         busy_ms = now_ms if self.sent_bytes - self.delivered_bytes >= LARGE_BYTES else self._busy_ms
         quiet_ms = None if busy_ms is None else now_ms - busy_ms
-        return Link(self.round_trip_ms or 0, _rate_of(slower), slower.thin_ms, quiet_ms)
+        return Link(self.round_trip_ms or 0, _rate_of(slower), slower.saturated_ms, quiet_ms)
 
     def unanswered(self, *, now_ms: int) -> tuple[int, int]:
         """How long the oldest unanswered PING has waited, and the bytes that may have held up it or its PONG."""
@@ -163,7 +163,7 @@ class LinkMeter:
             self._out.note(size, now_ms - transfer.at_ms - round_trip_ms, was_alone=was_alone)
         if took_ms < round_trip_ms or self._bytes_ahead(moment) < WINDOW_BYTES_MIN:
             self._round_trips_ms.append(took_ms)
-            self._silence.note(took_ms / 1000)
+            self._idle_timeout.note(took_ms / 1000)
 
     def _moment(self, now_ms: int) -> _Moment:
         return _Moment(now_ms, self.sent_bytes, self.delivered_bytes, self._received_bytes)
