@@ -28,15 +28,20 @@ from laboratory.bench.run import SendingPace, measure
 from laboratory.bench.testbed import CHAIN_ID, Testbed, is_ready
 from laboratory.bench.wire import RpcFailed
 
-BLOCKS, ELECTIONS = 125_000, 10_000
+BLOCKS = 125_000
+ELECTIONS = 10_000
 ELECTIONS_MAX = 40_000  # a twentieth of them is closed by one batch of calls
-NEW_BLOCKS, NEW_ELECTIONS = 1_000, 20  # a new network has just enough for every figure
+# a new network has just enough for every figure
+NEW_BLOCKS = 1_000
+NEW_ELECTIONS = 20
 EMPTY_BLOCKS_A_YEAR = 365 * 24 * 60
 BALLOTS = 20
 ASKED = 15  # a quick request is repeated this often, for its median
 IDLE_S = 10.0
 LANES = 8
-SECRET_BALLOTS_MIN, SECRET_BALLOTS_MAX = 100, 1_000  # between these, one for each election that is added
+# between these, one for each election that is added
+SECRET_BALLOTS_MIN = 100
+SECRET_BALLOTS_MAX = 1_000
 SECRET_CLIENTS = 200
 DELAY_MS = 100  # in each direction
 STEP_WITHIN_S = 1_800.0
@@ -97,7 +102,10 @@ class _Trial:
     def __init__(
         self, bed: Testbed, client: httpx.AsyncClient, say: Callable[[str], None], secret_ballots: int
     ) -> None:
-        self._bed, self._client, self._say, self._secret_ballots = bed, client, say, secret_ballots
+        self._bed = bed
+        self._client = client
+        self._say = say
+        self._secret_ballots = secret_ballots
         self._network, self._table = bed.own
         self._validators = self._network.of_kind("validator")
         self._victim = self._network.named(bed.victim)
@@ -152,9 +160,11 @@ class _Trial:
         return figures | {"logs_ms": (time.perf_counter() - began_s) * 1e3}
 
     async def _idle(self) -> Figures:
-        pids, trustee = self._bed.pids(), self._validators[0].name
+        pids = self._bed.pids()
+        trustee = self._validators[0].name
         await asyncio.sleep(IDLE_S / 2)  # for what the last requests have begun
-        before, written = machine.snapshot(pids), machine.written_bytes(pids["gateway"])
+        before = machine.snapshot(pids)
+        written = machine.written_bytes(pids["gateway"])
         await asyncio.sleep(IDLE_S)
         cpu_s = machine.snapshot(pids).usage[trustee].cpu_s - before.usage[trustee].cpu_s
         written = machine.written_bytes(pids["gateway"]) - written
@@ -191,7 +201,8 @@ class _Trial:
 
     async def _catch_up(self) -> Figures:
         """Compare the CPU time of a wiped validator with that of `inspect --verify`, both with their start."""
-        folder, height = self._table.folder(self._victim), await self._height()
+        folder = self._table.folder(self._victim)
+        height = await self._height()
         await self._stop([self._victim])
         inspect_s, _ = await _psephos("inspect", "--data-dir", str(folder), "--verify")
         shutil.rmtree(folder / "chain")
@@ -215,7 +226,8 @@ class _Trial:
 
     async def _backup(self) -> Figures:
         folder = self._table.folder(self._victim)
-        backup, began_s = folder.parent / "backup", time.perf_counter()
+        backup = folder.parent / "backup"
+        began_s = time.perf_counter()
         await _psephos("backup", str(backup), "--node", str(folder))
         backup_s = time.perf_counter() - began_s
         await self._stop([self._victim])
@@ -233,7 +245,8 @@ class _Trial:
         nonce = int(await self._bed.call("eth_getTransactionCount", "0x" + REGISTRAR.address.hex(), "latest"), 16)
         raws = [signed_call(CHAIN_ID, nonce + at, ABI.encode_call("close", id_)).raw for at, id_ in enumerate(ids)]
         began_s = time.perf_counter()
-        url, headers = self._validators[0].url, {"content-type": "application/json"}
+        url = self._validators[0].url
+        headers = {"content-type": "application/json"}
         sent = await self._client.post(url, content=transactions.body_of(raws), headers=headers)
         _require(transactions.judge(sent.status_code, sent.content) == len(ids), f"closing fails: {sent.text[:200]}")
         for id_ in reversed(ids):
@@ -330,9 +343,11 @@ async def _psephos(*words: str) -> tuple[float, int]:
     def children_s() -> float:
         return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
-    before_s, pipe = children_s(), asyncio.subprocess.PIPE
+    before_s = children_s()
+    pipe = asyncio.subprocess.PIPE
     command = await asyncio.create_subprocess_exec(sys.executable, "-m", "psephos", *words, stdout=pipe, stderr=pipe)
-    output, peak_bytes = asyncio.create_task(command.communicate()), 0
+    output = asyncio.create_task(command.communicate())
+    peak_bytes = 0
     while not (await asyncio.wait([output], timeout=POLL_S))[0]:  # a child's `ru_maxrss` begins at its parent's
         peak_bytes = max(peak_bytes, machine.resident_peak_bytes(command.pid))
     errors = b"".join(output.result())
@@ -364,7 +379,8 @@ def show(console: Console, median: dict[str, Any]) -> None:
     for heading in ("new", "old", "goal", "met"):
         table.add_column(heading, justify="right")
     for row in ROWS:
-        new, old = median["new"][row.name], median["old"][row.name]
+        new = median["new"][row.name]
+        old = median["old"][row.name]
         met = "" if row.is_met is None else "yes" if row.is_met(new, old) else "[red]no[/red]"
         table.add_row(row.what, _shown(new), _shown(old), row.goal, met)
     console.print("\n[bold]age[/bold]: one network, when it is new and when it is old")

@@ -50,7 +50,9 @@ class _Sealer:
     """Appends blocks to one database, as a quorum of validators would."""
 
     def __init__(self, database: LevelDB, ledger: Ledger, keys: Sequence[SigningKey]) -> None:
-        self._database, self.ledger, self._keys = database, ledger, keys[: quorum(len(keys))]
+        self._database = database
+        self.ledger = ledger
+        self._keys = keys[: quorum(len(keys))]
 
     def append(self, calls: Sequence[bytes] = ()) -> None:
         """Append a block with these calls of the Elections contract. Raises CommandError if one fails."""
@@ -86,7 +88,8 @@ class _Sealer:
         )
 
     def _ballot(self, id_: int) -> bytes:
-        state, marks = self.ledger.state(), QUESTION.marks_of([0])
+        state = self.ledger.state()
+        marks = QUESTION.marks_of([0])
         form = storage.read_paper(state, storage.require_election(state, id_)).form
         if form is None:
             return pack_record(os.urandom(32), os.urandom(32), 0, KIND_OPEN, marks)

@@ -73,14 +73,17 @@ async def _catch_up(bed: Testbed, count: int) -> dict[str, Any]:
     began = time.perf_counter()
     identity = table.start(victim)
     caller = RpcCaller(victim.url, timeout_s=5.0)
-    answers_s, height, moved = 0.0, -1, began
+    answers_s = 0.0
+    height = -1
+    moved = began
     heights = [(0.0, 0)]
     while height < head:
         try:
             seen = await caller.number("eth_blockNumber")
             answers_s = answers_s or time.perf_counter()
             if seen > height:
-                height, moved = seen, time.perf_counter()
+                height = seen
+                moved = time.perf_counter()
                 heights.append((moved - began, height))
         except RpcFailed:
             table.check_alive(victim.name)

@@ -18,9 +18,12 @@ from laboratory.bench.follower import FinalityWatcher, log_reader
 from laboratory.bench.testbed import Testbed
 
 COUNT = 2_000_000
-CHUNKS_MIN, CHUNK_MAX = 10, 100_000
-SETTLE_S, SETTLE_POLL_S = 60.0, 2.0
-START_WITHIN_S, START_POLL_S = 120.0, 0.02
+CHUNKS_MIN = 10
+CHUNK_MAX = 100_000
+SETTLE_S = 60.0
+SETTLE_POLL_S = 2.0
+START_WITHIN_S = 120.0
+START_POLL_S = 0.02
 DISK_QUIET_BYTES = 64 << 10  # compactions are over once no folder's size changes by this much between two polls
 
 
@@ -148,7 +151,8 @@ def show(console: Console, median: dict[str, Any]) -> None:
 
 def plot(figures: dict[str, Any]) -> bytes:
     """Plot the growth benchmark as a PNG: throughput, CPU time per ballot, and validator memory over time."""
-    moments, ends_s = [], 0.0
+    moments = []
+    ends_s = 0.0
     for chunk in figures["chunks"]:
         moments.append(ends_s)
         ends_s += chunk["seconds"]

@@ -19,7 +19,8 @@ from laboratory.sim.run import record_plan
 from serving.interrupts import run_interruptibly
 
 DOCUMENT = Path(__file__).resolve().parent.parent / "docs" / "LABORATORY.md"
-SIZES, DELAYS_MS = (4, 7, 16, 31), (1, 50, 150)
+SIZES = (4, 7, 16, 31)
+DELAYS_MS = (1, 50, 150)
 
 
 def simulated_row(validators: int) -> str:

@@ -57,15 +57,18 @@ class Trial:
     @contextlib.contextmanager
     def measuring(self) -> Iterator[None]:
         """Measure the `with` block, even if it is cancelled."""
-        began_s, before = time.monotonic(), self.proxy.moved_bytes()
+        began_s = time.monotonic()
+        before = self.proxy.moved_bytes()
         try:
             yield
         finally:
-            self.seconds, self.moved_bytes = time.monotonic() - began_s, self.proxy.moved_bytes() - before
+            self.seconds = time.monotonic() - began_s
+            self.moved_bytes = self.proxy.moved_bytes() - before
 
     async def ask(self, path: str, is_done: Callable[[Any], object], body: object = None, wait_s: int = 30) -> Any:
         """Repeat a GET, or a POST of `body`, until its answer `is_done`. Raises CommandError if it is refused."""
-        method, headers = "GET" if body is None else "POST", {"Prefer": f"wait={wait_s}"}
+        method = "GET" if body is None else "POST"
+        headers = {"Prefer": f"wait={wait_s}"}
         while True:
             with contextlib.suppress(httpx.TransportError):
                 answer = await self.gateway.request(method, path, json=body, headers=headers)
@@ -110,7 +113,8 @@ class Trial:
 
     async def psephos(self, *command: str) -> None:
         """Run a command of `psephos`. Raises CommandError."""
-        words, log = ("-m", "psephos", *command), self.data_dir / "logs" / f"{command[0]}.log"
+        words = ("-m", "psephos", *command)
+        log = self.data_dir / "logs" / f"{command[0]}.log"
         with log.open("wb") as output:
             process = await asyncio.create_subprocess_exec(sys.executable, *words, stdout=output, stderr=output)
         try:
@@ -181,7 +185,8 @@ async def _catch_up(trial: Trial, count: int) -> None:
 
 async def _mirror(trial: Trial, count: int) -> None:
     await _fill_then_slow_down(trial, count)
-    path, nodes = trial.data_dir / "mirror.db", [f"--rpc={url}" for url in trial.rpc_urls]
+    path = trial.data_dir / "mirror.db"
+    nodes = [f"--rpc={url}" for url in trial.rpc_urls]
     with trial.measuring():
         await trial.psephos("mirror", f"sqlite:///{path}", "--until=head", f"--data-dir={trial.data_dir}", *nodes)
     with contextlib.closing(sqlite3.connect(path)) as database:
@@ -198,12 +203,14 @@ async def _secret_election(trial: Trial, count: int) -> None:
         await trial.await_confirmed(count)
         await trial.ask(f"/api/elections/{ELECTION}/close", _is_final, {})
         told = await trial.ask(f"/api/votes/results?election_id={ELECTION}", lambda told: told.get("counted"))
-        answer, record = await trial.gateway.get(f"/api/elections/{ELECTION}/record"), trial.data_dir / "record"
+        answer = await trial.gateway.get(f"/api/elections/{ELECTION}/record")
+        record = trial.data_dir / "record"
         if answer.is_error:
             raise CommandError(f"the election's record was refused: {answer.text:.300}")
         record.write_bytes(answer.content)
     await trial.psephos("election", "verify", str(record), f"--genesis={trial.data_dir / 'genesis.json'}")
-    counts, expected = [option["count"] for option in told["results"]], [count - count // 2, count // 2, 0]
+    counts = [option["count"] for option in told["results"]]
+    expected = [count - count // 2, count // 2, 0]
     if counts != expected:
         raise CommandError(f"the decrypted tally is {counts}, expected {expected}")
 
@@ -225,7 +232,8 @@ class Load(NamedTuple):
     starts_slow: bool = False
 
 
-_SEALED, _OPEN = RECORD_BYTES + SEALED_BYTES, RECORD_BYTES + len(OPTIONS)
+_SEALED = RECORD_BYTES + SEALED_BYTES
+_OPEN = RECORD_BYTES + len(OPTIONS)
 _HEX = 2  # JSON-RPC carries two digits for each byte
 LOADS: Mapping[str, Load] = {
     "batch": Load(_sealed_ballots, 1_000, ("gateway",), _HEX * _SEALED, crossings=2, copies=4),

@@ -27,10 +27,12 @@ async def run(bed: Testbed, *, kind: str, seconds: float, keeps: bool) -> tuple[
     metrics_url = table.places(process)["metrics"] or ""
     gateway = Watched(bed.gateway_url, bed.pids()[process.name], metrics_url, random_source_address())
     capacity = await measure_capacity(gateway, kind, seconds * CAPACITY_SHARE, keeps=keeps)
-    steps, problems = [], []
+    steps = []
+    problems = []
     for factor in FACTORS:
         election = await gateway.new_election(is_secret=kind.startswith("secret"))
-        load, per_s = gateway.caller(keeps=keeps), factor * capacity["per_second"] / KINDS[kind][0]
+        load = gateway.caller(keeps=keeps)
+        per_s = factor * capacity["per_second"] / KINDS[kind][0]
         before = await _logged(bed, kind, election)
         offer = partial(load.offer, gateway.requests(kind, election, "load"), per_s, seconds)
         step = await watch(gateway, kind, election, load, seconds, offer)
@@ -72,7 +74,8 @@ def plot(figures: Figures) -> bytes:
     require_library()
     from matplotlib.figure import Figure
 
-    capacity, steps = figures["capacity"], figures["steps"]
+    capacity = figures["capacity"]
+    steps = figures["steps"]
     offered = [0, *(step["offered"] / capacity["per_second"] for step in steps)]
     figure = Figure(figsize=(7.2, 4.0), layout="constrained")
     axes = figure.subplots()

@@ -37,12 +37,17 @@ ROOT = Path(__file__).resolve().parents[1]
 FOLDER = ROOT / "bench" / "peers"
 REPORT = ROOT / "bench" / "peers.md"
 MODULES = FOLDER / "node_modules"
-TABLE_BEGINS, TABLE_ENDS = "<!-- the table: make bench-peers ARGS=--write -->", "<!-- the table ends -->"
-START_WITHIN_S, POLL_S = 60.0, 0.1
-CLIENTS, BATCH = 64, 50
+TABLE_BEGINS = "<!-- the table: make bench-peers ARGS=--write -->"
+TABLE_ENDS = "<!-- the table ends -->"
+START_WITHIN_S = 60.0
+POLL_S = 0.1
+CLIENTS = 64
+BATCH = 50
 IN_FLIGHT_MAX = 10_000
 MODES = ("single", "batch")
-ONE, THREE, ANVIL = "psephos, one validator", "psephos, three validators", "anvil"
+ONE = "psephos, one validator"
+THREE = "psephos, three validators"
+ANVIL = "anvil"
 VALIDATORS = {ONE: 1, THREE: 3}
 NODES = (ONE, THREE, ANVIL)
 Figures = dict[str, Any]
@@ -92,7 +97,8 @@ def install() -> None:
     npm = shutil.which("npm")
     if npm is None:
         raise CommandError("anvil needs Node.js 20 with npm")
-    lock, stamp = FOLDER / "package-lock.json", MODULES / ".installed-lock.json"
+    lock = FOLDER / "package-lock.json"
+    stamp = MODULES / ".installed-lock.json"
     if not (stamp.is_file() and stamp.read_bytes() == lock.read_bytes()):
         command = [npm, "ci", "--ignore-scripts"]  # its messages must not mix with the figures of --json
         if subprocess.run(command, cwd=FOLDER, stdout=sys.stderr, check=False).returncode:  # nosec B603 # no shell
@@ -218,7 +224,8 @@ def main() -> int:
     options = parser.parse_args()
     if options.count < 2 * BATCH or options.runs < 1:
         parser.error(f"--count must be at least {2 * BATCH}, and --runs at least 1")
-    found, where = Comparison(), tables.machine_line()
+    found = Comparison()
+    where = tables.machine_line()
 
     def save_results() -> None:
         if options.write:

@@ -24,7 +24,9 @@ from laboratory.bench.wire import HttpTarget
 
 COUNT = SHUFFLED_ANSWERS_MAX
 OPTIONS = tuple(f"candidate {number}" for number in range(1, 11))
-OTHER_RATE, OTHER_CLIENTS = 50.0, 128  # open votes a second in another election, and their connections
+# open votes a second in another election, and their connections
+OTHER_RATE = 50.0
+OTHER_CLIENTS = 128
 VERIFIED_WITHIN_S = 400.0
 POLL_S = 0.1
 
@@ -71,7 +73,8 @@ async def _cast(bed: Testbed, rankings: Sequence[bytes]) -> int:
         {"election_id": election, "voter_id": voter, "encrypted_vote": ballot}
         for voter, ballot in zip(voters, made, strict=True)
     ]
-    target, whole = HttpTarget.of(bed.gateway_url, "/api/votes/batch"), len(cast) - len(cast) % secretvotes.BATCH
+    target = HttpTarget.of(bed.gateway_url, "/api/votes/batch")
+    whole = len(cast) - len(cast) % secretvotes.BATCH
     async with FinalityWatcher(bed.rpc_urls, log_reader(election), {}) as follower:
         for part in filter(None, (cast[:whole], cast[whole:])):
             size = min(len(part), secretvotes.BATCH)
@@ -94,7 +97,8 @@ async def _close_and_wait(bed: Testbed, election: int, began_s: float) -> tuple[
                     if ABI.decode_result("election", bytes.fromhex(answer[2:]))[1] & Flag.COUNTED:
                         break
                     await asyncio.sleep(POLL_S)
-            counted_s, waiting_for = time.perf_counter() - began_s, "verified"
+            counted_s = time.perf_counter() - began_s
+            waiting_for = "verified"
             while True:
                 result = (await client.get(f"{bed.gateway_url}/api/votes/results?election_id={election}")).json()
                 if result.get("verified") or result.get("disputed"):

@@ -22,7 +22,9 @@ from serving.tasks import wait_at_most
 
 TABLE_LOADS = [name for name in LOADS if name != "election"]
 TIMED_ROUND_TRIP_MS_MAX = 100  # beyond it, a backlog has no goal for its time
-SPARE_S, SPARE_ROUND_TRIPS = 120, 300  # a load has stalled if it takes so much longer than twice its goal
+# a load has stalled if it takes so much longer than twice its goal
+SPARE_S = 120
+SPARE_ROUND_TRIPS = 300
 
 
 @dataclass
@@ -96,7 +98,9 @@ def run(options: argparse.Namespace) -> int:
 
 
 async def _measure_all(names: Sequence[str], links: Sequence[Link], jobs: int, logs: Path | None) -> list[Cell]:
-    console, slots, starting = make_console(stderr=True), asyncio.Semaphore(jobs), asyncio.Lock()
+    console = make_console(stderr=True)
+    slots = asyncio.Semaphore(jobs)
+    starting = asyncio.Lock()
 
     async def measure(cell: Cell) -> Cell:
         async with slots:
@@ -116,7 +120,8 @@ async def _measure_all(names: Sequence[str], links: Sequence[Link], jobs: int, l
 
 async def _measure(cell: Cell, starting: asyncio.Lock, logs: Path | None) -> None:
     """Fill in a cell. Only the network that holds `starting` starts, since that takes all cores."""
-    load, round_trip_s = LOADS[cell.load], cell.link.round_trip_ms / 1000 if cell.link else 0
+    load = LOADS[cell.load]
+    round_trip_s = cell.link.round_trip_ms / 1000 if cell.link else 0
     folder = logs / "-".join(map(str, (cell.load, *(cell.link or ())))) if logs else None
     within_s = 2 * cell.goal_s + SPARE_S + SPARE_ROUND_TRIPS * round_trip_s
     try:
@@ -125,7 +130,8 @@ async def _measure(cell: Cell, starting: asyncio.Lock, logs: Path | None) -> Non
                 trial = await stack.enter_async_context(new_trial(load, cell.link, folder))
             if not await wait_at_most(within_s, load.run(trial, load.ballots)):
                 cell.problem = f"not done after {within_s:.0f} s"
-            cell.seconds, cell.moved_bytes = trial.seconds, trial.moved_bytes
+            cell.seconds = trial.seconds
+            cell.moved_bytes = trial.moved_bytes
     except CommandError as error:
         cell.problem = str(error)
 
@@ -133,7 +139,8 @@ async def _measure(cell: Cell, starting: asyncio.Lock, logs: Path | None) -> Non
 def table(cells: Sequence[Cell]) -> str:
     """Markdown, with a row for each link and a column for each load. A cell has seconds, and the two ratios."""
     texts = {(cell.link, cell.load): str(cell) for cell in cells}
-    names, links = dict.fromkeys(name for _, name in texts), dict.fromkeys(link for link, _ in texts)
+    names = dict.fromkeys(name for _, name in texts)
+    links = dict.fromkeys(link for link, _ in texts)
     rows = [["link", *(f"`{name}`" for name in names)], ["---"] * (1 + len(names))]
     rows += [[str(link or "loopback"), *(texts.get((link, name), "") for name in names)] for link in links]
     return "\n".join(map(tables.row, rows))

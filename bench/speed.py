@@ -17,7 +17,8 @@ from laboratory.bench import machine
 
 LOOPS = 30_000  # loop iterations per speed sample; a sample takes a few milliseconds
 PAUSE_S = 0.15
-_END, _LAP = "end", "lap"
+_END = "end"
+_LAP = "lap"
 
 
 class Speed(NamedTuple):

@@ -27,10 +27,12 @@ from serving.interrupts import run_interruptibly
 ROOT = Path(__file__).resolve().parents[1]
 OUT = ROOT / "build" / "targets"
 REPORT = ROOT / "bench" / "targets.md"
-TABLE_BEGINS, TABLE_ENDS = "<!-- the table: make bench-targets ARGS=--write -->", "<!-- the table ends -->"
+TABLE_BEGINS = "<!-- the table: make bench-targets ARGS=--write -->"
+TABLE_ENDS = "<!-- the table ends -->"
 HEADINGS = ("work", "target", "median", "least – most", "met", "cores at", "at full speed", "runs", "command")
 RUNS = 5
-RUN_WITHIN_S, STOP_WITHIN_S = 1200.0, 30.0
+RUN_WITHIN_S = 1200.0
+STOP_WITHIN_S = 30.0
 SHARE_MIN = 0.005  # the minimum for --share; with fewer records, some benchmarks have nothing to measure
 OUTPUT_TAIL_CHARS = 300
 MEGABYTE = 1e6
@@ -252,7 +254,8 @@ def scaled(row: Row, share: float) -> Row:
 
 def run_once(row: Row, number: int) -> dict[str, Any]:
     """Run a row's command once. Returns the results that the command wrote as JSON. Raises FailedRun."""
-    told, log = OUT / f"{row.name}-{number}.json", OUT / f"{row.name}-{number}.log"
+    told = OUT / f"{row.name}-{number}.json"
+    log = OUT / f"{row.name}-{number}.log"
     command = [sys.executable, *row.command, "--runs", "1", "--json"]
     command += ["--plot", str(OUT / f"{row.name}-{number}.png")] if row.plots else []
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "COLUMNS": "140"}
@@ -384,7 +387,8 @@ class RunSeries:
 
     def __init__(self, rows: Sequence[Row], runs: int, ends_s: float, save_results: Callable[[], None]) -> None:
         """`ends_s` is the deadline on the time.monotonic clock. Runs that would probably end later are skipped."""
-        self._ends_s, self._save_results = ends_s, save_results
+        self._ends_s = ends_s
+        self._save_results = save_results
         self._left = [*rows] * runs
         self._count = len(self._left)
         self._again: set[str] = set()
@@ -450,7 +454,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     OUT.mkdir(parents=True, exist_ok=True)
     every = ROWS if options.share == 1 else tuple(scaled(row, options.share) for row in ROWS)
     rows = [row for row in every if not options.only or row.name in options.only]
-    where, before = tables.machine_line(), earlier_lines(REPORT) if options.write else {}
+    where = tables.machine_line()
+    before = earlier_lines(REPORT) if options.write else {}
     shown_rows = every if options.write else rows
 
     def save_results() -> None:

@@ -32,7 +32,8 @@ class Toxiproxy:
     """A running toxiproxy. It shapes each connection by itself, and does not delay TCP's handshake."""
 
     def __init__(self, api: httpx.AsyncClient, pid: int) -> None:
-        self._api, self._pid = api, pid
+        self._api = api
+        self._pid = pid
         self._names: list[str] = []
 
     async def forward(self, port: int) -> str:
@@ -74,7 +75,8 @@ async def running() -> AsyncIterator[Toxiproxy]:
         words = ("-host", LOCAL, "-port", str(ports.gateway))
         process = await asyncio.create_subprocess_exec(find_program(), *words, env={"LOG_LEVEL": "fatal"})
         try:
-            url, transport = f"http://{LOCAL}:{ports.gateway}", httpx.AsyncHTTPTransport(retries=CONNECT_TRIES)
+            url = f"http://{LOCAL}:{ports.gateway}"
+            transport = httpx.AsyncHTTPTransport(retries=CONNECT_TRIES)
             async with httpx.AsyncClient(base_url=url, transport=transport, timeout=60) as api:
                 yield Toxiproxy(api, process.pid)
         finally:

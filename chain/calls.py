@@ -113,7 +113,8 @@ def estimate_gas(
         return result.gas_used  # this is exact: no EVM code ran, so no gas was refunded or held back
     # The limit cannot be derived from the gas used: contracts pass on at most 63/64 of their gas (EIP-150), and can
     # read how much gas is left. So find the limit by binary search.
-    high, low = min(high, GAS_LIMIT_MAX), result.gas_used - 1
+    high = min(high, GAS_LIMIT_MAX)
+    low = result.gas_used - 1
     # The limit must also cover the extra gas (stipend) of a call that transfers ether, even if that gas stays unused.
     guess = (result.gas_needed + STIPEND) * 64 // 63
     while high - low > 1 and (high - low) * _ESTIMATE_PRECISION > high:
@@ -136,7 +137,11 @@ def _simulate(
     in_transaction: bool,
     tracer: Tracer | None = None,
 ) -> CallResult:
-    sender, to, value, data, gas = message.sender, message.to, message.value, message.data, message.gas
+    sender = message.sender
+    to = message.to
+    value = message.value
+    data = message.data
+    gas = message.gas
     state = State(reader, header.state_root)
     context = BlockContext(state, header.number, header.timestamp, domain, rules_of(state), is_simulated=True)
     budget = create_evm_budget(context, header.miner, header.gas_limit, on_tick)

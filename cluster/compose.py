@@ -86,7 +86,8 @@ class ComposeProject(Control):
             ids = docker("compose", "ps", "--all", "--quiet").decode().split()
         except CommandError as error:
             raise CommandError(f"{error}. Use --compose in the folder where `docker compose up` was run") from None
-        self._seen, self._seen_s = _inspect(ids), time.monotonic()
+        self._seen = _inspect(ids)
+        self._seen_s = time.monotonic()
         if not self._seen:
             raise CommandError(
                 f"the compose project in {self.data_dir} has no containers: `docker compose up --wait` starts it. "
@@ -137,7 +138,8 @@ class ComposeProject(Control):
         """The output of `docker inspect` for a service's container; empty if it has none."""
         with self._lock:
             if time.monotonic() - self._seen_s > FRESH_S:
-                self._seen, self._seen_s = _inspect(self._names.values()), time.monotonic()
+                self._seen = _inspect(self._names.values())
+                self._seen_s = time.monotonic()
             return self._seen.get(name, {})
 
     def _container(self, name: str) -> str:
@@ -164,7 +166,8 @@ class ComposeProject(Control):
 
     def crash(self, name: str) -> str:
         found = self.inspect(name)
-        before, self._restarts[name] = self._restarts.get(name, 0), found.get("RestartCount", 0)
+        before = self._restarts.get(name, 0)
+        self._restarts[name] = found.get("RestartCount", 0)
         if self._restarts[name] > before:
             how = "ended, and Docker started it again"
         elif not found:
@@ -253,7 +256,9 @@ class ComposeProject(Control):
         with tarfile.open(fileobj=packed, mode="w") as archive:
             for name, content in files.items():
                 entry = tarfile.TarInfo(name)
-                entry.size, entry.mode, entry.mtime = len(content), 0o600, time.time()
+                entry.size = len(content)
+                entry.mode = 0o600
+                entry.mtime = time.time()
                 entry.uid = entry.gid = USER_ID
                 archive.addfile(entry, io.BytesIO(content))
         docker("cp", "-", f"{self._container(process.name)}:{_inside(process, path)}", given=packed.getvalue())

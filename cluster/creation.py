@@ -95,7 +95,8 @@ def hide_client_key(data_dir: Path, network: NetworkLayout) -> None:
 
     It may be interrupted and repeated. Raises OSError.
     """
-    key, settings = data_dir / CLIENT_KEY_FILE, data_dir / "client.toml"
+    key = data_dir / CLIENT_KEY_FILE
+    settings = data_dir / "client.toml"
     if not network.containers or network.gateway is None or not key.exists():
         return
     place = os.path.normpath(f"{network.gateway.name}/{secrets_folder(network, network.gateway)}{CLIENT_KEY_FILE}")
@@ -113,7 +114,8 @@ def _genesis(
     def addresses(kind: ProcessKind) -> list[bytes]:
         return [parse_data(process.address) for process in network.of_kind(kind)]
 
-    validators, gateways = tuple(sorted(addresses("validator"))), addresses("gateway")
+    validators = tuple(sorted(addresses("validator")))
+    gateways = addresses("gateway")
     names = {parse_data(process.address): process.name for process in network if process.address}
     if client:
         gateways.append(parse_data(client))

@@ -383,7 +383,8 @@ class ProcessTable(Control):
         if not config.is_file():
             raise CommandError(f"{config} is missing: restore it, or make another network with another --data-dir")
         self.check_ports(process)
-        kept, former = self._kept_settings.get(process.name, {}), self._own_run_file(process.name)
+        kept = self._kept_settings.get(process.name, {})
+        former = self._own_run_file(process.name)
         variables = sorted({*setting_variables(process), *kept})
         if former and (missing := [name for name in former.variables if name not in variables]):
             log.warning("%s last ran with %s; this start goes without", process.name, ", ".join(missing))

@@ -33,7 +33,9 @@ SIGNAL_POLL_S = 0.05
 BLOCKED_S = 10.0  # stop waiting for readiness once lost sign guards have blocked the chain for this long
 PLAIN_STATUS_S = 30.0
 GATEWAY_LEVEL_QUORUM = 2  # a gateway's highest degradation `level` that still counts as ready: a quorum answers
-DONE, WARNING, PAUSED = Text("✓", "green"), Text("!", "yellow"), Text("‖", "yellow")
+DONE = Text("✓", "green")
+WARNING = Text("!", "yellow")
+PAUSED = Text("‖", "yellow")
 
 
 class Interrupts:
@@ -232,7 +234,8 @@ class Supervisor:
         """Why the network is not ready; empty if every process answers, a quorum can sign and each gateway is ready."""
         faults = []
         for process in self.network:
-            name, answer = process.name, health[process.name]
+            name = process.name
+            answer = health[process.name]
             if self._states[name] == "stopped":
                 faults.append(f"{name} {self.table.exit_reason(name)}")
             elif self._states[name] == "paused":
@@ -271,7 +274,8 @@ class Supervisor:
             self._create(client, gateway, SECRET_ELECTION, "encrypts its ballots")
 
     def _create(self, client: httpx.Client, gateway: Process, id_: int, does: str) -> None:
-        url, fault = f"{gateway.url}/api/elections", ""
+        url = f"{gateway.url}/api/elections"
+        fault = ""
         election = demo_elections(time.time())[id_]
         try:
             if client.get(f"{url}/{id_}").is_success:

@@ -36,7 +36,9 @@ class Rate:
     """A rate limiter: a token bucket for each recent key, such as a client or a voter. Unlimited if `per_s` is 0."""
 
     def __init__(self, per_s: float, burst: int, now_s: Callable[[], float] = time.monotonic) -> None:
-        self._per_s, self._burst, self._now_s = per_s, burst, now_s
+        self._per_s = per_s
+        self._burst = burst
+        self._now_s = now_s
         self._buckets: OrderedDict[object, tuple[float, float]] = OrderedDict()  # key → (tokens, time of last use)
 
     def __contains__(self, key: object) -> bool:

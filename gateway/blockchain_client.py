@@ -176,7 +176,8 @@ def _outcome_unknown(transaction_ids: list[str], election_ids: list[int | str]) 
     more = f", and {len(named) - IDS_SHOWN_MAX} more" if len(named) > IDS_SHOWN_MAX else ""
     shown = ", ".join(named[:IDS_SHOWN_MAX]) + more
     error = ClientError(f"the client has stopped, and the outcome of these is unknown: {shown}. Send them again")
-    error.transaction_ids, error.election_ids = transaction_ids, election_ids
+    error.transaction_ids = transaction_ids
+    error.election_ids = election_ids
     return error
 
 
@@ -227,7 +228,8 @@ class BlockchainClient:
         settings = config if isinstance(config, ClientConfig) else load_client_config(config)
         genesis = load_genesis(settings.genesis)
         self.validators = tuple(validators) if validators is not None else settings.validators
-        self._submit_wait_s, self._deadline_s = submit_wait_s, deadline_s
+        self._submit_wait_s = submit_wait_s
+        self._deadline_s = deadline_s
         # Built without validation, since that would also read the gateway's environment variables.
         gateway_config = GatewayConfig.model_construct(
             validators=tuple(
@@ -396,7 +398,8 @@ class BlockchainClient:
         return SUBMIT_WAIT_S + 2 * gateway.pool.block_time_s if self._submit_wait_s is None else self._submit_wait_s
 
     async def _cast(self, vote: VoteRequest) -> VoteAnswer:
-        runtime, gateway = self._current_runtime(), await self._ensure_gateway()
+        runtime = self._current_runtime()
+        gateway = await self._ensure_gateway()
         cast = await cast_vote(gateway, vote)
         entry = cast.entry
         runtime.note_vote(entry, cast.transaction_id)
@@ -414,7 +417,8 @@ class BlockchainClient:
 
         Like the other changes, this waits up to `submit_wait_s` for finality, and then answers `pending`.
         """
-        body, gateway = ElectionBody.read(dict(election)), await self._ensure_gateway()
+        body = ElectionBody.read(dict(election))
+        gateway = await self._ensure_gateway()
         return (await election_changes.create(gateway, body, self._wait_s(gateway)))[0]
 
     @_in_its_thread
@@ -434,7 +438,8 @@ class BlockchainClient:
     @_in_its_thread
     async def extend_election(self, election_id: int | str, closes_at: int) -> ElectionChanged:
         """Move an election's end to a later time, in seconds since 1970. Raises Problem."""
-        end, gateway = ExtendBody.read({"closes_at": closes_at}).closes_at, await self._ensure_gateway()
+        end = ExtendBody.read({"closes_at": closes_at}).closes_at
+        gateway = await self._ensure_gateway()
         return await election_changes.extend(gateway, _election_id(election_id), end, self._wait_s(gateway))
 
     @_in_its_thread

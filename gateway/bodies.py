@@ -73,7 +73,8 @@ def invalid_body(
         if is_unknown and len(path) > 1:
             said = "unknown"  # the error does not say which fields a nested object has
         elif is_unknown:
-            said, compare = unknown_name(field, model.model_fields, compare=compare), False
+            said = unknown_name(field, model.model_fields, compare=compare)
+            compare = False
         else:
             said = str(cause) if isinstance(cause, ValueError) else _KINDS.get(fault["type"], fault["msg"])
         if said not in messages.setdefault(field, []):

@@ -151,10 +151,14 @@ class _BallotBox:
     def __init__(self, gateway: Gateway, id_: int, election: ProvenElection | None, admit: Admit) -> None:
         """`election` is None if it cannot be read now. Raises Problem if this gateway cannot cast ballots in it yet."""
         elections = gateway.elections
-        self._gateway, self._id, self._election, self._admit = gateway, id_, election, admit
+        self._gateway = gateway
+        self._id = id_
+        self._election = election
+        self._admit = admit
         self._key = elections.key(id_)
         self._plain = elections.plain_contents(self._key, election)
-        self._voters, self.is_signed = None, False
+        self._voters = None
+        self.is_signed = False
         if election is not None:
             _check_election(gateway, election)
             self.is_signed = election.definition.has_credentials
@@ -189,9 +193,11 @@ class _BallotBox:
 
         Nothing is awaited between reading the election's state and storing. So no ballot can follow `delivered`.
         """
-        gateway, ballots = self._gateway, self._gateway.ballots
+        gateway = self._gateway
+        ballots = self._gateway.ballots
         nullifier, transaction_id, kind, content = made
-        election, now_s = gateway.elections.known(self._id) or self._election, gateway.follower.now_s()
+        election = gateway.elections.known(self._id) or self._election
+        now_s = gateway.follower.now_s()
         cast_at = max(int(1000 * now_s), ballots.last_cast_at(self._id, nullifier) + 1)
         ballot = Ballot(self._id, nullifier, self._key.record_id(transaction_id), kind, content, cast_at)
         revote = election is not None and election.definition.revote
@@ -243,7 +249,8 @@ def _earlier_attempt(gateway: Gateway, ballot: Ballot, revote: bool) -> Entry[Ba
         last = named  # not the latest, if the voter has sent others while the election could not be read
     if last is None or last.refusal is not None:
         return None
-    first, second = ballots.as_sent(last.record), ballots.as_sent(ballot)
+    first = ballots.as_sent(last.record)
+    second = ballots.as_sent(ballot)
     if (first.kind, second.kind) == (KIND_OPEN, KIND_CHOICE) and gateway.elections.known(ballot.election) is None:
         if first.record_id != second.record_id:
             return None  # they cannot be compared, so the chain decides
@@ -325,7 +332,9 @@ class ElectionOver(Conflict):
     def __init__(self, election: ProvenElection, state: str, ballot: Ballot, transaction_id: str) -> None:
         is_final = election.state >= ElectionState.CLOSED  # by a block: `state` also goes by this gateway's clock
         super().__init__("election-not-open", _why_over(state), state=state, final=is_final)
-        self.election, self.ballot, self.transaction_id = election, ballot, transaction_id
+        self.election = election
+        self.ballot = ballot
+        self.transaction_id = transaction_id
 
 
 async def _find_recorded_ballot(gateway: Gateway, late: ElectionOver) -> Cast:
@@ -333,7 +342,8 @@ async def _find_recorded_ballot(gateway: Gateway, late: ElectionOver) -> Cast:
 
     Raises Conflict if the voter has no recorded ballot or a different one, and Unavailable without a quorum.
     """
-    ballot, revote = gateway.ballots.as_sent(late.ballot), late.election.definition.revote
+    ballot = gateway.ballots.as_sent(late.ballot)
+    revote = late.election.definition.revote
     try:
         async with gateway.late_lookup_slots:
             on_chain = await gateway.ballots.recorded(late.election, ballot)
@@ -345,7 +355,8 @@ async def _find_recorded_ballot(gateway: Gateway, late: ElectionOver) -> Cast:
     if not isinstance(on_chain.record, Ballot) or not same_ballot(on_chain.record, ballot, revote=revote):
         raise late if revote else _already_cast(on_chain)
     entry = Entry(gateway.ballots, on_chain.record, on_chain.timestamp * 1000)
-    entry.location, entry.index = on_chain.location, on_chain.index
+    entry.location = on_chain.location
+    entry.index = on_chain.index
     return Cast(entry, late.transaction_id, is_retry=True)
 
 
@@ -391,7 +402,8 @@ async def cast_votes(
             seen.add(entry.key)
             # Ballots are synced in groups, so one wait here usually covers the remaining ballots, too.
             if not entry.is_durable and (failure := await _or_problem(entry.durable)) is not None:
-                casting.cast, casting.problem = None, failure
+                casting.cast = None
+                casting.problem = failure
         elif isinstance(casting.problem, EarlierBallot):
             casting.problem = await _or_problem(casting.problem.confirm)
     return castings
@@ -402,7 +414,8 @@ async def _store_ballots(votes: Sequence[tuple[_BallotBox | Problem, VoteRequest
 
     Signed and secret ballots are made or checked in parallel, `at_once` at a time.
     """
-    castings, places = [], asyncio.Semaphore(at_once)
+    castings = []
+    places = asyncio.Semaphore(at_once)
 
     async def make(box: _BallotBox, vote: VoteRequest) -> Content | Problem:
         async with places:
@@ -442,7 +455,8 @@ async def _find_late(gateway: Gateway, castings: Sequence[Casting]) -> None:
 
     async def find(casting: Casting, late: ElectionOver) -> None:
         try:
-            casting.cast, casting.problem = await _find_recorded_ballot(gateway, late), None
+            casting.cast = await _find_recorded_ballot(gateway, late)
+            casting.problem = None
         except Problem as problem:
             casting.problem = problem
 
@@ -468,7 +482,8 @@ async def repetition(gateway: Gateway, cast: Cast) -> Repetition:
     A retry is marked only where its content may differ from that of the ballot which stands.
     """
     entry, _, is_retry = cast
-    election, shown = gateway.elections.known(entry.record.election), Repetition()
+    election = gateway.elections.known(entry.record.election)
+    shown = Repetition()
     revote = election is not None and election.definition.revote
     is_retry = is_retry or entry.outcome in REPEATS
     if is_retry and (revote or entry.record.kind in (KIND_SECRET, KIND_SIGNED)):

@@ -24,7 +24,10 @@ class Concerns:
 
     def __init__(self, pool: Pool, follower: Follower, chain: ChainReader, address: bytes, overload: Overload) -> None:
         self._overload = overload
-        self._pool, self._follower, self._chain, self._address = pool, follower, chain, address
+        self._pool = pool
+        self._follower = follower
+        self._chain = chain
+        self._address = address
         self._is_voted_in = True  # until a proof shows the opposite
 
     def sentences(self) -> list[str]:
@@ -55,13 +58,15 @@ class Concerns:
 
     async def run(self) -> None:
         """Keep track of this gateway's membership, and log each concern when it begins, until cancelled."""
-        read_at, logged = -1, list[str]()
+        read_at = -1
+        logged = list[str]()
         while True:
             height = self._follower.head.header.number
             is_current = self._follower.caught_up or 0 <= self._pool.best_height() <= height
             if is_current and height != read_at:
                 with contextlib.suppress(NoValidator):
-                    self._is_voted_in, read_at = await self._chain.is_gateway(self._address), height
+                    self._is_voted_in = await self._chain.is_gateway(self._address)
+                    read_at = height
             before, logged = logged, self.sentences()
             for sentence in logged:
                 if sentence not in before:

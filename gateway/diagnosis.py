@@ -22,14 +22,18 @@ CAUSES: Mapping[Cause, str] = {
 }
 LAG_S = 5.0  # the gateway lags if it lacks a block that the validators have had for so long
 # The validators decide nothing if a block has been due for so long. Less explains a sender that has stalled.
-OVERDUE_S, OVERDUE_IF_STALLED_S = 15.0, 2.0
+OVERDUE_S = 15.0
+OVERDUE_IF_STALLED_S = 2.0
 
 
 class Diagnosis:
     """Call `look` about once a second. `journal` is None for a gateway without files."""
 
     def __init__(self, pool: Pool, follower: Follower, sender: Sender, journal: Journal | None) -> None:
-        self._pool, self._follower, self._sender, self._journal = pool, follower, sender, journal
+        self._pool = pool
+        self._follower = follower
+        self._sender = sender
+        self._journal = journal
         self._heights: deque[tuple[float, int]] = deque()  # the validators' height, at monotonic times within LAG_S
         self._due_height = -1  # their height LAG_S ago
 
@@ -42,7 +46,9 @@ class Diagnosis:
 
     def cause(self) -> Cause | None:
         """Why records wait, or would have to; None if nothing holds them up. At level 3, there always is a cause."""
-        pool, head, is_stalled = self._pool, self._follower.head, self._sender.stalled
+        pool = self._pool
+        head = self._follower.head
+        is_stalled = self._sender.stalled
         needed = quorum(pool.set_size)
         if pool.verdict.status:
             return "history"
@@ -62,9 +68,11 @@ class Diagnosis:
 
     def delays(self) -> dict[str, str]:
         """A sentence with a figure for each thing that is late or slow, by subject. It names no host."""
-        found, cause = {}, self.cause()
+        found = {}
+        cause = self.cause()
         if cause == "lagging":
-            head, best = self._follower.head.header.number, self._pool.best_height()
+            head = self._follower.head.header.number
+            best = self._pool.best_height()
             found["a lag"] = f"this gateway lags: it has verified block {head}, and the validators have block {best}"
         if cause == "undecided" and (overdue_s := self._overdue_s(0)) >= OVERDUE_IF_STALLED_S:
             found["an overdue block"] = f"the validators' next block has been due for {overdue_s:.0f} s"
@@ -91,7 +99,9 @@ class Diagnosis:
 
     def _slow_at(self, validator: Validator) -> dict[str, str]:
         """Name what is slow on the way to a validator, and by its word. Of its links, only the slowest is named."""
-        found, name, told = {}, validator.node.node_id, validator.delays
+        found = {}
+        name = validator.node.node_id
+        told = validator.delays
         # The smoothed round trip says whether the link is far, but takes a minute to reach the figure.
         is_far = (validator.link.round_trip_s or 0) >= SLOW_ROUND_TRIP_S
         if figures := link_figures(validator.link.saturated_bytes_per_s, is_far * (validator.latency_ms or 0) / 1000):
@@ -101,6 +111,7 @@ class Diagnosis:
         if slow := [link for link in told.links if link_figures(link.bytes_per_s, link.round_trip_s)]:
             link = min(slow, key=lambda link: (not link.bytes_per_s, link.bytes_per_s, -link.round_trip_s))
             names = [validator.node.node_id for validator in self._pool.validators if validator.address == link.peer]
-            peer, figures = [*names, f"0x{link.peer.hex()}"][0], link_figures(link.bytes_per_s, link.round_trip_s)
+            peer = [*names, f"0x{link.peer.hex()}"][0]
+            figures = link_figures(link.bytes_per_s, link.round_trip_s)
             found[f"the links of {name}"] = f"{name} says that its link to {peer} is slow: {figures}"
         return found

@@ -51,7 +51,8 @@ async def create(
 
     The answer says `repeated` if an earlier request has made the same election, even if that is not final yet.
     """
-    elections, id_ = gateway.elections, body.election_id
+    elections = gateway.elections
+    id_ = body.election_id
     if elections.rules.version < NEWEST:
         with contextlib.suppress(NoValidator):
             await elections.get(id_, fresh=True)  # also learns whether newer rules are in force by now
@@ -173,7 +174,8 @@ async def change_roll(
     if not election.definition.has_codes and not gateway.elections.key_fits(election):
         raise key_mismatch()
     fields = [f"{name}.{place}" for name in ("add", "revoke") for place in range(len(getattr(body, name)))]
-    key, needed = gateway.elections.key(id_), "credential" if election.definition.has_codes else "voter_id"
+    key = gateway.elections.key(id_)
+    needed = "credential" if election.definition.has_codes else "voter_id"
     names = [getattr(voter, needed) for voter in (*body.add, *body.revoke)]
     if None in names:
         how = "by their codes" if election.definition.has_codes else "by their ids"

@@ -675,8 +675,11 @@ def read_plain_vote(document: object) -> VoteRequest | None:
     if type(document) is not dict:
         return None
     get = document.get
-    voter, election, transaction = get("voter_id"), get("election_id"), get("transaction_id")
-    choice, sealed = get("choice"), get("encrypted_vote")
+    voter = get("voter_id")
+    election = get("election_id")
+    transaction = get("transaction_id")
+    choice = get("choice")
+    sealed = get("encrypted_vote")
     if type(voter) is not str or not 0 < len(voter) <= _ID_SURELY_FITS:
         return None
     if transaction is not None and (type(transaction) is not str or not 0 < len(transaction) <= _ID_SURELY_FITS):

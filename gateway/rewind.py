@@ -61,7 +61,8 @@ async def rewind_gateway(
     with ExitStack() as locks:
         for folder in (config.journal, config.spool):
             locks.callback(lock_folder(folder).release)
-        journal, forks = StoppedJournal(config.journal, config.spool, domain), Forks(config.state.parent)
+        journal = StoppedJournal(config.journal, config.spool, domain)
+        forks = Forks(config.state.parent)
         head = load_state(config.state, domain, genesis, overrides).head.header
         nodes = [ValidatorNode(validator.name, validator.rpc_url, validator.p2p_url) for validator in config.validators]
         async with Source(genesis, nodes, overrides).agreed() as chain:
@@ -92,7 +93,8 @@ async def rewind_gateway(
             journal.rewind(records, _is_delivered)
             set_aside(item for item in files.items() if item[1] in loss.blocks)
             state = genesis_state(config.state, domain, genesis, overrides)
-            state.head, state.sets = chain.head, chain.sets
+            state.head = chain.head
+            state.sets = chain.sets
             await state.save()
             forks.accept(*loss.forks)
     return report
@@ -160,7 +162,9 @@ def _in_order(records: Sequence[Accepted]) -> list[Accepted]:
 
 
 def _report(loss: Loss, records: Sequence[Accepted], missing: tuple[float, float] | None) -> RewindResult:
-    ids, calls, elections = [], 0, set()
+    ids = []
+    calls = 0
+    elections = set()
     for record in records:
         if record.kind == BallotKind.name:
             ballot = BallotKind.decode(record.data)

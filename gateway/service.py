@@ -70,14 +70,16 @@ WARM_UP_S = 0.5
 LONG_WORK_SHARE = 0.2
 TALLIES_AT_ONCE = 32
 # The delivery is behind if so many records are pending, and the oldest has been for this share of the usual wait.
-BACKLOG_MIN, BEHIND_SHARE = 200, 0.7
+BACKLOG_MIN = 200
+BEHIND_SHARE = 0.7
 LEVELS = {  # level 3 has one of the CAUSES
     1: "all validators",
     2: "a quorum of validators",
     4: "the journal's disk has failed: records wait in the spool",
     5: "neither the journal nor the spool can be written: new records are refused",
 }
-IN_JOURNAL, IN_MEMORY = "records wait in the journal", "pending records are only in this process's memory"
+IN_JOURNAL = "records wait in the journal"
+IN_MEMORY = "pending records are only in this process's memory"
 STOPPED = {
     "forked": "the validators have another history: records wait until `psephos rewind` has accepted it",
     "ahead": "the validators lack blocks that were final: records wait until they have them, or for `psephos rewind`",
@@ -98,8 +100,11 @@ class Gateway:
         If `journal` is None, the gateway uses no file at all. Its records are then only in memory. It has no random
         election keys, callbacks or publications, and does no periodic work.
         """
-        self.config, self.journal, self._genesis = config, journal, genesis
-        self.domain, self.address = domain_of(genesis), key.address
+        self.config = config
+        self.journal = journal
+        self._genesis = genesis
+        self.domain = domain_of(genesis)
+        self.address = key.address
         self.stop_signal: StopSignal | None = None  # None until the gateway starts serving requests
         self._state = state = self._load_state(genesis) if journal else genesis_state(None, self.domain, genesis)
         relays = Relays(Switch(config.faults_file, key.address)) if journal and config.faults_file else None
@@ -336,7 +341,8 @@ class Gateway:
     async def _watch_level(self) -> None:
         """Log each change of the degradation level (see LEVELS) and of its cause, and each delay."""
         before: int | None = None
-        said, delays = "", Warnings()
+        said = ""
+        delays = Warnings()
         while True:
             self.diagnosis.look()
             level = self.level()
@@ -345,7 +351,8 @@ class Gateway:
                 importance = logging.INFO if level <= 2 else logging.WARNING
                 extra = fields(event="level", gateway_level=level, before=before, cause=self.diagnosis.cause())
                 log.log(importance, "level %d: %s%s", level, meaning, changed, extra=extra)
-                before, said = level, meaning
+                before = level
+                said = meaning
             delays.update(self.diagnosis.delays())
             await wait_at_most(1.0, self.pool.changed())
 
@@ -385,7 +392,8 @@ class Gateway:
 
     def _note_head(self, _: FinalBlock) -> None:
         """Let every save include the head. Else a restart could read an election again at an older block."""
-        self._state.head, self._state.sets = self.follower.head, self.follower.sets
+        self._state.head = self.follower.head
+        self._state.sets = self.follower.sets
         if 0 <= self.pool.best_height() < self.follower.head.header.number + BLOCKS_MAX:  # the first jump is over
             self.follower.jump_heights = JUMP_HEIGHTS
 

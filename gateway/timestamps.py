@@ -2,7 +2,8 @@
 
 from datetime import UTC, datetime
 
-_CYCLE_YEARS, _CYCLE_S = 4 * 100, 146_097 * 86_400  # the calendar repeats after four centuries
+_CYCLE_YEARS = 4 * 100  # the calendar repeats after four centuries
+_CYCLE_S = 146_097 * 86_400
 
 
 def format_time(seconds: float) -> str:

@@ -57,7 +57,8 @@ def location_view(location: Location) -> answers.BlockPlace:
 
 def _record_view(known: Entry[Ballot] | ChainRecord) -> answers.BallotPlace:
     """Format a ballot's record id and its location on the chain. The ballot's content is left out."""
-    record, location = known.record, known.proven if isinstance(known, Entry) else known.location
+    record = known.record
+    location = known.proven if isinstance(known, Entry) else known.location
     assert isinstance(record, Ballot)
     record_id = "0x" + record.record_id.hex()
     if location is None:
@@ -70,7 +71,8 @@ def _tracker(gateway: Gateway, ballot: Ballot) -> str | None:
     """A ballot's tracker; None if that needs its election, and the election is not known."""
     if ballot.kind not in (KIND_CHOICE, KIND_SECRET):
         return ballot.tracker(None)
-    election, ballot = gateway.elections.known(ballot.election), gateway.ballots.as_sent(ballot)
+    election = gateway.elections.known(ballot.election)
+    ballot = gateway.ballots.as_sent(ballot)
     return None if election is None or ballot.kind == KIND_CHOICE else ballot.tracker(election.paper.form)
 
 
@@ -79,7 +81,8 @@ async def is_superseded(gateway: Gateway, known: Entry[Ballot] | ChainRecord, *,
     ballot = known.record
     if not isinstance(ballot, Ballot):
         return False
-    election, last = gateway.elections.known(ballot.election), gateway.ballots.last_of(*ballot[:2])
+    election = gateway.elections.known(ballot.election)
+    last = gateway.ballots.last_of(*ballot[:2])
     if election is None or not election.definition.revote:
         return False
     if isinstance(known, Entry) and known.outcome in UNLOGGED:
@@ -161,7 +164,8 @@ def _entry_status(gateway: Gateway, entry: Entry[Ballot], named: answers.VoteNam
     if entry.refusal is not None:
         problem = refused(entry.refusal)
         shown: answers.VoteStatus = {"status": "rejected", **named, **place, "source": "poa", "confirmations": 0}
-        shown["reason"], shown["code"] = str(entry.refusal), problem.code
+        shown["reason"] = str(entry.refusal)
+        shown["code"] = problem.code
         if "final" in problem.extra:
             shown["final"] = problem.extra["final"]
         return shown
@@ -270,7 +274,9 @@ async def chain_status(
 
 def election_view(gateway: Gateway, election: ProvenElection) -> answers.ElectionAnswer:
     """An election as callers see it."""
-    definition, stored, first = election.definition, election.stored, election.definition.questions[0]
+    definition = election.definition
+    stored = election.stored
+    first = election.definition.questions[0]
     return {
         "election_id": show_election_id(election.id),
         "title": definition.title,
@@ -309,7 +315,8 @@ def election_view(gateway: Gateway, election: ProvenElection) -> answers.Electio
 
 def shown_election(gateway: Gateway, election: ProvenElection) -> answers.ShownElection:
     """An election with its canonical document, and the texts that voters read."""
-    document, texts = write_definition(election.definition).decode(), known_texts(election.definition.texts)
+    document = write_definition(election.definition).decode()
+    texts = known_texts(election.definition.texts)
     return {**election_view(gateway, election), "definition": document, "texts": texts}
 
 
@@ -348,8 +355,12 @@ def results_view(counted: CountedTally, waiting: int, awaited: Sequence[bytes] |
     gateways that may still deliver ballots; None if that is not known.
     """
     found, result = counted
-    election, tally, definition, sums = found.election, found.tally, found.election.definition, found.tally.sums
-    first, unsealed = result.questions[0], sums.weight - sums.sealed_weight
+    election = found.election
+    tally = found.tally
+    definition = found.election.definition
+    sums = found.tally.sums
+    first = result.questions[0]
+    unsealed = sums.weight - sums.sealed_weight
     options = [
         option
         if option.count is None or first.working
@@ -387,14 +398,18 @@ def results_view(counted: CountedTally, waiting: int, awaited: Sequence[bytes] |
     if definition.is_secret or has_blank:
         shown["blank_count"] = first.blank_count if has_blank else None
     if definition.is_secret:
-        reason, is_counted = _why_never_counted(found), sums.marks is not None
-        shown["counted"], shown["reason"], shown["preliminary"] = is_counted, reason, not is_counted and reason is None
+        reason = _why_never_counted(found)
+        is_counted = sums.marks is not None
+        shown["counted"] = is_counted
+        shown["reason"] = reason
+        shown["preliminary"] = not is_counted and reason is None
         shown["disputed"] = found.fault is not None
     return shown
 
 
 def _why_never_counted(found: TallyResult) -> str | None:
-    tally, least = found.tally, found.election.definition.ballots_min
+    tally = found.tally
+    least = found.election.definition.ballots_min
     if found.fault is not None and tally.sums.marks is None:
         return f"The count is disputed, so no result is shown: {found.fault}. Check the election's record."
     if tally.state is ElectionState.CANCELLED:
@@ -417,7 +432,8 @@ def _questions_view(result: Result) -> list[answers.QuestionTally]:
 
 def audit_view(audit: Audit, whole: WholeChain) -> answers.ChainAudit:
     """Format an election audit for callers: its progress, and its findings so far."""
-    questions, sums = [] if audit.result is None else _questions_view(audit.result), audit.sums
+    questions = [] if audit.result is None else _questions_view(audit.result)
+    sums = audit.sums
     return {
         "job_id": audit.id,
         "election_id": show_election_id(audit.election),

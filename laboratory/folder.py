@@ -16,7 +16,11 @@ from laboratory.planfile import dump_plan
 from laboratory.record import InjectedFault, RunRecord, SkippedFault
 from serving.files import make_folder, write_atomically
 
-PLAN, SHRUNK, HISTORY, REPORT, PAGE = "plan.toml", "shrunk.toml", "history.jsonl", "report.json", "report.html"
+PLAN = "plan.toml"
+SHRUNK = "shrunk.toml"
+HISTORY = "history.jsonl"
+REPORT = "report.json"
+PAGE = "report.html"
 
 
 def begin(folder: Path, plan: Plan, source: str | None = None) -> None:

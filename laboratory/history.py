@@ -231,7 +231,8 @@ class _Count:
     def add(self, ballots: Iterable[LoggedBallot]) -> tuple[int, ...]:
         """Count the next ballots of the log, and return the count of each option."""
         for ballot in ballots:
-            before, self._last[ballot.nullifier] = self._last.get(ballot.nullifier, b""), ballot.content
+            before = self._last.get(ballot.nullifier, b"")
+            self._last[ballot.nullifier] = ballot.content
             marks = zip_longest(self.counts, ballot.content, before, fillvalue=0)
             self.counts = tuple(count + new - old for count, new, old in marks)
         return self.counts
@@ -359,7 +360,9 @@ def _check_order(requests: Sequence[BallotRequest], disks: Sequence[DiskContents
     )
     for disk in disks:
         blocks = {ballot.record_id: ballot.block_number for ballot in disk.ballots}
-        position, highest, holder = 0, -1, b""
+        position = 0
+        highest = -1
+        holder = b""
         for record_id, started_s in sorted(begun.items(), key=lambda item: item[1]):
             while position < len(confirmed) and confirmed[position][0] < started_s:
                 if confirmed[position][1] > highest:
@@ -382,7 +385,8 @@ def _check_tallies_grow(tallies: Sequence[TallyRead], revote: bool) -> Violation
         tallies = [replace(tally, counts=(sum(tally.counts),)) for tally in tallies]
     by_end = sorted(tallies, key=lambda tally: tally.ended_s)
     most: list[int] = []
-    height, position = -1, 0
+    height = -1
+    position = 0
     for tally in sorted(tallies, key=lambda tally: tally.started_s):
         while position < len(by_end) and by_end[position].ended_s < tally.started_s:
             earlier = by_end[position]
@@ -403,7 +407,8 @@ def _check_reported_tallies(tallies: Sequence[TallyRead], disks: Sequence[DiskCo
         ballots: dict[int, list[LoggedBallot]] = defaultdict(list)
         for ballot in disk.ballots:
             ballots[ballot.block_number].append(ballot)
-        counted, height = _Count(len(disk.counts)), -1
+        counted = _Count(len(disk.counts))
+        height = -1
         for tally in sorted(tallies, key=lambda tally: tally.block_number):
             if tally.block_number >= len(disk.hashes):
                 if tally.block_number >= longest:

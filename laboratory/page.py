@@ -35,7 +35,8 @@ def render(record: RunRecord, report: ReportDocument) -> str:
         title = "The run was interrupted"
     caveats = "".join(f'<p class="finding">{_words(caveat)}</p>' for caveat in report["caveats"])
     sheets = (files("portal") / "static/lib/base.css", files("laboratory") / "page.css")
-    count, plan = len(record.validators), record.plan
+    count = len(record.validators)
+    plan = record.plan
     setting = [
         f"{count} {'simulated' if record.runner == 'sim' else 'real'} validator{'s' * (count > 1)}",
         f"a quorum is {quorum(count)}",

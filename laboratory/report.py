@@ -57,12 +57,15 @@ PROMISES: Mapping[str, tuple[str, ...]] = {
 
 def make(record: RunRecord) -> ReportDocument:
     """The content of report.json, which docs/LABORATORY.md describes."""
-    plan, figures = record.plan, record.traces.figures()
+    plan = record.plan
+    figures = record.traces.figures()
     violations = [{"promise": _promise_of(one.rule), **one._asdict()} for one in record.violations]
     broken = {one["promise"] for one in violations}
-    verdict, others = "broken" if broken else "kept", "kept"
+    verdict = "broken" if broken else "kept"
+    others = "kept"
     if record.is_interrupted:
-        verdict, others = "broken" if broken else "interrupted", "not checked"
+        verdict = "broken" if broken else "interrupted"
+        others = "not checked"
     elif broken and record.runner == "sim":
         others = "open"  # the simulator stops at the first violation
     caveats = _caveats(record) if verdict == "kept" else []
@@ -112,7 +115,8 @@ def _promise_of(rule: str) -> str:
 
 
 def _beyond_tolerance(record: RunRecord) -> list[str]:
-    count, liars = len(record.validators), len(record.plan.liars)
+    count = len(record.validators)
+    liars = len(record.plan.liars)
     note = (
         f"This plan is beyond what the network tolerates: of {count} validators, {tolerance(count) or 'none'} may lie, "
         f"and the plan has {liars}. That takes {3 * liars + 1} validators."
@@ -164,11 +168,14 @@ def _spread(values: Iterable[float]) -> dict[str, int | None]:
 
 def _longest_wait(record: RunRecord) -> tuple[float, float]:
     """The longest period in which no validator reported a new height, as (duration, start)."""
-    highest, since, longest = -1, 0.0, (0.0, 0.0)
+    highest = -1
+    since = 0.0
+    longest = (0.0, 0.0)
     for sample in record.heights:
         if sample.height > highest:
             longest = max(longest, (sample.at_s - since, since))
-            highest, since = sample.height, sample.at_s
+            highest = sample.height
+            since = sample.at_s
     return max(longest, ((record.heights_until_s or record.ended_s) - since, since))
 
 
@@ -183,7 +190,8 @@ def findings(report: ReportDocument) -> list[tuple[str, str]]:
         found.append(("confirmed", f"from a ballot's request to the answer `ok`: {spread('confirmed_ms')}"))
     if traced := report["heights_traced"]:
         found.append(("consensus", f"from a height's first message until it is final: {spread('final_ms')}"))
-        changed, messages = report["heights_with_round_change"], report["messages_a_block"]["p50"]
+        changed = report["heights_with_round_change"]
+        messages = report["messages_a_block"]["p50"]
         found.append(
             ("rounds", f"{changed} of {traced} blocks needed a round change; the median took {messages} messages")
         )
@@ -206,7 +214,8 @@ def findings(report: ReportDocument) -> list[tuple[str, str]]:
     if "anchors" in report:
         found.append(("also checked", "{anchors} anchors, and {tallies_read} readings of the tally".format(**report)))
     for name, usage in report.get("usage", {}).items():
-        (before, after), (few, many) = usage["resident_mib"], usage["descriptors"]
+        (before, after) = usage["resident_mib"]
+        (few, many) = usage["descriptors"]
         found.append((name, f"started {usage['lives']}×; {before} → {after} MiB of memory, {few} → {many} open files"))
     return found
 

@@ -8,8 +8,12 @@ from laboratory.history import ACKNOWLEDGED, BallotRequest
 from laboratory.record import LIE, InjectedFault, RunRecord
 from laboratory.report import OUTCOMES
 
-WIDTH, LEFT, RIGHT = 1_000, 92, 984
-ROW, PANEL, GAP = 22, 112, 48
+WIDTH = 1_000
+LEFT = 92
+RIGHT = 984
+ROW = 22
+PANEL = 112
+GAP = 48
 LETTER = 6.4  # about the width of a letter
 COLOURS = 7  # page.css has so many for nodes
 
@@ -65,7 +69,8 @@ class _Chart:
         return LEFT + (RIGHT - LEFT) * min(1, max(0, at_s) / self._end_s)
 
     def _box(self, from_s: float, to_s: float, top: float, height: float, classes: str, title: str = "") -> str:
-        x, width = self._x(from_s), max(2, self._x(to_s) - self._x(from_s))
+        x = self._x(from_s)
+        width = max(2, self._x(to_s) - self._x(from_s))
         place = f'x="{x:.1f}" y="{top}" width="{width:.1f}" height="{height}"'
         return f'<rect {place} class="{classes}"><title>{escape(title)}</title></rect>'
 
@@ -112,7 +117,8 @@ class _Chart:
         for name, depth in sorted(rows, key=lambda key: (len(key[0]), key)):
             yield _text(LEFT - 8, y + 13, "" if depth else name, "end")
             for one in rows[name, depth]:
-                kind, ended_s = one.fault.kind, self._end_s if one.ended_s is None else one.ended_s
+                kind = one.fault.kind
+                ended_s = self._end_s if one.ended_s is None else one.ended_s
                 colour = "kill" if one.kind.stops else "other"
                 if kind in ("pause", "partition", "delay", "throttle", LIE):
                     colour = kind
@@ -156,7 +162,8 @@ class _Chart:
         yield from self._frame(title, PANEL, curves if len(curves) <= COLOURS else ())
         values = [value for points in curves.values() for _, value in points] or [0]
         step = int(_step(max(4, max(values) - min(values)), 4))
-        low, high = int(min(values)) // step * step, max(*values, min(values) + 1)
+        low = int(min(values)) // step * step
+        high = max(*values, min(values) + 1)
 
         def y(value: float) -> float:
             return self.bottom - 4 - (PANEL - 12) * (value - low) / (high - low)

@@ -79,8 +79,10 @@ class Source:
 
         Raises NoValidator if no validator answers, if nothing arrives for CATCH_UP_S, or at a fork.
         """
-        pool, follower = self.pool, self.follower
-        aim, moved_s = pool.best_height(), time.monotonic()
+        pool = self.pool
+        follower = self.follower
+        aim = pool.best_height()
+        moved_s = time.monotonic()
         while not pool.verdict.is_forked:
             height = follower.head.header.number
             if aim < 0:

@@ -144,7 +144,8 @@ def prove_all(how: Algorithm, leaf_hashes: Sequence[bytes]) -> list[list[ProofSt
 
 def _levels(how: Algorithm, leaf_hashes: Sequence[bytes]) -> list[list[bytes]]:
     """Return the hashes of each level of the tree, starting with the leaves. The root's level is left out."""
-    levels, level = [], list(leaf_hashes)
+    levels = []
+    level = list(leaf_hashes)
     while len(level) > 1:
         levels.append(level)
         level = _parent_level(how, level)
@@ -204,7 +205,9 @@ def leaf_index(how: Algorithm, steps: Sequence[ProofStep], size: int) -> int | N
         if len(steps) != (size - 1).bit_length() or index >= size:
             raise InvalidProof(f"the proof does not fit any leaf in a tree of {size} leaves")
         return index
-    first, count = 0, size  # descend from the root, tracking the range of leaves under the current node
+    # descend from the root, tracking the range of leaves under the current node
+    first = 0
+    count = size
     for step in reversed(steps):
         split = (1 << (count - 1).bit_length()) >> 1  # the number of leaves in the left subtree, a power of two
         if split == 0:

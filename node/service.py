@@ -148,7 +148,9 @@ class Service:
         except Exception:
             database.close()
             raise
-        self.name, self.address, self._database = config.name, key.address, database
+        self.name = config.name
+        self.address = key.address
+        self._database = database
         self._members = AdmittedPeers(
             key.address,
             signs=config.sign,
@@ -192,7 +194,8 @@ class Service:
         self._started_at_height = self.chain.head.number
         self._trustee = self._make_trustee(key)
         self.watchers: set[Watcher] = set()
-        self._warnings, self._warnings_due_ms = Warnings(), 0
+        self._warnings = Warnings()
+        self._warnings_due_ms = 0
         self._rules_logger = RulesLogger(self.chain.rules)
 
     def _make_network(self, key: SigningKey) -> PeerNetwork:
@@ -263,7 +266,8 @@ class Service:
 
     def _rpc_server(self) -> RpcServer:
         """The node's JSON-RPC listeners. Raises SecretError when the operators' secret cannot be used."""
-        rpc, operators = self._config.rpc, self._config.rpc.operators
+        rpc = self._config.rpc
+        operators = self._config.rpc.operators
         connections_max = fit_connections(rpc.limits.connections_max, files_spare=FILES_SPARE, floor=64)
         return RpcServer(
             self,
@@ -374,7 +378,8 @@ class Service:
     def _record_block(self, executed: Executed, certificate: Certificate) -> None:
         """Update the metrics for a final block, and log it. Empty blocks of round 0 are logged at debug level."""
         block = executed.block
-        validators, sealers = self.chain.validators(block.number), self._runtime.sealers(certificate)
+        validators = self.chain.validators(block.number)
+        sealers = self._runtime.sealers(certificate)
         missing = [validator for validator in validators if validator not in sealers]
         ballots, anchors = self._metrics.record_block(executed, certificate, missing)
         level = logging.INFO if block.transactions or certificate.round else logging.DEBUG
@@ -419,14 +424,17 @@ class Service:
 
     def warnings(self) -> list[str]:
         """Problems that the operator should look into now, one sentence each."""
-        error_s, twins = self._runtime.clock_error_s, self._network.twins()
-        self._metrics.clock_error_s, self._metrics.keys_used_twice = error_s, len(twins)
+        error_s = self._runtime.clock_error_s
+        twins = self._network.twins()
+        self._metrics.clock_error_s = error_s
+        self._metrics.keys_used_twice = len(twins)
         ahead_s = self.chain.head.timestamp - int(time.time())
         is_behind = ahead_s > 2 * self._config.consensus.clock_drift_max_s  # a block may be ahead by the drift itself
         sentences = list_warnings(error_s, self.address, twins, ahead_s if is_behind else 0)
         if (upgrade := self.chain.upgrade) is not None and upgrade.version > NEWEST:
             sentences["rules"] = describe_upgrade(upgrade)
-        status, folder = self.consensus(), self._config.guard.parent
+        status = self.consensus()
+        folder = self._config.guard.parent
         if status.blocking:
             sentences["guards"] = self._describe_guards()
         if status.claims:
@@ -444,7 +452,8 @@ class Service:
         return [*self._describe_forks(), *sentences.values(), *self._trustee.concerns]
 
     def _describe_forks(self) -> list[str]:
-        sentences, validators = list(map(self._forks.describe, self._forks.open)), self.chain.next_validators
+        sentences = list(map(self._forks.describe, self._forks.open))
+        validators = self.chain.next_validators
         if sentences and (apart_count := sum(map(self._runtime.peer_chains.is_apart, validators))):
             sentences.append(describe_side(apart_count, len(validators)))
         return sentences
@@ -454,7 +463,8 @@ class Service:
 
     def _log_quorum_change(self) -> None:
         """Log when a quorum of validators becomes reachable, and when that quorum is lost."""
-        count, needed = count_reachable(self), self.chain.quorum(self.chain.head.number + 1)
+        count = count_reachable(self)
+        needed = self.chain.quorum(self.chain.head.number + 1)
         if (count >= needed) == self._is_quorum_in_reach:
             return
         self._is_quorum_in_reach = count >= needed
@@ -540,7 +550,8 @@ class Service:
             return False, "stopping"
         if (syncing := self.syncing()) is not None:
             return False, f"catching up: at height {syncing.current} of {syncing.highest}"
-        count, needed = count_reachable(self), self.chain.quorum(self.chain.head.number + 1)
+        count = count_reachable(self)
+        needed = self.chain.quorum(self.chain.head.number + 1)
         total = len(self.chain.next_validators)
         if count < needed:
             return False, f"only {count} of {total} validators are reachable, but a quorum needs {needed}"

@@ -16,7 +16,10 @@ from typing import NamedTuple
 from light.following.traces import MESSAGES, Event, MergedTrace
 
 # Lengths are in pixels.
-LEFT, PLOT, RIGHT = 104, 690, 206  # the widths of the names, of the time between, and of the outcomes
+# the widths of the names, of the time between, and of the outcomes
+LEFT = 104
+PLOT = 690
+RIGHT = 206
 TOP = 92  # the rounds' headings and the steps' names are above this
 FOLD = 84  # a long wait is drawn this wide, at most
 FOLD_MS_MIN = 20
@@ -66,7 +69,8 @@ def _mark(kind: str, x: float, y: float, tip: str = "") -> Shape:
 
 
 def _arrow(x1: float, y1: float, x2: float, y2: float, head: float) -> str:
-    line, angle = f"M{x1:.0f} {y1:.0f}L{x2:.0f} {y2:.0f}", math.atan2(y2 - y1, x2 - x1)
+    line = f"M{x1:.0f} {y1:.0f}L{x2:.0f} {y2:.0f}"
+    angle = math.atan2(y2 - y1, x2 - x1)
     if not head:
         return line
     barbs = [f"{x2 - head * math.cos(one):.1f} {y2 - head * math.sin(one):.1f}" for one in (angle - 0.4, angle + 0.4)]
@@ -110,7 +114,8 @@ class _Axis:
         for ms in sorted(pieces):
             if ms > max(long_ms, min([max(scaled_ms, 3 * median_low(pieces)), *ways_ms])):
                 break
-            scaled_ms, longest_ms = scaled_ms + ms, ms
+            scaled_ms = scaled_ms + ms
+            longest_ms = ms
         self.folds = [pair for pair in pairwise(self.cuts) if pair[1] - pair[0] > longest_ms]
         count = len(self.folds)
         fold = min(FOLD, (right - left) / (count + 4))
@@ -141,7 +146,8 @@ class _Diagram:
                 firsts.setdefault((event.kind, event.round), event)
         self._steps = list(firsts.values())
         # The wait for round 0's PROPOSAL began before the first event, and a wait may go on after the last one.
-        before, after = 24 if 0 in trace.proposals else 160, 16 if trace.is_final else 190
+        before = 24 if 0 in trace.proposals else 160
+        after = 16 if trace.is_final else 190
         self._axis = _Axis(trace, self._steps, LEFT + before, self.right - after)
 
     def _since(self, time_ms: int) -> str:
@@ -149,14 +155,17 @@ class _Diagram:
 
     def rounds(self) -> Iterator[Shape]:
         """A band for each round, from when the first validator entered it, and a gap where its PROPOSAL is missing."""
-        trace, begins = self._trace, {0: float(LEFT)}
+        trace = self._trace
+        begins = {0: float(LEFT)}
         deciding = {final.round for final in trace.finals.values()}
         for step in self._steps:
             if step.round > max(begins):
                 begins[step.round] = self._axis.x(step.time_ms)
         for round_, (left, right) in zip(begins, pairwise([*begins.values(), self.right]), strict=True):
-            proposer, width = trace.proposer(round_), max(right - left - 2, 1)
-            name, is_over = trace.names[proposer], round_ < min(deciding, default=trace.last_round)
+            proposer = trace.proposer(round_)
+            width = max(right - left - 2, 1)
+            name = trace.names[proposer]
+            is_over = round_ < min(deciding, default=trace.last_round)
             state = "fails" if is_over else "decides" if round_ in deciding else "is needless" if deciding else "waits"
             colour = COLOURS[{"fails": "timeout", "decides": "commit"}.get(state, "roundChange")]
             tip = f"round {round_} {state}; its proposer is {name}"
@@ -173,11 +182,13 @@ class _Diagram:
 
     def time(self) -> Iterator[Shape]:
         """The folds, and the times at which steps and folds begin."""
-        x, y = self._axis.x, self.bottom + 4
+        x = self._axis.x
+        y = self.bottom + 4
         yield _stroke(_arrow(LEFT, y, self.right, y, 7), opacity=0.6)
         yield _text(self.right + 10, y + 4, "time since the first event", opacity=0.75)
         for begin, end in self._axis.folds:
-            width, took = x(end) - x(begin), _duration(end - begin)
+            width = x(end) - x(begin)
+            took = _duration(end - begin)
             yield _shape("rect", f"{took}, shortened", x=x(begin), y=TOP, width=width, height=y - TOP, opacity=0.07)
             yield _stroke(f"M{x(begin) + width / 2 - 5:.0f} {y + 5}l5 -10m0 10l5 -10")
             label = _fitting(width - 4, f"+{took}", f"+{(end - begin) / 1000:.1f} s")
@@ -195,19 +206,22 @@ class _Diagram:
         """The name of each step, above its first act. If there is too little room, the last steps get it."""
         free = [math.inf] * 3  # up to where each row is free
         for step in reversed(self._steps):
-            x, name = self._axis.x(step.time_ms), MESSAGES.get(step.kind, step.kind)
+            x = self._axis.x(step.time_ms)
+            name = MESSAGES.get(step.kind, step.kind)
             width = len(name) * (8.5 if name.isupper() else 7.5) + 6
             left = x - width if step.kind == "timeout" else x
             row = next((at for at, end in enumerate(free) if left + width <= end + 0.5), None)
             if row is not None:
-                free[row], y = left, TOP - 6 - 15 * row
+                free[row] = left
+                y = TOP - 6 - 15 * row
                 yield _stroke(f"M{x:.0f} {y - 10}V{self.bottom + 4}", COLOURS[step.kind], opacity=0.3)
                 yield _text(left + 4, y, name, fill=COLOURS[step.kind], font_weight="bold", font_size=11)
 
     def lanes(self) -> Iterator[Shape]:
         """Each validator's name and line, and how the height has ended for it."""
         for address, y in self._ys.items():
-            name, is_known = self._trace.names[address], address in self._trace.lanes
+            name = self._trace.names[address]
+            is_known = address in self._trace.lanes
             yield _text(LEFT - 8, y + 4, _fitting(LEFT - 8, name, "…" + name[-12:]), text_anchor="end")
             yield _stroke(f"M{LEFT} {y:.0f}H{self.right}", opacity=0.3, stroke_dasharray="none" if is_known else "1 5")
             lines = self._outcome(address)[: 3 if self._is_small else 1]
@@ -233,9 +247,11 @@ class _Diagram:
         """An arrow for each message that has arrived. Arrows that look alike share one element."""
         paths: defaultdict[tuple[bool, str, bool], list[str]] = defaultdict(list)
         for receiver, event, sent_ms, completes_quorum in self._trace.arrivals:
-            is_bold, end = completes_quorum or event.kind == "proposal", self._axis.x(event.time_ms)
+            is_bold = completes_quorum or event.kind == "proposal"
+            end = self._axis.x(event.time_ms)
             begin = end - 16 if sent_ms is None else min(self._axis.x(sent_ms), end)
-            y1, y2 = self._ys[event.validator], self._ys[receiver]
+            y1 = self._ys[event.validator]
+            y2 = self._ys[receiver]
             head = 7 if is_bold or self._is_small else 0
             paths[is_bold, event.kind, sent_ms is None].append(
                 _arrow(begin, y1, end, y2 + (4 if y1 > y2 else -4), head)
@@ -252,13 +268,17 @@ class _Diagram:
 
     def losses(self) -> Iterator[Shape]:
         """A dotted line for each message that is missed: a PROPOSAL, or one for which its receiver still waits."""
-        trace, paths = self._trace, defaultdict[str, list[str]](list)
+        trace = self._trace
+        paths = defaultdict[str, list[str]](list)
         for receiver, lane in trace.lanes.items():
-            got, wait = {event[1:4] for event in lane}, trace.wait(receiver)
+            got = {event[1:4] for event in lane}
+            wait = trace.wait(receiver)
             for event in trace.acts:
                 is_awaited = wait is not None and (wait.kind, wait.round) == (event.kind, event.round)
                 if (is_awaited or event.kind == "proposal") and event[1:4] not in got:
-                    x1, y1, y2 = self._axis.x(event.time_ms), self._ys[event.validator], self._ys[receiver]
+                    x1 = self._axis.x(event.time_ms)
+                    y1 = self._ys[event.validator]
+                    y2 = self._ys[receiver]
                     x2 = self.right - 12 if is_awaited else min(x1 + 40, self.right)
                     paths[event.kind].append(_arrow(x1, y1, x2, y2, 0))
                     paths[""].append(f"M{x2 - 4:.0f} {y2 - 4:.0f}l8 8m0 -8l-8 8")
@@ -290,12 +310,15 @@ class _Diagram:
             if len({event.block_hash for events in by_lane.values() for event in events}) > 1:
                 for address, events in by_lane.items():
                     label = "block " + " and ".join(f"{str(event.block_hash)[:8]}…" for event in events[:2])
-                    x, y = self._axis.x(events[0].time_ms) + 8, self._ys[address] - 9
+                    x = self._axis.x(events[0].time_ms) + 8
+                    y = self._ys[address] - 9
                     yield _text(x, y, label, fill=COLOURS["timeout"], font_weight="bold")
 
     def legend(self) -> Iterator[Shape]:
         """The meaning of the signs, and whose word this is."""
-        trace, x, y = self._trace, float(LEFT), self.bottom + 64
+        trace = self._trace
+        x = float(LEFT)
+        y = self.bottom + 64
         yield _text(LEFT - 8, 16, "height", text_anchor="end")
         yield _text(LEFT - 8, 32, str(trace.height), text_anchor="end", font_weight="bold")
         for kind in ("timeout", *MESSAGES, "final"):
@@ -315,7 +338,8 @@ class _Diagram:
 def drawing(trace: MergedTrace) -> list[Shape]:
     """The <svg> element, followed by its children."""
     one = _Diagram(trace)
-    width, height = one.right + RIGHT, one.bottom + 112
+    width = one.right + RIGHT
+    height = one.bottom + 112
     root = _shape(
         "svg",
         viewBox=f"0 0 {width} {height}",

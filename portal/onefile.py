@@ -17,7 +17,8 @@ def bundle_script(name: str, sources: Mapping[str, str]) -> str:
     done: dict[str, str] = {}
 
     def add(path: str) -> None:
-        source, module = sources[f"{path}.js"], path.rpartition("/")[2]
+        source = sources[f"{path}.js"]
+        module = path.rpartition("/")[2]
         for _, needed in _IMPORT.findall(source):
             if needed not in done:
                 add(f"lib/{needed}")

@@ -89,7 +89,8 @@ class Parser(argparse.ArgumentParser):
 
 def suggest(word: str, known: Collection[str]) -> str:
     """The sentence " Did you mean …?" with the known word most like `word`; empty if none is like it."""
-    bare, names = word.lstrip("-").lower(), {one.lstrip("-"): one for one in known}
+    bare = word.lstrip("-").lower()
+    names = {one.lstrip("-"): one for one in known}
     found = [_MEANT[bare]] if _MEANT.get(bare) in known else []
     found += [one for name, one in names.items() if len(bare) > 2 and name.startswith(bare)]
     found += [names[name] for name in difflib.get_close_matches(bare, names, n=1)]

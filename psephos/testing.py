@@ -42,12 +42,14 @@ def command(*arguments: str) -> list[str]:
     """
     if given := os.environ.get("PSEPHOS_COMMAND", "").strip():
         program, *words = [given] if shutil.which(given) else shlex.split(given)
-        found, missing = shutil.which(program), f"PSEPHOS_COMMAND names {program!r}, which is no program"
+        found = shutil.which(program)
+        missing = f"PSEPHOS_COMMAND names {program!r}, which is no program"
     elif _IS_BESIDE_SERVER:
         return [sys.executable, "-P", "-m", "psephos", *arguments]
     else:
         found = shutil.which("psephos") or shutil.which("psephos", path=sysconfig.get_path("scripts"))
-        words, missing = [], "there is no `psephos` on the PATH"
+        words = []
+        missing = "there is no `psephos` on the PATH"
     if found is None:
         raise NetworkError(f"{missing}: set PSEPHOS_COMMAND to a server's command, like CHECKOUT/.venv/bin/psephos")
     return [os.path.abspath(found), *words, *arguments]

@@ -25,7 +25,8 @@ class Arm64Table(ProcessTable):
 def check(cluster: Cluster) -> None:
     """With one validator of each kind left, every block needs both, and so does the count. A failed check raises."""
     cluster.psephos("init", "--dev", *cluster.up_arguments[1:])
-    table, url = Arm64Table(cluster.data_dir), cluster.gateway_url
+    table = Arm64Table(cluster.data_dir)
+    url = cluster.gateway_url
     emulated = table.start(require(cluster.data_dir).named("validator-2"))
     try:
         until(lambda: cluster.height(2) >= 0, WITHIN_S, "the arm64 validator answers")

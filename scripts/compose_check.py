@@ -280,7 +280,8 @@ def check_down_and_up(project: Project) -> None:
 
 def hold_secret_election(url: str, ballots: int) -> list[int]:
     """Create a secret election at a gateway, cast ballots, and wait for its count. Returns the expected counts."""
-    path, options = f"/api/elections/{SECRET_ELECTION}", ["ash", "birch", "elm", "fir", "oak"]
+    path = f"/api/elections/{SECRET_ELECTION}"
+    options = ["ash", "birch", "elm", "fir", "oak"]
     with httpx.Client(base_url=url, timeout=WITHIN_S, headers={"prefer": "wait=20"}, trust_env=False) as http:
 
         def results() -> Any:

@@ -26,8 +26,11 @@ FOLDER = Path(__file__).resolve().parent.parent / "docs" / "pictures"
 BYTES_MAX = 60_000
 QUALITIES = (80, 70, 60)  # the first one that keeps a picture within BYTES_MAX is used
 WITHIN_MS = 60_000
-WIDE, SHEET, PHONE = (960, 730), (720, 500), (360, 640)
-BOARD, MOTIONS = "Who shall sit on the board?", ("Shall the fee be raised?", "Shall the statutes be changed?")
+WIDE = (960, 730)
+SHEET = (720, 500)
+PHONE = (360, 640)
+BOARD = "Who shall sit on the board?"
+MOTIONS = ("Shall the fee be raised?", "Shall the statutes be changed?")
 CANDIDATES = ("Ada", "Bo", "Cy", "Di", "Ed")
 RANKINGS = ["Ada Bo"] * 12 + ["Ada Cy"] * 6 + ["Bo Ada"] * 6 + ["Cy Di"] * 7 + ["Di Cy"] * 5 + ["Ed Di Cy"] * 3
 MEMBERS = [
@@ -204,7 +207,8 @@ def main() -> None:
     network = load(data_dir)
     if network is None or network.gateway is None:
         raise SystemExit(f"{data_dir} has no network with a gateway: start one with `make up`")
-    url, table = network.gateway.url, ProcessTable(data_dir)
+    url = network.gateway.url
+    table = ProcessTable(data_dir)
     distance = LinkFault("delay", tuple(one.name for one in network.of_kind("validator")), 50)
 
     def psephos(verb: str) -> None:

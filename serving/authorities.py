@@ -18,7 +18,8 @@ def _load() -> ssl.SSLContext:
     context.set_alpn_protocols(["http/1.1"])
     # OpenSSL's own defaults would not do: there, each variable replaces a part of the system's store.
     system = ssl.get_default_verify_paths()
-    named_file, named_folders = os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR")
+    named_file = os.environ.get("SSL_CERT_FILE")
+    named_folders = os.environ.get("SSL_CERT_DIR")
     files = [system.openssl_cafile] if os.path.isfile(system.openssl_cafile) else []
     for file in filter(None, (*files, named_file)):
         try:

@@ -58,7 +58,9 @@ class Batcher(Generic[T, R]):
         calls_max: int = 1,
         pause_s: Callable[[int], float] | None = None,
     ) -> None:
-        self._call, self._size_max, self._pause_s = call, size_max, pause_s
+        self._call = call
+        self._size_max = size_max
+        self._pause_s = pause_s
         self._turn = asyncio.Semaphore(calls_max)
         self._open: dict[Hashable, Batch[T, R]] = {}  # the batch that takes new items, by key
         self._tasks: set[asyncio.Task[None]] = set()

@@ -85,7 +85,8 @@ def _outside_strings(marks: bytes) -> bytes:
 
 def _count_fields(document: Any, depth_max: int) -> int:
     """Count the fields of all objects in a document. Raises BadDocument if it is nested too deeply."""
-    fields, level = 0, [document] if type(document) in _CONTAINERS else []
+    fields = 0
+    level = [document] if type(document) in _CONTAINERS else []
     for _ in range(depth_max):
         inner: list[Any] = []
         for outer in level:

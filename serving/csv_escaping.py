@@ -6,7 +6,8 @@ A spreadsheet that splits lines at semicolons or tabs ignores our quotes. So a c
 import re
 
 _BEFORE_FORMULA = r"""(?:^(?='*[\t\r])|(?<![^;\t\r\n])(?=['" ]*[=+\-@]))"""
-_PLACE, _APOSTROPHE = re.compile(_BEFORE_FORMULA), re.compile(_BEFORE_FORMULA + "'")
+_PLACE = re.compile(_BEFORE_FORMULA)
+_APOSTROPHE = re.compile(_BEFORE_FORMULA + "'")
 
 
 def inert(text: str) -> str:

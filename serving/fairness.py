@@ -99,7 +99,8 @@ class FairQueue(Generic[Item]):
 
     def take(self) -> Item:
         """Remove and return the next item. Raises StopIteration if there is none."""
-        client, item = self.next_client(), self.take_in_turn()
+        client = self.next_client()
+        item = self.take_in_turn()
         self.end_turn(client)
         return item
 
@@ -198,7 +199,9 @@ class Budget(FairLock):
         """
         super().__init__()
         self._pause_s_max = pause_s_max
-        self._share, self._burst_s, self._is_contended = share, burst_s, is_contended
+        self._share = share
+        self._burst_s = burst_s
+        self._is_contended = is_contended
         self._full_at_s = 0.0  # the monotonic time at which the budget will be fully replenished
         self._since_yield_s = 0.0  # seconds of work since the last yield to the event loop
 

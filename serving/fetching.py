@@ -50,7 +50,9 @@ class _Download:
         if answer.headers.get("Content-Encoding", "identity") != "identity":
             raise httpx.ReadError("the answer is compressed, which was not asked for")
         self.content = bytearray()
-        self._bytes_max, self._idle_timeout_s, self._since_s = bytes_max, idle_timeout_s, time.monotonic()
+        self._bytes_max = bytes_max
+        self._idle_timeout_s = idle_timeout_s
+        self._since_s = time.monotonic()
 
     def append(self, part: bytes) -> None:
         self.content += part

@@ -81,7 +81,9 @@ class Forks:
             kept = tuple(each for each in self.accepted + self.open if not any(map(each.is_same, others)))
             accepted = (kept + others)[-ACCEPTED_MAX:]
             self._write((), accepted)
-            self.open, self.accepted, self.is_losing = (), accepted, False
+            self.open = ()
+            self.accepted = accepted
+            self.is_losing = False
 
     def _log(self, fork: Fork) -> None:
         extra = fields(event="fork", height=fork.height, ours=hexes.data(fork.ours), theirs=hexes.data(fork.theirs))

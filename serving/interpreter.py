@@ -35,7 +35,8 @@ async def collect_garbage_on_growth() -> None:
     Python's collector counts objects, not bytes. A stored exception often forms a reference cycle with the frames of
     its traceback, and those hold the whole request. So a few hundred refused requests could otherwise keep gigabytes.
     """
-    is_measured, limit = resident_bytes() > 0, resident_bytes() + GROWTH_BYTES
+    is_measured = resident_bytes() > 0
+    limit = resident_bytes() + GROWTH_BYTES
     while True:
         await asyncio.sleep(POLL_S if is_measured else BLIND_S)
         if not is_measured or resident_bytes() > limit:

@@ -28,7 +28,8 @@ def run_interruptibly(command: Callable[[], int]) -> int:
     def interrupt(number: int, frame: FrameType | None) -> None:
         nonlocal first, first_at_s
         if first is None:
-            first, first_at_s = number, time.monotonic()
+            first = number
+            first_at_s = time.monotonic()
             drop_refused_output()  # the same signal may have ended the terminal, or the reader of a pipe
         elif number == signal.SIGHUP or time.monotonic() - first_at_s < ECHO_S:
             return  # a closing terminal sends several, and means no hurry

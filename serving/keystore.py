@@ -39,7 +39,8 @@ def parse_keystore(content: bytes) -> dict[str, Any]:
         raise KeystoreError(f"the file has version {document.get('version')!r}, expected version 3")
     try:
         crypto = document["crypto"]
-        kdf, parameters = crypto["kdf"], crypto["kdfparams"]
+        kdf = crypto["kdf"]
+        parameters = crypto["kdfparams"]
         cost = {"scrypt": ("n", "r", "p", "dklen"), "pbkdf2": ("c", "dklen")}[kdf]
         values = [parameters[name] for name in cost]
         if crypto["cipher"] != "aes-128-ctr":

@@ -31,7 +31,8 @@ class RoundTrips:
         """Raises ValueError unless 0 < `floor_s` <= `ceiling_s`."""
         if not 0 < floor_s <= ceiling_s:
             raise ValueError(f"floor_s is {floor_s}, expected more than 0 and at most ceiling_s ({ceiling_s})")
-        self._floor_s, self._ceiling_s = floor_s, ceiling_s
+        self._floor_s = floor_s
+        self._ceiling_s = ceiling_s
         self._variation_s = 0.0
         self.smoothed_s: float | None = None
         self.limit_s = self._bounded(3 * SLOWEST_ROUND_TRIP_S)
@@ -40,7 +41,8 @@ class RoundTrips:
         """Take the time from a small request to its answer. This ends a back-off."""
         sample_s = min(max(sample_s, 0.0), self._ceiling_s)
         if self.smoothed_s is None:
-            self.smoothed_s, self._variation_s = sample_s, sample_s / 2
+            self.smoothed_s = sample_s
+            self._variation_s = sample_s / 2
         else:
             self._variation_s += (abs(self.smoothed_s - sample_s) - self._variation_s) / 4
             self.smoothed_s += (sample_s - self.smoothed_s) / 8
@@ -80,11 +82,13 @@ class Rate:
             self.bytes_per_s = min(achieved, (achieved + self.bytes_per_s) / 2) if self.is_measured else achieved
             self.is_measured = True
         elif achieved > self.bytes_per_s:
-            self.bytes_per_s, self.is_measured = achieved, False
+            self.bytes_per_s = achieved
+            self.is_measured = False
 
     def back_off(self) -> None:
         """Halve the estimate after a transfer has failed, so that its repeat is smaller."""
-        self.bytes_per_s, self.is_measured = max(self.bytes_per_s / 2, LEAST_BYTES_PER_S), False
+        self.bytes_per_s = max(self.bytes_per_s / 2, LEAST_BYTES_PER_S)
+        self.is_measured = False
 
     def bytes_in(self, duration_s: float, bytes_max: int) -> int:
         """The size of a transfer that should take `duration_s`: at most `bytes_max`, else enough to be measured."""

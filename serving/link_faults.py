@@ -15,7 +15,8 @@ from typing import Final, Literal
 FILE = "run/links.json"  # in the network's folder, which holds the nodes' folders
 READ_EVERY_MS = 20  # a change of the file is in force after this time
 DELAY_MS_MAX = 3_600_000
-MBIT_S_MIN, MBIT_S_MAX = 0.01, 100_000
+MBIT_S_MIN = 0.01
+MBIT_S_MAX = 100_000
 LINK_KINDS: Final = ("partition", "delay", "throttle")
 SLOWING_KINDS: Final = ("delay", "throttle")  # these may also name a gateway, for its links to all nodes
 

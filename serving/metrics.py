@@ -192,7 +192,8 @@ class MetricsServer:
     async def _scrape(self, guard: ConnectionGuard, request: web.Request) -> web.Response:
         if self._is_stopping or len(self._scrapes) >= CONNECTIONS_MAX:  # a scrape goes on when its client has left
             raise web.HTTPServiceUnavailable
-        connection, scrape = guard.begin_request(request.transport), asyncio.create_task(self.page())
+        connection = guard.begin_request(request.transport)
+        scrape = asyncio.create_task(self.page())
         self._scrapes.add(scrape)
         try:
             response = web.Response(body=await scrape, headers={"Content-Type": CONTENT_TYPE})

@@ -31,7 +31,8 @@ def outlive_outputs() -> None:
     os.close(descriptor)
     errors = _open(2)
     results = errors if os.path.sameopenfile(1, 2) else _open(1)  # one queue keeps the order of both
-    sys.stdout, sys.stderr = _as_text(results, sys.stdout), _as_text(errors, sys.stderr)
+    sys.stdout = _as_text(results, sys.stdout)
+    sys.stderr = _as_text(errors, sys.stderr)
     atexit.register(_await_readers, {results, errors})
 
 
@@ -94,8 +95,11 @@ class _QueuedOutput(_Output):
                 self._is_writing = False
                 self._changed.notify_all()
                 self._changed.wait_for(lambda: self._waiting)
-                lines, dropped = self._waiting, self._dropped_lines
-                self._waiting, self._dropped_lines, self._is_writing = bytearray(), 0, True
+                lines = self._waiting
+                dropped = self._dropped_lines
+                self._waiting = bytearray()
+                self._dropped_lines = 0
+                self._is_writing = True
             if dropped:
                 notice = format_warning(f"{dropped} lines were dropped here, because nobody read this output in time")
                 lines += f"{notice}\n".encode()

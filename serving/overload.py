@@ -23,7 +23,9 @@ if TYPE_CHECKING:  # BlockchainClient imports this module, and must not load aio
     from serving.http.connections import GuardedConnection
 
 QUEUE_TIMEOUT_S = 1.0  # how long a request may queue, unless its caller asks for longer
-SMALL_SHED_S, LARGE_SHED_S = 0.25, 0.7  # the same for small and large requests, once their caller has been refused
+# the same for small and large requests, once their caller has been refused
+SMALL_SHED_S = 0.25
+LARGE_SHED_S = 0.7
 FORGET_S = 1.0  # a caller starts afresh after this long without waiting work
 GRACE_S = 0.5  # this much longer if another caller has over twice as much work waiting
 # A process that the system starves is not overloaded, as long as its callers stay. So a caller's first refusal also
@@ -44,7 +46,8 @@ SMALL_BYTES_MAX = 4 << 10
 REQUEST_BYTES = 1_024  # what aiohttp's part of a request costs
 # Between two slices, the loop makes so many passes for new connections, monitoring and the delivery, unless fewer
 # have taken so much CPU time.
-PASSES_BETWEEN, BETWEEN_S = 8, 0.01
+PASSES_BETWEEN = 8
+BETWEEN_S = 0.01
 # Work for the worker threads is weighed in places. Threads slow the event loop down, so they get little at once.
 THREAD_PLACES = 400
 THREAD_WEIGHT_MAX = THREAD_PLACES // 2  # so that one long request never makes another one wait
@@ -93,7 +96,8 @@ class Ticket:
         self.owner = caller
         # A caller's patient requests have a lane of their own, where its newer ones do not overtake them.
         self.caller = caller + " patient" if queue_timeout_s > QUEUE_TIMEOUT_S else caller
-        self.connection, self.queue_timeout_s = connection, max(queue_timeout_s, QUEUE_TIMEOUT_S)
+        self.connection = connection
+        self.queue_timeout_s = max(queue_timeout_s, QUEUE_TIMEOUT_S)
         self.waited_s = self.cpu_s = 0.0
         self.weight = 0
         self.loop_queue: WorkQueue | None = None  # where it has had its first turn on the event loop
@@ -124,7 +128,9 @@ class WorkQueue:
     """
 
     def __init__(self, places: int, shed_timeout_s: float) -> None:
-        self._places, self._used, self._shed_timeout_s = places, 0, shed_timeout_s
+        self._places = places
+        self._used = 0
+        self._shed_timeout_s = shed_timeout_s
         self._begun: FairQueue[Ticket] = FairQueue()  # those that come back for their next step go first
         self._new: FairQueue[Ticket] = FairQueue()
         # A turn weighs as much as the heaviest request that has queued, up to `places`. A heavier one costs several.
@@ -148,7 +154,8 @@ class WorkQueue:
         self, ticket: Ticket, weight: int, on_outcome: Callable[[WaitOutcome], None], *, is_begun: bool = False
     ) -> None:
         """Queue work that `take` has not admitted. `on_outcome` is called once, and must not raise."""
-        ticket.weight, ticket.on_outcome = weight, on_outcome
+        ticket.weight = weight
+        ticket.on_outcome = on_outcome
         if ticket.connection is not None:
             ticket.connection.is_queued = True
         self._turn_weight = max(self._turn_weight, min(weight, self._places), 1)
@@ -218,7 +225,8 @@ class WorkQueue:
         if not weights:
             self._turn_weight = 0
             return 0
-        heaviest, refused = max(weights.values()), 0
+        heaviest = max(weights.values())
+        refused = 0
 
         def is_over(ticket: Ticket) -> bool:
             if ticket.is_gone:
@@ -280,7 +288,8 @@ class Overload:
     """
 
     def __init__(self, on_tick: Callable[[], None]) -> None:
-        self._small, self._large = LoopQueue(SMALL_SHED_S), LoopQueue(LARGE_SHED_S)
+        self._small = LoopQueue(SMALL_SHED_S)
+        self._large = LoopQueue(LARGE_SHED_S)
         self._threads = {
             False: WorkQueue(THREAD_PLACES, SMALL_SHED_S),
             True: WorkQueue(THREAD_PLACES, LARGE_SHED_S),
@@ -309,7 +318,9 @@ class Overload:
 
         The holder must not give the threads more than THREAD_WEIGHT_MAX of work at a time.
         """
-        ticket, queue, weight = TICKET.get(), self._threads[is_batch], min(weight, THREAD_WEIGHT_MAX)
+        ticket = TICKET.get()
+        queue = self._threads[is_batch]
+        weight = min(weight, THREAD_WEIGHT_MAX)
         if ticket is None or not weight:
             yield
             return
@@ -328,16 +339,20 @@ class Overload:
     async def run(self) -> None:
         """Measure the waits, and refuse what has waited too long, until cancelled."""
         queues = (self._small, self._large, *self._threads.values())
-        now_s, cpu_s = time.monotonic(), time.process_time()
+        now_s = time.monotonic()
+        cpu_s = time.process_time()
         refused_s = caught_up_s = -math.inf
         step_s_max = TICK_S_MAX
         while True:
             await asyncio.sleep(TICK_S)
-            gap_s, used_s = time.monotonic() - now_s, time.process_time() - cpu_s
-            now_s, cpu_s = now_s + gap_s, cpu_s + used_s
+            gap_s = time.monotonic() - now_s
+            used_s = time.process_time() - cpu_s
+            now_s = now_s + gap_s
+            cpu_s = cpu_s + used_s
             if gap_s > PAUSE_S and used_s < gap_s / 10:  # all that was sent during a pause arrives at once
                 caught_up_s = max(caught_up_s, now_s + min(2 * gap_s, CATCH_UP_S_MAX))
-            step_s, step_s_max = min(gap_s, step_s_max), max(gap_s, TICK_S_MAX)
+            step_s = min(gap_s, step_s_max)
+            step_s_max = max(gap_s, TICK_S_MAX)
             used_s = min(used_s, step_s * THREADS)
             if refused := sum(one.age(step_s, used_s, is_catching_up=now_s < caught_up_s) for one in queues):
                 self.refused_count += refused

@@ -78,7 +78,8 @@ class Turn:
             self._lock.release()
             ANSWER_STARTED.set(True)
         await self._lock.acquire()  # queues behind the reads that are already waiting
-        self.is_held, self._slice_s = True, READ_SLICE_S
+        self.is_held = True
+        self._slice_s = READ_SLICE_S
         self._resume_s = time.monotonic()
 
     def end(self) -> None:

@@ -247,7 +247,8 @@ def _is_json(text: str) -> bool:
 
 def _sources_of(model: type[Settings], place: Sequence[str | int]) -> list[str]:
     """The variables that have set the value at this place, or a part of it."""
-    keys, sources = [str(key).lower() for key in place], []
+    keys = [str(key).lower() for key in place]
+    sources = []
     for name, value in _given_variables(model).items():
         its_keys = _keys_of(model, name)
         if not keys or any(key != its_key for key, its_key in zip(keys, its_keys, strict=False)):

@@ -81,7 +81,8 @@ class DelayLine:
     """
 
     def __init__(self, link: OneWayLink, deliver: Callable[[Arrival], None]) -> None:
-        self.link, self._deliver = link, deliver
+        self.link = link
+        self._deliver = deliver
         self.held: deque[tuple[float, Arrival]] = deque()  # each with the monotonic time (s) of its arrival
         self.held_bytes = 0
         self._crossed_at_s: float | None = None  # set once the first of `held` has been given bandwidth
@@ -100,7 +101,8 @@ class DelayLine:
     def clear(self) -> None:
         """Forget what is held."""
         self.held.clear()
-        self.held_bytes, self._crossed_at_s = 0, None
+        self.held_bytes = 0
+        self._crossed_at_s = None
         if self._timer is not None:
             self._timer.cancel()
 
@@ -121,7 +123,8 @@ class DelayLine:
 
     def _take_bandwidth(self, from_s: float) -> float:
         """Split a short piece off the first arrival, and return when the link will have carried it."""
-        (arrived_s, arrival), bytes_per_s = self.held[0], self.link.bytes_per_s()
+        (arrived_s, arrival) = self.held[0]
+        bytes_per_s = self.link.bytes_per_s()
         if not isinstance(arrival, bytes) or bytes_per_s == math.inf:
             return from_s
         size = min(len(arrival), math.ceil(bytes_per_s * READ_EVERY_S))

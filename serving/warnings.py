@@ -6,14 +6,16 @@ from collections.abc import Callable
 
 log = logging.getLogger(__name__)
 
-SLOW_ROUND_TRIP_S, SLOW_MBIT_S = 0.5, 20
+SLOW_ROUND_TRIP_S = 0.5
+SLOW_MBIT_S = 20
 SLOW_WRITE_S = 1.0  # a round on quick links ends after this time
 LATELY_S = 60  # for so long, a slow write or transfer is named
 
 
 def link_figures(bytes_per_s: float, round_trip_s: float) -> str:
     """Those figures of a link that are slow, in words; empty if none is. `bytes_per_s` is 0 if no limit was met."""
-    figures, mbit_s = [], 8 * bytes_per_s / 1e6
+    figures = []
+    mbit_s = 8 * bytes_per_s / 1e6
     if 0 < mbit_s < SLOW_MBIT_S:
         figures.append(f"it carries about {mbit_s:.2g} Mbit/s")
     if round_trip_s >= SLOW_ROUND_TRIP_S:
@@ -45,7 +47,9 @@ class WriteTimer:
 
     def slow_s(self) -> float:
         """The seconds that a slow write has taken, if one is under way or has ended lately. Otherwise 0."""
-        now_s, began_s, (ended_s, took_s) = time.monotonic(), self._began_s, self._slow
+        now_s = time.monotonic()
+        began_s = self._began_s
+        (ended_s, took_s) = self._slow
         longest_s = max(0 if began_s is None else now_s - began_s, took_s if now_s - ended_s < LATELY_S else 0)
         return longest_s if longest_s >= SLOW_WRITE_S else 0
 

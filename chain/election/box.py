@@ -43,7 +43,8 @@ class LastBallots(dict[bytes, Counted]):
         """The sums of these ballots. They have no marks if the election is secret."""
         if definition.is_secret:
             return Sums(None, len(self), sum(map(weight_of, self)))
-        sealed_voters, weights = 0, Counter[bytes]()
+        sealed_voters = 0
+        weights = Counter[bytes]()
         for voter, ballot in self.items():
             sealed_voters += not ballot.marks
             weights[ballot.marks] += weight_of(voter)

@@ -71,7 +71,8 @@ class StepTracer:
 
     def __init__(self, choice: TraceChoice, size: TraceSize) -> None:
         self.steps: list[TracedStep] = []
-        self._choice, self._size = choice, size
+        self._choice = choice
+        self._size = size
         self._slots: dict[bytes, dict[int, int]] = {}
         self._before: TracedStep | None = None
 
@@ -83,7 +84,8 @@ class StepTracer:
 
     def before(self, frame: Frame, pc: int) -> None:
         """Record the frame before the instruction."""
-        choice, stack = self._choice, frame.stack
+        choice = self._choice
+        stack = frame.stack
         if len(self.steps) >= choice.steps_max:
             self._before = None
             return
@@ -105,7 +107,8 @@ class StepTracer:
     def after(self, frame: Frame, error: str) -> None:
         """Record the gas that the instruction took. As in geth, the refund includes the instruction's own."""
         if self._before is not None:
-            cost, refund = self._before.gas - frame.gas, frame.execution.counters["refund"]
+            cost = self._before.gas - frame.gas
+            refund = frame.execution.counters["refund"]
             self.steps.append(self._before._replace(cost=cost, refund=refund, error=error))
 
     def leave(self, frame: Frame) -> None:
@@ -147,7 +150,8 @@ class CallTracer:
 
     def __init__(self, choice: TraceChoice, size: TraceSize) -> None:
         self.top: TracedCall | None = None
-        self._choice, self._size = choice, size
+        self._choice = choice
+        self._size = size
         self._open: list[TracedCall | None] = []  # None stands for a call that is not recorded
         self._logs_count = 0  # how many of the transaction's event logs are assigned to their calls
 
@@ -178,7 +182,8 @@ class CallTracer:
         self._assign_logs(frame)
         if (call := self._open.pop()) is not None:
             self._size.add(0, frame.output)
-            call.gas_used, call.output = call.gas - frame.gas, frame.output
+            call.gas_used = call.gas - frame.gas
+            call.output = frame.output
             if frame.status is not FrameStatus.SUCCEEDED:
                 call.error = frame.reason or frame.status.value
 

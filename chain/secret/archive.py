@@ -144,7 +144,9 @@ def read_archive(first: Entry, read: Read) -> Iterator[Event]:
 
 def _read_events(read: Read, timestamp: int) -> Iterator[Event]:
     texts: list[str] = []
-    height, parent, payload = 0, None, None
+    height = 0
+    parent = None
+    payload = None
     while block := read(BLOCK_BYTES):
         entry = read_entry(block)
         data = read_content(read, entry, TEXT_BYTES_MAX)
@@ -159,7 +161,10 @@ def _read_events(read: Read, timestamp: int) -> Iterator[Event]:
         if kind is None or data.decode() != _event_text(parent, height, kind, payload):
             raise InvalidArchive(f"the archive's hashes do not match in event {height}: an entry is missing or extra")
         yield Event(kind, tuple(texts))
-        texts, height, parent, payload = [], height + 1, name, None
+        texts = []
+        height = height + 1
+        parent = name
+        payload = None
     if texts:
         raise InvalidArchive("the file is cut short")
 

@@ -65,7 +65,9 @@ class BallotBox:
 
     def __init__(self, weights: Mapping[bytes, int] | None, *, revote: bool, keeps_marks: bool = False) -> None:
         """`weights` has the weight of each voter's key. If it is None, every key may vote, with weight 1."""
-        self._weights, self._revote, self._keeps_marks = weights, revote, revote or keeps_marks
+        self._weights = weights
+        self._revote = revote
+        self._keeps_marks = revote or keeps_marks
         self._last = LastBallots()
         self._terms: defaultdict[int, list[bytes]] = defaultdict(list)
         self.trackers: dict[str, bool] = {}
@@ -182,7 +184,8 @@ def _read_setup(event: Event) -> tuple[BallotForm, tuple[TrusteeGroup, ...], dic
     election_text, trustees_text, credentials_text, _ = event.texts
     if event != setup_of(election_text, trustees_text, credentials_text):
         raise InvalidArchive("the setup's hashes do not match its election, trustees and credentials")
-    election, groups = read_election(election_text), trustees.read_trustees(trustees_text)
+    election = read_election(election_text)
+    groups = trustees.read_trustees(trustees_text)
     if trustees.common_key(groups) != election.key:
         raise InvalidArchive("the election's public key is not the key of its trustees")
     weights: dict[bytes, int] = {}
@@ -223,7 +226,9 @@ class _Counting:
     """Follows an archive from the sum of its ballots to its result. `sums` has no marks until that is checked."""
 
     def __init__(self, election: BallotForm, groups: Sequence[TrusteeGroup], box: BallotBox) -> None:
-        self._election, self._groups, self._box = election, groups, box
+        self._election = election
+        self._groups = groups
+        self._box = box
         self._shares = [share for group in groups for share in group.shares]
         self._awaits_shuffles = bool(shuffled_places(election))
         self._tally: Sequence[Ciphertext] = [Ciphertext(IDENTITY, IDENTITY)] * marks_count(election.questions)
@@ -233,7 +238,8 @@ class _Counting:
 
     def add_ballots(self) -> None:
         """Take the ballots that were put into the box since the last call."""
-        terms, self.sums = self._box.take_terms(), Sums(None, len(self._box.voters), self._box.weight)
+        terms = self._box.take_terms()
+        self.sums = Sums(None, len(self._box.voters), self._box.weight)
         if not self._awaits_shuffles:
             self._tally = add_weighted(self._tally, terms)
         elif terms.keys() - {1, -1}:
@@ -260,7 +266,8 @@ class _Counting:
             self._read_result(event)
 
     def _owner(self, event: Event) -> int:
-        owner, name = json.loads(event.texts[1])["owner"], "shuffle" if event.kind == "Shuffle" else "decryption"
+        owner = json.loads(event.texts[1])["owner"]
+        name = "shuffle" if event.kind == "Shuffle" else "decryption"
         if event != owned_event(event.kind, owner, event.texts[0]):
             raise InvalidArchive(f"a {name} does not match the hash in its event")
         if type(owner) is not int or not 1 <= owner <= len(self._shares) or owner in self._decryptions:
@@ -293,7 +300,8 @@ class _Counting:
         trustees.check_decryption(self._election, self._shares[owner - 1], self._tally, self._decryptions[owner])
 
     def _read_result(self, event: Event) -> None:
-        election, opened = self._election, trustees.decrypt_sums(self._groups, self._decryptions, self._tally)
+        election = self._election
+        opened = trustees.decrypt_sums(self._groups, self._decryptions, self._tally)
         written = zip(election.questions, json.loads(event.texts[0])["result"], strict=False)
         counts = [_read_weight(count) for question, row in written if question.is_summed for count in row]
         if list(map(multiply_base, counts)) != [point for _, row in summed_rows(election, opened) for point in row]:

@@ -32,7 +32,8 @@ def public_credential(uuid: str, code: str) -> bytes:
 
 
 def _grouped(symbols: str) -> str:
-    parts, at = [], 0
+    parts = []
+    at = 0
     for size in _GROUPS:
         parts.append(symbols[at : at + size])
         at += size

@@ -229,7 +229,8 @@ def wait_for_confirmation(
     Raises Refused if the chain has rejected it for good. Raises OutcomeUnknown when the time is over, or if the id does
     not tell whether your vote counts: sending the vote again does.
     """
-    call, repeats = _waiting(pool, max_wait_seconds), count()
+    call = _waiting(pool, max_wait_seconds)
+    repeats = count()
     while True:
         status: answers.VoteStatus = yield from _poll(_vote_status(call, status_query(election_id, transaction_id)))
         if "refused" in status:
@@ -391,7 +392,8 @@ def verify_blockchain_integrity(
 
     The recount is polled where it began. Another begins only if that gateway has died, or has lost it in a restart.
     """
-    call, repeats = Call(pool, timeout_s), count()
+    call = Call(pool, timeout_s)
+    repeats = count()
     while True:
         start = Delivery(_post("/api/votes/verify-blockchain", shapes.recount, {"election_id": election_id}))
         check = yield from deliver(call, start)
@@ -470,13 +472,16 @@ def wait_for_anchor(
     This sends no anchor. Raises Refused (`anchor-exists`) if the chain has another one for the batch, and
     OutcomeUnknown when the time is over.
     """
-    call, request = _waiting(pool, max_wait_seconds), query(_batch_path("/v1/anchor/{}", batch_id), shapes.anchor)
+    call = _waiting(pool, max_wait_seconds)
+    request = query(_batch_path("/v1/anchor/{}", batch_id), shapes.anchor)
     root = merkle_root.lower().removeprefix("0x")
     own = {"merkle_root": root, "product_count": product_count, "algorithm": algorithm or "unspecified"}
-    repeats, turns = count(), cycle(pool.gateways)  # in turns, since one may be cut off from the validators
+    repeats = count()
+    turns = cycle(pool.gateways)  # in turns, since one may be cut off from the validators
     not_before_s: dict[Gateway, float] = {}  # shared by the polls, so that each obeys an earlier `Retry-After`
     while True:
-        turn, now_s = next(turns), pool.clock()
+        turn = next(turns)
+        now_s = pool.clock()
         home = turn if not_before_s.get(turn, now_s) <= now_s else None
         shown = yield from _poll(deliver(call, Delivery(request, home=home, not_before_s=not_before_s)))
         if shown["status"] == "completed":

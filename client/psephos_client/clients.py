@@ -99,7 +99,8 @@ def _append(content: bytearray, chunk: bytes) -> None:
 
 def _response(response: httpx.Response, content: bytes) -> Response:
     """`Retry-After` has seconds or a date (RFC 9110, 10.2.3)."""
-    text, seconds = response.headers.get("Retry-After", "0"), 0.0
+    text = response.headers.get("Retry-After", "0")
+    seconds = 0.0
     with contextlib.suppress(ValueError, OverflowError):
         seconds = float(text) if text[:1].isdigit() else parsedate_to_datetime(text).timestamp() - time.time()
     return Response(response.status_code, content, max(seconds, 0))
@@ -115,7 +116,8 @@ def _no_answer(error: Exception) -> NoAnswer:
 def _blocking(call: Callable[Concatenate[Pool, Arguments], Steps[T]]) -> Callable[Concatenate["Client", Arguments], T]:
     @wraps(call)
     def method(self: "Client", /, *given: Arguments.args, **named: Arguments.kwargs) -> T:
-        steps, result = call(self._pool, *given, **named), None
+        steps = call(self._pool, *given, **named)
+        result = None
         with contextlib.closing(steps):
             while True:
                 try:
@@ -132,7 +134,8 @@ def _awaitable(
 ) -> Callable[Concatenate["AsyncClient", Arguments], Coroutine[Any, Any, T]]:
     @wraps(call)
     async def method(self: "AsyncClient", /, *given: Arguments.args, **named: Arguments.kwargs) -> T:
-        steps, result = call(self._pool, *given, **named), None
+        steps = call(self._pool, *given, **named)
+        result = None
         with contextlib.closing(steps):
             while True:
                 try:
@@ -150,7 +153,8 @@ class _Transport(httpx.HTTPTransport):
     _end_s = 0.0
 
     def send(self, request: httpx.Request, end_s: float) -> httpx.Response:
-        self._end_s, limits = end_s, request.extensions["timeout"]
+        self._end_s = end_s
+        limits = request.extensions["timeout"]
 
         def keep_deadline(event: str, info: dict[str, Any]) -> None:
             """Shorten the limits before each phase, and those of a new connection before each of its reads."""
@@ -303,7 +307,8 @@ class AsyncClient(_Base):
             return _no_answer(error)
 
     async def _exchange(self, step: Send) -> Response | NoAnswer:
-        connections, failures = self._of_this_loop()[step.gateway], step.gateway.failures
+        connections = self._of_this_loop()[step.gateway]
+        failures = step.gateway.failures
         async with connections.slots:
             if step.gateway.failures > failures:
                 return NoAnswer("it failed while this attempt waited for a connection", was_sent=False)

@@ -133,7 +133,8 @@ class Delivery:
             self._note_kept(call, gateway, True)
             self._note_success(gateway, result.document)
         else:
-            self.problem, code = result.document, result.document["code"]
+            self.problem = result.document
+            code = result.document["code"]
             self.last_event = f"{gateway.url} answered {code}: {self.problem['detail']}"
             if result.status >= 500 or result.status in (408, 429):
                 self._note_kept(call, gateway, result.status >= 500 and code not in _KEPT_NOTHING)
@@ -156,7 +157,8 @@ class Delivery:
             self.answer = document
         else:
             self.may_move = self.vote is None
-            self.last_event, self.problem = f"The record is {status} at {gateway.url}.", {}
+            self.last_event = f"The record is {status} at {gateway.url}."
+            self.problem = {}
 
     def _note_refusal(self, call: Call, gateway: Gateway, code: str) -> None:
         is_final = self._is_final()
@@ -164,7 +166,8 @@ class Delivery:
             if code.startswith("http-") and not self.may_move:
                 return  # a proxy has lost the gateway, which still has the vote
             self.unfit.add(gateway)
-            self.home, self.may_move = None, True
+            self.home = None
+            self.may_move = True
             if self.candidates(call):
                 return
         elif is_final is False:
@@ -210,7 +213,8 @@ def deliver_votes(call: Call, votes: Sequence[Delivery]) -> Steps[dict[str, Any]
     """Send votes in batches until each has ended. Returns the last answer to a whole batch, or {} if none came."""
     last: dict[str, Any] = {}
     while due := (yield from _wait_for_turn(call, votes)):
-        gateway, batch = due[0], list(_one_batch(due[1]))
+        gateway = due[0]
+        batch = list(_one_batch(due[1]))
         body = b'{"votes":[%b]}' % b",".join(one.request.body for one in batch)
         wait_s = POLL_WAIT_S if all(one.acknowledged_by is gateway for one in batch) else GATEWAY_WAIT_S
         request = Request("POST", "/api/votes/batch", partial(shapes.batch, len(batch)), body, wait_s)

@@ -15,11 +15,14 @@ from psephos_client import shapes
 
 T = TypeVar("T")
 
-IDLE_TIMEOUT_S_MIN, IDLE_TIMEOUT_S_MAX = 5.0, 60.0  # the least covers two round trips of 2 s
+IDLE_TIMEOUT_S_MIN = 5.0  # the least covers two round trips of 2 s
+IDLE_TIMEOUT_S_MAX = 60.0
 UPLOAD_BYTES_PER_S = 16_000  # an upload that waits in the kernel looks like silence, so it may be as slow as this
 GATEWAY_WAIT_S = 2  # how long a gateway waits for finality unless it is asked otherwise
-BACKOFF_S_MIN, BACKOFF_S_MAX = 1.0, 300.0
-PAUSE_S_MIN, PAUSE_S_MAX = 0.1, 2.0
+BACKOFF_S_MIN = 1.0
+BACKOFF_S_MAX = 300.0
+PAUSE_S_MIN = 0.1
+PAUSE_S_MAX = 2.0
 DEPTH_MAX = 64  # of the arrays and objects in an answer
 _NO_MARKS = bytes(set(range(256)) - set(b'"[]{}'))
 
@@ -159,7 +162,8 @@ class Call:
 
     def attempt(self, gateway: Gateway, request: Request) -> Steps[Answer | NoAnswer]:
         """Send a request once, and note what that shows of the gateway's health."""
-        began_s, failures = self.pool.clock(), gateway.failures
+        began_s = self.pool.clock()
+        failures = gateway.failures
         if began_s >= self.end_s:
             return NoAnswer("no time was left", was_sent=False)
         share_s = (self.end_s - began_s) / (2 if self.others(gateway) else 1)  # leave time for another gateway
@@ -201,7 +205,8 @@ def _parse(content: bytes) -> Any:
 
 def _read(response: Response, shape: shapes.Shape) -> Answer | NoAnswer:
     """Parse a response. An error that is no gateway's gets a code like `http-502`."""
-    status, document = response.status, _parse(response.content)
+    status = response.status
+    document = _parse(response.content)
     if status < 300:
         is_ours = shape(document)
         return Answer(status, document) if is_ours else NoAnswer("its answer is no gateway's JSON", was_sent=True)

@@ -75,7 +75,8 @@ def _election(id_: Decimal, news: News) -> Generator[Statement, Any, None]:
         sums = _added(definition, sums, (yield from _ballots(id_, definition, news)))
     columns = dict(news.columns)
     if news.counts is not None:
-        sums, columns["counts"] = sums._replace(marks=news.counts), news.counts
+        sums = sums._replace(marks=news.counts)
+        columns["counts"] = news.counts
     with_rows = sums
     if not definition.is_summed and not definition.is_secret:
         query = "SELECT answers, sum(weight) FROM ballots WHERE election = $1 AND answers IS NOT NULL GROUP BY answers"
@@ -134,7 +135,8 @@ def _ballots(id_: Decimal, definition: Definition, news: News) -> Generator[Stat
     """Write new ballots, and move those that they replace to `replaced_ballots`."""
     revote = definition.revote
     voters = list({ballot.nullifier for *_, ballot in news.ballots}) if definition.roll or revote else []
-    weights, last = {}, {}
+    weights = {}
+    last = {}
     if definition.roll:
         weights = yield from _by_voter("SELECT voter, weight FROM roll WHERE election = $1 AND voter", id_, voters)
     if revote:
@@ -142,10 +144,13 @@ def _ballots(id_: Decimal, definition: Definition, news: News) -> Generator[Stat
         last = yield from _by_voter(query, id_, voters)
 
     read = lru_cache(maxsize=4096)(partial(_columns, definition))
-    rows, replaced, terms = [], [], _Terms()
+    rows = []
+    replaced = []
+    terms = _Terms()
     election = str(id_)  # for speed: SQLite takes longer to convert one Decimal than all the other columns of the row
     for index, block, position, (_, voter, record_id, kind, content, cast_at) in news.ballots:
-        marks, weight = open_marks(kind, content), weights[voter][0] if weights else 1
+        marks = open_marks(kind, content)
+        weight = weights[voter][0] if weights else 1
         choice, answers = (None, None) if marks is None else read(marks)
         sealed = content if marks is None else None
         rows.append(
@@ -177,11 +182,13 @@ def _by_voter(query: str, id_: Decimal, voters: list[bytes]) -> Generator[Statem
 def _added(definition: Definition, sums: Sums, terms: _Terms) -> Sums:
     marks, voters, total, sealed_voters, sealed_weight, _ = sums
     for (answers, weight), people in terms.items():
-        voters, total = voters + people, total + people * weight
+        voters = voters + people
+        total = total + people * weight
         if marks is None:  # secret
             continue
         if answers is None:
-            sealed_voters, sealed_weight = sealed_voters + people, sealed_weight + people * weight
+            sealed_voters = sealed_voters + people
+            sealed_weight = sealed_weight + people * weight
         else:
             added = _marks(definition, answers)
             marks = tuple(before + mark * people * weight for before, mark in zip(marks, added, strict=True))

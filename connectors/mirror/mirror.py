@@ -43,7 +43,10 @@ class Mirror:
 
         Pass HEAD to stop at the block that is the head when the mirror starts. Pass None to never stop.
         """
-        self._source, self._store, self._until, self._publications = source, store, until, publications
+        self._source = source
+        self._store = store
+        self._until = until
+        self._publications = publications
         self._network = f"psephos-{source.domain.chain_id}"
         self._forks = Forks(None, AT_A_FORK)  # the database's last block shows a fork again after a restart
         self._indexed = False
@@ -122,7 +125,8 @@ class Mirror:
 
     async def _write(self, rows: Rows, newest_s: int) -> None:
         await self._store.write(rows)
-        self.newest_s, self._pause_s = newest_s, PAUSE_S
+        self.newest_s = newest_s
+        self._pause_s = PAUSE_S
 
     async def _await_write(self) -> None:
         """Wait for the pending database write, if there is one. Raises MirrorError or StoreUnavailable."""
@@ -183,4 +187,5 @@ class Mirror:
         if self._publications is not None and (is_last or time.monotonic() >= self._publications_due_s):
             self._unstored = self._unstored or await self._publications.read()
             await self._store.add_publications(self._unstored)
-            self._unstored, self._publications_due_s = [], time.monotonic() + PUBLICATIONS_EVERY_S
+            self._unstored = []
+            self._publications_due_s = time.monotonic() + PUBLICATIONS_EVERY_S

@@ -84,11 +84,13 @@ class PostgresStore:
             last = await connection.fetchval("SELECT coalesce(max(number), 0) FROM blocks")
             if last < rows.height - len(rows.tables["blocks"]):
                 raise StoreUnavailable(f"PostgreSQL has lost the blocks after block {last}, so they are copied again")
-            steps, found = statements(rows), None
+            steps = statements(rows)
+            found = None
             try:
                 with suppress(StopIteration):
                     while True:
-                        step, found = steps.send(found), None
+                        step = steps.send(found)
+                        found = None
                         if isinstance(step, Select):
                             found = await connection.fetch(step.sql, *step.parameters)
                         elif isinstance(step, Insert) and step.rows:
@@ -159,7 +161,8 @@ class PostgresStore:
 
         Raises StoreNotFound for the errors in `not_found`, and StoreUnavailable for all other errors of the database.
         """
-        connection, limit_s = self._connection, self._answer_s.get(work, ANSWER_S)
+        connection = self._connection
+        limit_s = self._answer_s.get(work, ANSWER_S)
         if connection is None or connection.is_closed():
             raise StoreUnavailable("the connection to PostgreSQL has ended")
         try:

@@ -28,7 +28,8 @@ class PublicationReader:
 
     def __init__(self, gateway: str, domain: Domain, api_key: str | None = None) -> None:
         headers = {} if api_key is None else {"X-API-Key": api_key}
-        self._url, self._domain = f"{gateway.rstrip('/')}/api/publications", domain
+        self._url = f"{gateway.rstrip('/')}/api/publications"
+        self._domain = domain
         self._http = httpx.AsyncClient(timeout=TIMEOUT_S, trust_env=False, verify=HTTPS, headers=headers)
         self._after = 0
 

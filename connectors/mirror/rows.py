@@ -102,7 +102,8 @@ class Rows:
         return sum(len(news.ballots) for news in self.news.values()) + len(self.tables["anchors"])
 
     def _add(self, block: FinalBlock) -> None:
-        header, certificate = block.header, block.certificate
+        header = block.header
+        certificate = block.certificate
         self.tables["blocks"].append(
             (
                 header.number,
@@ -119,8 +120,10 @@ class Rows:
         )
         gas_before = 0
         for position, (raw, encoded) in enumerate(zip(block.transactions, block.receipts, strict=True)):
-            transaction, receipt = decode_transaction(raw), decode_receipt(encoded, is_certified=True)
-            gas_used, gas_before = receipt.cumulative_gas_used - gas_before, receipt.cumulative_gas_used
+            transaction = decode_transaction(raw)
+            receipt = decode_receipt(encoded, is_certified=True)
+            gas_used = receipt.cumulative_gas_used - gas_before
+            gas_before = receipt.cumulative_gas_used
             price = Decimal(transaction.effective_gas_price(header.base_fee_per_gas))
             self.tables["transactions"].append(
                 (
@@ -191,17 +194,16 @@ class Rows:
                 news.columns["roll_frozen"] = arguments[3]
 
     def _add_election(self, header: Header, number: int, document: bytes, version: int) -> None:
-        one, id_ = parse_paper(document, None, version).definition, Decimal(number)
+        one = parse_paper(document, None, version).definition
+        id_ = Decimal(number)
         self.news[number] = News()  # so that its empty result is written
         self.news[number].columns["rules_version"] = version
         more = storable(one.description), one.credentials, one.roll, one.revote, one.quorum, document.decode()
         self.tables["elections"].append((id_, *_summary(one), _time(header.timestamp), header.number, *more))
         for place, asked in enumerate(one.questions):
             rule = asked.min, asked.max, asked.blank, asked.seats, asked.majority, asked.type, asked.method
-            texts, hurdles = (
-                map(storable, (asked.title, asked.description)),
-                (asked.majority_to_win, asked.none_of_the_above),
-            )
+            texts = map(storable, (asked.title, asked.description))
+            hurdles = (asked.majority_to_win, asked.none_of_the_above)
             self.tables["questions"].append((id_, place, *texts, *rule, *hurdles))
             for at, (name, description, ratio) in enumerate(asked.options):
                 self.tables["options"].append((id_, place, at, storable(name), storable(description), ratio))

@@ -108,10 +108,12 @@ class SqliteStore:
             # Entering `connection` itself makes it commit at the end, or roll back after an error.
             with self._connected() as connection, connection:
                 connection.execute("BEGIN IMMEDIATE")
-                steps, found = statements(rows), None
+                steps = statements(rows)
+                found = None
                 with suppress(StopIteration):
                     while True:
-                        step, found = steps.send(found), None
+                        step = steps.send(found)
+                        found = None
                         if isinstance(step, Insert):
                             connection.executemany(_INSERTS[step.table], step.rows)
                         elif isinstance(step, Execute):

@@ -52,7 +52,8 @@ class Deliveries:
             except (httpx.HTTPError, TimeoutError, ValueError, KeyError, TypeError) as error:
                 reason = describe(error)
                 log.warning("⚠ cannot deliver publications to gateway %s: %s", host_of(gateway), reason)
-                self._latest[gateway], self._retry_at_s[gateway] = None, time.monotonic() + RETRY_AFTER_S
+                self._latest[gateway] = None
+                self._retry_at_s[gateway] = time.monotonic() + RETRY_AFTER_S
 
     async def _send_missing(self, gateway: str, documents: list[Path]) -> None:
         url = f"{gateway.rstrip('/')}/api/publications"

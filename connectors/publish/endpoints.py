@@ -59,7 +59,8 @@ class Endpoints:
 
         A minority cannot inflate this number.
         """
-        found, faults = [], []
+        found = []
+        faults = []
         for url, answer in zip(self.urls, await self.ask_all(method, *parameters), strict=True):
             value = answer.get(field) if field is not None and isinstance(answer, dict) else answer
             try:

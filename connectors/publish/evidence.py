@@ -68,7 +68,8 @@ def make_publication(
 
     `transactions` holds the signed bytes of every transaction in the block's transactions trie. Raises BadEvidence.
     """
-    header, hashes = encode_header(block), [keccak256(raw) for raw in transactions]
+    header = encode_header(block)
+    hashes = [keccak256(raw) for raw in transactions]
     if wanted not in hashes:
         raise BadEvidence("the block does not contain the transaction")
     keys = [rlp.encode(rlp.encode_int(index)) for index in range(len(transactions))]

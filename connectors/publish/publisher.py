@@ -80,7 +80,10 @@ class Publisher:
 
         Raises ConfigError if the state file belongs to another account.
         """
-        self._config, self._key, self._endpoints, self._fetch_head = config, key, endpoints, fetch_head
+        self._config = config
+        self._key = key
+        self._endpoints = endpoints
+        self._fetch_head = fetch_head
         self.account = "0x" + key.address.hex()
         self.state = load_state(config.state, self.account, config.chain_id)
         self.affordable: int | None = None  # how many publications the balance covered at the last check
@@ -92,7 +95,8 @@ class Publisher:
             await self._write_evidence()
             if self.state.sent:
                 return await self._track_pending(now_s)
-            last, paid_s = self.state.last, self.state.paid_s
+            last = self.state.last
+            paid_s = self.state.paid_s
             if paid_s is not None and now_s - paid_s < self._config.interval_s:
                 return "waiting for the next interval" if last is None else f"block {last.height} is published"
             found = await self._fetch_head()
@@ -128,11 +132,13 @@ class Publisher:
         head = await self._endpoints.number("eth_blockNumber")
         if not sent:
             self.state.searched = await self._final_number()
-        raw, height = self._sign(nonce, offer, gas, calldata), found.named.height
+        raw = self._sign(nonce, offer, gas, calldata)
+        height = found.named.height
         signed = SignedPublication(
             "0x" + raw.hex(), _hash(raw), offer.max_fee, offer.tip, height, found.fingerprint, now_s, estimate, head
         )
-        self.state.nonce, self.state.accepted_s = nonce, None
+        self.state.nonce = nonce
+        self.state.accepted_s = None
         self.state.add(signed, found.timestamp)
         self.state.save(self._config.state)  # before sending, so that a crash cannot cause a second payment
         reception, reason = await self._broadcast(now_s)
@@ -141,7 +147,9 @@ class Publisher:
 
     async def _broadcast(self, now_s: float) -> tuple[_Reception, str]:
         """Send the newest pending transaction to every endpoint. Returns how it fared, and why if it was refused."""
-        ask, state, signed = self._endpoints, self.state, self.state.sent[-1]
+        ask = self._endpoints
+        state = self.state
+        signed = self.state.sent[-1]
         answers = await ask.ask_all("eth_sendRawTransaction", signed.raw)
         refusals = [str(answer) for answer in answers if isinstance(answer, ValidatorRefusal)]
         is_there = any(isinstance(answer, str) for answer in answers) or any(map(_ALREADY_THERE.search, refusals))
@@ -174,7 +182,9 @@ class Publisher:
 
     def _sign(self, nonce: int, offer: Offer, gas: int, calldata: bytes) -> bytes:
         """Sign the transaction. It uses the configured chain id, so that an endpoint cannot select another chain."""
-        key, chain_id, to = self._key, self._config.chain_id, self._key.address
+        key = self._key
+        chain_id = self._config.chain_id
+        to = self._key.address
         if offer.tip is None:
             sign = partial(sign_legacy, gas_price=offer.max_fee)
         else:
@@ -185,7 +195,8 @@ class Publisher:
 
     async def _track_pending(self, now_s: float) -> str:
         """Find out what became of the pending transactions. While their nonce is unused, offer the newest again."""
-        state, newest = self.state, self.state.sent[-1]
+        state = self.state
+        newest = self.state.sent[-1]
         final = await self._final_number()
         if (block := await self._block_by_receipt()) is not None:
             return await self._confirm_if_final(now_s, block, final)
@@ -202,7 +213,8 @@ class Publisher:
 
     async def _needs_higher_fee(self, now_s: float, reception: _Reception) -> bool:
         """Whether the fee is what keeps the newest transaction out of the blocks, rather than the endpoints."""
-        state, newest = self.state, self.state.sent[-1]
+        state = self.state
+        newest = self.state.sent[-1]
         if reception is _Reception.TOO_CHEAP:
             return True
         since_s = newest.at_s if state.accepted_s is None else state.accepted_s
@@ -259,12 +271,15 @@ class Publisher:
             "somebody else uses the key: use a new key",
             *(state.nonce, self.account, self._config.state),
         )
-        state.sent, state.nonce, state.paid_s = [], state.nonce + 1, now_s
+        state.sent = []
+        state.nonce = state.nonce + 1
+        state.paid_s = now_s
         state.save(self._config.state)
         return "starting again after the interval, since somebody else used the nonce"
 
     async def _confirm_if_final(self, now_s: float, block: _PublicBlock, final: int) -> str:
-        state, signed = self.state, cast(SignedPublication, block.ours)
+        state = self.state
+        signed = cast(SignedPublication, block.ours)
         if block.number > final:
             return (
                 f"the hash of block {signed.height} is in public block {block.number}, which is not final yet "
@@ -274,7 +289,9 @@ class Publisher:
         with suppress(NoMajority):
             gas_used = await self._endpoints.number("eth_getTransactionReceipt", signed.hash, field="gasUsed")
         state.unproven.append(FinalTransaction(signed.hash, signed.height, block.hash, gas_used))
-        state.sent, state.last, state.nonce = [], signed, state.nonce + 1
+        state.sent = []
+        state.last = signed
+        state.nonce = state.nonce + 1
         state.paid_s = min(max(block.timestamp, signed.at_s), now_s)  # bounded, since the two clocks may differ
         state.save(self._config.state)
         await self._write_evidence()

@@ -42,7 +42,8 @@ async def publish(
     deliveries = Deliveries(config.gateways, config.chain_id, api_key)
     publisher = Publisher(config, key, endpoints, lambda: last_block(source))
     log.info("publishing in %s (chain %d) from account %s", config.network, config.chain_id, publisher.account)
-    said, documents = "", []
+    said = ""
+    documents = []
 
     def sees_fork() -> bool:
         return bool(forks.open) or source.pool.verdict.is_forked

@@ -57,7 +57,8 @@ class Callbacks:
 
         Nothing is sent while `is_in_doubt` returns True: a message may name a block that the validators have lost.
         """
-        self._config, self._is_in_doubt = config, is_in_doubt
+        self._config = config
+        self._is_in_doubt = is_in_doubt
         self._http = _make_client() if config.hosts else None
         self._hosts = frozenset(config.hosts)
         self._secret = read_or_make_secret(config.secret, "the callbacks' secret") if self._hosts else b""
@@ -181,7 +182,10 @@ class Callbacks:
             if callback is None or callback.ended or callback.body == body:
                 return
             self._unschedule(callback)
-            callback.body, callback.ended, callback.status, callback.failures = body, ended, "pending", 0
+            callback.body = body
+            callback.ended = ended
+            callback.status = "pending"
+            callback.failures = 0
             await _change_file(files.write, self._config.folder, callback)
             self._schedule(callback, 0)
 
@@ -255,7 +259,8 @@ class Callbacks:
             )
             pause_s = next_pause_s(self._config, callback.failures, time.time() - callback.since_s)
         if pause_s is None:
-            callback.body, callback.status = None, "delivered" if fault is None else "failed"
+            callback.body = None
+            callback.status = "delivered" if fault is None else "failed"
         if pause_s is not None or not callback.ended:
             await _change_file(files.write, self._config.folder, callback)
             self._schedule(callback, pause_s or 0)

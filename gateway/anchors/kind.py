@@ -30,7 +30,9 @@ class AnchorKind(Kind[Anchor]):
 
     def __init__(self, chain: ChainReader, config: AnchorsConfig, on_outcome: Callable[[Entry[Anchor]], None]) -> None:
         super().__init__()
-        self._chain, self._config, self._on_outcome = chain, config, on_outcome
+        self._chain = chain
+        self._config = config
+        self._on_outcome = on_outcome
         self._off_chain: dict[bytes, Entry[Anchor]] = {}  # by batch id
 
     def off_chain(self) -> list[Entry[Anchor]]:

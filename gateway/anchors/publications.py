@@ -38,7 +38,8 @@ class Publications:
     """
 
     def __init__(self, folder: Path, domain: Domain) -> None:
-        self._folder, self._domain = folder, domain
+        self._folder = folder
+        self._domain = domain
         self._heights: dict[int, list[int]] = {}  # of the published blocks, in order, by public chain
         self._checked: dict[tuple[int, int], Published | None] = {}  # by public chain and height; None if invalid
         self._by_transaction: dict[bytes, Published] = {}  # the valid ones among these

@@ -103,8 +103,11 @@ class AnchorService:
         callbacks: Callbacks,
         publications: Publications,
     ) -> None:
-        self._outbox, self._chain, self._chain_id = outbox, chain, domain.chain_id
-        self._publications, self._pool = publications, pool
+        self._outbox = outbox
+        self._chain = chain
+        self._chain_id = domain.chain_id
+        self._publications = publications
+        self._pool = pool
         self._config = config
         self._callbacks = callbacks
         self._batches: OrderedDict[str, bytes] = OrderedDict()  # anchor id → batch id
@@ -190,7 +193,8 @@ class AnchorService:
         Set `is_reported` if `lookups` has found this batch on the chain. Raises Problem or NoValidator.
         """
         known: Entry[Anchor] | ChainRecord | None = None
-        earlier, is_new = self.entry(anchor.batch_id), False
+        earlier = self.entry(anchor.batch_id)
+        is_new = False
         lost = earlier if earlier is not None and has_lost(earlier) else None
         if callback_url is not None and earlier is None and not self._is_called_back(anchor):
             # Another anchor's callback is still to be sent, and only the chain's word may put this one in its place.
@@ -206,7 +210,8 @@ class AnchorService:
 
     def retry(self, entry: Entry[Anchor]) -> None:
         """Send a failed anchor once more, as if it were new."""
-        entry.failed, entry.attempts = None, 0
+        entry.failed = None
+        entry.attempts = 0
         entry.updated_at_ms = time.time_ns() // 1_000_000
         self._outbox.delivery.enqueue([entry])
 
@@ -327,16 +332,20 @@ class AnchorService:
 
     async def _notify(self, known: Entry[Anchor] | ChainRecord) -> None:
         """Give a batch's callback its message, if `known` tells the outcome of the anchor that its caller has sent."""
-        batch_id, location = anchor_in(known).batch_id, known.location
+        batch_id = anchor_in(known).batch_id
+        location = known.location
         anchor = self._callbacks.asked_for(batch_id) or anchor_in(known)
-        conflict, error = conflict_of(anchor, known), None
+        conflict = conflict_of(anchor, known)
+        error = None
         if location is not None and conflict is not None:
-            location, error = None, str(conflict)
+            location = None
+            error = str(conflict)
         elif isinstance(known, Entry) and location is None:
             error = _error_of(known)
             if error is None or conflict is not None:
                 return  # it has no outcome yet, or is another caller's failure
-        status, public = "failed" if location is None else "completed", self._public_fields(location)
+        status = "failed" if location is None else "completed"
+        public = self._public_fields(location)
         if public == _UNPUBLISHED:
             return  # `on_published` sends the callback once the anchor is published
         body: dict[str, object] = {

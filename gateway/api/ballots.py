@@ -53,8 +53,10 @@ async def ballots(request: web.Request) -> web.StreamResponse:
 
     An open election gives its ballots so far. A secret one gives them once it is counted.
     """
-    gateway, id_ = request.app[GATEWAY], election_id_of(request.match_info["election_id"])
-    wanted, format_ = number_of(request, _QUESTION, None), request.query.get("format", "csv")
+    gateway = request.app[GATEWAY]
+    id_ = election_id_of(request.match_info["election_id"])
+    wanted = number_of(request, _QUESTION, None)
+    format_ = request.query.get("format", "csv")
     if format_ not in _TYPES:
         raise not_valid("format", format_, " or ".join(_TYPES))
     if (found := await gateway.elections.result(id_)) is None:
@@ -68,7 +70,9 @@ async def ballots(request: web.Request) -> web.StreamResponse:
     place = 0 if wanted is None else numbers.index(wanted)
     counted = await gateway.counts.result(found)
     gateway.pool.require(counted.found.tally.block_number)
-    question, rows, tally = questions[numbers[place]], _rows(counted)[place], counted.found.tally
+    question = questions[numbers[place]]
+    rows = _rows(counted)[place]
+    tally = counted.found.tally
     name = f"election-{id_}-question-{numbers[place]}.{format_}"
     weighted = tally.sums.weight != tally.sums.voters
     pieces = as_csv(question, rows, weighted=weighted) if format_ == "csv" else as_blt(question, rows)
@@ -108,7 +112,8 @@ async def _send(request: web.Request, pieces: Iterator[str], lane: Budget, type_
 
 async def _next_part(pieces: Iterator[str], lane: Budget) -> str:
     async with lane:
-        part, began_s = "", time.monotonic()
+        part = ""
+        began_s = time.monotonic()
         while len(part) < PIECE_CHARACTERS and (piece := next(pieces, "")):
             part += piece
         lane.spend(time.monotonic() - began_s)

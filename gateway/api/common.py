@@ -69,7 +69,8 @@ async def read_raw(request: web.Request) -> bytes:
 
     If the operation `queues`, this then waits for the request's turn, and may raise Overloaded or ConnectionError.
     """
-    operation, gateway = request.app[OPERATIONS][request.match_info.handler], request.app[GATEWAY]
+    operation = request.app[OPERATIONS][request.match_info.handler]
+    gateway = request.app[GATEWAY]
     raw = await _receive(request, operation.body or Body)
     if operation.queues:
         if not (is_begun := TICKET.get() is not None):  # it is begun if it has had a turn in the fast lane
@@ -85,7 +86,8 @@ def ticket_for(
 
     Each route counts as a caller of its own, so that a backend's anchors do not have its votes refused.
     """
-    keeper, config = gateway.gatekeeper, gateway.config
+    keeper = gateway.gatekeeper
+    config = gateway.config
     if keeper.requires_keys and (key := keeper.find(api_key_of(headers, keeper))) is not None:
         caller = route + key.sha256
     else:
@@ -167,7 +169,9 @@ def _preferred_s(preferences: str) -> float | None:
 
 def number_of(request: web.Request, parameter: Parameter, default: Default) -> int | Default:
     """Read an integer query parameter. Returns `default` if an optional one is missing. Raises Problem 400 or 422."""
-    text, least, most = request.query.get(parameter.name), parameter.schema["minimum"], parameter.schema["maximum"]
+    text = request.query.get(parameter.name)
+    least = parameter.schema["minimum"]
+    most = parameter.schema["maximum"]
     if text is None:
         if parameter.required:
             raise Problem(400, "missing-parameter", f"The query parameter '{parameter.name}' is missing.")

@@ -42,7 +42,8 @@ def refuse_cross_site(request: web.Request) -> None:
 def refuse_cross_origin(request: web.Request, why: str, url: str = "") -> None:
     """Raise Problem 403 for a cross-origin request, unless it comes from `cors_origins` or the gateway's `url`."""
     # Browsers send Sec-Fetch-Site only over HTTPS or to localhost. They send Origin with every POST and WebSocket.
-    site, origin = request.headers.get(_FETCH_SITE), request.headers.get(hdrs.ORIGIN)
+    site = request.headers.get(_FETCH_SITE)
+    origin = request.headers.get(hdrs.ORIGIN)
     if (site is None and origin is None) or (origin is not None and origin == url) or request.app[CORS].allows(origin):
         return
     if not _is_own(site, origin, request.headers.get(hdrs.HOST)):

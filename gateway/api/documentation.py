@@ -206,7 +206,8 @@ def _reply(reply: Reply, schemas: _Schemas) -> dict[str, Any]:
 def _problem(status: int, schemas: _Schemas, *, queues: bool) -> dict[str, Any]:
     code, detail = _CODES[status]
     example = Problem(status, code, detail).document(example_of(ProblemDocument)["request_id"])
-    headers, text = dict(_HEADERS), _PROBLEM_TEXTS[status]
+    headers = dict(_HEADERS)
+    text = _PROBLEM_TEXTS[status]
     if status == 503 and queues:
         text += _OVERLOADED
     if status == 429 or (status == 503 and queues):

@@ -71,7 +71,8 @@ def _change(shown: answers.ElectionChanged, status: int = 200) -> Json[answers.E
 )
 async def create(request: web.Request) -> Json[answers.ElectionChanged]:
     """Create an election. The status is 201 if it is final, 202 if it is pending, and 200 if it already exists."""
-    gateway, body = request.app[GATEWAY], await read_body(request, ElectionBody)
+    gateway = request.app[GATEWAY]
+    body = await read_body(request, ElectionBody)
     shown, is_new = await election_changes.create(gateway, body, wait_s(request.headers, gateway), _caller(request))
     return _change(shown, 201 if is_new else 200)
 
@@ -200,7 +201,8 @@ async def credential(request: web.Request) -> Json[answers.Credential]:
     """Get the code that a voter's device needs to encrypt a ballot. Available only while the election is open."""
     gateway, id_ = _named(request)
     body = await read_body(request, CredentialBody)
-    election, key = await gateway.elections.require(id_), gateway.elections.key(id_)
+    election = await gateway.elections.require(id_)
+    key = gateway.elections.key(id_)
     definition = election.definition
     if definition.has_codes:
         raise Conflict("has-codes", "The voters of this election have codes, which the gateway does not know.")

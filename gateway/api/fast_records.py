@@ -62,7 +62,9 @@ class FastRecords:
     """Accepts votes and anchors in the fast lane. All HTTP connections of the application share one instance."""
 
     def __init__(self, app: web.Application) -> None:
-        self.gateway, self.guard, self.calls = app[GATEWAY], app[GUARD], app[CALLS]
+        self.gateway = app[GATEWAY]
+        self.guard = app[GUARD]
+        self.calls = app[CALLS]
         self._hosts = app[HOSTS]
         most = self.gateway.config.limits.body_bytes_max
         self.bytes_max = {SUBMIT: min(BALLOT_BODY_BYTES_MAX, most), ANCHOR: min(AnchorBody.bytes_max, most)}
@@ -112,7 +114,8 @@ class PendingRecord(PendingRequest):
 
     def __init__(self, handler: "FastRecordHandler", message: RawRequestMessage, began_s: float) -> None:
         super().__init__(handler, message)
-        self.handler, self.began_s = handler, began_s
+        self.handler = handler
+        self.began_s = began_s
         self.request_id = read_request_id(message.headers.get(_REQUEST_ID)) or new_request_id()
 
     @abstractmethod
@@ -129,7 +132,8 @@ class PendingAnchor(PendingRecord):
         self, handler: "FastRecordHandler", message: RawRequestMessage, began_s: float, anchor: Anchor
     ) -> None:
         super().__init__(handler, message, began_s)
-        self.anchor, self.caller = anchor, CALLER.get()
+        self.anchor = anchor
+        self.caller = CALLER.get()
         self.is_reported = False  # whether a validator reports an anchor of this batch
         self.refusal: Exception | None = None
 
@@ -264,7 +268,10 @@ class QueuedRecord(PendingRequest):
 
     def __init__(self, handler: "FastRecordHandler", message: RawRequestMessage, began_s: float, body: bytes) -> None:
         super().__init__(handler, message)
-        self.handler, self.began_s, self.body, self.caller = handler, began_s, body, CALLER.get()
+        self.handler = handler
+        self.began_s = began_s
+        self.body = body
+        self.caller = CALLER.get()
         self.ticket = ticket_for(message.path, message.headers, self.connection, handler.records.gateway)
 
     def on_outcome(self, outcome: WaitOutcome) -> None:
@@ -296,12 +303,14 @@ class FastRecordHandler(RequestHandler, FastHandler):
 
     def begin(self, message: RawRequestMessage, body: bytes) -> PendingRequest | None:
         """Start processing a vote or an anchor, or queue it. Returns None if aiohttp has to handle the request."""
-        began_s, records = time.perf_counter(), self.records
+        began_s = time.perf_counter()
+        records = self.records
         if len(body) > records.bytes_max[message.path]:
             return None
         if not records.admits(message.headers, "anchor" if message.path == ANCHOR else "vote"):
             return None
-        queue, weight = records.gateway.overload.on_loop(len(body)), WEIGHTS[message.path] + len(body)
+        queue = records.gateway.overload.on_loop(len(body))
+        weight = WEIGHTS[message.path] + len(body)
         if queue.take(weight):
             return self.begin_in_turn(message, body, began_s, None)
         queued = QueuedRecord(self, message, began_s, body)

@@ -116,7 +116,9 @@ async def head(request: web.Request) -> Json[_Document]:
 @operation("GET /log/{log}/block", "read", "logs", answers.LogBlock, _LOG, _HEIGHT, problems=(404, 503))
 async def block(request: web.Request) -> Json[answers.LogBlock]:
     """The hash of the block at a height. A monitor checks with it that the block of an earlier head still stands."""
-    gateway, height, _ = request.app[GATEWAY], number_of(request, _HEIGHT, 1), _election(request)
+    gateway = request.app[GATEWAY]
+    height = number_of(request, _HEIGHT, 1)
+    _ = _election(request)
     if height > gateway.follower.head.header.number:
         raise Problem(404, "unknown-block", f"There is no final block {height}.")
     async with gateway.long_work:  # anybody may ask, and the block may be large
@@ -132,7 +134,8 @@ async def block(request: web.Request) -> Json[answers.LogBlock]:
 @_translate_errors
 async def inclusion(request: web.Request) -> Json[answers.InclusionProof]:
     """The proof that an entry is in the log of a given size (RFC 9162, 2.1.3)."""
-    index, size = number_of(request, _INDEX, 0), number_of(request, _SIZE, None)
+    index = number_of(request, _INDEX, 0)
+    size = number_of(request, _SIZE, None)
     found = await request.app[LOGS].inclusion(_election(request), index, size)
     return answer(
         {
@@ -150,7 +153,8 @@ async def inclusion(request: web.Request) -> Json[answers.InclusionProof]:
 @_translate_errors
 async def consistency(request: web.Request) -> Json[answers.ConsistencyProof]:
     """The proof that the log grew from one size to another only by appending entries (RFC 9162, 2.1.4)."""
-    old_size, new_size = number_of(request, _OLD_SIZE, 0), number_of(request, _NEW_SIZE, None)
+    old_size = number_of(request, _OLD_SIZE, 0)
+    new_size = number_of(request, _NEW_SIZE, None)
     found = await request.app[LOGS].consistency(_election(request), old_size, new_size)
     return answer(
         {
@@ -168,7 +172,8 @@ async def consistency(request: web.Request) -> Json[answers.ConsistencyProof]:
 @_translate_errors
 async def leaves(request: web.Request) -> Json[answers.LogLeaves]:
     """List the log's leaves from a given index. Hashing all leaves reproduces the root in the log's head."""
-    first, count = number_of(request, _FIRST, 0), number_of(request, _COUNT, LEAVES_MAX)
+    first = number_of(request, _FIRST, 0)
+    count = number_of(request, _COUNT, LEAVES_MAX)
     size, found = await request.app[LOGS].leaves(_election(request), first, count)
     shown: list[answers.LogLeaf] = [
         {"index": leaf.index, "block_number": leaf.block_number, "leaf": hex_of(leaf.data)} for leaf in found
@@ -202,7 +207,8 @@ async def ballot_receipt(request: web.Request) -> Json[_Document | answers.Recor
     election = election_id_of(request.query.get("election_id"))
     checkpoint = _checkpoint(request)
     place = hash_in(request, "transaction_hash"), number_of(request, _BALLOT_INDEX, None)
-    record_id, is_owner = hash_in(request, "record_id"), False
+    record_id = hash_in(request, "record_id")
+    is_owner = False
     named: answers.RecordPending = {"status": "pending", "election_id": show_election_id(election)}
     if (transaction_id := request.query.get("transaction_id")) is not None:
         record_ids = record_ids_of(gateway, election, transaction_id)

@@ -260,7 +260,8 @@ def _anchor_of_receipt(document: dict[str, Any], gateway: Gateway) -> _Anchored:
 
 async def _anchors(body: ProofBody, request: web.Request) -> list[_Anchored]:
     """The anchors that the body names, each proven to be final. Raises InvalidProof."""
-    gateway, found = request.app[GATEWAY], []
+    gateway = request.app[GATEWAY]
+    found = []
     if body.anchor_receipt is not None:  # even a small receipt has many signatures to recover
         found.append(await _run_in_thread(request, partial(_anchor_of_receipt, body.anchor_receipt, gateway)))
     if body.batch_id is not None:

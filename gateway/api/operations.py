@@ -85,7 +85,8 @@ def _example(schema: Mapping[str, Any], known: Mapping[str, Any]) -> Any:
         return [_example(schema["items"], known)]
     if "properties" not in schema:
         raise TypeError(f"a field of an answer has no example: {schema}")
-    fields, required = schema["properties"], schema.get("required", ())
+    fields = schema["properties"]
+    required = schema.get("required", ())
     return {name: _example(field, known) for name, field in fields.items() if name in required or "examples" in field}
 
 

@@ -70,7 +70,8 @@ _KEPT = {
 )
 async def submit(request: web.Request) -> Json[PublicationKept]:
     """Check a publication, and keep it: 201 if it is new, 200 if it is known."""
-    gateway, body = request.app[GATEWAY], await read_body(request, PublicationBody)
+    gateway = request.app[GATEWAY]
+    body = await read_body(request, PublicationBody)
     try:
         publication = parse_publication(orjson.dumps(body.model_dump()))
     except InvalidReceipt as error:

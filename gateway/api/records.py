@@ -28,7 +28,8 @@ _RANGE = re.compile(r"bytes=(\d{0,18})-(\d{0,18})", re.ASCII)
 def install(app: web.Application, gateway: Gateway) -> None:
     """Give an application the files of its records. They lie beside the gateway's state, in the folder `records`."""
     writer = RecordWriter(gateway.pool, gateway.follower, gateway.chain)
-    folder, bytes_max = gateway.config.state.with_name("records"), gateway.config.limits.records_bytes_max
+    folder = gateway.config.state.with_name("records")
+    bytes_max = gateway.config.limits.records_bytes_max
     app[RECORDS] = RecordFiles(folder, bytes_max, writer)
     app.on_cleanup.append(lambda _: app[RECORDS].stop())
 

@@ -117,7 +117,9 @@ async def ballot(request: web.Request) -> Json[answers.CodedVoteAnswer]:
 
 async def _receipt(request: web.Request, election: int, place: answers.BallotPlace) -> dict[str, Any] | None:
     """The receipt of a ballot that its voter has just cast, including the ballot's content."""
-    logs, transaction, index = request.app[LOGS], place["transaction_hash"], place["ballot_index"]
+    logs = request.app[LOGS]
+    transaction = place["transaction_hash"]
+    index = place["ballot_index"]
     if transaction is None or index is None:
         return None
     on_chain = await logs.ballot_at(election, parse_hash(transaction), index)
@@ -186,7 +188,8 @@ async def _outcomes(
         elif (made := (casting := next(remaining)).cast) and made.entry.refusal is None:
             result = {**vote_view(gateway, made.entry, made.transaction_id), "index": index}
             if casting.repeats:
-                result["status"], result["standing"] = "repeated", standing_view(made.entry)
+                result["status"] = "repeated"
+                result["standing"] = standing_view(made.entry)
             if made.is_retry or not gateway.ballots.is_plain(made.entry):
                 additions.append(_add_repetition(gateway, made, result))
         else:
@@ -220,7 +223,8 @@ async def _add_refusal(gateway: Gateway, casting: Casting, result: answers.VoteO
 
 
 def _add_problem(result: answers.VoteOutcome, problem: Problem) -> None:
-    result["code"], result["reason"] = problem.code, problem.detail
+    result["code"] = problem.code
+    result["reason"] = problem.detail
     if problem.status in (429, 503):
         result["status"] = "not_taken"
     for name in ("errors", "standing", "warning", "final"):
@@ -264,7 +268,8 @@ async def results(request: web.Request) -> Json[answers.Results]:
     election is cancelled, it has too few ballots, or its count is disputed. When the time of `Prefer: wait` is over,
     or at once if too many callers wait, the answer has the tally as it stands.
     """
-    id_, final = election_id_of(request.query.get("election_id")), request.query.get("final", "false")
+    id_ = election_id_of(request.query.get("election_id"))
+    final = request.query.get("final", "false")
     if final.lower() not in ("true", "false"):
         raise not_valid("final", final, "true or false")
     within_s = wait_s(request.headers, request.app[GATEWAY]) if final.lower() == "true" else 0

@@ -27,7 +27,8 @@ def as_csv(question: Question, rows: Rows, *, weighted: bool) -> Iterator[str]:
     for row, weight in rows.weights.items():
         if question.allows(row):
             line = ",".join(map(str, [*row, *[weight] * weighted])) + "\r\n"
-            lines, at_once = 1 if weighted else weight, PIECE_CHARACTERS // len(line)
+            lines = 1 if weighted else weight
+            at_once = PIECE_CHARACTERS // len(line)
             yield from (line * min(at_once, lines - done) for done in range(0, lines, at_once))
 
 

@@ -70,8 +70,10 @@ class BallotKind(Kind[Ballot]):
 
     def __init__(self, chain: ChainReader, elections: Elections, config: BatchConfig) -> None:
         super().__init__()
-        self._chain, self._elections = chain, elections
-        self._ballots_max, self._bytes_max = config.ballots_max, config.bytes_max
+        self._chain = chain
+        self._elections = elections
+        self._ballots_max = config.ballots_max
+        self._bytes_max = config.bytes_max
         self._linger = Linger(config.gather_ms / 1000)
         self._secret_pace = SecretPace()
         self._last_received_ms = 0
@@ -137,7 +139,8 @@ class BallotKind(Kind[Ballot]):
         if last is not entry:  # a journal's records may be in another order
             earlier = entry
             if last.record.cast_at <= ballot.cast_at:
-                earlier, self._last[ballot[:2]] = last, entry
+                earlier = last
+                self._last[ballot[:2]] = entry
             self._earlier.setdefault(ballot[:2], {})[earlier.key] = earlier
         named = self.by_record_id.setdefault(ballot.record_id, entry)
         if named.refusal is not None or entry.refusal is None:
@@ -172,7 +175,8 @@ class BallotKind(Kind[Ballot]):
         return ballot
 
     def due(self, in_flight: int) -> Queue[Ballot] | float | list[Step]:
-        now_s, wait_s = asyncio.get_running_loop().time(), math.inf
+        now_s = asyncio.get_running_loop().time()
+        wait_s = math.inf
         waiting_count = sum(map(len, self.queues.values()))
         for queue in self.queues.values():
             if queue[0].record.kind == KIND_SECRET:
@@ -216,7 +220,8 @@ class BallotKind(Kind[Ballot]):
 
     def _complete(self, election: ProvenElection, entry: Entry[Ballot]) -> list[Step]:
         """Fit a ballot to its election, which may have been unknown when it was accepted; or reject it."""
-        kinds, kind = self._sendable(election, entry), entry.record.kind
+        kinds = self._sendable(election, entry)
+        kind = entry.record.kind
         if not kinds:
             words = "this gateway lacks the key that the election was created with"
             return [Reject([entry], Refusal("KeyMismatch", words))]
@@ -240,13 +245,17 @@ class BallotKind(Kind[Ballot]):
     def take(self, queue: Queue[Ballot]) -> list[Entry[Ballot]]:
         """Take one batch, within the limits of ballots, bytes and gas."""
         first = queue[0].record
-        election, entries, size = self._elections.known(first.election), list[Entry[Ballot]](), 0
-        kinds, ballots_max = self._sendable(election, queue[0]), self._ballots_max
+        election = self._elections.known(first.election)
+        entries = list[Entry[Ballot]]()
+        size = 0
+        kinds = self._sendable(election, queue[0])
+        ballots_max = self._ballots_max
         if first.kind == KIND_SECRET:
             ballots_max = min(ballots_max, self._secret_pace.ballots_max)
         if election is not None:
             # Only the gas of secret ballots depends on their bytes, and these all have the same length.
-            record_bytes, gas = RECORD_HEAD_BYTES + len(first.content), partial(batch_gas_max, election.stored)
+            record_bytes = RECORD_HEAD_BYTES + len(first.content)
+            gas = partial(batch_gas_max, election.stored)
             ballots_max = min(ballots_max, len(queue))
             while ballots_max > 1 and gas(self._elections.rules, ballots_max, ballots_max * record_bytes) > GAS_MAX:
                 ballots_max = ballots_max * 7 // 8
@@ -266,7 +275,8 @@ class BallotKind(Kind[Ballot]):
         For one that was not found, a call that always fails goes in their place. It follows this gateway's earlier
         calls, one of which may create the election, and its block is one at which the election can be looked up again.
         """
-        id_, ballots = entries[0].record.election, [entry.record for entry in entries]
+        id_ = entries[0].record.election
+        ballots = [entry.record for entry in entries]
         election = self._elections.known(id_)
         if election is None or not {ballot.kind for ballot in ballots}.issubset(self._sendable(election, entries[0])):
             calldata = election_call("delivered", id_, 0).data
@@ -285,10 +295,12 @@ class BallotKind(Kind[Ballot]):
         self._linger.answered(pending.entries, self.queues, self._last_received_ms, now_s)
 
     def settle(self, included: Included) -> list[Step]:
-        receipt, entries = included.receipt, included.pending.entries
+        receipt = included.receipt
+        entries = included.pending.entries
         if not receipt.succeeded:
             return [FindRefusal(included)]
-        cast, location = read_cast_event(receipt), included.location
+        cast = read_cast_event(receipt)
+        location = included.location
         if cast is None or len(cast.outcomes) != len(entries):
             raise RuntimeError(f"block {location.block_number}: a batch of ballots has no matching BallotsCast event")
         accepted: list[Entry[Ballot]] = []
@@ -312,7 +324,8 @@ class BallotKind(Kind[Ballot]):
         return steps
 
     async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> list[Step]:
-        entries, election = pending.entries, pending.entries[0].record.election
+        entries = pending.entries
+        election = pending.entries[0].record.election
         was_cast = pending.data.startswith(CAST_BATCH)  # else another call stood in for the ballots: see `pack`
         if not was_cast or refusal.name == "UnknownElection":
             if not await self.queries.ask(partial(self._elections.ensure, election)):
@@ -378,7 +391,8 @@ class BallotKind(Kind[Ballot]):
 
     def _settle_as_repeated(self, entry: Entry[Ballot], on_chain: ChainRecord) -> list[Step]:
         """Settle an entry as the chain's copy of its ballot. If that has another record id, both ids stay valid."""
-        own, recorded = entry.record, on_chain.record
+        own = entry.record
+        recorded = on_chain.record
         assert isinstance(recorded, Ballot)
         self._note_time(recorded)
         settle = Settle([entry], on_chain.location, "repeated", on_chain.index)

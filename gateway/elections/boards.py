@@ -47,7 +47,8 @@ class Boards:
     """The verdicts on shuffled elections. `folder` can be emptied at any time; if it is None, none is saved."""
 
     def __init__(self, pool: Pool, follower: Follower, chain: ChainReader, folder: Path | None) -> None:
-        self._reader, self._folder = BoardReader(pool, follower, chain), folder
+        self._reader = BoardReader(pool, follower, chain)
+        self._folder = folder
         self._kept: OrderedDict[str, CheckedCount] = OrderedDict()  # the one that was used longest ago comes first
         self._size = 0
         self._tasks: dict[str, asyncio.Task[CheckedCount | None]] = {}
@@ -86,7 +87,8 @@ class Boards:
                 found = CheckedCount(None, str(fault))
             if path is not None:
                 await in_thread(_save, path, found)
-        self._kept[name], self._size = found, self._size + found.size
+        self._kept[name] = found
+        self._size = self._size + found.size
         while self._size > ROWS_KEPT:
             self._size -= self._kept.popitem(last=False)[1].size
         return found

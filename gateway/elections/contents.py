@@ -44,7 +44,8 @@ def voter_key(key: ElectionKey, paper: Paper, voter_id: str) -> bytes:
 
 def chosen_marks(questions: Sequence[Question], vote: VoteRequest) -> bytes:
     """The marks of a vote's `choice`, `choices` or `answers`. Raises Invalid, whose text never shows the choice."""
-    name, answers = "answers", vote.answers
+    name = "answers"
+    answers = vote.answers
     if answers is None:
         name = "choices" if vote.choice is None else "choice"
         answers = (vote.choices or () if vote.choice is None else (vote.choice,),)
@@ -103,7 +104,9 @@ class PlainContents:
     __slots__ = ("_by_choice", "_key", "_kinds", "_paper", "_rules")
 
     def __init__(self, key: ElectionKey, paper: Paper | None, rules: Rules) -> None:
-        self._key, self._paper, self._rules = key, paper, rules
+        self._key = key
+        self._paper = paper
+        self._rules = rules
         self._kinds = (KIND_OPEN, KIND_SEALED) if paper is None else kinds_taken(paper.definition)
         self._by_choice: dict[int | str | None, bytes] = {}  # the marks of each `choice` so far
 
@@ -113,7 +116,8 @@ class PlainContents:
 
     def make(self, vote: VoteRequest, admit: Admit) -> Content:
         """Raises Problem if the election is certain to refuse the vote, or must be known to judge it."""
-        paper, key = self._paper, self._key
+        paper = self._paper
+        key = self._key
         if vote.voter_id is None or vote.signed_vote is not None:
             if paper is None:
                 raise _not_readable("try again")
@@ -131,7 +135,8 @@ class PlainContents:
             if paper is not None and paper.definition.revote:
                 made_from += content
         elif paper is None:
-            kind, content = KIND_CHOICE, _number(vote.choice)
+            kind = KIND_CHOICE
+            content = _number(vote.choice)
         else:
             _require_transaction_id(paper, vote)
             content = self._by_choice.get(vote.choice) or chosen_marks(paper.definition.questions, vote)
@@ -231,7 +236,8 @@ async def signed_content(
             raise Invalid("invalid-ballot", f"{name!r} is not valid: {error}.") from None
         return paper.signer(content), vote.transaction_id or key.made_transaction_id(content), kind, content
     _require_transaction_id(paper, vote)
-    marks, secret = chosen_marks(paper.definition.questions, vote), derive_credential(paper.definition.uuid, code)
+    marks = chosen_marks(paper.definition.questions, vote)
+    secret = derive_credential(paper.definition.uuid, code)
     admit(credential := multiply_base(secret), b"")
     if paper.form is None:
         content = await compute(sign_ballot, paper.hash, secret, marks, random_scalar)

@@ -54,7 +54,8 @@ class _OpenBallots:
     def add(self, records: Iterable[bytes], weight_of: Callable[[bytes], int]) -> None:
         """Add the next packed records of the log. `weight_of` gives a voter's weight, which never changes."""
         for voter, _, _, kind, content in map(unpack_record, records):
-            marks, weight = open_marks(kind, content), weight_of(voter)
+            marks = open_marks(kind, content)
+            weight = weight_of(voter)
             if marks is not None:
                 self.weights[marks] += weight
             if self._last is not None:
@@ -81,7 +82,8 @@ class Counts:
     """The results of elections. A secret election's rows must come with its tally; an open one's are read here."""
 
     def __init__(self, pool: Pool, follower: Follower, chain: ChainReader) -> None:
-        self._logs, self._chain = Logs(pool, follower, chain, follower.domain), chain
+        self._logs = Logs(pool, follower, chain, follower.domain)
+        self._chain = chain
         self._kept: OrderedDict[int, _Kept] = OrderedDict()  # the one that was used longest ago comes first
         self._size = 0
         self._lanes = Budget(LANE_SHARE, LANE_BURST_S), Budget(LANE_SHARE, LANE_BURST_S)
@@ -108,10 +110,13 @@ class Counts:
         return counted._replace(found=counted.found._replace(fresh=False, verified=False))
 
     async def _counted(self, found: TallyResult) -> CountedTally:
-        definition, tally = found.election.definition, found.tally
+        definition = found.election.definition
+        tally = found.tally
         if definition.is_summed or (definition.is_secret and not tally.sums.rows):
             return CountedTally(found, tally.result(definition))
-        kept, end_s, is_slow = self._use(found), time.monotonic() + WAIT_S, False
+        kept = self._use(found)
+        end_s = time.monotonic() + WAIT_S
+        is_slow = False
         while (counted := _usable(kept.counted, found)) is None:
             task = kept.task or self._start(kept)
             if task is None or not (await asyncio.wait((task,), timeout=end_s - time.monotonic()))[0]:
@@ -130,7 +135,8 @@ class Counts:
         return CountedTally(found._replace(fresh=False), tally.result(definition))
 
     def _use(self, found: TallyResult) -> _Kept:
-        id_, definition = found.election.id, found.election.definition
+        id_ = found.election.id
+        definition = found.election.definition
         if (kept := self._kept.get(id_)) is None:
             kept = self._kept[id_] = _Kept(Frontier(), _OpenBallots(revote=definition.revote), found)
         self._kept.move_to_end(id_)
@@ -138,7 +144,8 @@ class Counts:
             kept.newest = found
         ballot_bytes = 384 + 2 * found.election.stored.marks_count
         size = min((100 + kept.newest.tally.log_size) * ballot_bytes, KEPT_BYTES_MAX // 3)
-        self._size, kept.size = self._size + size - kept.size, size
+        self._size = self._size + size - kept.size
+        kept.size = size
         while self._size > KEPT_BYTES_MAX:  # a count that is under way stays, or a second one could begin beside it
             if (oldest := next((key for key, kept in self._kept.items() if kept.task is None), id_)) == id_:
                 break
@@ -164,10 +171,13 @@ class Counts:
 
     async def _count(self, kept: _Kept) -> None:
         found = kept.newest
-        definition, tally, lane = found.election.definition, found.tally, self.lane(found.tally)
+        definition = found.election.definition
+        tally = found.tally
+        lane = self.lane(found.tally)
         if not definition.is_secret:
             voters = await self._chain.voters(found.election.id, tally.roll) if definition.roll else None
-            pages, records = self._logs.records(found.election.id, tally.log_size, tally.log_root, kept.log), [b""]
+            pages = self._logs.records(found.election.id, tally.log_size, tally.log_root, kept.log)
+            records = [b""]
             while records:
                 async with lane:
                     began_s = time.monotonic()
@@ -192,7 +202,8 @@ def _usable(counted: CountedTally | None, found: TallyResult) -> CountedTally | 
     """The result to show for a tally, if one that was counted is later or has the same inputs."""
     if counted is None:
         return None
-    known, tally = counted.found.tally, found.tally
+    known = counted.found.tally
+    tally = found.tally
     if _inputs(known) == _inputs(tally):
         with_rows = replace(tally, sums=tally.sums._replace(rows=known.sums.rows))
         return counted._replace(found=found._replace(tally=with_rows))

@@ -78,8 +78,12 @@ class Endings:
         outbox: Outbox,
         address: bytes,
     ) -> None:
-        self._chain, self._follower, self._state = chain, follower, state
-        self._elections, self._outbox, self._address = elections, outbox, address
+        self._chain = chain
+        self._follower = follower
+        self._state = state
+        self._elections = elections
+        self._outbox = outbox
+        self._address = address
         self._quiet: set[int] = set()  # heights after `state.watch` at which no election was closed by hand
         self._coming = sorted((end, id_) for id_ in list(state.ends) if (end := state.ends.find(id_)))  # a heap
         self._due: OrderedDict[int, Entry[CallRecord] | None] = OrderedDict()  # each with its call of `delivered`
@@ -101,11 +105,13 @@ class Endings:
             self._quiet.add(block.header.number)
 
     async def _read_news(self) -> None:
-        state, height = self._state, self._follower.head.header.number
+        state = self._state
+        height = self._follower.head.header.number
         if state.watch is None or height - state.watch.height > JUMP_HEIGHTS:  # too much was missed: begin again
             self._quiet = {quiet_height for quiet_height in self._quiet if quiet_height > height}
             total, _ = await self._chain.election_ids(lambda _: ())
-            state.watch, self._listed_at = Watch(height, total, total), -1
+            state.watch = Watch(height, total, total)
+            self._listed_at = -1
         state.watch = state.watch._replace(height=await self._read_closings(state.watch.height, height))
         if self._listed_at != height:
             _, first, end = state.watch
@@ -169,7 +175,8 @@ class Endings:
         election = await self._elections.get(id_, fresh=True)
         if election is None:
             return
-        stored, me = election.stored, self._address
+        stored = election.stored
+        me = self._address
 
         def is_awaited(slots: ProvenSlots) -> bool:
             return storage.is_registrar(slots, stored, me) and not storage.has_delivered(slots, stored, me)

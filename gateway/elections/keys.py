@@ -31,7 +31,9 @@ class ElectionKeys:
 
     def __init__(self, master_secret: bytes, domain: Domain, folder: Path | None) -> None:
         """Load the random keys from `folder`. Pass None to disable random keys. Raises SecretError, OSError."""
-        self._master_secret, self._domain, self._folder = master_secret, domain, folder
+        self._master_secret = master_secret
+        self._domain = domain
+        self._folder = folder
         self.derived = lru_cache(KEPT)(self._derive)  # the public method: `_derive` with a cache
         self._random: OrderedDict[int, ElectionKey] = OrderedDict()
         self._making = asyncio.Lock()

@@ -63,7 +63,8 @@ class OverdueTrustees:
                 step = await self._chain.read_storage(lambda slots: _read_step(slots, election.id))
                 if step.number != seen.step.number:
                     seen.before_s = seen.at_s
-                seen.step, seen.block_hash = step, tally.block_hash
+                seen.step = step
+                seen.block_hash = tally.block_hash
         seen.at_s = now_s
         return seen.step.awaited if now_s - max(seen.step.ended_at, seen.before_s) >= OVERDUE_S else ()
 
@@ -76,9 +77,11 @@ def _read_step(state: StorageReader, id_: int) -> _Step:
     if election.is_shuffled:
         number, done = _read_board(state, election, key)
     elif election.decrypted.bit_count() < key.threshold:
-        number, done = 1, counting.decrypters(election)
+        number = 1
+        done = counting.decrypters(election)
     else:  # any trustee can publish the counts
-        number, done = 2, []
+        number = 2
+        done = []
     awaited = tuple(member for trustee, member in enumerate(key.members, 1) if trustee not in done)
     grace_s = 0 if Flag.DELIVERED in election.flags else election.delivery_grace_s
     return _Step(number, awaited, election.closes_at + grace_s)

@@ -30,7 +30,10 @@ class Prerequisites:
     """`wait` is the outbox's `Prepare`. `address` is this gateway's account."""
 
     def __init__(self, chain: ChainReader, elections: Elections, outbox: Outbox, address: bytes) -> None:
-        self._chain, self._elections, self._outbox, self._address = chain, elections, outbox, address
+        self._chain = chain
+        self._elections = elections
+        self._outbox = outbox
+        self._address = address
         self._left_s = TIMEOUT_S
 
     async def wait(self, entries: Sequence[Entry[Any]]) -> Refusal | None:

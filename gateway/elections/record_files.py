@@ -28,7 +28,8 @@ SMALL_BYTES_MAX = 4 << 20  # of the ballots and the roll of a record in the lane
 PART_BYTES = 1 << 18
 _FILE_BYTES_MIN = 1 << 14  # what a file counts at least, so that the number of files is bounded, too
 _SHUFFLED_ANSWER_BYTES = 4_096  # verifying the board takes as long, for each answer, as writing so much
-_ENDING, _UNFINISHED = ".record", ".partial"
+_ENDING = ".record"
+_UNFINISHED = ".partial"
 
 
 @dataclass(slots=True, eq=False)
@@ -74,12 +75,16 @@ class RecordFiles:
     """
 
     def __init__(self, folder: Path, bytes_max: int, writer: RecordWriter) -> None:
-        self._folder, self._bytes_max, self._writer = folder, bytes_max, writer
+        self._folder = folder
+        self._bytes_max = bytes_max
+        self._writer = writer
         self._files: dict[str, RecordFile] = {}  # by version; the one that was used longest ago comes first
         self._tasks: set[asyncio.Task[RecordFile]] = set()
         self._waiting: dict[int, asyncio.Task[RecordFile]] = {}  # those that have not read their election yet
-        self._lanes, self._rest_until_s = (asyncio.Lock(), asyncio.Lock()), [0.0, 0.0]
-        self._loading, self._is_loaded = asyncio.Lock(), False
+        self._lanes = (asyncio.Lock(), asyncio.Lock())
+        self._rest_until_s = [0.0, 0.0]
+        self._loading = asyncio.Lock()
+        self._is_loaded = False
 
     async def stop(self) -> None:
         await cancel_and_wait(*self._tasks)
@@ -176,7 +181,8 @@ class RecordFiles:
         """At the first call, take over the records that an earlier process left in the folder."""
         async with self._loading:
             if not self._is_loaded:
-                self._files, self._is_loaded = await in_thread(_scan, self._folder), True
+                self._files = await in_thread(_scan, self._folder)
+                self._is_loaded = True
                 await self._evict(None, self._bytes_max)
 
 
@@ -201,7 +207,9 @@ def _scan(folder: Path) -> dict[str, RecordFile]:
 
 def _examine(path: Path) -> RecordFile:
     """Find the archive in a record, by its headers. Raises InvalidArchive if the file is cut short."""
-    size, at, archive = path.stat().st_size, 0, range(0)
+    size = path.stat().st_size
+    at = 0
+    archive = range(0)
     with path.open("rb", buffering=0) as file:
         while at != size - len(END):
             entry = read_entry(os.pread(file.fileno(), BLOCK_BYTES, at))

@@ -79,12 +79,17 @@ class Elections:
         boards: Boards,
     ) -> None:
         """`ballots_min` is the default for the minimum number of ballots that a secret election needs to be counted."""
-        self._chain, self._follower, self._state, self._outbox = chain, follower, state, outbox
-        self.keys, self._boards = keys, boards
+        self._chain = chain
+        self._follower = follower
+        self._state = state
+        self._outbox = outbox
+        self.keys = keys
+        self._boards = boards
         self._overdue = OverdueTrustees(chain)
         self.packed_checks = PackedChecks()
         self._ballots_min = ballots_min
-        self.auto_create, self._auto_options = config.auto_create, config.auto_create_options
+        self.auto_create = config.auto_create
+        self._auto_options = config.auto_create_options
         self._demos = demo_elections(time.time()) if config.auto_create and config.demos else {}
         self._asked_at: dict[int, float] = {}  # the monotonic time at which each random key was last requested
         self._faults: dict[int, str | None] = {}  # in the proofs of each secret election's sums that were checked
@@ -130,7 +135,8 @@ class Elections:
 
         Anybody may send a code. So a roll of codes is saved, to know the voters after a restart in an outage.
         """
-        id_, voters = election.id, await self._chain.voters(election.id, election.roll)
+        id_ = election.id
+        voters = await self._chain.voters(election.id, election.roll)
         if _saves_roll(election) and id_ in self._state.elections:
             self._state.rolls[id_] = voters
         return voters
@@ -153,7 +159,8 @@ class Elections:
         """The maker of an election's unsigned ballots. It is kept, since it remembers the marks of each choice."""
         if election is None:
             return PlainContents(key, None, self.rules)
-        kept, in_force = self._plain.get(key.election), self.rules
+        kept = self._plain.get(key.election)
+        in_force = self.rules
         if kept is None or not kept.is_for(key, election.paper, in_force):
             kept = self._plain[key.election] = PlainContents(key, election.paper, in_force)
         return kept
@@ -189,7 +196,8 @@ class Elections:
             return known
         if fresh and (earlier := self._reading.get(id_)) is not None:  # it may have begun at an older head
             await asyncio.wait((earlier,))
-        known, reading = self._state.elections.find(id_), self._refresh(id_)
+        known = self._state.elections.find(id_)
+        reading = self._refresh(id_)
         if known is not None and not fresh:
             await asyncio.wait((reading,), timeout=READ_S)
             return self.known(id_) or known  # an unfinished read will update the cache for later calls
@@ -250,7 +258,8 @@ class Elections:
             if (forgotten := self._state.keep(election)) is not None:
                 for kept in (self._read_at, self._heights, self._plain):
                     kept.pop(forgotten, None)
-            self._read_at[id_], self._heights[id_] = asyncio.get_running_loop().time(), height
+            self._read_at[id_] = asyncio.get_running_loop().time()
+            self._heights[id_] = height
             await self._erase_mismatched_key(election)
         return election
 
@@ -329,7 +338,8 @@ class Elections:
         """
         for id_ in self.keys.next_random_ids(ERASED_AT_ONCE):
             with contextlib.suppress(NoValidator):
-                election, key = await self.get(id_), self.keys.random(id_)
+                election = await self.get(id_)
+                key = self.keys.random(id_)
                 if key is None or self.pending_ballots(id_):
                     continue
                 is_over = election is not None and election.state in (ElectionState.CLOSED, ElectionState.CANCELLED)
@@ -408,7 +418,8 @@ class Elections:
             is_final = election.is_counted and tally.state is ElectionState.CLOSED
             sums, fault = (is_final and await self._boards.verdict(election, tally)) or (None, None)
             return TallyResult(election, replace(tally, sums=sums or tally.sums), fresh, sums is not None, fault, late)
-        is_counted, fault = tally.sums.marks is not None, self._faults.get(election.id)
+        is_counted = tally.sums.marks is not None
+        fault = self._faults.get(election.id)
         is_verified = not election.stored.is_secret or (is_counted and election.id in self._faults and not fault)
         return TallyResult(election, tally, fresh, is_verified, fault, late)
 

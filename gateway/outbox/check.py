@@ -32,7 +32,8 @@ def check_journal(folder: Path, domain: Domain | None = None) -> JournalCheck:
 
     Raises OSError, and JournalCorrupt if a segment is damaged anywhere but at its very end.
     """
-    disk, check = Disk(), JournalCheck(folder)
+    disk = Disk()
+    check = JournalCheck(folder)
     if not folder.is_dir():
         raise JournalCorrupt(f"{folder} is not a folder")
     for number in segment_numbers(folder, disk):
@@ -50,7 +51,8 @@ def check_journal(folder: Path, domain: Domain | None = None) -> JournalCheck:
     if domain is None:
         return check
     replay = replay_folder(folder, domain, disk)
-    check.domain, check.link = domain, replay.link
+    check.domain = domain
+    check.link = replay.link
     for replayed in replay.records.values():
         if replayed.pending:
             state = "waits"

@@ -47,7 +47,10 @@ class Delivery:
         journal: Journal | None,
         on_ended: Callable[[Sequence[Entry[Any]]], None],
     ) -> None:
-        self._sender, self._chain, self._journal, self._on_ended = sender, chain, journal, on_ended
+        self._sender = sender
+        self._chain = chain
+        self._journal = journal
+        self._on_ended = on_ended
         self._kinds: dict[str, Kind[Any]] = {}  # by name
         self._turns: list[Kind[Any]] = []  # the kinds in round-robin order
         self._again: deque[PendingTransaction] = deque()
@@ -107,7 +110,8 @@ class Delivery:
         log.info(
             "of the records of lost blocks, %d are final again and %d are refused", len(rewound) - refused, refused
         )
-        newer, self.newer = self.newer or [], None
+        newer = self.newer or []
+        self.newer = None
         self.enqueue(newer)
 
     def _run_key(self, entry: Entry[Any]) -> object:
@@ -169,7 +173,8 @@ class Delivery:
     ) -> None:
         """Record that entries of one transaction are on the chain: see `Settle`."""
         for entry in entries:
-            entry.outcome, entry.location = outcome, location
+            entry.outcome = outcome
+            entry.location = location
         if first_index is not None:
             for index, entry in enumerate(entries, first_index):
                 entry.index = index
@@ -202,7 +207,8 @@ class Delivery:
         self._wake.set()
 
     def _split(self, pending: PendingTransaction, refusal: Refusal) -> None:
-        entries, kind = pending.entries, self._kind_of(pending.entries[0])
+        entries = pending.entries
+        kind = self._kind_of(pending.entries[0])
         if len(entries) == 1:
             self._take(kind.on_refused(entries[0], refusal))
             return
@@ -267,9 +273,11 @@ class Delivery:
         return math.inf
 
     def _end(self, entries: list[Entry[Any]], outcome: str) -> None:
-        now_ms, kind = time.time_ns() // 1_000_000, self._kind_of(entries[0])
+        now_ms = time.time_ns() // 1_000_000
+        kind = self._kind_of(entries[0])
         for entry in entries:
-            entry.failed, entry.updated_at_ms = None, now_ms
+            entry.failed = None
+            entry.updated_at_ms = now_ms
         self._on_ended(entries)
         self.ends[kind.name, outcome] += len(entries)
         self._ended += entries
@@ -287,7 +295,8 @@ class Delivery:
             await self._has_ended.wait()
             self._has_ended.clear()
             while self._ended:
-                woken, before = 0, None
+                woken = 0
+                before = None
                 while self._ended and woken < WOKEN_AT_ONCE:
                     entry = self._ended.popleft()
                     if entry.waiters:
@@ -298,7 +307,8 @@ class Delivery:
 
     async def _find_refusal(self, included: Included) -> None:
         """Find out why a transaction failed in its block. Send it again if its records are not the reason."""
-        pending, header = included.pending, included.block.header
+        pending = included.pending
+        header = included.block.header
         if included.gas_used >= pending.gas_limit:
             pending.gas_limit *= 2
             self._resend(pending, Refusal.unnamed("the transaction ran out of gas"))

@@ -85,7 +85,8 @@ class Entry(Generic[R]):
     )
 
     def __init__(self, kind: EntryKind[R], record: R, received_at_ms: int, caller: str = "") -> None:
-        self.kind, self.record = kind, record
+        self.kind = kind
+        self.record = record
         self.key, self.group, self.size = kind.describe(record)
         self.caller = caller  # the API key's name or the client's address; may be empty
         self.note = b""  # anything that the kind wants to keep with the record: see `steps.Amend`
@@ -158,7 +159,8 @@ class _OutcomeWaiter:
     __slots__ = ("future", "left")
 
     def __init__(self, future: asyncio.Future[None], left: int) -> None:
-        self.future, self.left = future, left
+        self.future = future
+        self.left = left
 
     def on_record_final(self) -> None:
         self.left -= 1

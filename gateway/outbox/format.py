@@ -128,12 +128,14 @@ def encode_accepted(kind: str, version: int, key: bytes, received_at_ms: int, da
 
 
 def encode_settled(settled: Settled) -> bytes:
-    outcome, positions = settled.outcome.encode(), b"".join(starmap(_POSITION.pack, settled.records))
+    outcome = settled.outcome.encode()
+    positions = b"".join(starmap(_POSITION.pack, settled.records))
     return _event(EventType.SETTLED, _SETTLED.pack(*settled.location, len(outcome)) + outcome + positions)
 
 
 def encode_rejected(rejected: Rejected) -> bytes:
-    name, words = rejected.refusal.name.encode(), rejected.refusal.words.encode(errors="replace")
+    name = rejected.refusal.name.encode()
+    words = rejected.refusal.words.encode(errors="replace")
     return _event(EventType.REJECTED, _REJECTED.pack(rejected.sequence, len(name)) + name + words)
 
 
@@ -186,7 +188,8 @@ def scan(data: bytes, name: str) -> Scan | None:
     start = next(decode_body(first[0], 0, name), None)
     if not isinstance(start, Start):
         raise JournalCorrupt(f"journal segment {name} does not begin with a START event")
-    frames, offset = [first], len(first[0]) + FRAME_OVERHEAD_BYTES
+    frames = [first]
+    offset = len(first[0]) + FRAME_OVERHEAD_BYTES
     while (found := _frame_at(data, offset, start.salt)) is not None:
         frames.append(found)
         offset += len(found[0]) + FRAME_OVERHEAD_BYTES

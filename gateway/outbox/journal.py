@@ -67,7 +67,9 @@ class Journal:
     """The only class that writes to the journal's folder (`main`) and to the spool. `stop` releases the `locks`."""
 
     def __init__(self, main: Segments, spool: Segments, locks: Sequence[FileLock] = ()) -> None:
-        self._main, self._spool, self._locks = main, spool, locks
+        self._main = main
+        self._spool = spool
+        self._locks = locks
         self._on_durable: Callable[[Entries], None] = lambda entries: None
         self._on_lost: Callable[[Entries], None] = lambda entries: None
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="journal")
@@ -101,7 +103,8 @@ class Journal:
 
         `kinds` are keyed by name. Raises JournalCorrupt if none of them can read a record.
         """
-        merged, spooled = self._main.replay.records, self._spool.replay.records
+        merged = self._main.replay.records
+        spooled = self._spool.replay.records
         merged |= newer_in_spool(self._main.replay, self._spool.replay)
         entries = [_entry_of(replayed, kinds) for replayed in merged.values()]
         self._unsettled = {entry: None for entry in entries if entry.pending}
@@ -115,7 +118,8 @@ class Journal:
 
     def start(self, on_durable: Callable[[Entries], None], on_lost: Callable[[Entries], None]) -> None:
         """After each commit, its new entries are passed in order to `on_durable`, or to `on_lost` if it failed."""
-        self._on_durable, self._on_lost = on_durable, on_lost
+        self._on_durable = on_durable
+        self._on_lost = on_lost
         self._flush()
 
     async def stop(self) -> None:
@@ -240,7 +244,8 @@ class Journal:
         return True
 
     def _rewrite_pending(self, segments: Segments) -> None:
-        first, entries = segments.next_sequence, list(self._unsettled)
+        first = segments.next_sequence
+        entries = list(self._unsettled)
         for chunk, events in _chunks(entries):
             segments.write(events, accepted=len(chunk), settled=())
         # Renumber only now. If a write fails, the spool may stay in use, and there a new number names another record.
@@ -275,7 +280,9 @@ class Journal:
             size += len(end)
             if size >= GROUP_BYTES_MAX:
                 segments.write(ends, accepted=0, settled=done)
-                ends, done, size = [], [], 0
+                ends = []
+                done = []
+                size = 0
         if last[0] or ends:
             # Write the last records together with the outcomes, so that a small group needs only one disk sync.
             _write_accepted(segments, *last, ends, done)
@@ -299,7 +306,8 @@ def newer_in_spool(main: Replay, spool: Replay) -> dict[tuple[str, bytes], Repla
     newer = {}
     for key, copy in spool.records.items():
         if (own := main.records.get(key)) is None or _rank(copy) >= _rank(own):
-            newer[key], copy.is_rewound = copy, own is not None and own.is_rewound
+            newer[key] = copy
+            copy.is_rewound = own is not None and own.is_rewound
     return newer
 
 
@@ -324,16 +332,21 @@ def _entry_of(replayed: Replayed, kinds: Mapping[str, Kind[Any]]) -> Entry[Any]:
             f"journal segment {segment_name(replayed.segment)} holds a record of the kind {accepted.kind!r}, version "
             f"{accepted.version}, that cannot be read: {error}. {LET_IT_DRAIN}"
         ) from None
-    entry.sequence, entry.note = accepted.sequence, accepted.note
-    entry.location, entry.outcome, entry.index = replayed.location, replayed.outcome, replayed.index
-    entry.refusal, entry.is_rewound = replayed.refusal, replayed.is_rewound
+    entry.sequence = accepted.sequence
+    entry.note = accepted.note
+    entry.location = replayed.location
+    entry.outcome = replayed.outcome
+    entry.index = replayed.index
+    entry.refusal = replayed.refusal
+    entry.is_rewound = replayed.is_rewound
     return entry
 
 
 def _encode_outcomes(changes: _Changes) -> Iterator[tuple[bytes, list[int]]]:
     """The encoded outcomes of a group, each with the sequence numbers of its records."""
     for entries in changes.settled:
-        first, records = entries[0], tuple([(entry.sequence, entry.index) for entry in entries])
+        first = entries[0]
+        records = tuple([(entry.sequence, entry.index) for entry in entries])
         assert first.location is not None
         yield encode_settled(Settled(first.location, first.outcome, records)), [entry.sequence for entry in entries]
     for entry in changes.rejected:
@@ -346,13 +359,16 @@ def _chunks(entries: Entries) -> Iterator[tuple[Entries, Sequence[bytes]]]:
     events: list[bytes] = []
     begin = size = 0
     for end, entry in enumerate(entries, 1):
-        kind, data = entry.kind, entry.kind.encode(entry.record)
+        kind = entry.kind
+        data = entry.kind.encode(entry.record)
         event = encode_accepted(kind.name, kind.version, entry.key, entry.received_at_ms, data, entry.note)
         events.append(event)
         size += len(event)
         if size >= GROUP_BYTES_MAX:
             yield entries[begin:end], events
-            events, begin, size = [], end, 0
+            events = []
+            begin = end
+            size = 0
     if events:
         yield entries[begin:], events
 

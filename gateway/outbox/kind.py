@@ -22,7 +22,8 @@ class Queue(deque[Entry[R]]):
 
     def __init__(self, group: Hashable, since_s: float) -> None:
         super().__init__()
-        self.group, self.since_s = group, since_s
+        self.group = group
+        self.since_s = since_s
 
 
 class Kind(ABC, Generic[R]):

@@ -38,7 +38,8 @@ class Outbox:
     def __init__(self, journal: Journal | None, sender: Sender, chain: ChainReader, limits: LimitsConfig) -> None:
         self._journal = journal
         self.delivery = Delivery(sender, chain, journal, self._on_ended)
-        self._count_max, self._bytes_max = limits.pending_max, limits.pending_bytes_max
+        self._count_max = limits.pending_max
+        self._bytes_max = limits.pending_bytes_max
         self._charge_min = self._bytes_max // self._count_max  # for quotas, a smaller entry is charged this much
         self._kinds: dict[type, Kind[Any]] = {}
         self._by_caller: defaultdict[str, int] = defaultdict(int)  # charged bytes
@@ -150,7 +151,9 @@ class Outbox:
     def _count(self, entry: Entry[Any], by: int) -> None:
         """Add an entry to the pending totals (`by` is 1), or take it off them (-1). Totals of zero are deleted."""
         kind = self._kinds[type(entry.record)]
-        group, size, caller = entry.group, entry.size, entry.caller
+        group = entry.group
+        size = entry.size
+        caller = entry.caller
         charge = by * (size if size > self._charge_min else self._charge_min)
         self.pending_count += by
         self.pending_bytes += by * size

@@ -47,7 +47,8 @@ class StoppedJournal:
 
     def lost(self, blocks: Collection[BlockId]) -> list[Accepted]:
         """The records of these blocks, in the chain's order; then those that an earlier rewind has left pending."""
-        found, waiting = [], []
+        found = []
+        waiting = []
         for record in self._records:
             first = None
             for settled, block in record.settled():
@@ -88,7 +89,8 @@ class StoppedJournal:
             return
         if not self._main.sync_replayed():  # the new segment links to their last frame
             raise OSError(f"{self._main.folder} cannot be synced")
-        replay, salt = self._main.replay, secrets.randbits(32)
+        replay = self._main.replay
+        salt = secrets.randbits(32)
         start = Start(self._domain, replay.next_segment, replay.next_sequence, salt, replay.link)
         frames = [frame([encode_start(start)], replay.link, 0)]
         for events, _ in copy_events(records, replay.next_sequence):

@@ -106,10 +106,14 @@ class Replay:
             newest = (record if record.location else record.earlier for record in self.records.values())
             settlings = {record.settling for record in newest if record is not None}
         histories: defaultdict[int, set[BlockId]] = defaultdict(set)
-        begin, last_segment, top = 0, -1, 0
+        begin = 0
+        last_segment = -1
+        top = 0
         for position, (segment, block) in enumerate(self.settlings):
             if segment != last_segment or block[0] > top + JUMP_HEIGHTS:
-                begin, last_segment, top = position, segment, 0
+                begin = position
+                last_segment = segment
+                top = 0
             top = max(top, block[0])
             if position in settlings:
                 histories[begin].add(block)
@@ -224,7 +228,8 @@ class Segments:
 
     def _begin_segment(self) -> None:
         """Create the next segment file. Its START event is synced before any other event is written."""
-        number, salt = self._segment, self._salt()
+        number = self._segment
+        salt = self._salt()
         # Increment before the sync: if the sync fails, the file still exists, and its number cannot be reused.
         self._segment += 1
         self._descriptor = self._disk.create(self.folder / segment_name(number))
@@ -234,7 +239,9 @@ class Segments:
         self._disk.write(self._descriptor, data)
         self._disk.sync(self._descriptor)
         self._disk.sync_folder(self.folder)
-        self._written, self._link, self._salted = len(data), link, salt
+        self._written = len(data)
+        self._link = link
+        self._salted = salt
 
     def close(self) -> None:
         """Close the current segment. A later write begins a new one."""
@@ -297,10 +304,13 @@ def copy_events(records: Sequence[Replayed], first: int) -> Iterator[tuple[list[
         elif record.refusal is not None:
             event += encode_rejected(Rejected(sequence, record.refusal))
         events.append(event)
-        count, size = count + 1, size + len(event)
+        count = count + 1
+        size = size + len(event)
         if size >= COPY_BYTES_MAX or record is records[-1]:
             yield events, count
-            events, count, size = [], 0, 0
+            events = []
+            count = 0
+            size = 0
 
 
 def segment_name(number: int) -> str:
@@ -324,7 +334,8 @@ def replay_folder(folder: Path, domain: Domain, disk: Disk) -> Replay:
     # Ignore files whose START event is incomplete: no record was ever synced to them.
     sound = [(number, found) for number, found in scans if found is not None]
     for position, (number, found) in enumerate(sound):
-        name, start = segment_name(number), found.start
+        name = segment_name(number)
+        start = found.start
         if start.domain != domain:
             raise JournalCorrupt(
                 f"journal segment {folder / name} belongs to another network: chain {start.domain.chain_id}"
@@ -344,7 +355,8 @@ def _replay_segment(
     `follower` is the hash (link) of this segment's last committed frame, as recorded at the start of the next segment.
     Replay stops after that frame. For the last segment, `follower` is None.
     """
-    start, frames = found.start, found.frames
+    start = found.start
+    frames = found.frames
     if follower is not None:
         links = [start.link, *(link for _, link in frames)]
         if follower not in links:
@@ -367,7 +379,9 @@ def _replay_segment(
             elif isinstance(event, Settled):
                 for sequence, index in event.records:
                     if (settled := by_sequence.get(sequence)) is not None:
-                        settled.location, settled.outcome, settled.index = event.location, event.outcome, index
+                        settled.location = event.location
+                        settled.outcome = event.outcome
+                        settled.index = index
                         settled.settling = len(replay.settlings)
                     else:
                         replay.orphans.add(len(replay.settlings))

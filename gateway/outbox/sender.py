@@ -32,7 +32,8 @@ RESEND_S_MAX = 30.0
 POST_BYTES_MAX = 4 << 20
 POST_COUNT_MAX = 500
 REPEAT_BYTES_MAX = SAMPLE_BYTES_MIN  # before it sends more again, the sender asks what a validator still has
-BUSY_PAUSE_S, BUSY_GROWTH_MAX = 0.3, 8
+BUSY_PAUSE_S = 0.3
+BUSY_GROWTH_MAX = 8
 # After a request with several transactions, wait this long to collect transactions for the next request.
 # Fewer, larger requests save CPU time.
 LINGER_S = 0.01
@@ -40,7 +41,9 @@ LINGER_BUSY_S = 0.025  # the longer wait that applies if BUSY_COUNT or more tran
 BUSY_COUNT = 256
 # A lone transaction is first sent only to the next proposer. The other validators get it after this delay.
 BROADCAST_DELAY_S = 0.1
-STALLED_S, STALLED_ROUND_TRIPS = 5.0, 4  # with two blocks, that is far more than a lone transaction takes
+# with two blocks, that is far more than a lone transaction takes
+STALLED_S = 5.0
+STALLED_ROUND_TRIPS = 4
 _TRANSIENT_CODES = (-32603, -32005, -32029)  # -32603: internal error; the others: a limit was exceeded
 _NONCE = attrgetter("transaction.nonce")
 
@@ -213,9 +216,12 @@ class Sender:
         in_flight_max: int,
         in_flight_bytes_max: int,
     ) -> None:
-        self._key, self._domain = key, domain
-        self._pool, self._follower = pool, follower
-        self._in_flight_max, self._bytes_max = in_flight_max, in_flight_bytes_max
+        self._key = key
+        self._domain = domain
+        self._pool = pool
+        self._follower = follower
+        self._in_flight_max = in_flight_max
+        self._bytes_max = in_flight_bytes_max
         self.address = key.address
         self._in_flight: dict[int, _Sent] = {}
         self._by_raw: dict[bytes, _Sent] = {}
@@ -265,7 +271,8 @@ class Sender:
         unmoved_s = asyncio.get_running_loop().time() - self._moved_at
         if unmoved_s <= STALLED_S or not self._in_flight:  # called for each record: the slower test is last
             return False
-        pool, waited_s = self._pool, min(unmoved_s, self.oldest_age_s())
+        pool = self._pool
+        waited_s = min(unmoved_s, self.oldest_age_s())
         blocks_s = 2 * (pool.block_time_s + pool.block_s)
         return waited_s > STALLED_S + blocks_s + STALLED_ROUND_TRIPS * pool.own_round_trip_s
 
@@ -298,7 +305,8 @@ class Sender:
         if first is None:
             self._broadcast(sent)
         else:
-            self._proposer_only, self._proposer = sent, first
+            self._proposer_only = sent
+            self._proposer = first
             self._queues[first].put(sent)
             call_later(BROADCAST_DELAY_S, lambda: self._broadcast_lone(sent))
 
@@ -408,7 +416,9 @@ class Sender:
 
     async def _push(self, validator: Validator) -> None:
         """Send and resend all in-flight transactions to one validator, until cancelled."""
-        queue, link, loop = self._queues[validator], validator.link, asyncio.get_running_loop()
+        queue = self._queues[validator]
+        link = validator.link
+        loop = asyncio.get_running_loop()
         while True:
             # A validator that has lost blocks would keep a transaction until its nonce is reached again. It would then
             # run among the records that are delivered anew, and a `close` could overtake its ballots.

@@ -12,10 +12,12 @@ from laboratory.bench.testbed import Testbed
 from laboratory.bench.votes import WAIT
 from laboratory.bench.wire import HttpTarget, RpcFailed
 
-WARMUP_SHARE, WARMUP_MAX = 0.1, 500
+WARMUP_SHARE = 0.1
+WARMUP_MAX = 500
 LOG = "anchors"
 # The offsets of the batch id and the Merkle root in a leaf. The version, the chain and the kind of log come first.
-_BATCH_AT, _ROOT_AT = 42, 74
+_BATCH_AT = 42
+_ROOT_AT = 74
 
 
 def _batch_id(name: str, number: int) -> uuid.UUID:
@@ -52,7 +54,8 @@ class _Log:
     """Reads the log of anchors after the run, checks each anchor in it, and compares the logs of all validators."""
 
     def __init__(self, bed: Testbed, name: str, count: int, base: int) -> None:
-        self._bed, self._base = bed, base
+        self._bed = bed
+        self._base = base
         self._numbers = {_batch_id(name, number).bytes: number for number in range(count)}
         self._roots = [_root(name, number) for number in range(count)]
         self._problems: list[str] = []
@@ -60,7 +63,8 @@ class _Log:
     async def latencies(self, generator: Generator, follower: FinalityWatcher) -> list[float]:
         """The latency of each anchor in seconds, from its scheduled send time to finality on all validators."""
         found: dict[int, float] = {}
-        first, size = self._base, follower.records
+        first = self._base
+        size = follower.records
         while first < size:
             page = await self._bed.call("poa_getLogLeaves", LOG, hex(first), hex(size - first))
             for item in page:

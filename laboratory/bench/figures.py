@@ -22,7 +22,8 @@ def latencies_ms(seconds: Sequence[float]) -> dict[str, float] | None:
         return None
     ordered = sorted(seconds)
     shown = {f"p{percent}": round(percentile(ordered, percent) * 1e3, 2) for percent in PERCENTILES}
-    mean, worst = statistics.fmean(ordered), ordered[-1]
+    mean = statistics.fmean(ordered)
+    worst = ordered[-1]
     return shown | {"mean": round(mean * 1e3, 2), "max": round(worst * 1e3, 2)}
 
 
@@ -60,7 +61,8 @@ def failover_figures(
     """
     before = per_second(series, begins_s, killed_s)
     settled_s = min(killed_s + settle_s, ends_s)
-    after, whole = per_second(series, settled_s, ends_s), per_second(series, killed_s, ends_s)
+    after = per_second(series, settled_s, ends_s)
+    whole = per_second(series, killed_s, ends_s)
     return {
         "killed_after_s": killed_s - begins_s,
         "per_second_before": before,

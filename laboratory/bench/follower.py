@@ -157,7 +157,8 @@ class FinalityWatcher:
         if height == node.height and node.heights:
             return
         now = time.perf_counter()
-        node.height, node.records = height, records
+        node.height = height
+        node.records = records
         node.heights.append((now, height))
         self._update_final(now)
 

@@ -70,8 +70,11 @@ class Generator:
         `rate` selects an open loop with this many requests per second.
         `in_flight_max` limits the records that have been sent but are not final yet.
         """
-        self._endpoints, self._requests, self._judge = endpoints, requests, judge
-        self._rate, self._in_flight_max = rate, in_flight_max
+        self._endpoints = endpoints
+        self._requests = requests
+        self._judge = judge
+        self._rate = rate
+        self._in_flight_max = in_flight_max
         count = len(requests.data)
         self._clients = min(clients, count) if not requests.lanes else requests.lanes
         step = requests.lanes or 1

@@ -17,7 +17,9 @@ AGAIN_S = 0.5
 TICK_S = 0.005
 OPEN_MAX = 8_000  # requests in progress; with more, the generator would run out of files
 BURST_MAX = 64  # requests in one tick; with more, the generator would read the answers too late
-SILENT, OVERLOADED, ACCEPTED = "no answer", "overloaded", "accepted"
+SILENT = "no answer"
+OVERLOADED = "overloaded"
+ACCEPTED = "accepted"
 _SUMMARY = b'"summary":'
 
 
@@ -56,7 +58,8 @@ class Caller:
             async with asyncio.timeout(self.give_up_s):
                 status, body = await self._exchange(request)
         except OSError:  # also TimeoutError
-            status, body = 0, b""
+            status = 0
+            body = b""
         outcome, records = _read(status, body)
         self.outcomes[outcome] += 1
         self.records += records
@@ -112,7 +115,8 @@ class Caller:
 
         A request that this process cannot send in time is left out, so count the `outcomes` to know the true rate.
         """
-        began_s, number = time.monotonic(), 0
+        began_s = time.monotonic()
+        number = 0
         running: set[asyncio.Task[Attempt]] = set()
         async with asyncio.TaskGroup() as tasks:
             while (passed_s := time.monotonic() - began_s) < seconds:
@@ -131,7 +135,8 @@ class Caller:
         on_attempt: Callable[[int, Attempt], None] = lambda *_: None,
     ) -> None:
         """Let each client send one request after the other. It repeats each after AGAIN_S, until it is accepted."""
-        until_s, numbers = time.monotonic() + seconds, itertools.count()
+        until_s = time.monotonic() + seconds
+        numbers = itertools.count()
 
         async def client() -> None:
             number = next(numbers)

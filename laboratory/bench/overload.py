@@ -33,7 +33,9 @@ MONITOR_S = 1.0
 CALM_S = 5.0
 BACKLOG_S_MAX = 300.0
 PATIENT_S = 90.0
-ANSWERED_MIN, SERVED_MIN, USEFUL_MIN = 0.99, 0.9, 0.5
+ANSWERED_MIN = 0.99
+SERVED_MIN = 0.9
+USEFUL_MIN = 0.5
 FULL = "journal-full"  # the journal's limits win over the table
 Figures = dict[str, Any]
 
@@ -84,10 +86,12 @@ class Watched:
         """A function that makes the request with a number. Its records' ids are those of `record_name`."""
         headers += f"X-API-Key: {self.api_key}\r\n" if self.api_key else ""
         if kind == "anchors":
-            target, run = HttpTarget.of(self.url, "/v1/anchor"), uuid.uuid4().int >> 64 << 64
+            target = HttpTarget.of(self.url, "/v1/anchor")
+            run = uuid.uuid4().int >> 64 << 64
             form = b'{"batch_id":"%b","merkle_root":"%064x","product_count":1}'
             return lambda n: target.post(form % (str(uuid.UUID(int=run + n)).encode(), n + 1), headers=headers)
-        size, names = KINDS[kind][0], [record_name(name, "@", place) for place in range(KINDS[kind][0])]
+        size = KINDS[kind][0]
+        names = [record_name(name, "@", place) for place in range(KINDS[kind][0])]
         votes = [{"voter_id": one, "election_id": election, "choice": 0, "transaction_id": one} for one in names]
         target = HttpTarget.of(self.url, "/api/votes/batch" if size > 1 else "/api/votes/submit")
         body = orjson.dumps({"votes": votes} if size > 1 else votes[0])
@@ -96,7 +100,8 @@ class Watched:
     async def coded_requests(self, count: int) -> Callable[[int], bytes]:
         """Create an election for `count` voters with codes. Returns a function that makes each one's request."""
         id_ = await self.new_election(credentials="codes")
-        name, codes = (await self.ask(f"/api/elections/{id_}"))["uuid"], [write_code(n) for n in range(count)]
+        name = (await self.ask(f"/api/elections/{id_}"))["uuid"]
+        codes = [write_code(n) for n in range(count)]
         roll = [{"credential": point_text(public_credential(name, code))} for code in codes]
         await self.ask(f"/api/elections/{id_}/roll", {"add": roll})
         target = HttpTarget.of(self.url, f"/api/elections/{id_}/ballot")
@@ -120,7 +125,8 @@ async def measure_capacity(gateway: Watched, kind: str, seconds: float, *, keeps
     """The records that become final, for each second and each second of CPU time, from callers who wait for that."""
     election = await gateway.new_election(is_secret=kind.startswith("secret"))
     caller = gateway.caller(keeps=keeps, give_up_s=PATIENT_S)
-    began_s, cpu_s = time.monotonic(), gateway.cpu_s()
+    began_s = time.monotonic()
+    cpu_s = gateway.cpu_s()
     try:
         await caller.insist(gateway.requests(kind, election, "capacity", WAIT), KINDS[kind][1], seconds)
     finally:
@@ -141,11 +147,14 @@ async def watch(
 
     The lone votes go to `election`, from the load's address unless that sends single votes, too. Raises CommandError.
     """
-    target, concerns = HttpTarget.of(gateway.url), set[str]()
-    lone, coded = Caller(target) if kind.endswith("votes") else gateway.caller(), Caller(target)
+    target = HttpTarget.of(gateway.url)
+    concerns = set[str]()
+    lone = Caller(target) if kind.endswith("votes") else gateway.caller()
+    coded = Caller(target)
     by_code = await gateway.coded_requests(int(seconds * PROBES_PER_S) + 2)
     monitors = {url: Caller(HttpTarget.of(url), give_up_s=MONITOR_S) for url in _monitored(gateway)}
-    began_s, cpu_s = time.monotonic(), gateway.cpu_s()
+    began_s = time.monotonic()
+    cpu_s = gateway.cpu_s()
     await asyncio.gather(
         run(),
         lone.offer(gateway.requests("votes", election, "lone"), PROBES_PER_S, seconds),
@@ -153,7 +162,8 @@ async def watch(
         *(_monitor(one, seconds, concerns) for one in monitors.values()),
     )
     load.close()
-    ended_s, used_s = time.monotonic(), max(0.01, gateway.cpu_s() - cpu_s)
+    ended_s = time.monotonic()
+    used_s = max(0.01, gateway.cpu_s() - cpu_s)
     backlog = (await gateway.ask("/ready"))["journal_depth"]
     await asyncio.sleep(CALM_S)
     after = await gateway.caller(give_up_s=PATIENT_S).send(gateway.requests("votes", election, "after")(0))
@@ -210,7 +220,8 @@ def goals(figures: Figures, capacity: Figures) -> list[tuple[str, str, bool]]:
     for who, outcomes in (("a lone vote", figures["lone"]), ("a voter with a code", figures["coded"])):
         found = f"{_served(outcomes):.0%}" + (f", besides {outcomes[FULL]} {FULL}" if FULL in outcomes else "")
         rows.append((f"{who} is served nine times in ten", found, _served(outcomes) >= SERVED_MIN))
-    was_refused, is_usual = OVERLOADED in figures["outcomes"], figures["is_usual_after"]
+    was_refused = OVERLOADED in figures["outcomes"]
+    is_usual = figures["is_usual_after"]
     return [
         *rows,
         ("a concern names the overload", "yes" if is_named else "no", is_named or not was_refused),

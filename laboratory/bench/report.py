@@ -45,7 +45,8 @@ def document(runs: Sequence[tuple[dict[str, Any], list[str]]], where: dict[str, 
 
 def show(console: Console, results: dict[str, Any]) -> None:
     """Print the medians and, if there are several runs, the throughput of each."""
-    median, runs = results["median"], results["runs"]
+    median = results["median"]
+    runs = results["runs"]
     many = f", medians of {len(runs)} runs" if len(runs) > 1 else ""
     rate = f", {median['rate']:,.0f} records a second requested" if median["rate"] else ""
     console.print(
@@ -145,12 +146,14 @@ def _show_limits(console: Console, median: dict[str, Any]) -> None:
 
 def plot(run: Run) -> bytes:
     """A PNG of a run: the rate of final records, and the CPU use and memory of each process."""
-    began, span = run.began_s, run.ended_s - run.began_s
+    began = run.began_s
+    span = run.ended_s - run.began_s
     bins = [began + BIN_S * number for number in range(int(span / BIN_S) + 1)]
     rates = [(at - began, per_second(run.final, at, min(at + BIN_S, run.ended_s))) for at in bins]
     rate = Curve("final records a second", [(0.0, 0.0), *rates, (span, rates[-1][1])], COLOURS[0])
     names = list(run.figures["processes"])
-    cores, memory = [], []
+    cores = []
+    memory = []
     seen = [one for one in run.snapshots if began - BIN_S <= one.at_s <= run.ended_s + BIN_S]
     for number, name in enumerate(names):
         there = [one for one in seen if name in one.usage]

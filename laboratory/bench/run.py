@@ -119,7 +119,8 @@ async def make_final(
     in_flight_max: int | None = None,
 ) -> None:
     """Send all requests, and wait until each record is final on all validators. Raises CommandError."""
-    base, total = follower.records, len(requests.data) * requests.records
+    base = follower.records
+    total = len(requests.data) * requests.records
     generator = Generator(endpoints, requests, judge, clients=clients, in_flight_max=in_flight_max)
     follower.on_final = lambda records: generator.set_final_count(records - base)
     with contextlib.closing(generator):
@@ -185,7 +186,8 @@ async def _fail_validator(
 ) -> None:
     await follower.wait_until_final(records, stalled_s=10 * STALLED_S)
     clock.victim_usage = machine.process_usage(follower.pids[bed.victim])
-    clock.victim, clock.killed_s = bed.victim, time.perf_counter()
+    clock.victim = bed.victim
+    clock.killed_s = time.perf_counter()
     _, table = bed.own
     await asyncio.to_thread(table.signal, bed.victim, signal.SIGSTOP if pace.hangs else signal.SIGKILL)
     follower.drop(bed.victim)
@@ -238,7 +240,8 @@ def _costs(follower: FinalityWatcher, clock: _Clock, final: int) -> dict[str, An
 
     If the network was given by URLs, its processes are unknown. `generator_share` and `others_cores` are then None.
     """
-    before, after = clock.before, clock.after
+    before = clock.before
+    after = clock.after
     elapsed_s = after.at_s - before.at_s
     processes: dict[str, dict[str, float]] = {}
     for name, start in before.usage.items():
@@ -276,6 +279,7 @@ async def _measure_disk_growth(bed: Testbed, clock: _Clock, final: int) -> dict[
 
 def reserve_files(connections: int) -> None:
     """Raise the open-file limit to allow this many connections. Raises CommandError if the hard limit is too low."""
-    wanted, allowed = connections + FILES_SPARE, raise_file_limit()
+    wanted = connections + FILES_SPARE
+    allowed = raise_file_limit()
     if allowed < wanted:
         raise CommandError(f"--clients needs {wanted} open files, but only {allowed} are allowed (ulimit -n)")

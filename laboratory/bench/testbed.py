@@ -122,7 +122,8 @@ async def fresh_network(
     planned = local_network(validators, ports, chain_id=CHAIN_ID, dev=True, block_interval_ms=block_interval_ms)
     with tempfile.TemporaryDirectory(prefix="psephos-bench-", dir=folder, ignore_cleanup_errors=True) as place:
         data_dir = Path(place) / "data"
-        network, table = create(data_dir, planned, evm=evm), ProcessTable(data_dir)
+        network = create(data_dir, planned, evm=evm)
+        table = ProcessTable(data_dir)
         if configure is not None:
             await configure(network, data_dir)
         started = network.processes if has_gateway else network.of_kind("bootnode", "validator")

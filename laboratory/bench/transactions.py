@@ -44,7 +44,8 @@ def sign(chain_id: int, nonces: list[int], count: int, batch: int) -> Transfers:
     The senders take turns, one request each. `nonces` holds each sender's next nonce, and is updated in place.
     """
     keys = derive(MNEMONIC, len(nonces))
-    bodies, hashes = [], []
+    bodies = []
+    hashes = []
     for number in range(count // batch):
         sender = number % len(nonces)
         signed = [

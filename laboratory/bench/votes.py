@@ -23,7 +23,8 @@ from serving.authorities import HTTPS
 OPTIONS = ("red", "green", "blue")
 BATCH = 500  # the default number of votes in a batch
 WAIT = "Prefer: wait=30\r\n"
-WARMUP_SHARE, WARMUP_MAX = 0.1, 2_000
+WARMUP_SHARE = 0.1
+WARMUP_MAX = 2_000
 CREATE_TIMEOUT_S = 30.0
 
 

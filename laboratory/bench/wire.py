@@ -48,7 +48,8 @@ class HttpConnection(asyncio.Protocol):
     __slots__ = ("_body_at", "_buffer", "_end_at", "_on_answer", "_on_lost", "_status", "_transport", "lane", "request")
 
     def __init__(self, on_answer: OnAnswer, on_lost: OnLost) -> None:
-        self._on_answer, self._on_lost = on_answer, on_lost
+        self._on_answer = on_answer
+        self._on_lost = on_lost
         self._transport: asyncio.Transport | None = None
         self._buffer = b""
         self._status = self._body_at = 0
@@ -93,7 +94,8 @@ class HttpConnection(asyncio.Protocol):
             return
         else:
             body = buffer[self._body_at : self._end_at]
-        self._buffer, self._end_at = b"", -1
+        self._buffer = b""
+        self._end_at = -1
         self._on_answer(self, self._status, body)
 
     def _read_head(self, buffer: bytes) -> bool:
@@ -102,7 +104,8 @@ class HttpConnection(asyncio.Protocol):
         if end < 0:
             return False
         head = buffer[:end].lower()
-        self._status, self._body_at = int(head[9:12]), end + 4
+        self._status = int(head[9:12])
+        self._body_at = end + 4
         at = head.find(b"\r\ncontent-length:")
         if at >= 0:
             length = int(head[at + 17 :].split(b"\r\n", 1)[0])

@@ -35,7 +35,8 @@ SETTLE_S = 90.0
 WATCH_S = 0.5
 CREATE_TIMEOUT_S = 60.0
 ACCESS_TIMEOUT_S = 5.0
-READY_S, READY_POLL_S = 60.0, 0.2
+READY_S = 60.0
+READY_POLL_S = 0.2
 SCOPES = "scope 'admin', or all of 'vote', 'anchor' and 'read'"
 _CALLS = (
     ("POST", "/api/votes/submit"),
@@ -63,8 +64,10 @@ class Chaos:
         if left := table.link_faults():
             raise CommandError(f"chaos needs whole links, but {left[0]}: {table.command_line('heal')} ends that")
         table.keep_settings(network)  # or a gateway would come back from a kill without its API keys
-        self.network, self.table = network, table
-        self._console, self._gateway = console, gateway
+        self.network = network
+        self.table = table
+        self._console = console
+        self._gateway = gateway
         self.api_key = api_key
         self._headers = {} if api_key is None else {"X-API-Key": api_key}
         self.record: ChaosRecord | None = None  # that of the latest run, also if it was cancelled or has failed
@@ -246,7 +249,8 @@ class Chaos:
         If that takes longer than SETTLE_S, record a violation.
         """
         load = record.load
-        began_s, gateways = load.now_s(), range(len(load.gateway_urls))
+        began_s = load.now_s()
+        gateways = range(len(load.gateway_urls))
         votes = [load.vote(f"{name} {gateway}", f"voter {name} {gateway}", 0) for gateway in gateways]
         validators = self.network.of_kind("validator")
         lacking = "no state was read"

@@ -85,7 +85,8 @@ def _read(name: str, scan: _DiskScan) -> DiskContents:
     store = scan.store
     parent: Header | None = None
     for height in range(store.head_height() + 1):
-        block, receipts = store.block(height), store.receipts(height)
+        block = store.block(height)
+        receipts = store.receipts(height)
         if block is None or receipts is None:
             scan.add_problem(f"block {height} is missing below the head")
             break
@@ -102,7 +103,8 @@ def _read(name: str, scan: _DiskScan) -> DiskContents:
 
 def _check_block(scan: _DiskScan, block: Block, parent: Header | None) -> None:
     """Check a block's indexes, its certificate, and its link to its parent."""
-    height, store = block.number, scan.store
+    height = block.number
+    store = scan.store
     if store.height_of(block.hash) != height:
         scan.add_problem(f"block {height} is not found by its hash")
     if parent is None:

@@ -60,7 +60,8 @@ def generate_faults(
         fits = bool(targets) and begins_s + lasts_s <= duration_s
         if not fits or any(free_at[target] > begins_s for target in targets):
             return False
-        nodes, ms = () if name == "blackout" else tuple(targets), dice.randint(*DELAYS_MS) if name == "delay" else 0
+        nodes = () if name == "blackout" else tuple(targets)
+        ms = dice.randint(*DELAYS_MS) if name == "delay" else 0
         plan.append(Fault(DRAWS[name].kind, nodes, round(begins_s, 3), round(lasts_s, 3), ms))
         for target in targets:
             # Give a restarted process some time before its next fault.

@@ -53,9 +53,11 @@ class Injector:
     def __init__(
         self, network: NetworkLayout, table: Control, now_s: Callable[[], float], print_progress: Callable[[str], None]
     ) -> None:
-        self._network, self._table = network, table
+        self._network = network
+        self._table = table
         self._validators = tuple(process.name for process in network.of_kind("validator"))
-        self._now_s, self._print_progress = now_s, print_progress
+        self._now_s = now_s
+        self._print_progress = print_progress
         # Use a single thread, so that nothing changes the process table while a call waits for a process to end.
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="inject")
         self._links_thread = ThreadPoolExecutor(1, thread_name_prefix="links")  # a slow stop must not hold up a cut
@@ -85,7 +87,8 @@ class Injector:
         """Carry out these faults, and undo them by `until_s`. They may overlap, even at one process."""
         async with asyncio.TaskGroup() as tasks:
             for fault in faults:
-                named, number = replace(fault, nodes=fault.nodes or self._validators), next(self._numbers)
+                named = replace(fault, nodes=fault.nodes or self._validators)
+                number = next(self._numbers)
                 self._unplayed[number] = SkippedFault(named, NOT_REACHED, 0, None)
                 tasks.create_task(self._run_fault(named, number, until_s))
 
@@ -113,7 +116,8 @@ class Injector:
 
     def _note_begin(self, injected: InjectedFault, number: int, *missed: str) -> None:
         """Note that a fault is in effect, except at the processes that it has `missed`."""
-        fault, injected.began_s = injected.fault, self._now_s()
+        fault = injected.fault
+        injected.began_s = self._now_s()
         del self._unplayed[number]
         if missed:
             reason = "the process could not be paused"
@@ -191,7 +195,8 @@ class Injector:
 
     async def _await_back(self, injected: InjectedFault, name: str) -> None:
         """Wait until a process answers. Gives up BACK_WITHIN_S after the last fault that stops it."""
-        url, free_s = f"{self._network.named(name).url}/health", self._now_s()
+        url = f"{self._network.named(name).url}/health"
+        free_s = self._now_s()
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=2)) as session:
             while self._now_s() < free_s + BACK_WITHIN_S:
                 if self._stopping(name):

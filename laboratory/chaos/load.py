@@ -122,7 +122,8 @@ class Load:
                 await self._anchor()
                 await pause
                 continue
-            name, voter = f"{number}-{count}", f"voter-{number}-{count}"
+            name = f"{number}-{count}"
+            voter = f"voter-{number}-{count}"
             if self.revote and sent and dice.random() < AGAIN_SHARE:
                 voter = dice.choice(sent[-RECENT:]).voter_id
                 await asyncio.sleep(THINKING_S)
@@ -198,7 +199,8 @@ class Load:
     ) -> Outcome:
         started_s = self.now_s()
         outcome: Outcome = "unknown"
-        place, detail = None, "the run was interrupted"
+        place = None
+        detail = "the run was interrupted"
         try:
             status, reply = await self._ask(gateway, method, path, **request)
         except FAILURES as error:

@@ -91,7 +91,8 @@ class ChaosRecord(RunRecord):
         shown = {}
         for name, by_pid in lives.items():
             samples = list(by_pid.values())
-            first, last = samples[0], samples[-1]
+            first = samples[0]
+            last = samples[-1]
             shown[name] = {
                 "lives": len(samples),
                 "resident_mib": [round(sample.resident_bytes / 2**20, 1) for sample in (first, last)],

@@ -48,7 +48,9 @@ class NetworkSampler:
     """Samples a network's heights, tally and resource usage until cancelled. Times are those of `load`."""
 
     def __init__(self, network: NetworkLayout, table: Control, load: Load) -> None:
-        self._network, self._table, self._load = network, table, load
+        self._network = network
+        self._table = table
+        self._load = load
         self._rpc = RpcClient(connections_max=64)
         self.heights: list[HeightSample] = []
         self.usages: list[Usage] = []

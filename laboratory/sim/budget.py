@@ -31,7 +31,8 @@ class FaultBudget:
 
         `more` holds the indexes of additional machines to treat as faulty.
         """
-        members, machines = set(validators), self._world.machines
+        members = set(validators)
+        machines = self._world.machines
 
         def count_members(indexes: Iterable[int]) -> int:
             return len({machines[index].key.address for index in indexes} & members)

@@ -89,16 +89,19 @@ class ByzantineValidator:
 
         Every second time, each half first gets the votes for its own block. That forks a chain which tolerates no liar.
         """
-        statement, attached = message.statement, message.attachments
+        statement = message.statement
+        attached = message.attachments
         at = (statement.height, statement.round)
         if statement.kind is Step.PROPOSAL and attached.block is not None and not attached.prepares:
             other = self._another(attached.block)
             if other is not None:
                 self._others[at] = other
                 changed = Attachments(other, attached.round_changes)
-                first, second = [payload], [self._sign(Statement(Step.PROPOSAL, *at, other.hash), changed)]
+                first = [payload]
+                second = [self._sign(Statement(Step.PROPOSAL, *at, other.hash), changed)]
                 if len(self._others) % 2:
-                    first, second = first + self._votes(at, attached.block), second + self._votes(at, other)
+                    first = first + self._votes(at, attached.block)
+                    second = second + self._votes(at, other)
                 self._send_to_halves(first, second)
                 for vote in self._votes(at, other):
                     self._peers.broadcast(FrameKind.CONSENSUS, vote)
@@ -110,8 +113,11 @@ class ByzantineValidator:
 
     def _backdate(self, message: Message, payload: bytes) -> None:
         """Give each new block its parent's time, and vote for it."""
-        statement, attached, ledger = message.statement, message.attachments, self._process.ledger
-        at, block = (statement.height, statement.round), attached.block
+        statement = message.statement
+        attached = message.attachments
+        ledger = self._process.ledger
+        at = (statement.height, statement.round)
+        block = attached.block
         is_new = statement.kind is Step.PROPOSAL and not attached.prepares and at[0] == ledger.head.number + 1
         if is_new and block is not None and block.header.timestamp > ledger.head.timestamp:
             built = ledger.build(block.transactions, miner=block.header.miner, timestamp=ledger.head.timestamp)
@@ -262,7 +268,8 @@ class ByzantineValidator:
             Domain(self._domain.chain_id + 1, self._domain.genesis_hash),
             Domain(self._domain.chain_id, bytes(32)),
         )
-        domain, height = self._random.choice(domains), self._process.runtime.engine.height
+        domain = self._random.choice(domains)
+        height = self._process.runtime.engine.height
         kind = self._random.choice((Step.PREPARE, Step.COMMIT, Step.ROUND_CHANGE))
         round_ = self._random.randint(1, 9) if kind is Step.ROUND_CHANGE else 0
         block_hash = None if kind is Step.ROUND_CHANGE else self._random.randbytes(32)
@@ -283,7 +290,8 @@ class ByzantineHistory(ByzantineValidator):
 
     def __init__(self, world: Stage, process: SimProcess, peers: Peers, lost: LostHistory) -> None:
         super().__init__(world, process, peers, LOST_HISTORY, {})
-        self._lost, random = lost, world.random
+        self._lost = lost
+        random = world.random
         others = [key.address for key in world.foundation.keys if key is not self._key]
         deceived = random.sample(others, min(len(others), random.choice((1, 1, 2, len(others)))))
         self._rounds = {peer: random.choice(FALSE_ROUNDS) for peer in deceived}
@@ -345,8 +353,10 @@ class ByzantineHistory(ByzantineValidator):
 
     def _quote(self, peer: bytes) -> None:
         """Propose a new block in the liar's next turn or in a far one, justified by lost ROUND-CHANGEs."""
-        ledger, (height, now, _) = self._process.ledger, self._process.runtime.engine.position
-        validators, points = ledger.next_validators, ledger.domain.recoveries
+        ledger = self._process.ledger
+        (height, now, _) = self._process.runtime.engine.position
+        validators = ledger.next_validators
+        points = ledger.domain.recoveries
         is_able = height == ledger.head.number + 1 and self._key.address in validators
         if not is_able or not ledger.domain.is_above_recovery(height):
             return

@@ -52,9 +52,13 @@ class Client:
         self.owed: list[OwedBallot] = []  # neither final nor in flight
         self.in_flight: dict[int, InFlight] = {}  # by nonce
         self.is_dead = self.is_frozen = False
-        self._world, self._number = world, number
-        self._scheduler, self._random, self._checker = world.scheduler, world.random, world.checker
-        self._processes, self._now_s = world.honest_processes, world.recorder.now_s
+        self._world = world
+        self._number = number
+        self._scheduler = world.scheduler
+        self._random = world.random
+        self._checker = world.checker
+        self._processes = world.honest_processes
+        self._now_s = world.recorder.now_s
         self._ballots_left = ballots_max
         self._interval_us = interval_us
 
@@ -170,7 +174,8 @@ class Client:
             nonce += 1
         if any(other > nonce for other in self.in_flight):
             return  # this node lags behind, so the nonce from its state may be used already
-        ballots, self.owed = self.owed[: self.batch_max], self.owed[self.batch_max :]
+        ballots = self.owed[: self.batch_max]
+        self.owed = self.owed[self.batch_max :]
         packed = b"".join(pack_record(each.nullifier, each.record_id, 0, 0, each.content) for each in ballots)
         data = ABI.encode_call("castBatch", ELECTION, packed)
         gas = max(GAS, BALLOT_GAS * len(ballots))

@@ -58,7 +58,8 @@ def generate_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -
     """The plan for a seed. `nodes` and `twins` override what the seed would choose."""
     if not twins and nodes != 1 and Random(f"slow links {seed}").random() < SLOW_LINKS_SHARE:
         return generate_slow_links(seed, nodes=nodes)
-    random, changes = Random(f"plan {seed}"), Random(f"changes {seed}")
+    random = Random(f"plan {seed}")
+    changes = Random(f"changes {seed}")
     drawn = random.choices(list(NODES_WEIGHTS), list(NODES_WEIGHTS.values()))[0]
     loses_quorum = changes.random() < 0.15
     if loses_quorum and changes.random() < 0.5:
@@ -92,7 +93,8 @@ def generate_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -
         plan.faults.append(_fault(ISOLATED_PROPOSERS, (), _moment(lonely, plan, 0.5), lonely.randint(8_000, 16_000)))
     if not plan.liars and (guards := Random(f"guards {seed}")).random() < 0.2:
         victims = guards.sample(validators, guards.randint(count - quorum(count) + 1, count))
-        at_ms, for_ms = _moment(guards, plan), guards.randint(50, 6_000)
+        at_ms = _moment(guards, plan)
+        for_ms = guards.randint(50, 6_000)
         plan.faults.append(_fault(SEVERAL_GUARDS, victims, at_ms, for_ms))
     if count >= 2 and (far := Random(f"delay {seed}")).random() < 0.1:
         plan.faults.append(
@@ -113,7 +115,8 @@ def generate_slow_links(seed: int, *, nodes: int | None = None) -> Plan:
     """A long plan with large transactions, whose links change at any moment, and always keep the promise."""
     random = Random(f"slow plan {seed}")
     plan = Plan(nodes or random.choice((2, 3, 3, 4, 4, 5, 7)), seed, duration_s=150, rate=0.3)
-    plan.filler_mbit_s, plan.observers = random.choice((0.2, 0.7, 1.5)), random.choice((0, 0, 1))
+    plan.filler_mbit_s = random.choice((0.2, 0.7, 1.5))
+    plan.observers = random.choice((0, 0, 1))
     throttled: tuple[Whom, ...] = ("all", "some", "one")
     for whom in throttled[random.randrange(2) :]:
         throttle = _generate_fault(random, FaultGenerator("throttle", 40_000, 300_000, whom), plan)
@@ -133,15 +136,21 @@ def _generate_restores(random: Random, plan: Plan) -> None:
 
     A quarter of these plans have no other fault, and last so long that the chain must go on while the liar is there.
     """
-    count, validators = plan.validators, plan.nodes[: plan.validators]
+    count = plan.validators
+    validators = plan.nodes[: plan.validators]
     if tolerance(count) and random.random() < 0.8:
         plan.liars = dict.fromkeys(random.sample(validators, tolerance(count)), LOST_HISTORY)
     plan.faults = [one for one in plan.faults if one.kind not in (*CHANGES, SEVERAL_GUARDS, "stale-guard")]
     at_ms = 2_000 + _moment(random, plan, 0.5)
     plan.duration_s += 8
     if is_calm := random.random() < 1 / 4:
-        plan.faults, plan.links, plan.machines = [], LinkQuality(), {}
-        plan.duration_s, plan.erratic_ballots, plan.rate, plan.filler_mbit_s = 90, 0, 0.3, 0
+        plan.faults = []
+        plan.links = LinkQuality()
+        plan.machines = {}
+        plan.duration_s = 90
+        plan.erratic_ballots = 0
+        plan.rate = 0.3
+        plan.filler_mbit_s = 0
     for_ms = random.randint(50, 3_000)
     if random.random() < 1 / 3:
         victims = random.sample(validators, random.randint(count - quorum(count) + 1, count))

@@ -26,7 +26,8 @@ class Filler:
 
     def start(self) -> None:
         """Send the plan's `filler_mbit_s` until the faults end: mostly to all nodes, and sometimes to one."""
-        world, size = self._world, self._random.choice(SIZES)
+        world = self._world
+        size = self._random.choice(SIZES)
         if world.faults_ended or not world.plan.filler_mbit_s:
             return
         world.scheduler.after(round(8 * size / world.plan.filler_mbit_s), self.start)
@@ -38,7 +39,9 @@ class Filler:
     def send(self, sizes: Iterable[int], processes: Iterable[SimProcess]) -> None:
         """Give these nodes new transactions with so many bytes of data, and the earlier ones that they lack."""
         for data in map(bytes, sizes):
-            nonce, to, gas = len(self._sent), _NON_MEMBER.address, intrinsic_gas_of(data)
+            nonce = len(self._sent)
+            to = _NON_MEMBER.address
+            gas = intrinsic_gas_of(data)
             self._sent.append(
                 sign_transaction(self._key, chain_id=CHAIN_ID, nonce=nonce, to=to, gas_limit=gas, data=data)
             )

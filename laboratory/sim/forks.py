@@ -20,7 +20,8 @@ class ForkModel:
 
     def between(self, our_head: bytes, their_head: bytes) -> Fork | None:
         """The fork of the chains that end in these hashes. None if one contains the other, or was never final."""
-        ours, theirs = self._headers.get(our_head), self._headers.get(their_head)
+        ours = self._headers.get(our_head)
+        theirs = self._headers.get(their_head)
         while ours is not None and theirs is not None and ours.hash != theirs.hash:
             if ours.parent_hash == theirs.parent_hash:
                 return Fork(ours.number, ours.hash, theirs.hash)

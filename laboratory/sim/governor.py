@@ -50,13 +50,16 @@ class Governor:
 
     def retire(self) -> None:
         """Stop proposing changes. Abandon the change in progress, because its votes may have been lost."""
-        self._campaign, self._is_retired, self._budget.proposed_set = None, True, None
+        self._campaign = None
+        self._is_retired = True
+        self._budget.proposed_set = None
 
     def ask(self) -> Campaign | None:
         """Propose a change that the network can tolerate now, and return it; None if there is none. One at a time."""
         if self._campaign is not None or self._is_retired:
             return None
-        random, members = self._world.random, set(self._world.checker.validators)
+        random = self._world.random
+        members = set(self._world.checker.validators)
         changes = self._changes(members)
         random.shuffle(changes)
         for change in changes:
@@ -93,12 +96,14 @@ class Governor:
         return sign_transaction(key, chain_id=CHAIN_ID, nonce=nonce, to=VALIDATORS, gas_limit=GAS, data=data)
 
     def _work(self) -> None:
-        world, campaign = self._world, self._campaign
+        world = self._world
+        campaign = self._campaign
         world.scheduler.after(world.random.randint(WORK_US // 4, 2 * WORK_US), self._work)
         if campaign is None:
             return
         if world.checker.validators == campaign.target:
-            self._campaign, self._budget.proposed_set = None, None
+            self._campaign = None
+            self._budget.proposed_set = None
             self.changes_count += 1
             return
         if world.checker.are_final(campaign.votes):

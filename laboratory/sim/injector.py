@@ -68,10 +68,15 @@ class SimInjector:
         quorum_loss: QuorumLoss,
         restore: Restore,
     ) -> None:
-        self._restore, self._watch = restore, RestoreWatch(world)
+        self._restore = restore
+        self._watch = RestoreWatch(world)
         self.may_lose_blocks = True  # false if somebody besides the gateways would have to send work again
-        self._world, self._budget, self._governor, self._quorum_loss = world, budget, governor, quorum_loss
-        self._record, self._now_s = world.recorder.record, world.recorder.now_s
+        self._world = world
+        self._budget = budget
+        self._governor = governor
+        self._quorum_loss = quorum_loss
+        self._record = world.recorder.record
+        self._now_s = world.recorder.now_s
         self._undo: list[Action] = []
         self._old_guards: dict[int, list[bytes]] = {}
         self._stopped = False
@@ -242,7 +247,8 @@ class SimInjector:
         self._note(order, _names(machines), for_s, kind)
 
     def _kill(self, order: Order) -> None:
-        fault, machines = order.fault, self._targets(order)
+        fault = order.fault
+        machines = self._targets(order)
         for machine in machines:
             self._hold(machine, fault.for_s, silently=fault.kind == "power-loss")
         gateways = [name for name in fault.nodes if name in self._clients]
@@ -265,10 +271,8 @@ class SimInjector:
         reason = "the node did not get to that disk operation, or a later fault of this kind took its place"
         for machine in self._targets(order):
             crash = partial(self._take_down, order, [machine], order.fault.for_s)
-            machine.crash_in, machine.on_crash = (
-                order.fault.amount,
-                self._deferred(order, [machine.name], reason, crash),
-            )
+            machine.crash_in = order.fault.amount
+            machine.on_crash = self._deferred(order, [machine.name], reason, crash)
 
     def _storm(self, order: Order) -> None:
         every_s = self._finite_s(order) / order.fault.amount
@@ -305,7 +309,9 @@ class SimInjector:
 
     def _slow(self, order: Order, machines: Sequence[Machine], for_s: float) -> None:
         def set_speed(machine: Machine, cost_us: int, sync_us: int, check_us: int) -> None:
-            machine.cost_us, machine.sync_us, machine.check_us = cost_us, sync_us, check_us
+            machine.cost_us = cost_us
+            machine.sync_us = sync_us
+            machine.check_us = check_us
 
         for machine in machines:
             undo = partial(set_speed, machine, machine.cost_us, machine.sync_us, machine.check_us)
@@ -314,7 +320,8 @@ class SimInjector:
         self._note(order, _names(machines), for_s, "slow")
 
     def _jump(self, order: Order) -> None:
-        random, machines = self._world.random, self._targets(order)
+        random = self._world.random
+        machines = self._targets(order)
         for machine in machines:
             machine.clock.skew_s += random.choice((-1, 1)) * order.fault.amount * random.choice((1, 10))
         self._note(order, _names(machines), math.inf)
@@ -326,7 +333,8 @@ class SimInjector:
 
         With `slow_one`, messages from new validators reach one node before it sees the change.
         """
-        world, before = self._world, set(self._world.checker.validators)
+        world = self._world
+        before = set(self._world.checker.validators)
         campaign = self._governor.ask()
         if campaign is None:
             self._skip(order, (), "another change was under way, or the drawn one was not possible or not safe")
@@ -402,7 +410,9 @@ class SimInjector:
             self._note(order, names, for_s, "delay", ms)
 
     def _delay_links(self, names: Sequence[str], ms: int, for_s: float) -> None:
-        network, far, added_us = self._world.network, set(self._indexes(names)), 1000 * ms
+        network = self._world.network
+        far = set(self._indexes(names))
+        added_us = 1000 * ms
         if added_us >= DEAD_PEER_US:  # no session survives such a silence
             self._cut([link for link in self._all_links() if not far.isdisjoint(link)], for_s)
         else:
@@ -411,7 +421,8 @@ class SimInjector:
 
     def _throttle(self, order: Order) -> None:
         if self._has_links(order):
-            network, fault = self._world.network, order.fault
+            network = self._world.network
+            fault = order.fault
             network.throttles.append(throttle := (set(self._indexes(fault.nodes)), fault.mbit_s))
             self._until(fault.for_s, partial(network.throttles.remove, throttle))
             self._note(order, fault.nodes, fault.for_s)
@@ -429,7 +440,8 @@ class SimInjector:
 
         def is_lost(sender: bytes, receiver: bytes, payload: bytes) -> bool:
             statement = decode_message(payload).statement
-            validators, round_ = world.checker.set_model.at(statement.height), statement.round
+            validators = world.checker.set_model.at(statement.height)
+            round_ = statement.round
             if statement.kind is Step.PREPARE:
                 return receiver != proposer(validators, statement.height, round_)
             if statement.kind is Step.ROUND_CHANGE:
@@ -516,7 +528,8 @@ class SimInjector:
         self._machines[order.fault.nodes[0]].after_signing.append(soon)
 
     def _lose_several_guards_now(self, order: Order) -> None:
-        world, fault = self._world, order.fault
+        world = self._world
+        fault = order.fault
         is_recovering = any(world.machines[index].honest for index in self._budget.unhealthy())
         if is_recovering or self._budget.proposed_set or self._quorum_loss.happened:
             self._skip(order, fault.nodes, "a node has yet to recover, or the validators were changing")
@@ -524,7 +537,8 @@ class SimInjector:
         if world.checker.may_byzantine_hold_next_block():
             self._skip(order, fault.nodes, "a liar may be the only one with the newest block, which needs a `restore`")
             return
-        for_s, victims = self._finite_s(order), [self._machines[name] for name in fault.nodes]
+        for_s = self._finite_s(order)
+        victims = [self._machines[name] for name in fault.nodes]
 
         def resume() -> None:
             present = [victim for victim in victims if not victim.is_gone]
@@ -556,7 +570,8 @@ class SimInjector:
 
     def _attend(self, order: Order, victims: list[Machine]) -> None:
         """Watch resumed guards until they sign. If a liar or a claim holds them up, give `--above`, once."""
-        world, before = self._world, self._restore.newest_copy().head_height
+        world = self._world
+        before = self._restore.newest_copy().head_height
 
         def look() -> None:
             waiting = [one for one in victims if one.honest and not one.is_gone and not self._has_recovered(one)]
@@ -581,7 +596,9 @@ class SimInjector:
         )
 
     def _restore_all(self, order: Order) -> None:
-        world, machines, for_s = self._world, self._remaining(), self._finite_s(order)
+        world = self._world
+        machines = self._remaining()
+        for_s = self._finite_s(order)
         if world.plan.kinds & {*CHANGES} or (order.fault.lose_blocks and not self.may_lose_blocks):
             self._skip(order, (), "the plan also changes the validators, or has work that nobody would send again")
             return
@@ -619,7 +636,8 @@ class SimInjector:
 
         With `lag_ms`, a node has time to sign before its peers show it the signatures that it has forgotten.
         """
-        world, victims = self._world, []
+        world = self._world
+        victims = []
         for machine in self._targets(order):
             if not self._old_guards.get(machine.index):
                 self._skip(order, [machine.name], "there was no old copy yet")

@@ -36,7 +36,9 @@ class BrokenInvariant(AssertionError):
 
     def __init__(self, invariant: str, detail: str, height: int | None = None) -> None:
         super().__init__(f"{invariant}: {detail}")
-        self.invariant, self.detail, self.height = invariant, detail, height
+        self.invariant = invariant
+        self.detail = detail
+        self.height = height
 
 
 @dataclass
@@ -146,7 +148,9 @@ class InvariantChecker:
         The node may be one block ahead of the referee's chain, if it wrote that block just before a crash.
         """
         height = ledger.head.number
-        block, receipts, certificate = ledger.block(height), ledger.receipts(height), ledger.certificate(height)
+        block = ledger.block(height)
+        receipts = ledger.receipts(height)
+        certificate = ledger.certificate(height)
         if height == self.height + 1 and block is not None and receipts is not None and certificate is not None:
             self.final(name, ledger, durable_height, block, receipts, certificate)
         elif height > self.height or ledger.head.hash != self.blocks[height].hash:
@@ -215,7 +219,8 @@ class InvariantChecker:
             )
 
     def _compare_sets(self, name: str, ledger: Ledger) -> None:
-        height, state = ledger.head.number, State(ledger, ledger.head.state_root)
+        height = ledger.head.number
+        state = State(ledger, ledger.head.state_root)
         here = (members.current_validators(state), members.next_validators(state), ledger.validators(height))
         named = self.set_model.at(height + 1) if height + 1 not in self.set_model.overridden else here[1]
         if here != (self.set_model.at(height), named, self.set_model.at(height)):
@@ -234,7 +239,9 @@ class InvariantChecker:
         """
         first = len(self.blocks) - len(self._receipts)
         kept = list(zip(self.blocks[first : height + 1], self._receipts, strict=False))
-        self.blocks, self._receipts, self._transactions = self.blocks[:first], [], set()
+        self.blocks = self.blocks[:first]
+        self._receipts = []
+        self._transactions = set()
         self.set_model = ValidatorSetModel(self.set_model.at(0), first + 1)
         self.election_model = ElectionModel(self.domain, ELECTION, OPTIONS)
         for block, receipts in kept:
@@ -304,7 +311,9 @@ class InvariantChecker:
 
     def _check_justified(self, name: str, prepare: Statement) -> None:
         """Check a PREPARE: an honest validator prepares only a justified proposal of the round's proposer."""
-        height, round_, block_hash = prepare.height, prepare.round, prepare.block_hash
+        height = prepare.height
+        round_ = prepare.round
+        block_hash = prepare.block_hash
         proposer = self._proposer(prepare)
         if proposer not in self._said.get((MessageKind.PROPOSAL, height, round_, block_hash), set()):
             raise BrokenInvariant("proposers", f"{name} signs {prepare}, which the proposer did not propose")

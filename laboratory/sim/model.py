@@ -11,7 +11,9 @@ from chain.transaction import Transaction
 from merkle.keccak import keccak256
 
 PROPOSE = ABI.encode_call("propose", 0, bytes(20), bytes(20))[:4]
-ADD, REMOVE, REPLACE = 1, 2, 3
+ADD = 1
+REMOVE = 2
+REPLACE = 3
 
 
 class ElectionModel:
@@ -38,7 +40,10 @@ class ElectionModel:
             packed = packed[size:]
 
     def _put(self, record: bytes) -> None:
-        nullifier, record_id, kind, content = record[:32], record[32:64], record[70], record[75:]
+        nullifier = record[:32]
+        record_id = record[32:64]
+        kind = record[70]
+        content = record[75:]
         if nullifier in self.ballots or record_id in self._record_ids:
             return
         if kind != 0 or len(content) != len(self.counts) or sum(content) != 1:
@@ -78,14 +83,17 @@ class ValidatorSetModel:
 
     def override(self, validators: Iterable[bytes]) -> None:
         """Apply the operators' override: replace the validator set of the next height."""
-        before, chosen = set(self._sets[-1]), set(validators)
+        before = set(self._sets[-1])
+        chosen = set(validators)
         self._sets[-1] = tuple(sorted(chosen))
         self.overridden.add(len(self._sets) - 1)
         self._forget(before ^ chosen)
 
     def _vote(self, transaction: Transaction, members: set[bytes]) -> None:
         data = transaction.data
-        kind, account, replacement = int.from_bytes(data[4:36], "big"), data[48:68], data[80:100]
+        kind = int.from_bytes(data[4:36], "big")
+        account = data[48:68]
+        replacement = data[80:100]
         voters = self._votes.setdefault((kind, account, replacement), set())
         voters.add(transaction.sender)
         if 2 * len(voters) <= len(members):

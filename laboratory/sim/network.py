@@ -191,7 +191,8 @@ class SimNetwork:
             return
         if any(session.other(first).process is second and not session.is_over for session in self._sessions_of(first)):
             return
-        first_index, second_index = first.machine_index, second.machine_index
+        first_index = first.machine_index
+        second_index = second.machine_index
         cut = self._cuts.get((first_index, second_index)) or self._cuts.get((second_index, first_index))
         busy = second.address in self._live_peers(first) or first.address in self._live_peers(second)
         if cut or busy or first.is_paused or second.is_paused:
@@ -221,7 +222,8 @@ class SimNetwork:
 
         first, second = session.sides
         ends = first.process.machine_index, second.process.machine_index
-        mbit_s, delay_us = partial(self.mbit_s, *ends), partial(self.delay_us, *ends)
+        mbit_s = partial(self.mbit_s, *ends)
+        delay_us = partial(self.delay_us, *ends)
         line = Line(self._scheduler, mbit_s, delay_us, lambda: session.is_over, count, give_up)
         first.wire = WireEnd(line, first.process.now_ms, partial(hear, first))
         second.wire = WireEnd(line, second.process.now_ms, partial(hear, second))
@@ -312,7 +314,10 @@ class SimNetwork:
         if self._cuts.get((session.other(side.process).process.machine_index, side.process.machine_index)):
             self._hold(side, frame)
             return
-        random, link_quality, kind, payload = self._random, self.link_quality, frame.kind, frame.payload
+        random = self._random
+        link_quality = self.link_quality
+        kind = frame.kind
+        payload = frame.payload
         loss = link_quality.loss
         if kind is FrameKind.CONSENSUS:  # the payload is msgpack [[step, …], …], so byte 2 is the step
             loss = max(loss, {2: link_quality.prepare_loss, 3: link_quality.commit_loss}.get(payload[2], 0.0))

@@ -67,7 +67,9 @@ class Stage(ABC):
     """
 
     def __init__(self, plan: Plan, foundation: Foundation, recover: Recover) -> None:
-        self.plan, self.foundation, self.recover = plan, foundation, recover
+        self.plan = plan
+        self.foundation = foundation
+        self.recover = recover
         self.random = Random(f"world {plan.seed}")
         self.scheduler = Scheduler()
         is_slow = bool(plan.delay_ms or plan.kinds & {"throttle", "delay"})
@@ -181,7 +183,10 @@ class Machine:
 
     def end_faults(self) -> None:
         """End all faults of this machine."""
-        self.crash_in, self.cost_us, self.sync_us, self.down_us = 0, 100, 1_000, 1_000
+        self.crash_in = 0
+        self.cost_us = 100
+        self.sync_us = 1_000
+        self.down_us = 1_000
         self.check_us = 0
         self.storage.is_full = self.storage.fails_next = False
         self.clock.skew_s = 0.0
@@ -205,7 +210,8 @@ class SimProcess:
         self.machine = machine
         self.machine_index = machine.index
         self.address = machine.key.address
-        self.is_running, self.is_paused = True, machine.is_frozen
+        self.is_running = True
+        self.is_paused = machine.is_frozen
         self._world = world
         self._inbox = Inbox()
         self._tasks: list[Task] = []
@@ -214,7 +220,8 @@ class SimProcess:
         self._alarm: Timer | None = None
         self._spins = (0, 0)  # (simulated second, number of wake-ups in that second)
         self._early: dict[int, list[tuple[bytes, Statement]]] = {}  # future height → [(sender, statement)]
-        database, genesis = machine.storage.database, world.foundation.genesis
+        database = machine.storage.database
+        genesis = world.foundation.genesis
         self.ledger = Ledger(database, genesis, machine.overrides, run_keys=RUN_KEYS)
         self._filter_rebuild = self.ledger.rebuild_index_filters()
         self._rebuild_every = SLOW_WARM_EVENTS if machine.starts % 2 else 1  # events between rebuild steps
@@ -268,7 +275,8 @@ class SimProcess:
 
     def _open_guard(self) -> GuardState:
         """Open the sign guard as `GuardFile` does: treat a missing file as lost, cut off a torn tail, and sync."""
-        storage, domain = self.machine.storage, self._world.foundation.domain
+        storage = self.machine.storage
+        domain = self._world.foundation.domain
         guard = storage.guard
         if guard is None:
             guard = create_records(domain, self.address, lost=True)
@@ -473,7 +481,8 @@ class SimProcess:
             raise BrokenInvariant("honest peers are kept", f"{self.machine.name} drops 0x{peer.hex()}: {reason}")
 
     def _watch_message(self, message: Message, payload: bytes) -> None:
-        checker, statement = self._world.checker, message.statement
+        checker = self._world.checker
+        statement = message.statement
         try:
             signer = message.signed.signer(self._world.foundation.domain, self._world.recover)
         except InvalidSignature:
@@ -500,7 +509,8 @@ class SimProcess:
         Before it signs, the node hears from quorum - 1 peers. The check applies only if any such group of peers is
         certain to include a validator that holds one of the forgotten signatures.
         """
-        world, engine = self._world, self.runtime.engine
+        world = self._world
+        engine = self.runtime.engine
         validators = world.checker.set_model.at(statement.height)
         known, _ = replay(old_guard, world.foundation.domain, self.address)
         honest = [each for each in world.honest_processes() if each.address in {*validators} - world.checker.faulty]

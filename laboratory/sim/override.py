@@ -27,7 +27,9 @@ class QuorumLoss:
     """
 
     def __init__(self, world: Stage, budget: FaultBudget, governor: Governor) -> None:
-        self._world, self._budget, self._governor = world, budget, governor
+        self._world = world
+        self._budget = budget
+        self._governor = governor
         self.awaited: Fault | None = None
         self.prepares: Prepares = {}  # those for the next height
         self.happened = False
@@ -38,7 +40,8 @@ class QuorumLoss:
 
         At that moment `stop_all` must cut the power of every machine. It gets the one that will lie, if any.
         """
-        self.awaited, self._stop_all = fault, stop_all
+        self.awaited = fault
+        self._stop_all = stop_all
         self._world.scheduler.after(TIMEOUT_US, lambda: self._destroy_quorum(at_last=True))
 
     def overhear(self, signer: bytes, signed: SignedStatement) -> None:
@@ -54,14 +57,16 @@ class QuorumLoss:
             self._world.scheduler.after(self._world.random.randint(0, 3_000), self._destroy_quorum)
 
     def _destroy_quorum(self, *, at_last: bool = False) -> None:
-        world, fault = self._world, self.awaited
+        world = self._world
+        fault = self.awaited
         if fault is None or world.faults_ended:
             return
         members = [each for each in world.machines if each.key.address in world.checker.validators]
         survivors = self._survivors(members)
         if not survivors or not (at_last or tolerance(len(survivors)) == 0 or self._could_forge_quorum(survivors)):
             return
-        self.awaited, self.happened = None, True
+        self.awaited = None
+        self.happened = True
         liar = None
         if fault.liar and tolerance(len(survivors)) > 0:
             liar = world.random.choice(survivors)
@@ -100,7 +105,8 @@ class QuorumLoss:
         """Whether these machines' old PREPAREs for a block, plus one from a liar, would be a quorum of the new set."""
         validators = sorted(machine.key.address for machine in machines)
         for block_hash, votes in self.prepares.items():
-            block, round_ = self._world.proposed.get(block_hash), min(vote.statement.round for vote in votes.values())
+            block = self._world.proposed.get(block_hash)
+            round_ = min(vote.statement.round for vote in votes.values())
             signers = [each for each in validators if each in votes and votes[each].statement.round == round_]
             enough = tolerance(len(validators)) > 0 and len(signers) + 1 >= quorum(len(validators))
             if block is not None and enough and block.number == self._world.checker.height + 1:
@@ -126,7 +132,8 @@ class QuorumLoss:
         world.checker.override(addresses)
 
     def _look_at(self, machine: Machine) -> Ledger:
-        world, database = self._world, machine.storage.database
+        world = self._world
+        database = machine.storage.database
         ledger = Ledger(database, world.foundation.genesis, run_keys=RUN_KEYS)
         world.checker.booted(machine.name, ledger, database.head_height)
         return ledger

@@ -10,14 +10,18 @@ from laboratory.sim.node import SimProcess, Stage
 from serving.link_estimate import SLOWEST_BYTES_PER_S, SLOWEST_ROUND_TRIP_S
 
 CHECK_US = 500_000
-WAIT_S, WAIT_ROUND_TRIPS, WAIT_TRANSFERS = 20, 10, 4  # the longest wait for a block is the sum of these
+# the longest wait for a block is the sum of these
+WAIT_S = 20
+WAIT_ROUND_TRIPS = 10
+WAIT_TRANSFERS = 4
 HARMLESS = {"throttle", "delay", "kill"}  # other faults may excuse a wait even after their end
 RESTORED_WAIT_S = 60  # the longest wait for a block after an operator's last step
 
 
 def has_executable(process: SimProcess) -> bool:
     """Whether this node holds a transaction that the next block could take."""
-    mempool, state = process.runtime.mempool, process.runtime.intake.state()
+    mempool = process.runtime.mempool
+    state = process.runtime.intake.state()
     return any(mempool.select(gas_max=10**9, bytes_max=TRANSACTION_BYTES_MAX, next_nonce=state.nonce))
 
 
@@ -26,18 +30,21 @@ class ProgressWatch:
 
     def __init__(self, world: Stage, describe: Callable[[], str]) -> None:
         """`describe` tells where the nodes stand, for the message of a failure."""
-        self._world, self._describe = world, describe
+        self._world = world
+        self._describe = describe
         # For each node that waits: its head, since when (µs), and the worst bandwidth and round trip (s) meanwhile.
         self._waits: dict[SimProcess, tuple[int, int, float, float]] = {}
 
     def start(self) -> None:
         """Watch until the faults end, if the plan has slow links, and nothing else that may stop a quorum."""
-        world, plan = self._world, self._world.plan
+        world = self._world
+        plan = self._world.plan
         if world.network.has_wires and plan.kinds <= HARMLESS and plan.links.keeps_order and not plan.machines:
             self._check()
 
     def _check(self) -> None:
-        world, network = self._world, self._world.network
+        world = self._world
+        network = self._world.network
         if world.faults_ended:
             return
         world.scheduler.after(CHECK_US, self._check)
@@ -50,7 +57,8 @@ class ProgressWatch:
             raise BrokenInvariant("honest peers are kept", f"a session on a slow link ended: {timeouts[0]}")
         before, self._waits = self._waits, {}
         for process in world.honest_processes():
-            name, head = process.machine.name, process.ledger.head.number
+            name = process.machine.name
+            head = process.ledger.head.number
             if error_s := process.runtime.clock_error_s:
                 raise BrokenInvariant("transit is not skew", f"{name} takes its clock to be off by {error_s} s")
             if not (is_promised and world.has_quorum() and (head < world.checker.height or has_executable(process))):
@@ -82,7 +90,8 @@ class RestoreWatch:
 
     def begin(self) -> None:
         """Watch from now on, or anew: an operator has resumed guards."""
-        world, plan = self._world, self._world.plan
+        world = self._world
+        plan = self._world.plan
         is_calm = len(plan.faults) == 1 and plan.kinds <= {RESTORE, SEVERAL_GUARDS, LOST_HISTORY}
         is_sound = plan.links.keeps_order and not (plan.machines or plan.delay_ms or plan.is_beyond_tolerance)
         if self._wait is None and is_calm and is_sound:
@@ -90,7 +99,8 @@ class RestoreWatch:
         self._wait = world.checker.height, world.scheduler.now_us
 
     def _check(self) -> None:
-        world, processes = self._world, self._world.honest_processes()
+        world = self._world
+        processes = self._world.honest_processes()
         if world.faults_ended or self._wait is None:
             return
         world.scheduler.after(CHECK_US, self._check)

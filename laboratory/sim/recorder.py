@@ -26,7 +26,8 @@ class Recorder:
     """Fills `record`. `names` maps the nodes' addresses to their names. The plan's time begins at `origin_us`."""
 
     def __init__(self, plan: Plan, scheduler: Scheduler, checker: InvariantChecker, names: Mapping[bytes, str]) -> None:
-        self._scheduler, self._names = scheduler, names
+        self._scheduler = scheduler
+        self._names = names
         self._traces: dict[str, tuple[bytes, Trace, Ledger]] = {}  # by the name of a running node
         self.is_tracing = False
         self._no_quorum_since_s: float | None = None
@@ -56,7 +57,8 @@ class Recorder:
 
     def note_quorum(self, has_quorum: bool) -> None:
         """Note whether there is a quorum now."""
-        now_s, since_s = self.now_s(), self._no_quorum_since_s
+        now_s = self.now_s()
+        since_s = self._no_quorum_since_s
         if has_quorum:
             self._no_quorum_since_s = None
             if since_s is not None and since_s < now_s:
@@ -66,7 +68,8 @@ class Recorder:
 
     def accused(self, name: str, evidence: Evidence) -> None:
         """Note the evidence that an honest node has found."""
-        statement, liar = evidence.first.statement, self._names[evidence.validator]
+        statement = evidence.first.statement
+        liar = self._names[evidence.validator]
         if not self.record.evidence:
             self.record.traces.marked[statement.height] = f"where {liar} was first caught"
         self.record.evidence.append(Accusation(liar, statement.height, statement.round, statement.kind.name, name))
@@ -88,7 +91,8 @@ class Recorder:
 
     def _note_head(self, name: str, ledger: Ledger) -> None:
         if self.is_tracing:
-            record, at_s = self.record, max(0.0, self.now_s())
+            record = self.record
+            at_s = max(0.0, self.now_s())
             record.heights.append(HeightSample(at_s, name, ledger.head.number))
             record.disks[name] = ledger.head.number, (ballots := read_log(ledger.state(), ELECTION)[0])
             if not record.counted or ballots > record.counted[-1][1]:

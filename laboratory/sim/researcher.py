@@ -26,7 +26,8 @@ def send_next(process: SimProcess) -> None:
 def check(process: SimProcess) -> int:
     """Check that the contract's counter equals the number of calls, and return the counter. Raises BrokenInvariant."""
     state = process.ledger.state()
-    nonce, counted = state.nonce(KEY.address), state.storage(CONTRACT, 0)
+    nonce = state.nonce(KEY.address)
+    counted = state.storage(CONTRACT, 0)
     if counted != max(0, nonce - 1):
         raise BrokenInvariant("contracts", f"{nonce} transactions, and the counter is {counted}")
     return counted

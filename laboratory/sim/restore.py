@@ -30,7 +30,8 @@ class Restore:
     """Takes backups, and puts one on every machine. The injector stops the machines, and resumes their guards."""
 
     def __init__(self, world: Stage, clients: Sequence[Client]) -> None:
-        self._world, self._clients = world, clients
+        self._world = world
+        self._clients = clients
         self._backups = [SimDatabase(world.foundation.image)]
         self._heard: dict[bytes, dict[bytes, Message]] = {}  # by signer, and then by signature
         self.lost = LostHistory()
@@ -71,17 +72,21 @@ class Restore:
 
     def restore(self, machines: Sequence[Machine], backup: SimDatabase, timestamp: int) -> None:
         """Give these stopped machines the backup and a point at its head, and delete their guards."""
-        world, image, point = self._world, backup.image(), RecoveryPoint(backup.head_height, timestamp)
+        world = self._world
+        image = backup.image()
+        point = RecoveryPoint(backup.head_height, timestamp)
         self.keep_history(point.height)
         self._backups = [each for each in self._backups if each.head_height <= point.height]
         self._backups = self._backups or [SimDatabase(image)]
-        genesis, domain = world.foundation.genesis, world.foundation.domain
+        genesis = world.foundation.genesis
+        domain = world.foundation.domain
         points = tuple(sorted({*domain.recoveries, point}))
         world.foundation = replace(
             world.foundation, genesis=replace(genesis, recoveries=points), domain=replace(domain, recoveries=points)
         )
         for machine in machines:
-            machine.storage.database, machine.old_guard = SimDatabase(image), None
+            machine.storage.database = SimDatabase(image)
+            machine.old_guard = None
             machine.storage.replace_guard(None)
         self.give_up_blocks(point.height)
         world.checker.declare(point)
@@ -92,7 +97,8 @@ class Restore:
         for signer, heard in self._heard.items():
             self.lost.messages[signer] = [each for each in heard.values() if each.statement.height > height]
         for number in range(height + 1, ledger.head.number + 1):
-            block, certificate = ledger.encoded_block(number), ledger.certificate(number)
+            block = ledger.encoded_block(number)
+            certificate = ledger.certificate(number)
             if block is not None and certificate is not None:
                 self.lost.blocks[number] = (*block, pack_certificate(certificate))
                 self.lost.hashes[number] = certificate.block_hash

@@ -76,7 +76,8 @@ def record_plan(plan: Plan, on_progress: Callable[[float], None] = lambda _: Non
 def _play(world: World) -> SeedResult:
     """An unexpected exception from the code under test is reported as a broken invariant."""
     invariant = detail = ""
-    checker, record = world.checker, world.recorder.record
+    checker = world.checker
+    record = world.recorder.record
     logging.disable(logging.CRITICAL)
     try:
         with _step_limit(world.scheduler):
@@ -85,7 +86,8 @@ def _play(world: World) -> SeedResult:
         broken = (
             error if isinstance(error, BrokenInvariant) else BrokenInvariant(f"no {type(error).__name__}", repr(error))
         )
-        invariant, detail = broken.invariant, str(broken)
+        invariant = broken.invariant
+        detail = str(broken)
         record.violations.append(history.Violation(invariant, broken.detail))
         record.traces.marked[broken.height or checker.height + 1] = "where a promise broke"
     finally:
@@ -94,7 +96,8 @@ def _play(world: World) -> SeedResult:
 
 
 def _result(world: World, invariant: str = "", detail: str = "") -> SeedResult:
-    plan, checker = world.plan, world.checker
+    plan = world.plan
+    checker = world.checker
     figures = checker.height, world.scheduler.now_us // 1000, len(checker.acknowledged)
     return SeedResult(plan.seed, plan.validators, invariant, detail, *figures)
 
@@ -126,7 +129,8 @@ def run_seed(seed: int, *, nodes: int | None = None, twins: bool = False) -> See
 
 def shrink(plan: Plan, runs_max: int = SHRINK_RUNS_MAX) -> tuple[Plan, SeedResult]:
     """The plan with the fewest faults that still break the same invariant, and its result."""
-    failing, runs_left = run_plan(plan), runs_max
+    failing = run_plan(plan)
+    runs_left = runs_max
 
     def still_fails(candidate: Plan) -> bool:
         nonlocal failing, runs_left
@@ -153,13 +157,16 @@ def shrink(plan: Plan, runs_max: int = SHRINK_RUNS_MAX) -> tuple[Plan, SeedResul
 
 def _fewest(plan: Plan, still_fails: Callable[[Plan], bool]) -> list[Fault]:
     """Leave out half of the faults, then quarters, and finally single ones, as long as the run still fails."""
-    faults, size = list(plan.faults), max(1, len(plan.faults) // 2)
+    faults = list(plan.faults)
+    size = max(1, len(plan.faults) // 2)
     while faults:
-        start, shorter = 0, False
+        start = 0
+        shorter = False
         while start < len(faults):
             rest = faults[:start] + faults[start + size :]
             if still_fails(replace(plan, faults=rest)):
-                faults, shorter = rest, True
+                faults = rest
+                shorter = True
             else:
                 start += size
         if size == 1 and not shorter:

@@ -39,7 +39,9 @@ class WireEnd:
     def __init__(
         self, line: Line, now_ms: Callable[[], int], hear: Callable[[FrameKind, bytes, Transit], None]
     ) -> None:
-        self._line, self._now_ms, self._hear = line, now_ms, hear
+        self._line = line
+        self._now_ms = now_ms
+        self._hear = hear
         self._session = Session(_HELLO, _CAPS, _POLICY.session, now_ms=now_ms())
         self._socket = bytearray()
         self._is_sending = False
@@ -81,7 +83,8 @@ class WireEnd:
         self._line.scheduler.after(round(len(piece) / bytes_per_us), partial(self._sent, piece))
 
     def _sent(self, piece: bytes) -> None:
-        line, self._is_sending = self._line, False
+        line = self._line
+        self._is_sending = False
         line.on_sent(len(piece))
         self._arrival_us = max(self._arrival_us, line.scheduler.now_us + line.delay_us())
         line.scheduler.after(self._arrival_us - line.scheduler.now_us, partial(self._other._receive, piece))

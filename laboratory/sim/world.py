@@ -125,7 +125,8 @@ class World(Stage):
         self.next_block_us: int | None = None  # when the first block after the faults came
 
     def _machine(self, index: int, *, of: int, name: str = "") -> Machine:
-        key, plan = self.foundation.keys[of], self.plan
+        key = self.foundation.keys[of]
+        plan = self.plan
         hardware = plan.machines.get(plan.nodes[of], Hardware())
         clock = Clock(self.scheduler, rate=hardware.clock_rate, skew_s=hardware.skew_s)
         is_empty = index >= plan.validators and of == index and plan.empty_observers
@@ -170,7 +171,8 @@ class World(Stage):
 
         Liars collect the ROUND-CHANGEs that name no prepared block, because these can justify any new block.
         """
-        signed, block = message.signed, message.attachments.block
+        signed = message.signed
+        block = message.attachments.block
         if block is not None:
             self.proposed[block.hash] = block
         statement = signed.statement
@@ -231,7 +233,8 @@ class World(Stage):
     def _end_faults(self) -> None:
         """End all faults, and stop the liars. If no quorum is left without them, they restart and lie no more."""
         self.faults_ended = True
-        self._faults_ended_us, self._faults_ended_height = self.scheduler.now_us, self.checker.height
+        self._faults_ended_us = self.scheduler.now_us
+        self._faults_ended_height = self.checker.height
         self.network.link_quality = FAULT_FREE_LINKS
         self.injector.stop()
         if not self.plan.links.keeps_order or ISOLATED_PROPOSERS in self.plan.kinds:
@@ -250,7 +253,8 @@ class World(Stage):
 
     def _check_recovery(self) -> None:
         """Check periodically how the network recovers from the faults, and set `has_recovered` once it has."""
-        now_us, height = self.scheduler.now_us, self.checker.height
+        now_us = self.scheduler.now_us
+        height = self.checker.height
         if now_us - self._faults_ended_us > RECOVERY_US:
             raise BrokenInvariant("liveness", f"not recovered after {RECOVERY_US // 1_000_000} s: {self._describe()}")
         processes = self.honest_processes()
@@ -258,7 +262,8 @@ class World(Stage):
         if self.next_block_us is None and height > self._faults_ended_height:
             self.next_block_us = now_us
         if self.reconnected_us is None and len(processes) == everyone and self.network.is_fully_connected():
-            self.reconnected_us, self._reconnected_height = now_us, height
+            self.reconnected_us = now_us
+            self._reconnected_height = height
             self._all_sign = self._do_all_sign(processes)
             self.clients[0].cast_another()
         is_idle = self.reconnected_us is not None and self.clients[0].is_done

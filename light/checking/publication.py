@@ -25,7 +25,11 @@ LATE_S_MAX = 2 * 86_400  # the longest accepted publication delay; a block publi
 _MAGIC = b"psephos\x01"
 _STATEMENT_BYTES = 88
 # Positions of the fields in a block header. All Ethereum-compatible chains share them (yellow paper, 4.3; EIP-1559).
-_TRANSACTIONS_ROOT, _NUMBER, _TIMESTAMP, _BASE_FEE, _FIELDS_MIN = 4, 8, 11, 15, 15
+_TRANSACTIONS_ROOT = 4
+_NUMBER = 8
+_TIMESTAMP = 11
+_BASE_FEE = 15
+_FIELDS_MIN = 15
 
 NETWORKS = {  # chain id → (name used in API responses, URL of a block explorer)
     1: ("ethereum", "https://etherscan.io/block/"),
@@ -58,7 +62,8 @@ def decode_block_name(calldata: bytes) -> BlockName:
     """Decode a BlockName from a transaction's calldata. Raises ValueError."""
     if len(calldata) != _STATEMENT_BYTES or not calldata.startswith(_MAGIC):
         raise ValueError("the public transaction does not refer to a block of a Psephos network")
-    chain_id, height = int.from_bytes(calldata[8:16], "big"), int.from_bytes(calldata[48:56], "big")
+    chain_id = int.from_bytes(calldata[8:16], "big")
+    height = int.from_bytes(calldata[48:56], "big")
     return BlockName(chain_id, calldata[16:48], height, calldata[56:])
 
 
@@ -159,7 +164,8 @@ def check_publication(publication: Publication, trusted: Domain) -> Published:
         header = rlp.decode(publication.header)
         if not isinstance(header, list) or len(header) < _FIELDS_MIN:
             raise ValueError("the public block's header is malformed")
-        number, timestamp = rlp.decode_int(header[_NUMBER]), rlp.decode_int(header[_TIMESTAMP])
+        number = rlp.decode_int(header[_NUMBER])
+        timestamp = rlp.decode_int(header[_TIMESTAMP])
         base_fee = rlp.decode_int(header[_BASE_FEE]) if len(header) > _BASE_FEE else 0
         transaction = _transaction(publication, header[_TRANSACTIONS_ROOT])
         named = decode_block_name(transaction.data)

@@ -297,7 +297,8 @@ def _storage(fields: Fields) -> StorageProof:
 
 def _with_record(receipt: Receipt, fields: Fields) -> Receipt:
     if receipt.head.election is None:
-        root, count = fields.data("merkleRoot", 32), fields.decimal("leafCount", 64)
+        root = fields.data("merkleRoot", 32)
+        count = fields.decimal("leafCount", 64)
         anchor = Anchor(fields.data("batchId", 32), root, count, fields.text("algorithm"))
         if not anchor.algorithm.isascii():
             raise Malformed("'record.algorithm' is not ASCII")
@@ -306,8 +307,10 @@ def _with_record(receipt: Receipt, fields: Fields) -> Receipt:
     kind = fields.text("kind")
     if kind not in _KINDS:
         raise Malformed(f"'record.kind' is {kind!r:.60}, expected 'open', 'signed', 'sealed' or 'secret'")
-    voter, record_id = fields.data("nullifier", 32), fields.data("recordId", 32)
-    content, cast_at = fields.data("content"), fields.integer("castAt", 0, (1 << 48) - 1)
+    voter = fields.data("nullifier", 32)
+    record_id = fields.data("recordId", 32)
+    content = fields.data("content")
+    cast_at = fields.integer("castAt", 0, (1 << 48) - 1)
     ballot = Ballot(receipt.head.election, voter, record_id, _KINDS[kind], content, cast_at)
     receipt = replace(receipt, record=ballot, election=_paper_proof(fields.object("election")))
     for name, derived in (("tracker", receipt.tracker), ("answers", receipt.answers)):
@@ -328,13 +331,15 @@ def _as_text(value: object) -> str:
 
 def _paper_proof(fields: Fields) -> PaperProof:
     trustees = fields.optional_object("trustees")
-    document, state = fields.text("definition").encode(), _storage(fields.object("state"))
+    document = fields.text("definition").encode()
+    state = _storage(fields.object("state"))
     fields.end()
     return PaperProof(document, state, None if trustees is None else _storage(trustees))
 
 
 def _record_document(receipt: Receipt) -> dict[str, Any] | None:
-    record, election = receipt.record, receipt.election
+    record = receipt.record
+    election = receipt.election
     if isinstance(record, Anchor):
         return {
             "batchId": data(record.batch_id),

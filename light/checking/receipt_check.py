@@ -176,7 +176,8 @@ def _check_validator_sets(
         raise InvalidReceipt("the first validators", "the header that names them is not the network's block 0")
     with checking("the first validators"):
         check_validators(first.header, first.validators)
-    validators, height = first.validators, first.header.number
+    validators = first.validators
+    height = first.header.number
     yield Step(
         f"The network began with {_count(validators)}.",
         (("block 0", data(first.header.hash)), *_numbered("validator", validators)),
@@ -189,7 +190,8 @@ def _check_validator_sets(
         yield from _check_seals(change.header, change.certificate, validators, trusted, name, overrides)
         with checking(name):
             check_validators(change.header, change.validators)
-        validators, height = change.validators, number
+        validators = change.validators
+        height = number
         yield Step(
             f"The block names {_count(validators)} for the next blocks.", tuple(_numbered("validator", validators))
         )
@@ -255,7 +257,8 @@ def _proven_slots(header: Header, contract: bytes, slots: Sequence[int], storage
     """The values of a contract's slots, if `storage` proves them. Raises InvalidReceipt for the step `name`."""
     if storage.address != contract:
         raise InvalidReceipt(name, f"0x{storage.address.hex()} is not the contract that keeps this")
-    nonce, balance = rlp.encode_int(storage.nonce), rlp.encode_int(storage.balance)
+    nonce = rlp.encode_int(storage.nonce)
+    balance = rlp.encode_int(storage.balance)
     account = rlp.encode((nonce, balance, storage.storage_hash, storage.code_hash))
     with checking(name):
         if patricia.verify(header.state_root, keccak256(contract), storage.account_proof) != account:
@@ -277,7 +280,8 @@ def _anchor_words(record: Anchor) -> str:
 
 def _ballot_words(receipt: Receipt, ballot: Ballot, definition: Definition) -> str:
     with checking("the record"):
-        tracker, answers = receipt.tracker, receipt.answers
+        tracker = receipt.tracker
+        answers = receipt.answers
     if answers is not None:
         chosen = (
             f"{question.title!r}: {question.in_words(answer, repr) or 'no option'}"

@@ -88,7 +88,9 @@ class _Entries:
     """Reads a record's entries in their order."""
 
     def __init__(self, first: Entry, read: Read) -> None:
-        self._read, self._open, self._left = read, first, 0
+        self._read = read
+        self._open = first
+        self._left = 0
         self._timestamp = first.timestamp
         if (
             first.name != record_format.FIRST_NAME
@@ -198,9 +200,13 @@ def _count(read: Read, facts: Facts, paper: Paper, domain: Domain, box: BallotBo
 
     Returns `Sums.rows` if the election is open.
     """
-    weights, has_rows = Counter[bytes](), not paper.definition.is_summed and not paper.definition.is_secret
-    frontier, encrypted = Frontier(), [Ciphertext(IDENTITY, IDENTITY)] * len(facts.encrypted)
-    plain, sealed_voters, sealed_weight = [0] * facts.stored.marks_count, 0, 0
+    weights = Counter[bytes]()
+    has_rows = not paper.definition.is_summed and not paper.definition.is_secret
+    frontier = Frontier()
+    encrypted = [Ciphertext(IDENTITY, IDENTITY)] * len(facts.encrypted)
+    plain = [0] * facts.stored.marks_count
+    sealed_voters = 0
+    sealed_weight = 0
     at_once = 1024 if paper.form is None else max(POINTS_MAX // shape_of(paper.form).points, 1)
     while batch := list(_read_batch(read, at_once)):
         frontier.extend(leaf_hash(leaf(domain, facts.stored.id, packed)) for packed in batch)
@@ -235,12 +241,15 @@ def _read_batch(read: Read, count: int) -> Iterator[bytes]:
         size = int.from_bytes(head[-4:], "big")
         if size > BALLOT_BYTES_MAX:
             raise InvalidArchive(f"a ballot has {size} bytes, expected at most {BALLOT_BYTES_MAX}")
-        count, total = count - 1, total + size
+        count = count - 1
+        total = total + size
         yield head + read(size)
 
 
 def _put_batch(ballots: Sequence[Record], facts: Facts, paper: Paper, box: BallotBox) -> None:
-    first, kinds, size = len(box.trackers) + 1, kinds_taken(paper.definition), paper.signed_bytes
+    first = len(box.trackers) + 1
+    kinds = kinds_taken(paper.definition)
+    size = paper.signed_bytes
     for number, (voter, _, cast_at, kind, content) in enumerate(ballots, first):
         is_signed = kind not in (KIND_OPEN, KIND_SEALED)
         if kind not in kinds or (is_signed and (not size or len(content) != size or paper.signer(content) != voter)):
@@ -274,7 +283,10 @@ def _read_decryptions(packed: bytes, size: int, facts: Facts, paper: Paper) -> d
         raise InvalidArchive("the decryptions are not those whose hashes are on the chain")
     if not parts and not (facts.stored.is_secret and facts.sums.marks is not None):
         return {}
-    form, group, sums, counts = paper.form, facts.trustees, facts.encrypted, facts.sums.marks
+    form = paper.form
+    group = facts.trustees
+    sums = facts.encrypted
+    counts = facts.sums.marks
     if form is None or group is None or not facts.is_closed or facts.sums.voters < paper.definition.ballots_min:
         raise InvalidArchive("the sums were decrypted although the election is not closed, or has too few voters")
     found = {
@@ -330,7 +342,8 @@ def _read_board(
 
 
 def _follow(read: Read, first: Count, uploads: tuple[board.Upload, ...]) -> BoardCount:
-    count, contents = first, {}
+    count = first
+    contents = {}
     for upload in uploads:
         if count.wants(upload):
             size = upload_bytes(count.form.questions, count.voters, count.trustees.threshold, upload.step)

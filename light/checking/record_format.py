@@ -37,9 +37,14 @@ from merkle.keccak import keccak256
 
 FIRST_NAME = "PSEPHOS"
 FORMAT = b'{"format":"psephos-election-record","version":1}'
-HEAD, STORAGE, DEFINITION = "head.json", "storage.rlp", "definition.json"
-ROLL, BALLOTS, DECRYPTIONS = "roll", "ballots", "decryptions"
-BOARD, UPLOADS = "board", "uploads"
+HEAD = "head.json"
+STORAGE = "storage.rlp"
+DEFINITION = "definition.json"
+ROLL = "roll"
+BALLOTS = "ballots"
+DECRYPTIONS = "decryptions"
+BOARD = "board"
+UPLOADS = "uploads"
 END = bytes(2 * BLOCK_BYTES)
 _SLOTS_MAX = 4_096  # an election at every limit has about a thousand
 
@@ -79,7 +84,9 @@ def read_facts(slots: StorageReader, id_: int, timestamp: int) -> Facts | None:
     stored = storage.read_election(slots, id_)
     if stored is None:
         return None
-    roll, log, sums = storage.read_roll(slots, stored), storage.read_log(slots, id_), storage.read_sums(slots, stored)
+    roll = storage.read_roll(slots, stored)
+    log = storage.read_log(slots, id_)
+    sums = storage.read_sums(slots, stored)
     facts = Facts(stored, stored.state_at(timestamp), roll, *log, sums)
     if not stored.is_secret:
         return facts
@@ -108,7 +115,8 @@ class BoardCount(NamedTuple):
 
     def attested_sums(self, facts: Facts) -> Sums:
         """The decrypted ballots of a counted election. Raises Disputed."""
-        count, needed = self.last, self.last.trustees.threshold
+        count = self.last
+        needed = self.last.trustees.threshold
         if not facts.is_closed or count.voters < facts.stored.ballots_min:
             raise Disputed("the ballots were decrypted although the election is not closed, or has too few voters")
         if not count.voters == facts.sums.voters == facts.sums.weight:
@@ -128,7 +136,8 @@ class BoardCount(NamedTuple):
 
     def events(self) -> Iterator[Event]:
         """The events that follow the ballots in the archive. Only uploads that count are among them."""
-        count, form = self.last, self.last.form
+        count = self.last
+        form = self.last.form
         yield Event("EndBallots")
         yield tally_event(form, self.first.tally, count.voters, count.voters)
         for upload, data in self.contents.items():
@@ -146,7 +155,8 @@ class _TrieSlots:
     """Reads slots from trie nodes below a state root, and notes the nodes that it has used."""
 
     def __init__(self, root: bytes, nodes: Iterable[bytes]) -> None:
-        self._root, self._nodes = root, {keccak256(node): node for node in nodes}
+        self._root = root
+        self._nodes = {keccak256(node): node for node in nodes}
         self._storage_roots: dict[bytes, bytes] = {}
         self._reads = 0
         self.used: set[bytes] = set()

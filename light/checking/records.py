@@ -90,7 +90,8 @@ def same_ballot(record: Record, ballot: Ballot, *, revote: bool = False) -> bool
     """
     if not isinstance(record, Ballot):
         return False
-    same_id, same_content = record.record_id == ballot.record_id, record[3:5] == ballot[3:5]
+    same_id = record.record_id == ballot.record_id
+    same_content = record[3:5] == ballot[3:5]
     if record.kind == ballot.kind and ballot.kind in (KIND_SECRET, KIND_SIGNED):
         may_be_equal = open_marks(record.kind, record.content) == open_marks(ballot.kind, ballot.content)
         return same_content or (same_id and (revote or may_be_equal))
@@ -111,7 +112,8 @@ def anchor_fields(anchor: Anchor) -> dict[str, str | int]:
 
 def anchor_difference(existing: Record, anchor: Anchor) -> str | None:
     """Describe how `anchor` differs from the existing record for the same batch. Returns None if they are the same."""
-    found, given = anchor_fields(existing) if isinstance(existing, Anchor) else {}, anchor_fields(anchor)
+    found = anchor_fields(existing) if isinstance(existing, Anchor) else {}
+    given = anchor_fields(anchor)
     different = [name for name in given if given[name] != found.get(name)]
     words = [f"another {name.removeprefix('merkle_')} ({found.get(name)}, not {given[name]})" for name in different]
     return " and ".join(words) or None
@@ -119,7 +121,8 @@ def anchor_difference(existing: Record, anchor: Anchor) -> str | None:
 
 def unpack_ballots(election: int, data: bytes) -> Iterator[Ballot]:
     """Decode the packed ballots in `data`, in order. Raises MalformedRecord if the last ballot is truncated."""
-    offset, end = 0, len(data)
+    offset = 0
+    end = len(data)
     while offset < end:
         if end - offset < RECORD_HEAD_BYTES:
             raise MalformedRecord(f"the ballot header at offset {offset} is truncated to {end - offset} bytes")

@@ -110,7 +110,8 @@ class AgreedChain:
             return None
         if self.head.header.timestamp <= timestamp:
             return NeededPoint(self.head.header.number, None)
-        earlier, later = 0, self.head.header.number
+        earlier = 0
+        later = self.head.header.number
         while later - earlier > 1:
             middle = (earlier + later) // 2
             if await self.time_of(middle) > timestamp:
@@ -121,7 +122,9 @@ class AgreedChain:
 
     async def loss(self, histories: Iterable[ConfirmedBlocks], forks: Iterable[Fork]) -> Loss:
         """Compare this chain with the blocks that a process remembers, and the forks that it has seen."""
-        shared, lost, seen = {0}, set[BlockId](), []
+        shared = {0}
+        lost = set[BlockId]()
+        seen = []
         for confirmed in histories:
             count = await count_shared(confirmed, self.has)
             shared.update(height for height, _ in confirmed[:count])
@@ -164,14 +167,13 @@ async def _agreed_among_reachable(pool: Pool, follower: Follower) -> AgreedChain
             faults.append(f"{validator.node.node_id}: {describe(shown)}")
             continue
         head, sets = shown
-        holders, height = (
-            [validator for validator in present if validator.address in head.validators],
-            head.header.number,
-        )
+        holders = [validator for validator in present if validator.address in head.validators]
+        height = head.header.number
         if height > 0:
             told = await pool.each(holders, partial(follower.reported_hash, height=height))
             holders = [validator for validator, hash_ in zip(holders, told, strict=True) if hash_ == head.header.hash]
-        voices, needed = _voices(holders), quorum(len(head.validators))
+        voices = _voices(holders)
+        needed = quorum(len(head.validators))
         if voices >= needed:
             found.append(AgreedChain(pool, follower, head, sets, holders))
         faults.append(f"{validator.node.node_id}: {voices} of the {needed} needed have its block {height}")

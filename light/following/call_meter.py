@@ -31,7 +31,8 @@ class Transfer:
 
     def __init__(self, wait_s: float = 0.0, *, is_short: bool = False) -> None:
         """`wait_s` is a poll's agreed wait. If the answer `is_short` by its nature, trickling it gains no time."""
-        self.wait_s, self._is_short = wait_s, is_short
+        self.wait_s = wait_s
+        self._is_short = is_short
         self.began_s = time.monotonic()
         self.answered_s: float | None = None  # when the answer began
         self.ended_s: float | None = None
@@ -48,14 +49,17 @@ class Transfer:
             nonlocal timer
             now_s = time.monotonic()
             if may_excuse and now_s - due_s > OWN_STALL_S:  # the answer may have come while this process stood still
-                self._silent_since_s, may_excuse = now_s, False
+                self._silent_since_s = now_s
+                may_excuse = False
             if (end_s := self._silent_since_s + idle_timeout_s) > now_s + 0.001:
                 timer = loop.call_later(end_s - now_s, check, end_s, may_excuse)
             else:
                 timeout.reschedule(loop.time())
 
-        loop, excused_s = asyncio.get_running_loop(), self.wait_s + sent_bytes / UPLOAD_BYTES_PER_S
-        self.sent_bytes, self._silent_since_s = sent_bytes, time.monotonic() + excused_s
+        loop = asyncio.get_running_loop()
+        excused_s = self.wait_s + sent_bytes / UPLOAD_BYTES_PER_S
+        self.sent_bytes = sent_bytes
+        self._silent_since_s = time.monotonic() + excused_s
         async with asyncio.timeout(None) as timeout:
             timer = loop.call_later(excused_s + idle_timeout_s, check, self._silent_since_s + idle_timeout_s, True)
             try:
@@ -65,7 +69,8 @@ class Transfer:
 
     def note_answer(self, announced_bytes: int | None) -> None:
         """The answer's headers have arrived."""
-        self.answered_s, self.announced_bytes = time.monotonic(), announced_bytes
+        self.answered_s = time.monotonic()
+        self.announced_bytes = announced_bytes
 
     def note_bytes(self, count: int) -> None:
         """A part of the answer's body has arrived."""
@@ -99,7 +104,8 @@ class Link:
 
     def __init__(self) -> None:
         self.round_trip_s: float | None = None  # None until a probe is answered
-        self.down, self.up = Rate(), Rate()
+        self.down = Rate()
+        self.up = Rate()
         self.block_bytes = 1  # the mean size of a block in its last answer with blocks
         self.slow_at_s = -math.inf  # when it last kept a reader waiting
         self.watched: dict[asyncio.Task[Any] | None, list[Transfer]] = {}  # the calls of each task that is in a race

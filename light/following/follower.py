@@ -211,7 +211,8 @@ class Follower:
         steps = self._steps
         try:
             while True:
-                validator, height = self._choose(), self.head.header.number
+                validator = self._choose()
+                height = self.head.header.number
                 if steps.attempts and not (self._wants_blocks() or self._pool.best_height() > height):
                     steps.excuse()
                 elif validator is not None and steps.is_due(validator, self._pool.spare_count + 1):
@@ -261,7 +262,8 @@ class Follower:
 
         A refusal is no fault. So faults must not come first, or a liar that only refuses would always be chosen.
         """
-        mine, avoided = self.head.header.number, self._avoided
+        mine = self.head.header.number
+        avoided = self._avoided
 
         def rank(validator: Validator) -> tuple[bool, bool, bool, int, int]:
             ahead = max(validator.height - mine, 0) // BLOCKS_MAX
@@ -293,7 +295,8 @@ class Follower:
             self._aims[validator] = best
             # No parent's hash will show that its chain still has our head.
             return await self._shares_history(validator) and await self._jump(validator)
-        count, transfer = _portion(validator), Transfer(self._poll_s)
+        count = _portion(validator)
+        transfer = Transfer(self._poll_s)
         expected = min(best - height, count)
         self._aims[validator] = height + max(expected, 1)
         is_waiting = validator.reachable and 0 <= best <= height  # the next block is not made yet

@@ -32,7 +32,8 @@ class Attempt(Generic[V, T]):
     """A task that calls one validator, once or several times."""
 
     def __init__(self, validator: V, task: asyncio.Task[T]) -> None:
-        self.validator, self.task = validator, task
+        self.validator = validator
+        self.task = task
         self.transfers: list[Transfer] = []
         self.needed_since_s = time.monotonic()
         self.trusted_until_s = -math.inf  # another validator has shown that it would be no quicker

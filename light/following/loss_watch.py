@@ -35,7 +35,8 @@ ConfirmedBlocks = Sequence[BlockId]
 
 async def count_shared(confirmed: ConfirmedBlocks, has: Callable[[BlockId], Awaitable[bool]]) -> int:
     """How many blocks of a trail another chain `has`. It asks about the newest first, and then by bisection."""
-    low, high = 0, len(confirmed)
+    low = 0
+    high = len(confirmed)
     at = high - 1
     while low < high:
         if await has(confirmed[at]):
@@ -60,7 +61,9 @@ class LossWatch:
     """The blocks that a process remembers, and whether the validators have them. Create it before the first probe."""
 
     def __init__(self, pool: Pool, follower: Follower, forks: Forks) -> None:
-        self._pool, self._follower, self.forks = pool, follower, forks
+        self._pool = pool
+        self._follower = follower
+        self.forks = forks
         head = follower.head.header
         self._followed = [(head.number, head.hash)]
         # The first head is also a trail of its own, since the follower may skip from it on one validator's word.

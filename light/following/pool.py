@@ -372,8 +372,11 @@ class Pool:
         Once a quorum has failed and nobody is left to ask, the rest have as long again, and STRAGGLER_S more. If fewer
         have failed, the last few may still all be liars, so they have as long as the largest block needs.
         """
-        waiting, errors, hedged = list(validators), dict[Validator, Exception](), HedgedRequest[Validator, T]()
-        began_s, end_s = time.monotonic(), math.inf
+        waiting = list(validators)
+        errors = dict[Validator, Exception]()
+        hedged = HedgedRequest[Validator, T]()
+        began_s = time.monotonic()
+        end_s = math.inf
         try:
             while True:
                 following = next(filter(self._is_worth_asking, waiting), None)
@@ -386,7 +389,8 @@ class Pool:
                     end_s = min(end_s, 2 * time.monotonic() - began_s + TRUST_S_MAX)
                 if not hedged.attempts or time.monotonic() >= end_s:
                     raise AllFailed(errors | {attempt.validator: RpcFailure(_STRAGGLES) for attempt in hedged.attempts})
-                attempts, ended = hedged.attempts.copy(), await hedged.wait()
+                attempts = hedged.attempts.copy()
+                ended = await hedged.wait()
                 for attempt in attempts:
                     if attempt.delay_s(0.0) > 0 and attempt.delay_s(self.own_round_trip_s) > 0:
                         attempt.validator.link.slow_at_s = time.monotonic()
@@ -418,7 +422,9 @@ class Pool:
                 outcomes[validator] = error
 
         outcomes: dict[Validator, T | RpcFailure | ValidatorRefusal] = {}
-        began_s, end_s, needed = time.monotonic(), math.inf, quorum(self.set_size)
+        began_s = time.monotonic()
+        end_s = math.inf
+        needed = quorum(self.set_size)
         pending = {asyncio.create_task(outcome(validator)) for validator in validators}
         try:
             while pending and time.monotonic() < end_s:
@@ -532,7 +538,9 @@ class Pool:
 
     async def probe(self, validator: Validator) -> None:
         """Ask one validator for its status, and update what the pool knows of it."""
-        begin, due, newest = time.monotonic(), self._required_height(), self.witness.newest if self.witness else 0
+        begin = time.monotonic()
+        due = self._required_height()
+        newest = self.witness.newest if self.witness else 0
         try:
             status = await self._ask_briefly(validator, "poa_status")
             took_s = time.monotonic() - begin
@@ -544,7 +552,8 @@ class Pool:
             genesis_hash = hex_bytes(status.get("genesisHash"))
             if genesis_hash != self._domain.genesis_hash:
                 raise RpcFailure(f"belongs to another network (genesis 0x{genesis_hash.hex()})")
-            height, address = hex_int(status["height"]), hex_bytes(status.get("address"))
+            height = hex_int(status["height"])
+            address = hex_bytes(status.get("address"))
             if height > JSON_SAFE_MAX or len(address) != ADDRESS_BYTES:
                 raise RpcFailure("answered poa_status with an impossible height or address")
             peers = {hex_bytes(peer["address"]): peer for peer in status["peers"]}  # a liar may list one many times
@@ -585,7 +594,8 @@ class Pool:
 
     async def _ask_briefly(self, validator: Validator, method: str, *parameters: object) -> Any:
         """Make a call that takes no work, and has a short answer. Its failure does not mark the validator."""
-        link, transfer = validator.link, Transfer(is_short=True)
+        link = validator.link
+        transfer = Transfer(is_short=True)
         link.begin(transfer)
         try:
             return await self._rpc.call(validator.node.rpc_url, method, parameters, link.idle_timeout_s, transfer)
@@ -620,7 +630,8 @@ class Pool:
 
     def _set(self, validator: Validator, status: ValidatorStatus) -> None:
         before, validator.status = validator.status, status
-        first, validator.probed = not validator.probed, True
+        first = not validator.probed
+        validator.probed = True
         self._count()
         if self.witness is not None:
             self.witness.judge()

@@ -79,7 +79,8 @@ class RpcClient:
         self._headers = {} if user_agent is None else {"User-Agent": user_agent}
         self._relays = relays
         self._answer_bytes_max = answer_bytes_max
-        self._connections_max, self._per_host_max = connections_max, max(connections_max // hosts, 2)
+        self._connections_max = connections_max
+        self._per_host_max = max(connections_max // hosts, 2)
         self._session: aiohttp.ClientSession | None = None  # created on first use: it needs a running event loop
         self._name = uuid.uuid4().hex[:8]
         self._numbers = itertools.count(1)
@@ -159,7 +160,8 @@ class RpcClient:
         headers = {"Content-Type": "application/json", REQUEST_ID_HEADER: request_id}
         try:
             async with session.post(url, data=body, headers=headers, allow_redirects=False) as answer:
-                status, content = answer.status, await _content(answer, self._answer_bytes_max, transfer)
+                status = answer.status
+                content = await _content(answer, self._answer_bytes_max, transfer)
         except aiohttp.ClientConnectorError as error:
             reason = f"cannot connect: {error.os_error.strerror or error.os_error}"
             raise RpcFailure(_without_address(reason, url)) from None
@@ -217,7 +219,8 @@ def _outcome(answer: dict[str, Any]) -> Any:
         return answer["result"]
     if not isinstance(error, dict):
         return ValidatorRefusal(-32603, str(error)[:MESSAGE_CHARS_MAX])
-    code, message = error.get("code"), str(error.get("message", ""))[:MESSAGE_CHARS_MAX]
+    code = error.get("code")
+    message = str(error.get("message", ""))[:MESSAGE_CHARS_MAX]
     return ValidatorRefusal(code if type(code) is int else -32603, message, error.get("data"))
 
 

@@ -207,7 +207,9 @@ def _parse(answer: Any, height: int, owner: str, names: Mapping[str, str]) -> tu
     counts: Counter[str] = Counter()
     time_ms = 0
     for listed in answer["events"]:
-        kind, validator, block_hash = listed["kind"], listed["validator"], listed["blockHash"]
+        kind = listed["kind"]
+        validator = listed["validator"]
+        block_hash = listed["blockHash"]
         is_hex = _NUMBER.fullmatch(listed["timeMs"]) and _NUMBER.fullmatch(listed["round"])
         if not (is_hex and (block_hash is None or _HASH.fullmatch(block_hash))):
             raise ValueError("not a number, or not a hash")
@@ -230,13 +232,15 @@ def _shifts_ms(trace: MergedTrace) -> dict[str, int]:
     quickest_ms: dict[tuple[str, str], int] = {}
     for receiver, event, sent_ms, _ in trace.arrivals:
         if sent_ms is not None:
-            link, took_ms = (event.validator, receiver), event.time_ms - sent_ms
+            link = (event.validator, receiver)
+            took_ms = event.time_ms - sent_ms
             quickest_ms[link] = min(took_ms, quickest_ms.get(link, took_ms))
 
     def lags_ms(validator: str) -> Iterator[float]:
         yield 0
         for other in trace.lanes:
-            there, back = quickest_ms.get((validator, other)), quickest_ms.get((other, validator))
+            there = quickest_ms.get((validator, other))
+            back = quickest_ms.get((other, validator))
             certain = min(there or 0, 0) - min(back or 0, 0)
             if there is not None and back is not None:
                 yield min((there - back) / 2, 2 * certain, key=abs)
@@ -281,7 +285,8 @@ def explain(trace: MergedTrace) -> list[str]:
 
 def _explain_round(trace: MergedTrace, round_: int) -> str:
     def when(*events: Event) -> str:
-        first, last = events[0].time_ms - trace.began_ms, events[-1].time_ms - trace.began_ms
+        first = events[0].time_ms - trace.began_ms
+        last = events[-1].time_ms - trace.began_ms
         return f"at {first:,} ms" if first == last else f"from {first:,} to {last:,} ms"
 
     def told(kind: str, verb: str) -> list[str]:
@@ -290,7 +295,8 @@ def _explain_round(trace: MergedTrace, round_: int) -> str:
         subject = "all" if len(who) == len(trace.names) > 1 else trace.listed(who, 3)
         return [f"{subject} {verb} {when(*events)}"] if events else []
 
-    leader, proposal = trace.names[trace.proposer(round_)], trace.proposals.get(round_)
+    leader = trace.names[trace.proposer(round_)]
+    proposal = trace.proposals.get(round_)
     parts = told("roundChange", "sent a ROUND-CHANGE")
     if proposal is None:
         parts.append(f"no PROPOSAL of {leader} was seen")

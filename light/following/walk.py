@@ -54,7 +54,8 @@ class Rotation:
 
     def _in_turn(self) -> list[Validator]:
         """The trusted validators, beginning with another one each time. Those that were slow of late come last."""
-        trusted, forgiven_s = self._trusted(), time.monotonic() - SLOW_FOR_S
+        trusted = self._trusted()
+        forgiven_s = time.monotonic() - SLOW_FOR_S
         first = self._turn % (sum(validator.reachable for validator in trusted) or 1)
         self._turn += 1
         return sorted(
@@ -80,7 +81,8 @@ class Walk(Rotation):
         return blocks
 
     async def _fetch(self, target: int, validator: Validator) -> list[FinalBlock]:
-        parent, height = self.head, self.head.number
+        parent = self.head
+        height = self.head.number
         blocks = await self._follower.blocks(validator, height + 1, min(BLOCKS_MAX, target - height))
         if not blocks:
             raise RpcFailure("serves no blocks")

@@ -26,14 +26,17 @@ class BoardReader:
     """Verified reads of boards. Its methods raise NoValidator. They compute in a thread, for seconds at a time."""
 
     def __init__(self, pool: Pool, follower: Follower, chain: ChainReader) -> None:
-        self._pool, self._follower, self._chain = pool, follower, chain
+        self._pool = pool
+        self._follower = follower
+        self._chain = chain
 
     async def check(self, election: ProvenElection) -> Sums:
         """Verify the whole count of a counted election, from its ballots on, and return the decrypted ballots.
 
         Raises Disputed if the board does not give the count that the trustees have attested.
         """
-        header, form = self._follower.head.header, election.paper.form
+        header = self._follower.head.header
+        form = election.paper.form
         facts = await self._chain.read_storage(lambda slots: read_facts(slots, election.id, header.timestamp), header)
         if facts is None or form is None or facts.board is None or facts.board.attested is None:
             raise NoValidator(f"the block in which election {election.id} was counted has not arrived yet")
@@ -58,7 +61,9 @@ class BoardReader:
         """
         if facts.board is None or facts.board.attested is None:
             return BoardCount(first, first, (), {})
-        id_, count, contents = facts.stored.id, first, {}
+        id_ = facts.stored.id
+        count = first
+        contents = {}
         uploads = await self._pool.first_proof("the board", partial(self._uploads, id_, facts.board.hash))
         for upload in uploads:
             if count.wants(upload):
@@ -74,7 +79,8 @@ class BoardReader:
         return uploads
 
     async def _content(self, id_: int, upload: Upload, validator: Validator) -> bytes:
-        view, chunks = partial(self._chain.view_at, validator, ELECTIONS_ABI, "chunk"), list[bytes]()
+        view = partial(self._chain.view_at, validator, ELECTIONS_ABI, "chunk")
+        chunks = list[bytes]()
         for index in range(upload.chunks):
             chunks += await view(id_, upload.trustee, upload.step, index)
             if len(chunks[-1]) != min(board.CHUNK_BYTES, upload.size - index * board.CHUNK_BYTES):

@@ -53,7 +53,8 @@ def read_cast(transaction: Transaction, receipt: TransactionReceipt, timestamp: 
     """
     if not receipt.succeeded:
         return None
-    ballots, event = ballots_of(transaction.to, transaction.data, timestamp), read_cast_event(receipt)
+    ballots = ballots_of(transaction.to, transaction.data, timestamp)
+    event = read_cast_event(receipt)
     if not ballots and event is None:
         return None
     if event is None or len(event.outcomes) != len(ballots) or event.outcomes.count(Outcome.ACCEPTED) != event.count:

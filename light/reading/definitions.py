@@ -164,7 +164,8 @@ async def read_election(
     if stored is None:
         return None
     if known is not None and not known.awaits_key:
-        paper, progress = known.paper, known.trustees._replace(done=stored.decrypted.bit_count())
+        paper = known.paper
+        progress = known.trustees._replace(done=stored.decrypted.bit_count())
     else:
         key, progress = await slots.read(lambda proven: _read_trustees(proven, stored))
         if known is not None and key is None:
@@ -194,6 +195,7 @@ async def read_tally(election: ProvenElection, header: Header, prove: Prove) -> 
     if stored is None:
         return None
     sums = await slots.read(lambda proven: storage.read_sums(proven, stored))
-    roll, log = storage.read_roll(slots, stored), storage.read_log(slots, stored.id)
+    roll = storage.read_roll(slots, stored)
+    log = storage.read_log(slots, stored.id)
     state = stored.state_at(header.timestamp)
     return ProvenTally(sums, roll, *log, state, header.number, header.hash, header.timestamp)

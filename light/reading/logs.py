@@ -122,7 +122,9 @@ class Logs:
         return await self._receipt(on_chain, self._follower.head.header.number, trusted)
 
     async def _receipt(self, on_chain: ChainRecord, height: int, trusted: FinalBlock | None) -> Receipt:
-        record, index, block = on_chain.record, on_chain.index, await self._chain.block(height)
+        record = on_chain.record
+        index = on_chain.index
+        block = await self._chain.block(height)
         checkpoint = None if trusted is None else trusted.header.hash
         earlier = None if checkpoint == block.header.hash else trusted
 
@@ -187,7 +189,9 @@ class Logs:
         `known` is the part of the log that the caller has already. It grows with each page, before that is yielded.
         Logs are never pruned, so any validator can serve them.
         """
-        begin, frontier, count = len(leaf_prefix(self._domain, election)), Frontier() if known is None else known, 1
+        begin = len(leaf_prefix(self._domain, election))
+        frontier = Frontier() if known is None else known
+        count = 1
         while frontier.size < size:
             ask = partial(self._page, election, size, root, frontier, min(count, LEAVES_MAX, size - frontier.size))
             leaves, hashes = await self._pool.first_proof("the election's ballots", ask)
@@ -204,7 +208,8 @@ class Logs:
         leaves = [hex_bytes(item["leaf"]) for item in page]
         if not 0 < len(leaves) <= count:
             raise NotProven(f"it does not serve the ballots from {before.size} on")
-        after, hashes = Frontier(before.size, before.peaks), list(map(leaf_hash, leaves))
+        after = Frontier(before.size, before.peaks)
+        hashes = list(map(leaf_hash, leaves))
         after.extend(hashes)
         sizes = (log, hex(after.size), hex(size), "latest")
         proof = hex_list((await self._pool.call(validator, "poa_getLogConsistency", sizes))["proof"])
@@ -290,7 +295,8 @@ class Logs:
         """The initial validators, verified against the header of block 0."""
         if self._first is None:
             # The set comes from genesis, unless an override has replaced it here.
-            header, validators = self._follower.first_header, self._follower.validators_at(1)
+            header = self._follower.first_header
+            validators = self._follower.validators_at(1)
             if validators_hash(validators) != header.extra_data:
                 validators = await self._follower.next_validators(validator, 0)
             check_validators(header, validators)
@@ -300,7 +306,8 @@ class Logs:
     async def _inclusion(self, validator: Validator, state: _State, index: int, size: int) -> Inclusion:
         """Fetch an inclusion proof, and verify that the root to which it leads is consistent with `state`."""
         answer = await self._ask(validator, "poa_getLogProof", state.election, index, size, state.height)
-        leaf, proof = hex_bytes(answer["leafHash"]), hex_list(answer["proof"])
+        leaf = hex_bytes(answer["leafHash"])
+        proof = hex_list(answer["proof"])
         root = root_from_inclusion_proof(index=index, size=size, leaf_hash=leaf, proof=proof)
         if size == state.size:
             verify_inclusion(index=index, size=size, leaf_hash=leaf, proof=proof, root=state.root)

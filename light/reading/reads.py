@@ -89,7 +89,8 @@ class ChainRecord:
     @classmethod
     def at(cls, block: FinalBlock, position: int, record: Ballot | Anchor, index: int) -> "ChainRecord":
         """The record that the block's transaction at `position` added to a log."""
-        header, transaction = block.header, decode_transaction(block.transactions[position])
+        header = block.header
+        transaction = decode_transaction(block.transactions[position])
         _, gas_used = receipt_at(block, position)
         location = Location(header.number, header.hash, transaction.hash)
         gas_price = transaction.effective_gas_price(header.base_fee_per_gas)
@@ -466,13 +467,16 @@ class ChainReader:
         voters, lock = self._rolls[id_] = self._rolls.pop(id_, (Voters(), asyncio.Lock()))
 
         async def ask(validator: Validator) -> bytes:
-            pages, hash_, at = [], voters.hash, len(voters)
+            pages = []
+            hash_ = voters.hash
+            at = len(voters)
             while count := min(roll.entries - at, ROLL_PAGE_MAX):
                 (page,) = await self.view_at(validator, ELECTIONS_ABI, "rollEntries", id_, at, count)
                 if len(page) != count * ENTRY.size:
                     raise NotProven(f"it does not serve the roll's entries from {at} on")
                 pages.append(page)
-                hash_, at = next_hash(hash_, page), at + count
+                hash_ = next_hash(hash_, page)
+                at = at + count
             if hash_ != roll.hash:
                 raise NotProven("the served roll does not match the hash on the chain")
             return b"".join(pages)
@@ -548,7 +552,8 @@ class ChainReader:
         Returns None if enough validators deny having the item: a quorum if `by_quorum` is set, otherwise one. Raises
         NoValidator if too few do.
         """
-        denials, faults = 0, []
+        denials = 0
+        faults = []
         for answer in answers:
             try:
                 if (found := await verify(answer)) is not None:

@@ -58,7 +58,9 @@ class RecordWriter:
     """Writes records. All that it writes is checked against the verified head. Its methods raise NoValidator."""
 
     def __init__(self, pool: Pool, follower: Follower, chain: ChainReader) -> None:
-        self._pool, self._follower, self._chain = pool, follower, chain
+        self._pool = pool
+        self._follower = follower
+        self._chain = chain
         self._logs = Logs(pool, follower, chain, follower.domain)
         self._boards = BoardReader(pool, follower, chain)
 
@@ -91,7 +93,8 @@ class RecordWriter:
 
     async def write(self, snapshot: Snapshot, file: BinaryIO) -> None:
         """Write the record into an empty file that is open for reading and writing. Raises OSError, too."""
-        facts, id_ = snapshot.facts, snapshot.facts.stored.id
+        facts = snapshot.facts
+        id_ = snapshot.facts.stored.id
         election = await self._chain.election(id_)
         if election is None:
             raise NoValidator(f"the block that created election {id_} has not arrived yet")
@@ -142,7 +145,8 @@ class RecordWriter:
 
     async def _copy_ballots(self, facts: Facts, out: "_Tar") -> set[bytes]:
         """Copy the log's records. Returns the voters, if the archive needs them."""
-        needs_voters, voters = facts.stored.is_secret and Flag.ROLL not in facts.stored.flags, set[bytes]()
+        needs_voters = facts.stored.is_secret and Flag.ROLL not in facts.stored.flags
+        voters = set[bytes]()
         async for records in self._logs.records(facts.stored.id, facts.log_size, facts.log_root):
             voters.update(record[:32] for record in records if needs_voters)
             await out.write(b"".join(records))
@@ -177,7 +181,8 @@ class _Tar:
     """Writes a tar file without blocking the event loop. `size` is where the next bytes go."""
 
     def __init__(self, file: BinaryIO, timestamp: int) -> None:
-        self._file, self._timestamp = file, timestamp
+        self._file = file
+        self._timestamp = timestamp
         self.size = 0
 
     async def add(self, name: str, data: bytes) -> None:
@@ -199,7 +204,8 @@ class _Tar:
 
     async def write_all(self, parts: Iterator[bytes]) -> None:
         """Write what a generator computes. It runs here in short slices: a thread would fight for the GIL."""
-        page, pause_s = bytearray(), time.monotonic() + SLICE_S
+        page = bytearray()
+        pause_s = time.monotonic() + SLICE_S
         for part in parts:
             page += part
             if len(page) >= PAGE_BYTES:

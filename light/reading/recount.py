@@ -63,7 +63,8 @@ class Recount:
     """
 
     def __init__(self, id_: int, paper: Paper, domain: Domain) -> None:
-        self._id, self._domain = id_, domain
+        self._id = id_
+        self._domain = domain
         self.paper = paper  # of a secret election, it must have the key before the first ballot is added
         self.log = Frontier()
         self.roll_hash = bytes(32)
@@ -220,7 +221,9 @@ class Auditor:
 
     def __init__(self, pool: Pool, follower: Follower, domain: Domain, checked: Header | None = None) -> None:
         """The check of the whole chain continues after the block `checked`; by default, after block 0."""
-        self._pool, self._follower, self._domain = pool, follower, domain
+        self._pool = pool
+        self._follower = follower
+        self._domain = domain
         self._chain = ChainReader(pool, follower)
         self._audits: OrderedDict[str, Audit] = OrderedDict()
         self._tasks = BackgroundTasks()
@@ -262,7 +265,8 @@ class Auditor:
             if audit.blocks:
                 audit.checks |= {"certificates": True, "roots": True}
             audit.checks |= await asyncio.to_thread(recount.checks, tally.sums, encrypted, tally.roll, tally.log_root)
-            audit.sums, audit.ballots = await asyncio.to_thread(recount.sums), recount.log.size
+            audit.sums = await asyncio.to_thread(recount.sums)
+            audit.ballots = recount.log.size
             cancelled = tally.state is ElectionState.CANCELLED
             audit.result = await asyncio.to_thread(
                 result_of, election.definition, audit.sums, recount.roll_weight, cancelled=cancelled
@@ -272,13 +276,16 @@ class Auditor:
             if failed:
                 audit.fault = "failed checks: " + ", ".join(failed)
         except NoValidator as error:
-            audit.status, audit.fault = "failed", str(error)
+            audit.status = "failed"
+            audit.fault = str(error)
         except NotProven as error:  # every validator's blocks fail a check
-            audit.status, audit.fault = "complete", str(error)
+            audit.status = "complete"
+            audit.fault = str(error)
             audit.checks["blocks"] = False
         except Exception:
             log.exception("the audit of election %d failed", audit.election)
-            audit.status, audit.fault = "failed", "the audit hit an internal error; see the gateway's log"
+            audit.status = "failed"
+            audit.fault = "the audit hit an internal error; see the gateway's log"
         finally:
             audit.done.set()
 
@@ -301,13 +308,15 @@ class Auditor:
             blocks_count, ballots = await _patiently(partial(rotation.ask, f"ballot {first}", fetch))
             audit.blocks += blocks_count
             await asyncio.to_thread(recount.add_ballots, ballots)
-            audit.ballots, audit.validators = recount.log.size, list(rotation.served)
+            audit.ballots = recount.log.size
+            audit.validators = list(rotation.served)
 
     async def _fetch(
         self, id_: int, tally: ProvenTally, first: int, validator: Validator
     ) -> tuple[int, list[tuple[int, Ballot]]]:
         """Fetch and check the blocks that hold the log's ballots from `first` on. Returns how many, and those."""
-        count, blocks = min(LEAVES_AT_ONCE, tally.log_size - first), list[FinalBlock]()
+        count = min(LEAVES_AT_ONCE, tally.log_size - first)
+        blocks = list[FinalBlock]()
         page = await self._pool.call(validator, "poa_getLogLeaves", (hex(id_), hex(first), hex(count), "latest"))
         try:
             heights = sorted({hex_int(leaf["blockNumber"]) for leaf in page[:count]})
@@ -326,7 +335,8 @@ class Auditor:
         """The accepted ballots. Raises PeerError unless each block is final, and continues the log."""
         ballots: list[tuple[int, Ballot]] = []
         for block in blocks:
-            height, index = block.header.number, first + len(ballots)
+            height = block.header.number
+            index = first + len(ballots)
             check_final(block, self._follower.validators_at(height), self._domain)
             found = [ballot for at in range(len(block.receipts)) for ballot in accepted_ballots(block, at, id_)]
             if height > height_max or not found or found[0][0] != index:

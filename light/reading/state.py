@@ -55,14 +55,17 @@ class Table(MutableMapping[int, T]):
     """Values by election id, in the order in which they were added. A saved value is decoded at its first use."""
 
     def __init__(self, name: str, encode: Callable[[T], Any], decode: Callable[[Any], T]) -> None:
-        self.name, self._encode, self._decode = name, encode, decode
+        self.name = name
+        self._encode = encode
+        self._decode = decode
         self._values: OrderedDict[int, T | None] = OrderedDict()
         self._undecoded: dict[int, bytes] = {}
         self.changed: dict[int, None] = {}  # an ordered set: the ids that `take_changes` has not returned yet
 
     def load(self, id_: int, line: bytes) -> None:
         """Add a value by its line in the file."""
-        self._values[id_], self._undecoded[id_] = None, line
+        self._values[id_] = None
+        self._undecoded[id_] = line
 
     def find(self, id_: int) -> T | None:
         """The value, or None if there is none. A line that cannot be decoded is dropped."""
@@ -86,7 +89,8 @@ class Table(MutableMapping[int, T]):
         return value
 
     def __setitem__(self, id_: int, value: T) -> None:
-        self._values[id_], self.changed[id_] = value, None
+        self._values[id_] = value
+        self.changed[id_] = None
         self._undecoded.pop(id_, None)
 
     def __delitem__(self, id_: int) -> None:
@@ -125,7 +129,8 @@ class VerifiedState:
         self._tables: list[Table[Any]] = [self._documents, self.elections, self.tallies, self.rolls, self.ends]
         self._lines: dict[str, bytes] = {}  # the lines that count, by name
         self._unsaved: dict[str, bytes] = {}  # the lines that the file still lacks
-        self._lines_bytes, self._file_bytes = 0, 0
+        self._lines_bytes = 0
+        self._file_bytes = 0
         self._saves: Batcher[None, OSError | None] = Batcher(self._save)
 
     def keep(self, election: ProvenElection) -> int | None:
@@ -193,7 +198,8 @@ class VerifiedState:
         return None
 
     def _change(self, name: str, value: object) -> None:
-        line, before = _line(name, value), self._lines.get(name, b"")
+        line = _line(name, value)
+        before = self._lines.get(name, b"")
         if line == before or (value is None and not before):
             return
         self._lines_bytes -= len(before)
@@ -235,13 +241,18 @@ class VerifiedState:
             check_validators(head.header, head.validators)
         checked = decode_header(bytes.fromhex(_value(lines["checked"]))) if "checked" in lines else self.checked
         self.watch = Watch(*_value(lines["watch"])) if "watch" in lines else None
-        self.head, self.sets, self.rules, self.checked = head, sets, max(self.rules, rules), checked
+        self.head = head
+        self.sets = sets
+        self.rules = max(self.rules, rules)
+        self.checked = checked
         tables = {table.name: table for table in self._tables}
         for name, line in lines.items():
             kind, _, id_ = name.partition(" ")
             if kind in tables:
                 tables[kind].load(int(id_), line)
-        self._lines, self._lines_bytes, self._file_bytes = lines, sum(map(len, lines.values())), len(content)
+        self._lines = lines
+        self._lines_bytes = sum(map(len, lines.values()))
+        self._file_bytes = len(content)
 
 
 def genesis_state(

@@ -91,7 +91,10 @@ class Agreement:
     ) -> None:
         self.committee = committee
         self.height = committee.height
-        self._policy, self._signer, self._peers, self._timing = policy, signer, peers, timing
+        self._policy = policy
+        self._signer = signer
+        self._peers = peers
+        self._timing = timing
         self._has_locks = committee.domain.is_above_recovery(self.height)
         self._began_ms = now_ms
         self._interval_ms = interval_ms(policy, committee.parent.gas_used)
@@ -146,7 +149,8 @@ class Agreement:
 
     def waiting_for(self) -> tuple[bytes, ...]:
         """The validators whose messages the current round lacks for its next step, for display."""
-        validators, block = self.committee.validators, self._now.block
+        validators = self.committee.validators
+        block = self._now.block
         if self.decided:
             return ()
         if block is not None:
@@ -246,7 +250,8 @@ class Agreement:
         return min((deadline for deadline in deadlines if deadline is not None), default=None)
 
     def _receive_proposal(self, message: Message, sender: bytes, now_ms: int) -> None:
-        statement, block = message.statement, message.attachments.block
+        statement = message.statement
+        block = message.attachments.block
         if sender != self.committee.proposer(statement.round):
             raise InvalidMessage(f"round {statement.round}'s PROPOSAL came from a validator that is not its proposer")
         if block is None:
@@ -276,7 +281,9 @@ class Agreement:
         self._accept_proposal(message, block, justified.prepared_round, now_ms)
 
     def _accept_proposal(self, message: Message, block: Block, prepared_round: int | None, now_ms: int) -> None:
-        self._now.proposal, self._now.block, self._now.prepared_round = message, block, prepared_round
+        self._now.proposal = message
+        self._now.block = block
+        self._now.prepared_round = prepared_round
         if self.round == 0 or self._timer_may_start(now_ms):
             self._now.timer_ms = now_ms  # a proposal restarts the round's timer (Algorithm 2)
 
@@ -457,7 +464,8 @@ class Agreement:
             for validator in validators
             if validator == self._signer.address or self._peers.is_connected(validator)
         }
-        proposer, running_ms = self.committee.proposer(self.round), self._now.running_ms(now_ms)
+        proposer = self.committee.proposer(self.round)
+        running_ms = self._now.running_ms(now_ms)
         # The proposer's timer often ends first. That cuts this node's timeout short, but not the time it has waited.
         gave_up = (
             self._pool.reached.get(proposer, -1) > self.round and running_ms > self._policy.proposal_timeout_min_ms
@@ -657,7 +665,8 @@ class Agreement:
             return
         for message in self._now.own_messages():
             out.send += [Send(message, to) for to in self._may_lack(message)]
-        self._now.sent_ms, self._now.sent_times = now_ms, self._now.sent_times + 1
+        self._now.sent_ms = now_ms
+        self._now.sent_times = self._now.sent_times + 1
 
     def _may_lack(self, message: Message) -> list[bytes | None]:
         """To whom to resend a message; None is everyone. A block goes to nobody who has shown that it needs none."""

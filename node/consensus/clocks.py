@@ -10,7 +10,8 @@ class Clocks:
 
     def __init__(self, own: bytes, tolerance_s: int) -> None:
         """`own` is this node's address. Clock errors of up to `tolerance_s` seconds are ignored."""
-        self._own, self._tolerance_s = own, tolerance_s
+        self._own = own
+        self._tolerance_s = tolerance_s
         self._ahead_s: dict[bytes, int] = {}
         self._is_wrong = False
 

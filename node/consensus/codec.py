@@ -15,7 +15,9 @@ STATEMENTS_MAX = 1024  # maximum number of statements in a justification; each v
 _KINDS = {int(kind): kind for kind in MessageKind}
 
 _UNCHECKED_BYTES_MAX = 256  # a PREPARE or COMMIT is smaller, and so few bytes can do no harm
-_VALUES_BASE, _VALUE_BYTES = 8_192, 16  # a message may have this many values, and one more for each so many bytes
+# a message may have this many values, and one more for each so many bytes
+_VALUES_BASE = 8_192
+_VALUE_BYTES = 16
 _DEPTH_MAX = 8
 _ARRAYS = bytes((*range(0x90, 0xA0), 0xDC, 0xDD))  # the first bytes of msgpack's arrays
 

@@ -62,7 +62,9 @@ class Engine:
         now_ms: int,
         recover: Recover = signing.recover,
     ) -> None:
-        self._domain, self._policy, self._recover = domain, policy, recover
+        self._domain = domain
+        self._policy = policy
+        self._recover = recover
         self._signer = Signer(address, guard)
         self._peers = PeerTable(policy)
         self._timing = RoundTiming(policy)
@@ -152,7 +154,8 @@ class Engine:
 
     def status(self) -> EngineStatus:
         """The engine's status, for RPC and logs."""
-        agreement, guard = self._agreement, self._signer.guard
+        agreement = self._agreement
+        guard = self._signer.guard
         prepared = agreement.prepared
         return EngineStatus(
             height=agreement.height,
@@ -182,7 +185,8 @@ class Engine:
 
         A validator that is still catching up is not listed, since its guard may allow the next height.
         """
-        head, own = self._head, self._signer.address
+        head = self._head
+        own = self._signer.address
         present = [
             validator for validator in head.validators if validator == own or self._peers.is_connected(validator)
         ]
@@ -245,7 +249,8 @@ class Engine:
     def _advance_head(self, head: Head, now_ms: int, out: Ready) -> None:
         if head.header.number <= self._head.header.number:
             return
-        self._head, self._disputed_ms = head, None
+        self._head = head
+        self._disputed_ms = None
         grace_ms = self._policy.lagging_grace_ms
         self._final_ms = {height: ms for height, ms in self._final_ms.items() if now_ms - ms < grace_ms}
         self._final_ms[head.header.number] = now_ms
@@ -352,7 +357,8 @@ class Engine:
 
     def _begin_override(self) -> None:
         """Record the operators' override in the guard, which then forgets any block prepared by the old validators."""
-        guard, override = self._signer.guard, self._head.override
+        guard = self._signer.guard
+        override = self._head.override
         if guard is not None and override is not None:
             guard.note_override(override.height + 1, override.digest)
 
@@ -403,7 +409,8 @@ class Engine:
         Head 0 alone does not make a peer new: it may have sealed a block 1 that was final only on our lost disk.
         Otherwise, the node waits for the other validators to produce block 1.
         """
-        guard, head = self._signer.guard, self._head
+        guard = self._signer.guard
+        head = self._head
         if guard is None:
             return
         asked = validators_hash(head.validators)

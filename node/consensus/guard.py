@@ -255,7 +255,8 @@ class GuardState:
             self._move_to(height)
             self.prepared = noted or Prepared(round_, unpack_block(block), tuple(map(unpack_signed, prepares)))
         elif entry[0] == _LOST and len(entry) == 1:
-            self.lost, self.resumption = True, None
+            self.lost = True
+            self.resumption = None
         elif entry[0] == _FLOOR and len(entry) == 4:
             self._apply_floor(*entry[1:])
         elif entry[0] == _RESUMPTION and len(entry) == 2 and (entry[1] is None or type(entry[1]) is int):
@@ -270,20 +271,27 @@ class GuardState:
             raise GuardCorrupt(f"a floor entry must be [height, asked, round] with a height of at least {self.floor}")
         if type(floor_round) is not int:
             raise GuardCorrupt(f"a floor entry's round must be a number, not {floor_round!r}")
-        self.lost, self.resumption = False, None
-        self.floor, self.asked, self.floor_round = height, asked, floor_round
+        self.lost = False
+        self.resumption = None
+        self.floor = height
+        self.asked = asked
+        self.floor_round = floor_round
         if floor_round:  # so that consensus begins in this round, even after a restart
             self._move_to(max(self.height, height + 1))
 
     def _apply_resumption(self, above: int | None) -> None:
-        self.lost, self.resumption = False, Resumption(above)
-        self.floor, self.asked, self.floor_round = above or 0, None, 0
+        self.lost = False
+        self.resumption = Resumption(above)
+        self.floor = above or 0
+        self.asked = None
+        self.floor_round = 0
 
     def _apply_override(self, height: object, first_round: object, digest: object) -> None:
         if type(height) is not int or type(first_round) is not int or not isinstance(digest, bytes):
             raise GuardCorrupt("an override entry must be [height, first round, digest]")
         self._move_to(height)
-        self.prepared, self.carried = None, None
+        self.prepared = None
+        self.carried = None
         self.signed.clear()
         self.overridden = Overridden(height, first_round, digest)
 
@@ -305,7 +313,9 @@ class GuardState:
         if height < self.height:
             raise GuardCorrupt(f"an entry of height {height} follows one of height {self.height}")
         if height > self.height:
-            self.height, self.prepared, self.carried = height, None, None
+            self.height = height
+            self.prepared = None
+            self.carried = None
             self.signed.clear()
 
 

@@ -69,7 +69,8 @@ def check_round_change(message: Message, committee: Committee) -> None:
     This is the second case of JustifyRoundChange in Algorithm 4 of the IBFT paper, applied to one sender. The EEA
     specification calls it validRoundChange.
     """
-    statement, attached = message.statement, message.attachments
+    statement = message.statement
+    attached = message.attachments
     if statement.prepared_round is None:
         if attached.block is not None or attached.prepares:
             raise InvalidMessage("a ROUND_CHANGE carries a block but claims to have prepared none")
@@ -132,7 +133,8 @@ def check_proposal(message: Message, committee: Committee) -> Justified:
     Otherwise, the PROPOSAL must repeat the block that was prepared in the highest round, and attach that block's
     quorum of PREPAREs.
     """
-    statement, attached = message.statement, message.attachments
+    statement = message.statement
+    attached = message.attachments
     if attached.block is None:
         raise InvalidMessage("a PROPOSAL without its block")
     if statement.round == 0:

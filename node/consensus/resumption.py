@@ -66,7 +66,9 @@ def find_start(guard: GuardState, committee: Committee, peers: PeerTable, forgot
 
     Under this node's own address, it has what needs no further witness.
     """
-    head, tolerated, named = committee.parent.number, committee.tolerance, named_height(guard)
+    head = committee.parent.number
+    tolerated = committee.tolerance
+    named = named_height(guard)
     reports = _reports(guard, committee, peers)
     later = {peer: position for peer, position in forgotten.items() if position[0] > committee.height}
     if later or head < guard.floor or guard.height > committee.height:

@@ -110,7 +110,10 @@ class Syncer:
         link: Callable[[bytes], Link] = lambda _peer: Link(),
     ) -> None:
         """`link` tells what is known of the link to a peer."""
-        self._domain, self._policy, self._recover, self._link = domain, policy, recover, link
+        self._domain = domain
+        self._policy = policy
+        self._recover = recover
+        self._link = link
         self._validators = head.validators
         self._head_height = head.header.number
         self._peers: dict[bytes, _Peer] = {}
@@ -154,7 +157,8 @@ class Syncer:
                 pass
         self._expire(now_ms)
         fetches = tuple(self._plan(now_ms))
-        drops, self._drops = tuple(self._drops), []
+        drops = tuple(self._drops)
+        self._drops = []
         return SyncReady(fetches, drops)
 
     def has_run(self, validators: Sequence[bytes]) -> bool:
@@ -163,7 +167,8 @@ class Syncer:
         `validators` are the head's: a single peer that claims more blocks than exist must not hold the others back.
         """
         missing = self._first_missing()
-        heights, policy = range(self._head_height + 1, missing), self._policy
+        heights = range(self._head_height + 1, missing)
+        policy = self._policy
         if not heights:
             return False
         return (
@@ -222,7 +227,8 @@ class Syncer:
                 known.height = min(known.height, asked.from_height - 1)  # the peer lacks the blocks that it reported
                 self._strike(peer, known, "has none of the blocks that it reported")
                 return
-            known.strikes, known.took_ms = 0, now_ms - known.asked_ms
+            known.strikes = 0
+            known.took_ms = now_ms - known.asked_ms
         elif peer in self._misfits:
             return  # else it could fill the window again and again, and true blocks would find no room
         first = items[0][0].number if items else 0
@@ -284,7 +290,8 @@ class Syncer:
         for peer, known in list(self._peers.items()):
             if known.asked is None or now_ms < known.due_ms:
                 continue
-            link, waited_ms = self._link(peer), now_ms - known.asked_ms
+            link = self._link(peer)
+            waited_ms = now_ms - known.asked_ms
             silent_ms = waited_ms if link.quiet_ms is None else min(waited_ms, link.quiet_ms)
             known.due_ms = now_ms - silent_ms + self._policy.deadline_ms + 2 * link.round_trip_ms
             if now_ms >= known.due_ms or waited_ms >= self._policy.busy_ms_max:
@@ -312,7 +319,9 @@ class Syncer:
             if known.asked is None and not self._should_skip(peer):
                 fetch = self._next_range(peer, known.height, now_ms)
                 if fetch is not None:
-                    known.asked, known.asked_ms, known.due_ms = fetch, now_ms, now_ms + self._policy.deadline_ms
+                    known.asked = fetch
+                    known.asked_ms = now_ms
+                    known.due_ms = now_ms + self._policy.deadline_ms
                     fetches.append(fetch)
         retries_ms = (self._next_block_retry_ms(peer, now_ms) for peer, known in self._peers.items() if not known.asked)
         self._retry_at_ms = min((at_ms for at_ms in retries_ms if at_ms is not None), default=None)

@@ -29,7 +29,8 @@ class RoundTiming:
 
     def begin_height(self) -> None:
         """Trust the measured rates again. What was learned stays."""
-        self._failures, self._doubts_links = 0, False
+        self._failures = 0
+        self._doubts_links = False
 
     def note_failure(self, proposer: bytes, waited_ms: int, present: set[bytes], validators_count: int) -> None:
         """Take a round that this node has left after `waited_ms`. `present` are it and the connected validators.

@@ -62,8 +62,10 @@ class Gossip:
         broadcast: Callable[[FrameKind, bytes], object],
         call_later: Callable[[float, Callable[[], None]], object],
     ) -> None:
-        self._mempool, self._is_gateway = mempool, is_gateway
-        self._broadcast, self._call_later = broadcast, call_later
+        self._mempool = mempool
+        self._is_gateway = is_gateway
+        self._broadcast = broadcast
+        self._call_later = call_later
         # Each of these queues has a running timer whenever it is not empty.
         self._to_send: list[Transaction] = []
         self._to_announce: deque[bytes] = deque()
@@ -156,7 +158,8 @@ class TransactionFetches:
 
     def choose(self, hashes: Iterable[bytes], peer: bytes, *, now_ms: int) -> list[bytes]:
         """Select the `hashes` to request from `peer` now. Those that may still be on their way are skipped."""
-        chosen, link_to = [], cache(self._link)
+        chosen = []
+        link_to = cache(self._link)
         for digest in hashes:
             times, asked_ms, asked = self._asked.get(digest, (0, now_ms, peer))
             if not times or now_ms >= asked_ms + _fetch_timeout_ms(times, link_to(asked), link_to(peer)):
@@ -186,7 +189,9 @@ class TransactionAnswers:
         send: Callable[[bytes, FrameKind, bytes], bool],
     ) -> None:
         """`find` looks a hash up in the mempool. `link` and `send` take a peer's address."""
-        self._find, self._link, self._send = find, link, send
+        self._find = find
+        self._link = link
+        self._send = send
         self._wanted: dict[bytes, OrderedDict[bytes, None]] = {}  # by peer
         self._due_ms = 0
 

@@ -187,7 +187,8 @@ class Mempool:
         geth's wording and leaves the mempool unchanged.
         """
         sender, entry = self.check(transaction, state=state)
-        address, nonce = transaction.sender, transaction.nonce
+        address = transaction.sender
+        nonce = transaction.nonce
         if nonce > sender.ready_end and sender.rank is not Rank.MEMBER:
             for leaving in self._queued[sender.rank].make_room(len(transaction.raw), now_ms=self._now_ms):
                 self.remove(leaving)
@@ -203,7 +204,8 @@ class Mempool:
         check_static(transaction, chain_id=self._chain_id, gas_max=self._gas_max, may_create=self._runs_code)
         if self._runs_code and runs_evm_code(state, transaction.to):
             check_contract_transaction(state, transaction)
-        address, nonce = transaction.sender, transaction.nonce
+        address = transaction.sender
+        nonce = transaction.nonce
         check_sender(state, address)
         next_nonce = state.nonce(address)
         if nonce < next_nonce:
@@ -300,7 +302,8 @@ class Mempool:
         transaction = self._by_hash.get(transaction_hash)
         if transaction is None:
             return
-        address, nonce = transaction.sender, transaction.nonce
+        address = transaction.sender
+        nonce = transaction.nonce
         sender = self._senders[address]
         self._forget(sender, sender.queue[nonce])
         if nonce < sender.ready_end:
@@ -350,7 +353,8 @@ class Mempool:
 
     def _put(self, address: bytes, sender: _Sender, entry: _Entry) -> None:
         transaction = entry.transaction
-        size, rank = len(transaction.raw), sender.rank
+        size = len(transaction.raw)
+        rank = sender.rank
         sender.queue[transaction.nonce] = entry
         sender.bytes_count += size
         sender.cost += entry.cost
@@ -391,7 +395,9 @@ class Mempool:
 
         The sender belongs in that queue only while it has a transaction that can be executed.
         """
-        end, queue, queued = sender.ready_end, sender.queue, self._queued[sender.rank]
+        end = sender.ready_end
+        queue = sender.queue
+        queued = self._queued[sender.rank]
         while (entry := queue.get(end)) is not None:
             queued.pop(entry.transaction.hash)
             end += 1
@@ -410,22 +416,27 @@ class Mempool:
     def _check_capacity(self, transaction: Transaction, sender: _Sender, old: _Entry | None) -> None:
         limits = self._limits
         size = len(transaction.raw)
-        count, count_bytes = len(sender.queue), sender.bytes_count
+        count = len(sender.queue)
+        count_bytes = sender.bytes_count
         if transaction.nonce > sender.ready_end + limits.nonce_gap_max:
             raise InvalidTransaction(
                 NotAdmitted.NONCE_TOO_HIGH, f"next nonce {sender.ready_end}, tx nonce {transaction.nonce}"
             )
-        more, more_bytes = 1, size
+        more = 1
+        more_bytes = size
         if old is not None:
-            more, more_bytes = 0, size - len(old.transaction.raw)
+            more = 0
+            more_bytes = size - len(old.transaction.raw)
         if count + more > limits.sender_transactions_max or count_bytes + more_bytes > limits.sender_bytes_max:
             raise InvalidTransaction(
                 NotAdmitted.POOL_FULL, f"this sender already has {count} waiting transactions of {count_bytes} bytes"
             )
         rank = sender.rank
-        total, total_bytes = self._counts[rank], self._bytes_counts[rank]
+        total = self._counts[rank]
+        total_bytes = self._bytes_counts[rank]
         if rank is Rank.MEMBER:
-            total, total_bytes = len(self._by_hash), self.bytes_count
+            total = len(self._by_hash)
+            total_bytes = self.bytes_count
         share = limits.rank_shares[rank]
         if count >= limits.reserved_transactions:
             share *= 1.0 - limits.reserved_share
@@ -450,7 +461,8 @@ class _BlockBudget:
 
     def reserve(self, transaction: Transaction, rank: Rank) -> bool:
         """Reserve gas and bytes for a transaction; False if it does not fit."""
-        gas, size = transaction.intrinsic_gas, len(transaction.raw)
+        gas = transaction.intrinsic_gas
+        size = len(transaction.raw)
         if gas > self.gas_left or size > self.bytes_left or not self.allows_size(transaction, rank):
             return False
         if size > LARGE_BYTES and rank is not Rank.MEMBER:

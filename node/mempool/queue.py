@@ -44,7 +44,8 @@ class QueuedTransactions:
 
         Raises InvalidTransaction if too few queued transactions are old enough to be evicted.
         """
-        count, bytes_count = len(self._queued) + 1, self._bytes_count + size
+        count = len(self._queued) + 1
+        bytes_count = self._bytes_count + size
         leaving: list[bytes] = []
         for transaction_hash, (since_ms, queued_size) in self._queued.items():
             fits = count <= self._count_max and bytes_count <= self._bytes_max

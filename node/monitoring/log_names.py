@@ -17,7 +17,8 @@ class NameAccounts(logging.Filter):
 
     def filter(self, record: logging.LogRecord) -> bool:
         """Change the record's message, and let it pass."""
-        record.msg, record.args = self.add_names(record.getMessage()), None
+        record.msg = self.add_names(record.getMessage())
+        record.args = None
         return True
 
     def add_names(self, text: str) -> str:

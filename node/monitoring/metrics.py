@@ -149,10 +149,12 @@ class NodeMetrics:
         if height != self._height:
             if self._proposed_at_s is not None and height == self._height + 1:
                 self._finality.observe(now_s - self._proposed_at_s)
-            self._height, self._proposed_at_s = height, None
+            self._height = height
+            self._proposed_at_s = None
         if step != "waiting" and self._proposed_at_s is None:
             self._proposed_at_s = now_s
-        self._step, self._step_at_s = step, now_s
+        self._step = step
+        self._step_at_s = now_s
 
     def since_proposed_s(self, height: int) -> float | None:
         """Seconds since this node saw the first proposal for `height`. None if it saw none, as for a fetched block."""
@@ -182,7 +184,8 @@ class NodeMetrics:
 
     async def fill(self, page: Page, node: NodePort, database: LevelDB) -> None:
         """Put all metrics on a page."""
-        chain, head = node.chain, node.chain.head
+        chain = node.chain
+        head = node.chain.head
         page.put(INFO, 1, node.client_version.split("/")[1], "node", node.name, "0x" + node.address.hex())
         page.put(HEIGHT, head.number)
         page.put(HEAD_TIME, head.timestamp)
@@ -206,8 +209,10 @@ class NodeMetrics:
         page.put(DISK_FREE, disk_free_bytes(database.path), "chain")
 
     def _fill_consensus(self, page: Page, node: NodePort) -> None:
-        status, now_ms = node.consensus(), int(self._now_s() * 1000)
-        validators, peers = status.validators, node.peers()
+        status = node.consensus()
+        now_ms = int(self._now_s() * 1000)
+        validators = status.validators
+        peers = node.peers()
         page.put(ROUND, status.round)
         page.put(OVERDUE, status.overdue_ms(now_ms) / 1000)
         page.put_histogram(ROUNDS, self._rounds)

@@ -42,7 +42,9 @@ class Trace:
 
     def begin(self, height: int, validators: Collection[bytes]) -> None:
         """This height is now in progress. Call this for each height in turn."""
-        self._pending, self._round, self._validators = height, 0, validators
+        self._pending = height
+        self._round = 0
+        self._validators = validators
         self._heights.setdefault(height, {})
         self._heights.pop(height - HEIGHTS_KEPT - 1, None)
 

@@ -116,7 +116,8 @@ def describe_overdue(status: EngineStatus, own: bytes, folder: Path, now_ms: int
     """Say for whom the validator `own` waits, if the next block is long overdue at the monotonic `now_ms`. Else ""."""
     if status.overdue_ms(now_ms) < OVERDUE_MS or own not in status.validators:
         return ""
-    names, advice = [], "Look at their logs, and at the links to them"
+    names = []
+    advice = "Look at their logs, and at the links to them"
     for validator in status.waiting_for:
         round_ = status.rounds.get(validator, status.round)
         where = "" if round_ == status.round else f" (last heard in round {round_})"

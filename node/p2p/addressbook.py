@@ -96,7 +96,8 @@ class AddressBook:
                 raise InvalidAddressBook(f"a peer's entry is damaged: {error}") from None
 
     def _load_peer(self, peer: Mapping[str, object]) -> None:
-        address, endpoint = bytes.fromhex(str(peer["address"])[2:]), str(peer["endpoint"])
+        address = bytes.fromhex(str(peer["address"])[2:])
+        endpoint = str(peer["endpoint"])
         if len(address) != 20:
             raise ValueError(f"address {peer['address']!r}: expected 20 bytes")
         if endpoint:

@@ -177,7 +177,8 @@ class PeerConnection(asyncio.Protocol):
 
     def info(self) -> PeerInfo:
         """Describe the open session."""
-        session, identity = self._session, self.identity
+        session = self._session
+        identity = self.identity
         if session is None or identity is None or session.peer_hello is None:
             raise RuntimeError("the session is not open")
         return PeerInfo(

@@ -66,7 +66,8 @@ class LinkMeter:
         self._idle_timeout = RoundTrips(floor_s=idle_timeout_ms_min / 1000, ceiling_s=4 * idle_timeout_ms_min / 1000)
         self._idle_timeout.note(0)  # the floor alone covers the promised round trip
         self._round_trips_ms: deque[int] = deque(maxlen=ROUND_TRIPS_KEPT)
-        self._out, self._in = _Direction(), _Direction()
+        self._out = _Direction()
+        self._in = _Direction()
         self.sent_bytes = self.delivered_bytes = self._received_bytes = 0
         self.answered_ms = self._heard_ms = self._steady_since_ms = now_ms
         self._pings: deque[_Ping] = deque(maxlen=PINGS_MAX)
@@ -121,7 +122,8 @@ class LinkMeter:
         is_due = now_ms - self._pinged.at_ms >= self._ping_every_ms
         if not self.sent_bytes or not (is_due or self.sent_bytes - self._pinged.sent >= LARGE_BYTES):
             return None
-        self._pinged, self._pings_count = self._moment(now_ms), self._pings_count + 1
+        self._pinged = self._moment(now_ms)
+        self._pings_count = self._pings_count + 1
         self._pings.append(_Ping(self._pings_count.to_bytes(8, "big"), self._pinged, self._transfer))
         self._transfer = None
         return self._pings[-1].payload
@@ -151,12 +153,14 @@ class LinkMeter:
         if not self._pings or self._pings[0].payload != payload:
             return
         _, moment, transfer = self._pings.popleft()
-        self.delivered_bytes, self.answered_ms = moment.sent, moment.at_ms
+        self.delivered_bytes = moment.sent
+        self.answered_ms = moment.at_ms
         if transfer is not None:
             self._busy_ms = now_ms
         if (transfer or moment).at_ms < self._steady_since_ms:
             return
-        took_ms, round_trip_ms = now_ms - moment.at_ms, self.round_trip_ms or 0
+        took_ms = now_ms - moment.at_ms
+        round_trip_ms = self.round_trip_ms or 0
         if transfer is not None:
             size = moment.sent - transfer.sent
             was_alone = self._bytes_ahead(transfer) < size / 2 and bool(self._round_trips_ms)

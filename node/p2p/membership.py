@@ -52,7 +52,8 @@ class AdmittedPeers:
         if chosen == self._validators:
             return False
         now_s = self._now_s()
-        removed, added = self._validators - chosen, chosen - self._validators
+        removed = self._validators - chosen
+        added = chosen - self._validators
         self._leaving = {address: at for address, at in self._leaving.items() if at > now_s and address not in chosen}
         self._leaving.update(dict.fromkeys(removed, now_s + LEAVING_S))
         self._validators = chosen

@@ -26,7 +26,8 @@ BATCH_BYTES_MAX = 1 << 20  # size limit of a batch of transactions; a single tra
 BLOCKS_BYTES_MAX = 4 << 20
 # At height 0, a STATUS has one of these in the place of the awaited height. Release 1.0.0 refuses a seventh item, but
 # ignores a height that is so far away.
-NEW, NOT_NEW = 1 << 62, (1 << 62) + 1
+NEW = 1 << 62
+NOT_NEW = (1 << 62) + 1
 Messages = Iterator[tuple[FrameKind, bytes]]
 
 
@@ -114,7 +115,8 @@ def pack_gossip(transactions: Iterable[Transaction]) -> Messages:
     A peer may already have the transaction. Sending a small one anyway is cheaper than making the peer request it.
     Large transactions are batches of ballots, which validators usually receive directly from the gateway.
     """
-    small, hashes = [], []
+    small = []
+    hashes = []
     for transaction in transactions:
         if len(transaction.raw) <= GOSSIP_RAW_BYTES_MAX:
             small.append(transaction.raw)

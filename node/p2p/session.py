@@ -204,7 +204,8 @@ class Session:
             raise PeerTimeout(f"no hello within {limits.hello_ms_max} ms")
         if now_ms - self._heard_ms > self._meter.idle_timeout_ms:
             raise PeerTimeout(f"silent for {now_ms - self._heard_ms} ms")
-        pending_bytes, frame_ms = self._decoder.pending_bytes, now_ms - self._frame_ms
+        pending_bytes = self._decoder.pending_bytes
+        frame_ms = now_ms - self._frame_ms
         if pending_bytes and self._is_too_slow(pending_bytes, frame_ms):
             raise PeerTimeout(f"a frame was not finished: only {pending_bytes} bytes of it came in {frame_ms} ms")
         waited_ms, bytes_count = self._meter.unanswered(now_ms=now_ms)
@@ -247,7 +248,8 @@ def decode_hello(payload: bytes) -> Hello:
     if len(fields) != 6:
         raise InvalidHello(f"a hello: expected 6 fields, not {len(fields)}")
     height = _unsigned("head height", fields[2])
-    name, newest_rules = _text("name", fields[3]), _unsigned("newest rules version", fields[5])
+    name = _text("name", fields[3])
+    newest_rules = _unsigned("newest rules version", fields[5])
     endpoint = fields[4]
     if not isinstance(endpoint, str):
         raise InvalidHello("a hello's endpoint must be text")

@@ -28,7 +28,8 @@ logger = logging.getLogger(__name__)
 LARGE_BYTES = 256 << 10
 # A parsed value takes up to 200 bytes for as long as its message is being answered. So the size of the pending messages
 # says little about their memory if they are dense: larger than DENSE_BYTES, with less than VALUE_BYTES for each value.
-DENSE_BYTES, VALUE_BYTES = 4 << 10, 32
+DENSE_BYTES = 4 << 10
+VALUE_BYTES = 32
 DENSE_MESSAGES_MAX = 4  # the pending dense messages may have as many values as this many of the largest
 UNKNOWN = "unknown"  # replaces unknown method names in metrics, to keep the number of labels small
 

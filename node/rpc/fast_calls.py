@@ -83,8 +83,11 @@ class FastCallHandler(FastHandler):
         **settings: Any,
     ) -> None:
         super().__init__(guard, ("/",), *arguments, **settings)
-        self._hosts, self._cors, self._body_bytes_max = hosts, cors, body_bytes_max
-        self._groups, self._dispatcher = groups, groups.dispatcher
+        self._hosts = hosts
+        self._cors = cors
+        self._body_bytes_max = body_bytes_max
+        self._groups = groups
+        self._dispatcher = groups.dispatcher
 
     def begin(self, message: RawRequestMessage, body: bytes) -> PendingRequest | None:
         """Start a task that answers the request.

@@ -22,13 +22,16 @@ async def send_snapshot(database: Database, request: web.Request) -> web.StreamR
     with suppress(ConnectionError):  # the client has left
         await response.prepare(request)
         piece: dict[bytes, bytes] = {}
-        size, until_s = 0, time.monotonic() + READ_SLICE_S
+        size = 0
+        until_s = time.monotonic() + READ_SLICE_S
         for key, value in database.scan(b"\x00", b"\xff"):
             piece[key] = value
             size += len(value)
             if size >= PIECE_BYTES or time.monotonic() >= until_s:
                 await response.write(msgpack.packb(piece))
                 await asyncio.sleep(0)
-                piece, size, until_s = {}, 0, time.monotonic() + READ_SLICE_S
+                piece = {}
+                size = 0
+                until_s = time.monotonic() + READ_SLICE_S
         await response.write_eof(msgpack.packb(piece) + msgpack.packb(None))
     return response

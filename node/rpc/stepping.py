@@ -18,7 +18,9 @@ class Started(Generic[T]):
     result: T
 
     def __init__(self, work: Coroutine[Any, Any, T], spend: Callable[[float], object] | None = None) -> None:
-        self._work, self._spend, self.is_done = work, spend, False
+        self._work = work
+        self._spend = spend
+        self.is_done = False
         self._step(None)
 
     def _step(self, thrown: BaseException | None) -> None:
@@ -26,7 +28,8 @@ class Started(Generic[T]):
         try:
             self._awaited = self._work.send(None) if thrown is None else self._work.throw(thrown)
         except StopIteration as end:
-            self.is_done, self.result = True, end.value
+            self.is_done = True
+            self.result = end.value
         finally:
             if self._spend is not None:
                 self._spend(time.monotonic() - began_s)

@@ -29,7 +29,8 @@ def check_token(header: str | None, secret: bytes, *, now_s: float) -> None:
         )
     except jwt.PyJWTError as error:
         raise BadToken(f"invalid token: {error}") from None
-    issued, expires = _parse_time(claims.get("iat")), _parse_time(claims.get("exp"))
+    issued = _parse_time(claims.get("iat"))
+    expires = _parse_time(claims.get("exp"))
     if issued is None:
         raise BadToken("missing issued-at")
     if now_s - issued > AGE_MAX_S:

@@ -102,7 +102,8 @@ class WebSocketCaller:
 
         aiohttp's own heartbeat would give up on a ping that waits behind a large message.
         """
-        limit_s, step_s = self._limits.send_timeout_s, HEARTBEAT_S / 3
+        limit_s = self._limits.send_timeout_s
+        step_s = HEARTBEAT_S / 3
         while (not_reading_s := self._guard.not_reading_s(request)) < limit_s:
             if (quiet_s := self._guard.quiet_s(request)) > 2 * HEARTBEAT_S:
                 self.end(WSCloseCode.GOING_AWAY, f"the client has answered no ping for {HEARTBEAT_S:g} s")

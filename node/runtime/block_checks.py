@@ -48,9 +48,13 @@ class BlockChecks:
         spawn: Spawn,
         wake: Callable[[], None],
     ) -> None:
-        self._ledger, self._throttle, self._now_ms = ledger, throttle, now_ms
-        self._recover_senders, self._check_ballots = recover_senders, check_ballots
-        self._spawn, self._wake = spawn, wake
+        self._ledger = ledger
+        self._throttle = throttle
+        self._now_ms = now_ms
+        self._recover_senders = recover_senders
+        self._check_ballots = check_ballots
+        self._spawn = spawn
+        self._wake = wake
         self._running: dict[bytes, Cancel] = {}  # by the block's hash
         self._verdicts: list[Validated] = []
         self._failure: Exception | None = None
@@ -96,7 +100,8 @@ class BlockChecks:
             return executed
         await self._recover_senders(block.transactions)
         steps = (run or self._ledger).execute_in_steps(block)
-        spent_ms, yield_at_ms = 0, SLICE_MS
+        spent_ms = 0
+        yield_at_ms = SLICE_MS
         while True:
             began_ms = self._now_ms()
             try:

@@ -67,7 +67,8 @@ class PeerChains:
         On ours, it shows that the guard is stale. On another, it is from before a recovery, and must not stop this
         validator. The engine hears nothing of the peer meanwhile, which is as safe as a slower link.
         """
-        self._peers[peer].held, self._peers[peer].held_at = (echo,), self._ledger.head.number
+        self._peers[peer].held = (echo,)
+        self._peers[peer].held_at = self._ledger.head.number
 
     def release(self, peer: bytes, *status: PeerStatus) -> tuple[MessageReceived | PeerStatus, ...]:
         """The events of this peer that the engine may hear now, given its new STATUS, if any."""
@@ -133,7 +134,8 @@ class PeerChains:
         height = known.held_at if known.differs is None else (known.shared + known.differs + 1) // 2
         if height == known.asked and now_ms < known.asked_ms + ASK_AGAIN_MS:
             return None
-        known.asked, known.asked_ms = height, now_ms
+        known.asked = height
+        known.asked_ms = now_ms
         return height
 
     def _compare(self, known: _History, height: int, block_hash: bytes) -> None:
@@ -143,13 +145,15 @@ class PeerChains:
         if (height, block_hash) == (head.number, head.hash) or self._ledger.height_of(block_hash) == height:
             known.shared = max(known.shared, height)
         elif known.differs is None or height < known.differs:
-            known.differs, known.held = height, ()
+            known.differs = height
+            known.held = ()
         if known.differs is not None and known.differs <= known.shared:
             raise PeerError(f"it has our block {known.shared}, but tells of another block {known.differs}")
 
     def _prove(self, theirs: Header, certificate: Certificate) -> Fork | None:
         ledger = self._ledger
-        ours, parent = ledger.certificate(theirs.number), ledger.header(theirs.number - 1)
+        ours = ledger.certificate(theirs.number)
+        parent = ledger.header(theirs.number - 1)
         if ours is None or parent is None:
             raise LedgerError(f"block {theirs.number} is final, but the database lacks its certificate or its parent")
         for validators in self._validators_after(parent):

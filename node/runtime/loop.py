@@ -111,25 +111,34 @@ class Runtime:
         on_progress: Callable[[int, int, str], None] = lambda _height, _round, _step: None,
         trace: Trace | None = None,
     ) -> None:
-        self._ledger, self.peer_chains = ledger, PeerChains(ledger)
+        self._ledger = ledger
+        self.peer_chains = PeerChains(ledger)
         self.mempool = _new_mempool(mempool_limits, ledger.genesis)
         recover = recover_submitted or recover_senders
         self.intake = Intake(ledger, self.mempool, recover, self._on_added, check_ballots)
-        self._offers, self._requests = Offers(self.mempool), TransactionFetches(peers.link)
+        self._offers = Offers(self.mempool)
+        self._requests = TransactionFetches(peers.link)
         self._answers = TransactionAnswers(self.mempool.get, peers.link, peers.send)
-        self._signers, head = SignerCache(), self._head()
-        domain, address = ledger.domain, key.address if guard else None
+        self._signers = SignerCache()
+        head = self._head()
+        domain = ledger.domain
+        address = key.address if guard else None
         self.syncer = Syncer(domain=domain, policy=SyncPolicy(), head=head, recover=self._signers, link=peers.link)
         self.engine = Engine(
             domain=domain, address=address, policy=policy, guard=guard, head=head, recover=self._signers,
             now_ms=now_ms(),
         )  # fmt: skip
-        self._key, self._disk, self._peers = key, disk, peers
-        self.quorum_link, self._measure_due_ms = Link(), now_ms()  # the figures of the links to the fastest quorum
+        self._key = key
+        self._disk = disk
+        self._peers = peers
+        self.quorum_link = Link()  # the figures of the links to the fastest quorum
+        self._measure_due_ms = now_ms()
         self._proposed: dict[bytes, tuple[Statement, int]] = {}  # each peer's last PROPOSAL, and when it began to come
-        self._now_ms, self._wall_clock_s = now_ms, wall_clock_s
+        self._now_ms = now_ms
+        self._wall_clock_s = wall_clock_s
         self.trace = trace or Trace(key.address, now_ms)
-        self._policy, self._build_ms_max = policy, int(policy.round_timeout_ms * BUILD_SHARE)
+        self._policy = policy
+        self._build_ms_max = int(policy.round_timeout_ms * BUILD_SHARE)
         self._code_throttle = CodeThrottle(now_ms)
         self._clock_drift_max_s = clock_drift_max_s
         self._clocks = Clocks(key.address, clock_drift_max_s)
@@ -140,7 +149,9 @@ class Runtime:
         )  # fmt: skip
         self._on_final = on_final
         self._notify_added = on_added
-        self._on_evidence, self._on_fork, self._on_progress = on_evidence, on_fork, on_progress
+        self._on_evidence = on_evidence
+        self._on_fork = on_fork
+        self._on_progress = on_progress
         self._newest_rules = {key.address: NEWEST}  # the newest rules version of this node and of each connected peer
         self._position = (-1, -1, "")
         self.has_work = False  # whether the engine knows that a block is needed; if so, transactions need not wake it
@@ -197,7 +208,8 @@ class Runtime:
         self._peers.drop(peer, reason)
 
     async def _receive(self, event: FrameReceived) -> None:
-        peer, payload = event.peer, event.payload
+        peer = event.peer
+        payload = event.payload
         match event.kind:
             case FrameKind.CONSENSUS:
                 await self._step(*self._statements_of(event), *self._queued_statements())
@@ -269,7 +281,8 @@ class Runtime:
                 self._proposed[sender] = message.statement, self._transit_of(event).began_ms
             yield consensus.MessageReceived(message, sender)
             return
-        guard, echo = self.engine.guard, consensus.MessageReceived(message, sender, echoed_by=event.peer)
+        guard = self.engine.guard
+        echo = consensus.MessageReceived(message, sender, echoed_by=event.peer)
         if guard is None or guard.needs_floor or guard.covers(message.statement):
             yield echo
         else:
@@ -301,7 +314,8 @@ class Runtime:
 
     def _work_changes(self) -> list[consensus.WorkChanged]:
         """Look whether the next block is needed now. Returns the event that tells the engine, if that has changed."""
-        state, had_work = self.intake.state(), self.has_work
+        state = self.intake.state()
+        had_work = self.has_work
         self.has_work = (
             self._is_contract_due()
             or self.mempool.has_work(state.nonce)
@@ -324,7 +338,8 @@ class Runtime:
 
     def _is_upgrade_near(self) -> bool:
         """Whether new rules wait for nothing but a few more blocks."""
-        ledger, upgrade = self._ledger, self._ledger.upgrade
+        ledger = self._ledger
+        upgrade = self._ledger.upgrade
         return (
             upgrade is not None
             and upgrade.version <= NEWEST
@@ -390,7 +405,8 @@ class Runtime:
                 await self._finalise(run, pending)
             self._report(ready)
             if (told := (self.engine.may_sign, self.engine.awaited_height)) != self._guard_told:
-                self._guard_told, self._status_due_ms = told, self._now_ms()
+                self._guard_told = told
+                self._status_due_ms = self._now_ms()
             if ready.behind is not None:
                 self._step_syncer(consensus.PeerStatus(ready.behind.peer, ready.behind.height - 1))
 
@@ -420,7 +436,8 @@ class Runtime:
 
     def _send(self, send: consensus.Send) -> None:
         """Send a consensus message. A large block in it goes only to those who can use it."""
-        payload, statement = encode_message(send.message), send.message.statement
+        payload = encode_message(send.message)
+        statement = send.message.statement
         if send.to is None and len(payload) < LARGE_BYTES:
             self._peers.broadcast(FrameKind.CONSENSUS, payload)
             return
@@ -447,7 +464,8 @@ class Runtime:
             log.debug("refused a message of 0x%s: %s", refused.peer.hex(), refused.reason)
 
     def _build(self, request: consensus.Build) -> consensus.Built:
-        genesis, timestamp = self._ledger.genesis, self._next_timestamp()
+        genesis = self._ledger.genesis
+        timestamp = self._next_timestamp()
         if self._ledger.domain.lost_by(request.height, timestamp):  # a node does not validate its own blocks
             return consensus.Built(request.height, request.round, None)
         selected = self.mempool.select(
@@ -493,7 +511,8 @@ class Runtime:
         A validator with a slow clock refuses the others' blocks. If the quorum needs it, its own blocks must pass.
         The block is judged as of the time when its signed hash arrived: from then on, nothing could be added to it.
         """
-        validators, round_ = self._ledger.next_validators, self.engine.position[1]
+        validators = self._ledger.next_validators
+        round_ = self.engine.position[1]
         present = [validator for validator in validators if validator in self._newest_rules]
         time_s = self._clocks.reached_s(present, quorum(len(validators)), self._time_s(), now_ms=self._now_ms())
         lag_s_max = self._clock_drift_max_s + self.engine.round_timeout_ms / 1000
@@ -555,7 +574,8 @@ class Runtime:
 
     def _unknown_seals(self, certificate: Certificate) -> list[consensus.MessageReceived]:
         """Return our seal in the certificate if the sign guard has no record of it, which means the guard is stale."""
-        guard, own = self.engine.guard, self._key.address
+        guard = self.engine.guard
+        own = self._key.address
         commit = Statement(Step.COMMIT, certificate.height, certificate.round, certificate.block_hash)
         if guard is None or guard.covers(commit):
             return []
@@ -624,7 +644,8 @@ class Runtime:
             self._peers.send(peer, FrameKind.STATUS, self._status())
 
     def _status(self) -> bytes:
-        head, (height, round_, _) = self._ledger.head, self.engine.position
+        head = self._ledger.head
+        (height, round_, _) = self.engine.position
         guard = self.engine.guard
         may_sign = guard is not None and guard.allows(head.number + 1)  # the engine may not know this head yet
         round_ = round_ if height == head.number + 1 else 0
@@ -643,7 +664,8 @@ class Runtime:
         portion_bytes = self._peers.link(peer).portion_bytes
         bytes_max = min(portion_bytes, payloads.BLOCKS_BYTES_MAX, self._ledger.genesis.block_bytes_max)
         for height in range(max(from_height, 1), min(from_height + count, self._ledger.head.number + 1)):
-            encoded, certificate = self._ledger.encoded_block(height), self._ledger.certificate(height)
+            encoded = self._ledger.encoded_block(height)
+            certificate = self._ledger.certificate(height)
             if encoded is None or certificate is None:
                 break
             header, raws = encoded

@@ -124,7 +124,8 @@ class GuardFile:
             os.close(descriptor)
             raise
         os.close(self._descriptor)
-        self._descriptor, self._bytes_count = descriptor, len(records)
+        self._descriptor = descriptor
+        self._bytes_count = len(records)
 
     def close(self) -> None:
         """Release the lock."""

@@ -213,7 +213,8 @@ class Ledger(Store):
         verify_override(override)
         if override.domain != self.domain:
             raise OverrideError(f"the override of height {override.height} belongs to another network")
-        parent, block = self.header(override.height), self.header(override.height + 1)
+        parent = self.header(override.height)
+        block = self.header(override.height + 1)
         if parent is not None and parent.hash != override.parent_hash:
             raise OverrideError(
                 f"the override names the parent block 0x{override.parent_hash.hex()}, "
@@ -299,7 +300,9 @@ class Run:
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
         self.blocks: list[tuple[Executed, Certificate]] = []
-        self.head, self.next_validators, self.override = ledger.head, ledger.next_validators, ledger.override
+        self.head = ledger.head
+        self.next_validators = ledger.next_validators
+        self.override = ledger.override
         self._writes: dict[bytes, bytes] = {}
         self._known = ledger._values()
         self._ballots_count = ledger.ballots_count
@@ -327,7 +330,8 @@ class Run:
 
     def add(self, executed: Executed, certificate: Certificate) -> None:
         """Append the block after `head`, whose certificate the caller has checked. The run must not be full."""
-        changed, overridden = executed.next_validators != self.next_validators, self.override is not None
+        changed = executed.next_validators != self.next_validators
+        overridden = self.override is not None
         self._writes |= block_writes(executed, certificate, validators_changed=changed, overridden=overridden)
         if count := sum(cast.count for cast in map(read_cast_event, executed.receipts) if cast is not None):
             self._ballots_count += count

@@ -50,7 +50,9 @@ class LevelDB:
         # Called when the database fails, before the error is raised. The call may come from any thread.
         self.on_failure: Callable[[DatabaseError], object] | None = None
         self._writing = threading.Lock()
-        self._log, self._log_bytes = -1, 0  # a descriptor of the newest log, and its size after the last batch
+        # a descriptor of the newest log, and its size after the last batch
+        self._log = -1
+        self._log_bytes = 0
         try:
             if not check_database_format(path):
                 make_folder(path, mode=SHARED)
@@ -235,7 +237,8 @@ def _open(path: Path) -> plyvel.DB:
         # A MANIFEST's last edit can reach the disk before the name of the table that it adds. That edit was not
         # synced, so LevelDB has not yet deleted the files from which it made the table. It checks that they are there.
         manifest = path / (path / "CURRENT").read_text().strip()
-        whole, earlier = manifest.read_bytes(), without_last_edit(manifest)
+        whole = manifest.read_bytes()
+        earlier = without_last_edit(manifest)
         if earlier is None:
             raise
         write_atomically(manifest, earlier)

@@ -67,7 +67,8 @@ def prune(database: PrunableDatabase, chain: Store, keep_states: int) -> int:
 
 
 def _roots(chain: Store, oldest: int) -> Iterator[bytes]:
-    head, logged_s = chain.head_height(), time.monotonic()
+    head = chain.head_height()
+    logged_s = time.monotonic()
     for height in range(oldest, head + 1):
         header = chain.header(height)
         if header is None:
@@ -111,7 +112,8 @@ def _walk(database: Reader, root: bytes, reached: set[bytes]) -> list[bytes]:
 
 
 def _sweep(database: PrunableDatabase, kept: set[bytes]) -> int:
-    deleted, logged_s = 0, time.monotonic()
+    deleted = 0
+    logged_s = time.monotonic()
     doomed: list[bytes] = []
     for key, _ in database.scan(*_NODES):
         if key[1:] not in kept:

@@ -174,7 +174,8 @@ class RecordIndex:
         if packed.closes_run:
             self._append(_Run(self._runs, _filter(self._recent)))
             self._runs += 1
-            self._recent, self._spans = {}, {}
+            self._recent = {}
+            self._spans = {}
         self._spans.update(packed.spans)
         self._keep(packed.pairs)
 

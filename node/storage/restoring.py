@@ -40,7 +40,9 @@ def finish_restore(data: Path) -> Path | None:
     Returns where the earlier database was moved, if there was one: it may hold newer blocks than any other copy.
     Raises OSError, or DatabaseError if the database is in use.
     """
-    restored, real, replaced = beside(data, "restored"), data.resolve(), None
+    restored = beside(data, "restored")
+    real = data.resolve()
+    replaced = None
     if not (exists(restored) and restored.is_dir()):
         return None
     with unused(real):

@@ -167,7 +167,8 @@ class Store:
 
     def event_logs(self, height: int) -> Iterator[tuple[bytes, tuple[EventLog, ...]]]:
         """Each raw transaction of the block at `height` with its event logs, decoded lazily. Raises LedgerError."""
-        encoded, value = self.encoded_block(height), self.database.get(_at(keyspace.RECEIPTS, height))
+        encoded = self.encoded_block(height)
+        value = self.database.get(_at(keyspace.RECEIPTS, height))
         if encoded is None or value is None:
             raise LedgerError(f"block {height} is final, but the database lacks it or its receipts")
         _, raws = encoded
@@ -178,14 +179,17 @@ class Store:
 
         They are read in growing pages, so that the caller may pause without holding an iterator of the database.
         """
-        prefix, first, count = keyspace.EVENT_LOGS + address, span.start, 2
+        prefix = keyspace.EVENT_LOGS + address
+        first = span.start
+        count = 2
         while True:
             pairs = islice(self.database.scan(_at(prefix, first), _at(prefix, span.stop)), count)
             heights = [int.from_bytes(key[-8:], "big") for key, _ in pairs]
             yield from heights
             if len(heights) < count:
                 return
-            first, count = heights[-1] + 1, min(2 * count, _HEIGHTS_PAGE_MAX)
+            first = heights[-1] + 1
+            count = min(2 * count, _HEIGHTS_PAGE_MAX)
 
     def stored_ballots(self) -> int:
         """The number of ballots in all elections."""

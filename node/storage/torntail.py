@@ -14,8 +14,13 @@ from serving.files import sync_file, write_atomically
 
 _BLOCK_BYTES = 32_768
 _HEADER_BYTES = 7  # masked CRC-32C (u32) ‖ length (u16) ‖ kind (u8). Integers are little-endian.
-_FULL, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
-_COMPARATOR, _LOG_NUMBER = 1, 2  # tags of the first two fields of a version edit
+_FULL = 1
+_FIRST = 2
+_MIDDLE = 3
+_LAST = 4
+# tags of the first two fields of a version edit
+_COMPARATOR = 1
+_LOG_NUMBER = 2
 
 
 def _crc_table() -> tuple[int, ...]:
@@ -97,7 +102,8 @@ def _has_log(folder: Path, manifest: bytes) -> bool:
 
 def _records(data: bytes) -> Iterator[bytes]:
     """Yield the records of an undamaged log."""
-    position, record = 0, b""
+    position = 0
+    record = b""
     while (kind := _kind_at(data, position)) is not None:
         end = position + _HEADER_BYTES + int.from_bytes(data[position + 4 : position + 6], "little")
         part = data[position + _HEADER_BYTES : end]
@@ -123,7 +129,8 @@ def _varint(data: bytes, position: int) -> tuple[int, int]:
     while position < len(data):
         byte = data[position]
         value |= (byte & 0x7F) << shift
-        position, shift = position + 1, shift + 7
+        position = position + 1
+        shift = shift + 7
         if byte < 0x80:
             break
     return value, position
@@ -132,7 +139,8 @@ def _varint(data: bytes, position: int) -> tuple[int, int]:
 def _kind_at(data: bytes, position: int) -> int | None:
     """The kind of the record at `position`, or None if no intact record starts there."""
     header = data[position : position + _HEADER_BYTES]
-    length, kind = int.from_bytes(header[4:6], "little"), header[6] if len(header) == _HEADER_BYTES else 0
+    length = int.from_bytes(header[4:6], "little")
+    kind = header[6] if len(header) == _HEADER_BYTES else 0
     end = position + _HEADER_BYTES + length
     if not _FULL <= kind <= _LAST or end > min(len(data), position - position % _BLOCK_BYTES + _BLOCK_BYTES):
         return None

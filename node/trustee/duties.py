@@ -81,7 +81,8 @@ def key_duty(
 
 
 def _next_ceremony_duty(state: State, found: Ceremony, address: bytes, kept: TrusteeSecrets, draw: Draw) -> Duty | None:
-    number, place = found.number, found.members.index(address)
+    number = found.number
+    place = found.members.index(address)
     secrets = kept.secrets.get(number)
     if found.phase is Phase.COMMIT:
         if secrets is None:
@@ -156,10 +157,12 @@ def sums_duty(state: State, election: Election, form: BallotForm, kept: TrusteeS
     The caller must have checked `counting.may_decrypt`, and that `kept` has a share of the election's key.
     Raises SecondDecryption.
     """
-    share, sums = kept.shares[election.ceremony], storage.read_encrypted(state, election)
+    share = kept.shares[election.ceremony]
+    sums = storage.read_encrypted(state, election)
     kept = kept.decrypting(election, sha256(b"".join(point for ciphertext in sums for point in ciphertext)).digest())
     public = multiply_base(share)
     part = decrypt(form, share, public, sums, draw)
     packed = pack_decryption(part, prove_factors(form, share, public, sums, part.factors, draw))
-    data, gas = ABI.encode_call("decrypt", election.id, packed), counting.decrypt_gas(election)
+    data = ABI.encode_call("decrypt", election.id, packed)
+    gas = counting.decrypt_gas(election)
     return Duty(kept, f"sends a partial decryption for election {election.id}", ELECTIONS, data, gas)

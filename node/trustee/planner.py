@@ -71,7 +71,9 @@ class Planner:
 
     def __init__(self, address: bytes, draw: Draw, link: Callable[[], Link] = Link) -> None:
         """`link` tells the figures of the links to a quorum."""
-        self._address, self._draw, self._link = address, draw, link
+        self._address = address
+        self._draw = draw
+        self._link = link
         self._is_started = False
         self._waiting: set[int] = set()  # the elections that need a look
         self._ends: list[tuple[int, int]] = []  # a heap of (the block time from which an election is closed, its id)
@@ -118,9 +120,11 @@ class Planner:
             self._waiting.add(end[1])
         while self._timers and self._timers[0][0] <= now_s:
             self._waiting.add(heapq.heappop(self._timers)[1])
-        plan, gas = Plan(kept), 0
+        plan = Plan(kept)
+        gas = 0
         if (duty := self._key_duty(state, timestamp, kept, now_s)) is not None:
-            plan.kept, plan.duties = duty.kept, [duty]
+            plan.kept = duty.kept
+            plan.duties = [duty]
             gas = BLOCK_GAS if duty.to else 0  # a step of a ceremony may use the whole block
         # Each trustee has an order of its own, so that in a crowd few elections get more decryptions than they need.
         for id_ in sorted(self._waiting, key=lambda id_: keccak256(self._address + id_.to_bytes(32, "big"))):
@@ -163,7 +167,8 @@ class Planner:
             self._busy.add(id_)
             plan.jobs.append(Job(self._counts[id_].size, election.number, id_, work))
         if duties:  # a transaction that fails, or is lost, causes no event
-            plan.kept, at_s = duties[-1].kept, now_s + RETRY_AFTER_S
+            plan.kept = duties[-1].kept
+            at_s = now_s + RETRY_AFTER_S
             plan.duties += duties
         if at_s is not None:
             heapq.heappush(self._timers, (at_s, id_))
@@ -191,10 +196,12 @@ class Planner:
 
     def _look(self, state: State, election: Election, kept: TrusteeSecrets, now_s: float) -> Next:
         if election.id not in self._counts:
-            key, form = trustees.read_ceremony(state, election.ceremony), storage.read_paper(state, election).form
+            key = trustees.read_ceremony(state, election.ceremony)
+            form = storage.read_paper(state, election).form
             if key is None or form is None or self._address not in key.members:
                 return Next()
-            number, share = key.members.index(self._address) + 1, kept.shares[election.ceremony]
+            number = key.members.index(self._address) + 1
+            share = kept.shares[election.ceremony]
             if election.is_shuffled:
                 self._counts[election.id] = Shuffler(
                     state, election, key, form, number=number, share=share, link=self._link

@@ -106,7 +106,8 @@ class Trustee:
 
     async def _work(self) -> float | None:
         """Make a plan and carry it out. Returns the seconds until the next one is due; None to wait for an event."""
-        state, head = self._ledger.state(), self._ledger.head
+        state = self._ledger.state()
+        head = self._ledger.head
         nonce = state.nonce(self._key.address)
         # The outcome of a pending transaction may change the next duty.
         if self._is_behind() or self._mempool.pending_nonce(self._key.address, nonce) > nonce:
@@ -124,7 +125,8 @@ class Trustee:
         return None if deadline_s is None else max(0.0, deadline_s - time.monotonic())
 
     async def _send(self, duties: Sequence[Duty], nonce: int) -> None:
-        most, sent = usable_gas(self._ledger.head.gas_limit), [duty for duty in duties if duty.to]
+        most = usable_gas(self._ledger.head.gas_limit)
+        sent = [duty for duty in duties if duty.to]
         raws = [
             sign_transaction(
                 self._key,
@@ -163,7 +165,8 @@ class AbsentTrustee:
     """Stands in on a node whose configuration names no secrets. It only says so if the key in force needs the node."""
 
     def __init__(self, address: bytes, ledger: Ledger) -> None:
-        self._address, self._ledger = address, ledger
+        self._address = address
+        self._ledger = ledger
         self._look()
 
     def head_advanced(self, receipts: Sequence[TransactionReceipt]) -> None:

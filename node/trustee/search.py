@@ -19,7 +19,8 @@ class Search:
     """The search in one election that enough trustees have decrypted. It is used like a `Shuffler`."""
 
     def __init__(self, state: State, election: Election, key: Ceremony, form: BallotForm) -> None:
-        self._election, self._key = election, key
+        self._election = election
+        self._key = key
         self._weight = storage.read_turnout(state, election).weight
         self._total_most = self._weight * sum(question.max for question in form.questions)
         self.size = election.marks_count + 2 * isqrt(self._total_most) // ADDITIONS_AN_ANSWER
@@ -31,7 +32,8 @@ class Search:
             return Next(work=self._search)
         if not self._counts:  # this can happen only if a quorum of validators accepted false proofs
             return Next()
-        id_, gas = self._election.id, counting.count_gas(self._election)
+        id_ = self._election.id
+        gas = counting.count_gas(self._election)
         data = ABI.encode_call("count", id_, self._counts)
         return Next((Duty(kept, f"publishes the counts of election {id_}", ELECTIONS, data, gas),))
 

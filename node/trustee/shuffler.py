@@ -26,12 +26,14 @@ from node.trustee.duties import Duty, TrusteeSecrets
 log = logging.getLogger(__name__)
 
 # A trustee waits this long for each one before it: about twice the time that a step takes.
-TIMEOUT_S, TIMEOUT_PER_ANSWER_S = 3.0, 0.0025
+TIMEOUT_S = 3.0
+TIMEOUT_PER_ANSWER_S = 0.0025
 SUMMED_MARKS_AN_ANSWER = 20  # so many marks of questions that choose are as much work as one shuffled answer
 CHUNKS_AT_ONCE = 4  # for one block, so that ballots do not wait behind megabytes
 # On slow links, it waits longer: so many round trips for each such block, and so many times the upload's transfer.
 # That is also twice the need, since an upload travels first as gossip and then in a block.
-TIMEOUT_ROUND_TRIPS, TIMEOUT_TRANSFERS = 8, 4
+TIMEOUT_ROUND_TRIPS = 8
+TIMEOUT_TRANSFERS = 4
 
 Work = Callable[[State], None]
 
@@ -65,12 +67,16 @@ class Shuffler:
 
         `link` tells the figures of the links to a quorum.
         """
-        self._election, self._form, self._number, self._share = election, form, number, share
+        self._election = election
+        self._form = form
+        self._number = number
+        self._share = share
         self._group = trustees.group_of(state, key)
         summed = ciphertexts_count(form.questions, 0) // SUMMED_MARKS_AN_ANSWER
         voters = storage.read_turnout(state, election).voters
         self.size = voters * (election.shuffled + summed)
-        self._link, self._shuffle_bytes = link, upload_bytes(form.questions, voters, key.threshold, step=1)
+        self._link = link
+        self._shuffle_bytes = upload_bytes(form.questions, voters, key.threshold, step=1)
         self._count: Count | None = None
         self._verified = 0  # how many of the board's uploads `_count` has seen
         self._made: tuple[int, bytes] = 0, b""  # the trustee's own upload, and its step
@@ -78,7 +84,8 @@ class Shuffler:
 
     def look(self, state: State, kept: TrusteeSecrets, now_s: float) -> Next:
         """Decide what to do next. `now_s` is monotonic. Raises SecondDecryption."""
-        uploads, count = board.completed(state, self._election), self._count
+        uploads = board.completed(state, self._election)
+        count = self._count
         if len(uploads) != self._still[0]:
             self._still = len(uploads), now_s
         if count is None:  # t trustees suffice, so the others do not even verify while these make progress
@@ -103,7 +110,8 @@ class Shuffler:
 
     def _candidates(self, count: Count, uploads: list[board.Upload]) -> tuple[list[int], int]:
         """The trustees whose upload for the next step could count, in their order; and how many of them are needed."""
-        order, missing = self._ring(count.accepted[-1].trustee if count.accepted else self._election.number), 1
+        order = self._ring(count.accepted[-1].trustee if count.accepted else self._election.number)
+        missing = 1
         if count.is_shuffled:  # the shufflers go first: they were there a moment ago, and have verified the list
             shufflers = [upload.trustee for upload in count.accepted[: self._group.threshold]]
             order = shufflers + [number for number in self._ring(self._election.number) if number not in shufflers]
@@ -113,7 +121,8 @@ class Shuffler:
 
     def _in_turn(self, before: int, work: Work, now_s: float) -> Next:
         """Work once so many trustees `before` this one have had their time."""
-        link, blocks = self._link(), 1 + self._shuffle_bytes // (CHUNKS_AT_ONCE * board.CHUNK_BYTES)
+        link = self._link()
+        blocks = 1 + self._shuffle_bytes // (CHUNKS_AT_ONCE * board.CHUNK_BYTES)
         transit_ms = TIMEOUT_ROUND_TRIPS * blocks * link.round_trip_ms
         transit_ms += TIMEOUT_TRANSFERS * link.transfer_ms(self._shuffle_bytes)
         at_s = self._still[1] + before * (TIMEOUT_S + TIMEOUT_PER_ANSWER_S * self.size + transit_ms / 1000)
@@ -121,7 +130,8 @@ class Shuffler:
 
     def _post(self, count: Count, posted: board.Upload, kept: TrusteeSecrets) -> Next:
         """The next chunks of the upload that was made."""
-        election, (step, data) = self._election, self._made
+        election = self._election
+        (step, data) = self._made
         if board.upload_hash(data[: posted.size]) != posted.hash:
             log.warning(
                 "the trustee leaves step %d of election %d to the others: it has begun another upload for it",
@@ -130,7 +140,8 @@ class Shuffler:
             return Next()
         if count.is_shuffled:
             kept = kept.decrypting(election, count.list_hash())
-        chunks, what = board.chunks_of(data), "decryption" if count.is_shuffled else f"shuffle {step}"
+        chunks = board.chunks_of(data)
+        what = "decryption" if count.is_shuffled else f"shuffle {step}"
         duties = (
             Duty(
                 kept,

@@ -121,7 +121,9 @@ async def block_view(gateway: Gateway, block: FinalBlock, first: int) -> answers
 
     The details include the raw header and seals, which readers can verify.
     """
-    header, count, titles = block.header, len(block.transactions), Titles(gateway)
+    header = block.header
+    count = len(block.transactions)
+    titles = Titles(gateway)
     part = range(first, min(first + CONTENTS_MAX, count))
     return {
         **seals_view(gateway, header, block.certificate),

@@ -82,7 +82,9 @@ CEREMONIES: web.AppKey[dict[int, trustees.Ceremony]] = web.AppKey("ceremonies", 
 @operation("GET /api/trustees", "read", "elections", TrusteesAnswer, _ELECTION, problems=(404, 503))
 async def trustees_of(request: web.Request) -> Json[TrusteesAnswer]:
     """The trustees of a secret election. Without `election_id`, those that one would have if it were created now."""
-    gateway, known, ceremony = request.app[GATEWAY], request.app[CEREMONIES], 0
+    gateway = request.app[GATEWAY]
+    known = request.app[CEREMONIES]
+    ceremony = 0
     if "election_id" in request.query:
         ceremony = (await gateway.elections.require(election_id_of(request.query["election_id"]))).stored.ceremony
     found = known.get(ceremony) or await gateway.chain.read_storage(
@@ -132,7 +134,8 @@ async def voter(request: web.Request) -> Json[VoterAnswer]:
 
     It takes a quorum of validators to say that a code has no ballot.
     """
-    text, chain = request.match_info["credential"], request.app[GATEWAY].chain
+    text = request.match_info["credential"]
+    chain = request.app[GATEWAY].chain
     try:
         key = read_point(text)
     except ValueError:

@@ -80,7 +80,8 @@ async def blocks(request: web.Request) -> Json[answers.BlockPage]:
 
     With `empty=skip`, the cost does not depend on how many empty blocks lie between those that are listed.
     """
-    gateway, explorer = request.app[GATEWAY], request.app[EXPLORER]
+    gateway = request.app[GATEWAY]
+    explorer = request.app[EXPLORER]
     head = gateway.follower.head.header.number
     before = number_of(request, _BEFORE, min(head + 1, HEIGHT_MAX))
     limit = number_of(request, _LIMIT, 25)
@@ -112,7 +113,8 @@ async def blocks(request: web.Request) -> Json[answers.BlockPage]:
 
 async def _filled(request: web.Request, last: int, limit: int) -> list[answers.BlockLine]:
     """The summaries of the newest `limit` blocks up to `last` that have transactions, newest first."""
-    gateway, explorer = request.app[GATEWAY], request.app[EXPLORER]
+    gateway = request.app[GATEWAY]
+    explorer = request.app[EXPLORER]
     explorer.charge(request, 1)
     found: list[answers.BlockLine] = []
     async with explorer.lookup_slots:
@@ -131,7 +133,8 @@ async def _filled(request: web.Request, last: int, limit: int) -> list[answers.B
 @operation("GET /api/blocks/{block}", "read", "network", answers.ShownBlock, _BLOCK, _FIRST, problems=(404, 503))
 async def block(request: web.Request) -> Json[answers.ShownBlock]:
     """Get a final block by height or hash, with its header, certificate, and up to 100 transaction summaries."""
-    gateway, explorer = request.app[GATEWAY], request.app[EXPLORER]
+    gateway = request.app[GATEWAY]
+    explorer = request.app[EXPLORER]
     first = number_of(request, _FIRST, 0)
     explorer.charge(request, TRANSACTION_PRICE)
     async with explorer.lookup_slots:
@@ -160,7 +163,8 @@ async def transaction(request: web.Request) -> Json[answers.ShownTransaction]:
     Its bytes may hold ballots, and a contract may repeat them. So the caller gets them, in any form, only if it may
     also read `/log/{log}/leaves`.
     """
-    gateway, explorer = request.app[GATEWAY], request.app[EXPLORER]
+    gateway = request.app[GATEWAY]
+    explorer = request.app[EXPLORER]
     hash_ = hash_of(request.match_info["hash"], "hash")
     explorer.charge(request, TRANSACTION_PRICE)
     async with explorer.lookup_slots:
@@ -175,7 +179,8 @@ async def transaction(request: web.Request) -> Json[answers.ShownTransaction]:
 @operation("GET /api/addresses/{address}", "read", "network", answers.ShownAddress, _ADDRESS, problems=(503,))
 async def address(request: web.Request) -> Json[answers.ShownAddress]:
     """Get an account's balance, nonce, code and roles, as of the last final block."""
-    explorer, text = request.app[EXPLORER], request.match_info["address"]
+    explorer = request.app[EXPLORER]
+    text = request.match_info["address"]
     if not re.fullmatch(ADDRESS_PATTERN, text):
         raise not_valid("address", text, _ADDRESS.text)
     explorer.charge(request, ADDRESS_PRICE)

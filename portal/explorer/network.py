@@ -51,7 +51,8 @@ async def live(request: web.Request) -> web.StreamResponse:
         raise Problem(426, "websocket-only", "Connect to this address by WebSocket (RFC 6455).")
     own_url = request.app[GATEWAY].config.pages.url
     refuse_cross_origin(request, "may not subscribe to this gateway's live updates", own_url)
-    slots, client = request.app[LIVE].viewer_slots, CLIENT.get()
+    slots = request.app[LIVE].viewer_slots
+    client = CLIENT.get()
     if not slots.take(client):
         raise Problem(503, "too-many-viewers", "Too many viewers are receiving live updates. Reload this page later.")
     try:

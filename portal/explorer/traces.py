@@ -28,7 +28,8 @@ FRESH_S = 1.0  # for so long, all callers get the same drawing of a height
 ANSWER_WITHIN_S = 3.0
 DRAWING_PRICE = 50  # for the caller who causes a new drawing
 # For all callers together, since each drawing asks every validator. One of n > 10 validators counts (n / 10)² times.
-DRAWINGS_PER_S, DRAWINGS_BURST = 4.0, 80
+DRAWINGS_PER_S = 4.0
+DRAWINGS_BURST = 80
 
 _PATTERN = "^([0-9]{1,9}|pending)$"
 _HEIGHT = number_or_name("height", _PATTERN, "pending", "a block's height, or `pending` for the height in progress")
@@ -65,7 +66,8 @@ async def trace(request: web.Request) -> Json[answers.ShownTrace]:
 
     It is made from `poa_getTrace` of each validator that answers. That is their own word, which nobody can check.
     """
-    text, pending = request.match_info["height"], request.app[GATEWAY].follower.head.header.number + 1
+    text = request.match_info["height"]
+    pending = request.app[GATEWAY].follower.head.header.number + 1
     if not re.fullmatch(_PATTERN, text):
         raise not_valid("height", text, _HEIGHT.text)
     height = pending if text == "pending" else int(text)

@@ -27,7 +27,8 @@ async def whole_transaction(
     Without `with_bytes`, the result has nothing that could be part of a ballot: no input, and no bytes that a
     contract has chosen.
     """
-    raw, (receipt, gas_used) = block.transactions[index], receipt_at(block, index)
+    raw = block.transactions[index]
+    (receipt, gas_used) = receipt_at(block, index)
     transaction = decode_transaction(raw)
     is_creation = receipt.succeeded and not transaction.to
     return {
@@ -53,7 +54,8 @@ def _foreign_event(log: EventLog, with_bytes: bool) -> answers.ShownEvent:
 
 
 def _call(transaction: Transaction, succeeded: bool, with_bytes: bool) -> answers.ShownCall | None:
-    contract, data = CONTRACTS.get(transaction.to), transaction.data
+    contract = CONTRACTS.get(transaction.to)
+    data = transaction.data
     if contract is None or (name := function_called(contract.abi, data)) is None:
         return None
     arguments = None

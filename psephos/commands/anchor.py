@@ -107,7 +107,8 @@ def _anchor(gateway: GatewayClient, batch_id: str, batch: Batch, timeout_s: floa
     """Send the anchor, and return the gateway's view of it once it is final. Raises CommandError."""
     fields = {"merkle_root": batch.root.hex(), "product_count": batch.size, "algorithm": trees.RFC6962}
     taken = CommandError(f"other products were anchored under the id {batch_id}: another --name gives another id")
-    end_s, is_sent = time.monotonic() + timeout_s, False
+    end_s = time.monotonic() + timeout_s
+    is_sent = False
     while True:
         try:
             if not is_sent:

@@ -43,7 +43,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Write a backup. If that fails, nothing of it is left."""
-    config, folder = load_config(config_file(options.node)), options.backup
+    config = load_config(config_file(options.node))
+    folder = options.backup
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
         raise CommandError(f"{folder} exists and is not an empty folder: name a new one, so that no backup is lost")
     is_new = not folder.exists()
@@ -60,7 +61,8 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _write(folder: Path, config: NodeConfig) -> Manifest:
-    chain, size = folder / CHAIN, 0
+    chain = folder / CHAIN
+    size = 0
     with closing(LevelDB(chain)) as database, progress("copying the chain", of_file=True) as update_bar:
         for piece in _snapshot(config):
             database.write(piece, synced=False)

@@ -120,7 +120,8 @@ async def run_loads(options: argparse.Namespace, console: Console) -> list[Run]:
     """Run the votes, transactions or anchors benchmark, and return the result of each run."""
     kind = "secret votes" if options.ballots == "secret" else options.kind
     clients, count = SIZES[kind, options.mode]
-    clients, count = options.clients or clients, options.count or count
+    clients = options.clients or clients
+    count = options.count or count
     reserve_files(clients)
     # Voting clients wait until their ballots are final, so they need no limit on pending records.
     in_flight = None if options.kind == "votes" else options.in_flight

@@ -45,9 +45,11 @@ from serving.keyfiles import load_key
 from serving.link_faults import LINK_KINDS
 from serving.outputs import drop_refused_output
 
-DURATION_S, EVERY_S = 120.0, 4.0
+DURATION_S = 120.0
+EVERY_S = 4.0
 CLIENTS = 8
-ATTACKED_RATE, ATTACKED_CLIENTS = 50.0, 48  # more clients, because each one waits for finality
+ATTACKED_RATE = 50.0
+ATTACKED_CLIENTS = 48  # more clients, because each one waits for finality
 ATTACKED_WAITS_S = (10,)  # clients wait for finality, so that every ballot's latency is measured
 FAULTS_SHARE = 0.85  # faults stop after this fraction of the run; the load continues to the end
 COMPOSE_SETTINGS = ("COMPOSE_PROJECT_NAME", "COMPOSE_FILE", "COMPOSE_PROFILES")
@@ -127,7 +129,8 @@ def run(options: argparse.Namespace) -> int:
     if RETRIES in names:
         options.duration = max(options.duration or 0, retries.SECONDS)
     plan = given or _draw(options, seed, network)
-    plan.seed, plan.rate = seed, options.rate or plan.rate
+    plan.seed = seed
+    plan.rate = options.rate or plan.rate
     _check(plan, network)
     out = options.out or table.data_dir / "chaos"
     # Two runs at once would blame the network for each other's faults.

@@ -67,7 +67,8 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _write(node: StoppedNode, heights: range, kinds: Collection[str], file: BinaryIO) -> int:
-    count, (_, state) = 0, head_of(node)
+    count = 0
+    (_, state) = head_of(node)
     with progress("exporting blocks", len(heights)) as update_bar:
         for height in heights:
             for line in _lines(node, state, height, kinds):
@@ -81,7 +82,8 @@ def _write(node: StoppedNode, heights: range, kinds: Collection[str], file: Bina
 
 def _lines(node: StoppedNode, state: State, height: int, kinds: Collection[str]) -> Iterator[Document]:
     """The JSON objects of one block: the block itself, then its records in the order of transactions."""
-    block, receipts = node.store.block(height), node.store.receipts(height)
+    block = node.store.block(height)
+    receipts = node.store.receipts(height)
     if block is None or receipts is None:
         raise LedgerError(f"block {height} is missing, although the chain should include it")
     if "blocks" in kinds:
@@ -135,12 +137,16 @@ def _ballots(
     cast = read_cast(transaction, receipt, place["timestamp"])
     if cast is None:
         return
-    transaction_hash, sender, index = "0x" + transaction.hash.hex(), "0x" + transaction.sender.hex(), cast.first_index
+    transaction_hash = "0x" + transaction.hash.hex()
+    sender = "0x" + transaction.sender.hex()
+    index = cast.first_index
     election = storage.require_election(state, cast.election)
-    paper, entries = storage.read_paper(state, election), storage.read_roll(state, election).entries
+    paper = storage.read_paper(state, election)
+    entries = storage.read_roll(state, election).entries
     definition = paper.definition
     for position, (record, outcome) in enumerate(zip(cast.records, cast.outcomes, strict=True)):
-        is_accepted, voter = outcome == Outcome.ACCEPTED, record.nullifier
+        is_accepted = outcome == Outcome.ACCEPTED
+        voter = record.nullifier
         marks = open_marks(record.kind, record.content)
         answers = answers_of(definition.questions, marks) if marks and allows(definition.questions, marks) else None
         counts = is_accepted and (not definition.revote or voters.index_of(state, election, voter) == index)

@@ -60,7 +60,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Show a sign guard, or let a validator whose guard was lost sign again."""
     config = load_config(config_file(options.folder))
-    key, genesis = load_key(config.key, config.key_password_file), load_genesis(config.genesis)
+    key = load_key(config.key, config.key_password_file)
+    genesis = load_genesis(config.genesis)
     if options.action == "show":
         with result(options) as document:
             document |= _show_guard(config.guard, domain_of(genesis), key.address, options.folder)
@@ -107,7 +108,8 @@ def _show_guard(path: Path, domain: Domain, address: bytes, folder: Path) -> Doc
 
 
 def _document(state: GuardState) -> Document:
-    over, prepared = state.overridden, state.prepared
+    over = state.overridden
+    prepared = state.prepared
     return {
         "address": hexes.data(state.address),
         "chain_id": state.domain.chain_id,

@@ -111,7 +111,8 @@ def _is_evm_wanted() -> bool:
 
 def write_network(options: argparse.Namespace, network: NetworkLayout, *, keys: bool) -> NetworkLayout:
     """Write a new network into --data-dir with `create`, and print its chain id and genesis hash."""
-    accounts, evm = read_accounts(options), read_evm_settings(options)
+    accounts = read_accounts(options)
+    evm = read_evm_settings(options)
     alloc = read_alloc(options, has_evm=evm is not None)
     network = create(options.data_dir, network, keys=keys, accounts=accounts, evm=evm, alloc=alloc)
     print(f"{options.data_dir}: chain {network.chain_id}, genesis {network.genesis_hash}")

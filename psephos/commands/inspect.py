@@ -126,7 +126,8 @@ def _election_document(head: Header, state: State, id_: int) -> Document:
     if election is None:
         known = ", ".join(map(str, storage.election_ids(state))) or "none"
         raise CommandError(f"there is no election {id_} at height {head.number}. Elections there: {known}")
-    found, sums = storage.read_paper(state, election).definition, storage.read_sums(state, election)
+    found = storage.read_paper(state, election).definition
+    sums = storage.read_sums(state, election)
     roll = storage.read_roll(state, election)
     if not found.is_summed and not found.is_secret:
         sums = sums._replace(rows=_recounted(state, election, found).rows)
@@ -155,7 +156,8 @@ def _election_document(head: Header, state: State, id_: int) -> Document:
 
 def _recounted(state: State, election: storage.Election, definition: Definition) -> Sums:
     """The sums of an open election, from its log."""
-    last, entries = LastBallots(), storage.read_roll(state, election).entries
+    last = LastBallots()
+    entries = storage.read_roll(state, election).entries
     for index in range(storage.read_log(state, election.id)[0]):
         ballot = ballot_at(state, election, index)
         last.put(ballot.nullifier, Counted(open_marks(ballot.kind, ballot.content) or b""), revote=True)
@@ -180,7 +182,9 @@ def _height(node: StoppedNode, text: str) -> int:
 
 def _block_document(node: StoppedNode, height: int) -> Document:
     """One block, with its seals and the effects of its transactions. Raises CommandError."""
-    block, receipts, head = node.store.block(height), node.store.receipts(height), node.store.head_height()
+    block = node.store.block(height)
+    receipts = node.store.receipts(height)
+    head = node.store.head_height()
     if block is None or receipts is None:
         raise CommandError(f"there is no block {height}: {node.name} has blocks 0 to {head}")
     shown = []
@@ -203,7 +207,8 @@ def _block_document(node: StoppedNode, height: int) -> Document:
 
 def block_line(node: StoppedNode, block: Block) -> Document:
     """Describe a block by its header, its certificate, and the number of its transactions."""
-    header, certificate = block.header, node.store.certificate(block.number)
+    header = block.header
+    certificate = node.store.certificate(block.number)
     signers = () if certificate is None else sealers(certificate, node.domain)
     return {
         "height": block.number,

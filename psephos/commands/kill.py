@@ -23,7 +23,8 @@ def run(options: argparse.Namespace) -> int:
 
 def signal_process(options: argparse.Namespace, number: signal.Signals, done: str) -> None:
     """Send a signal to the named process, then print its name and `done`. Raises CommandError if it is not running."""
-    process, table = require(options.data_dir).named(options.name), ProcessTable(options.data_dir)
+    process = require(options.data_dir).named(options.name)
+    table = ProcessTable(options.data_dir)
     if number == signal.SIGCONT and table.state(process.name) == "running":
         done = "was not paused, and runs on"
     identity = table.signal(process.name, number)

@@ -29,7 +29,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Print the last lines, and with --follow all later ones."""
-    network, table = require(options.data_dir), ProcessTable(options.data_dir)
+    network = require(options.data_dir)
+    table = ProcessTable(options.data_dir)
     if options.lines < 0:
         raise CommandError(f"--lines {options.lines}: expected 0 or more")
     names = [network.named(options.name).name] if options.name else [process.name for process in network]
@@ -56,7 +57,8 @@ class LogFile:
     """A reader's place in a log file. The file may be missing, and is replaced when it has grown too large."""
 
     def __init__(self, path: Path, prefix: str) -> None:
-        self._path, self._prefix = path, prefix.encode()
+        self._path = path
+        self._prefix = prefix.encode()
         self._inode = self._offset = 0
 
     def skip_to_last(self, lines: int) -> None:
@@ -65,7 +67,8 @@ class LogFile:
             return
         with self._path.open("rb") as file:
             found = os.fstat(file.fileno())
-            self._inode, self._offset = found.st_ino, found.st_size
+            self._inode = found.st_ino
+            self._offset = found.st_size
             end = found.st_size - 1  # a line break at the very end begins no line
             while lines and end > 0:
                 start = file.seek(max(0, end - READ_BYTES))
@@ -87,7 +90,8 @@ class LogFile:
         with file:
             found = os.fstat(file.fileno())
             if found.st_ino != self._inode or found.st_size < self._offset:
-                self._inode, self._offset = found.st_ino, 0
+                self._inode = found.st_ino
+                self._offset = 0
             file.seek(self._offset)
             for line in file:
                 if not (unfinished or line.endswith(b"\n")):

@@ -29,7 +29,9 @@ from serving.files import write_atomically
 
 PROOF_VALUES_MAX = 256  # a consistency proof has at most 65 hashes
 TIMEOUT_S = 20.0
-HONEST, DISHONEST, UNKNOWN = 0, 1, 2
+HONEST = 0
+DISHONEST = 1
+UNKNOWN = 2
 EXAMPLES = ("psephos monitor http://127.0.0.1:8000/log/1 --genesis data/genesis.json",)
 
 

@@ -41,7 +41,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Restore a backup."""
     config = load_settings(NodeConfig, config_file(options.node))  # not `load_config`: the chain may be damaged
-    manifest, data = read_manifest(options.backup), config.data
+    manifest = read_manifest(options.backup)
+    data = config.data
     if not options.at_next_start:
         with unused(data):  # say so before the long work
             pass

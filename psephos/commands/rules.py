@@ -74,7 +74,8 @@ class _Network:
 
     def describe(self, address: str, version: int) -> str:
         """Format a line with the validator's name and whether it supports this version of the rules."""
-        newest, name = self.newest.get(address), self._node.name(address)
+        newest = self.newest.get(address)
+        name = self._node.name(address)
         if newest is None:
             return f"{name}  not connected"
         if newest < version:

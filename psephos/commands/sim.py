@@ -59,7 +59,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Play the plan, or the seeds. Returns exit code 0 if every promise is kept, else 1."""
     console = make_console(soft_wrap=True, stderr=options.json)
-    first, count = options.first or 0, SEEDS if options.seeds is None else options.seeds
+    first = options.first or 0
+    count = SEEDS if options.seeds is None else options.seeds
     if options.plan is not None:
         if options.twins or {options.seeds, options.first, options.nodes} != {None}:
             raise PlanError("--seeds, --from, --nodes and --twins draw plans; with --plan, edit the plan instead")
@@ -105,7 +106,8 @@ def _play(plan: Plan, out: Path, console: Console, source: str | None = None) ->
 
 
 def _play_seed(out: Path | None, nodes: int | None, twins: bool, seed: int) -> SeedResult:
-    plan, place = generate_plan(seed, nodes=nodes, twins=twins), (out or OUT) / f"seed-{seed}"
+    plan = generate_plan(seed, nodes=nodes, twins=twins)
+    place = (out or OUT) / f"seed-{seed}"
     folder.begin(place, plan)
     if out is None:
         return run_plan(plan)
@@ -119,14 +121,16 @@ def _play_seeds(seeds: range, options: argparse.Namespace, console: Console) -> 
     console.print(f"seeds {seeds[0]} to {seeds[-1]}; to repeat them: --from {seeds[0]} --seeds {len(seeds)}")
     failed: list[SeedResult] = []
     heights = acknowledged = simulated_ms = 0
-    began, out = time.monotonic(), options.out or OUT
+    began = time.monotonic()
+    out = options.out or OUT
     play = partial(_play_seed, options.out, options.nodes, options.twins)
     with workers(min(CORES, len(seeds))) as pool, progress("seeds", len(seeds)) as update:
         for done, result in enumerate(pool.imap_unordered(play, seeds), 1):
             if result.invariant:
                 failed.append(result)
                 console.print(f"seed {result.seed}, {result.nodes} nodes: {result.detail[:200]}", style="red")
-            heights, acknowledged = heights + result.height, acknowledged + result.acknowledged
+            heights = heights + result.height
+            acknowledged = acknowledged + result.acknowledged
             simulated_ms += result.simulated_ms
             update(completed=done, description=f"{len(failed)} failed")
             if not console.is_terminal and done % PROGRESS_EVERY == 0:

@@ -20,7 +20,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Start one process and wait until it answers."""
-    network, table = require(options.data_dir), ProcessTable(options.data_dir)
+    network = require(options.data_dir)
+    table = ProcessTable(options.data_dir)
     process = network.named(options.name)
     table.check_original(network)  # its key would sign in the original's network
     running = table.alive(process.name)

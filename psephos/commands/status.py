@@ -49,8 +49,10 @@ def run(options: argparse.Namespace) -> int:
         if not (options.once or options.json) and console.is_terminal:
             return _watch(network, table, prober, console, options.interval_s)
         health = _ask(network, table, prober)
-    rows, faults = _rows(network, table, health), table.link_faults()
-    has_quorum, advice = can_sign(network, health, faults), _advice(network, table, faults)
+    rows = _rows(network, table, health)
+    faults = table.link_faults()
+    has_quorum = can_sign(network, health, faults)
+    advice = _advice(network, table, faults)
     if options.json:
         more = {"has_quorum": has_quorum, "link_faults": [asdict(fault) for fault in faults], "advice": advice}
         print(json.dumps(_document(network, table, rows) | more, indent=2))
@@ -140,7 +142,8 @@ def live_table(rows: list[Row], pace: GrowthRate) -> Table:
         table.add_column(heading, justify="right", no_wrap=True)
     best = max((height for row in rows if isinstance(height := row["height"], int)), default=0)
     for row in rows:
-        name, height = str(row["name"]), row["height"]
+        name = str(row["name"])
+        height = row["height"]
         is_well = row["ready"] and row["level"] in (None, 1)
         style = {"running": "green" if is_well else "yellow", "paused": "yellow"}.get(str(row["state"]), "red")
         behind = best - height if isinstance(height, int) else None

@@ -58,13 +58,15 @@ def run(options: argparse.Namespace) -> int:
     events = [(address, event) for address, lane in trace.lanes.items() for event in lane]
     events.sort(key=lambda pair: pair[1].time_ms)
     with result(options) as document:
-        document["height"], document["final"] = trace.height, trace.is_final
+        document["height"] = trace.height
+        document["final"] = trace.is_final
         document["validators"] = [
             {"name": name, "address": one, "has_trace": one in trace.lanes, "shift_ms": trace.shifts_ms.get(one, 0)}
             for one, name in trace.names.items()
         ]
         document["events"] = [{"node": trace.names[address], **event_view(event)} for address, event in events]
-        document["summary"], document["note"] = summary, OWN_WORD
+        document["summary"] = summary
+        document["note"] = OWN_WORD
         state = "final" if trace.is_final else "in progress"
         print(f"height {trace.height}, {state}; a quorum is {trace.quorum} of {len(trace.names)}")
         if events:

@@ -84,7 +84,8 @@ def read_ceremony(node: NodeClient, number: int) -> CeremonyStatus:
 
 def newest_ceremonies(node: NodeClient) -> tuple[CeremonyStatus | None, CeremonyStatus | None]:
     """Return the ceremony that made the current key, and the most recent ceremony. Either may be None."""
-    (newest,), (in_force,) = node.read(CONTRACT, "ceremonyCount"), node.read(CONTRACT, "keyInForce")
+    (newest,) = node.read(CONTRACT, "ceremonyCount")
+    (in_force,) = node.read(CONTRACT, "keyInForce")
     return (read_ceremony(node, in_force) if in_force else None), (read_ceremony(node, newest) if newest else None)
 
 

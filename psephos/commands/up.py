@@ -48,7 +48,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Make the network on first use, start it, and watch it until Ctrl-C."""
-    table, network = ProcessTable(options.data_dir), load(options.data_dir)
+    table = ProcessTable(options.data_dir)
+    network = load(options.data_dir)
     ports = asdict(read_ports(options, network.ports if network else Ports()))
     if all(ports.values()):
         return _run(options, table, network)
@@ -63,7 +64,8 @@ def _can_keep_ports(network: NetworkLayout, table: ProcessTable) -> bool:
 
 
 def _run(options: argparse.Namespace, table: ProcessTable, network: NetworkLayout | None) -> int:
-    console, is_new = make_console(), network is None
+    console = make_console()
+    is_new = network is None
     if network is None:
         evm = read_evm_settings(options)
         alloc = read_alloc(options, has_evm=evm is not None)
@@ -121,11 +123,14 @@ def _check_genesis(options: argparse.Namespace, table: ProcessTable) -> None:
         genesis = load_genesis(table.data_dir / "genesis.json")
     alloc = read_alloc(options, has_evm=True)
     if evm is not None and genesis.evm is None:
-        made, purpose = "without --evm", "to run Solidity contracts"
+        made = "without --evm"
+        purpose = "to run Solidity contracts"
     elif genesis.evm is not None and options.evm_gas not in (None, genesis.evm.gas):
-        made, purpose = f"with --evm-gas {genesis.evm.gas}", f"to have {options.evm_gas}"
+        made = f"with --evm-gas {genesis.evm.gas}"
+        purpose = f"to have {options.evm_gas}"
     elif not (alloc.balances.items() <= genesis.alloc.items() and alloc.contents.items() <= genesis.contents.items()):
-        made, purpose = f"without some accounts of {options.alloc}", "to have them"
+        made = f"without some accounts of {options.alloc}"
+        purpose = "to have them"
     else:
         return
     raise CommandError(
@@ -139,7 +144,8 @@ def _apply_options(options: argparse.Namespace, network: NetworkLayout, table: P
 
     Raises CommandError if the options ask for any other change.
     """
-    validators, gateways = len(network.of_kind("validator")), len(network.of_kind("gateway"))
+    validators = len(network.of_kind("validator"))
+    gateways = len(network.of_kind("gateway"))
     for name, wanted, count in (
         ("validators", options.validators, validators),
         ("gateways", options.gateways, gateways),

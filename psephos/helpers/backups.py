@@ -70,7 +70,8 @@ def read_manifest(folder: Path) -> Manifest:
 
 def checksum(file: BinaryIO, copy: BinaryIO | None = None) -> Checksum:
     """Read a file to its end. If `copy` is given, the very bytes that were checked are written there."""
-    digest, size = hashlib.sha256(), 0
+    digest = hashlib.sha256()
+    size = 0
     while piece := file.read(_PIECE_BYTES):
         digest.update(piece)
         size += len(piece)

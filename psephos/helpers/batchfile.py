@@ -78,14 +78,16 @@ def build_tree(options: argparse.Namespace, how: trees.Algorithm) -> Batch:
     Raises CommandError or OSError.
     """
     source = LeafFile(options.file, options.format, options.column, options.header, options.delimiter, options.encoding)
-    tree, taken = _tree_file(options), _LeafReader(source)
+    tree = _tree_file(options)
+    taken = _LeafReader(source)
     with progress("building", options.file.stat().st_size, of_file=True) as update_bar:
         hashes = map(how.leaf_hash, taken.leaves(update_bar))
         if how.safe:
             size, root = write_tree(tree, hashes)
         else:
             level = list(hashes)
-            size, root = len(level), trees.root(how, level) if level else b""
+            size = len(level)
+            root = trees.root(how, level) if level else b""
     if size == 0:
         if how.safe:
             tree.unlink()
@@ -153,6 +155,7 @@ def _write_proofs(tree: TreeFile, out: Path) -> None:
 def proof_in(tree: TreeFile, index: int, leaf: str | None) -> TreeProof:
     """The proof of the leaf at `index`, whose text is `leaf`. Raises ValueError if the tree has no such leaf."""
     how = trees.algorithm(trees.RFC6962)
-    parts, leaf_hash = tree.prove(index), tree.node(0, index)
+    parts = tree.prove(index)
+    leaf_hash = tree.node(0, index)
     root = trees.root_of_proof(how, leaf_hash, trees.steps_of(index, tree.size, parts))
     return TreeProof(how.name, leaf, leaf_hash, index, tree.size, tuple(parts), root)

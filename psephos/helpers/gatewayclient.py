@@ -41,7 +41,8 @@ class GatewayClient:
 
     def __init__(self, url: str, api_key: str | None = None, advice: str = "name a gateway with --gateway") -> None:
         """`advice` is shown if the gateway does not answer."""
-        self.url, self._advice = url.rstrip("/"), advice
+        self.url = url.rstrip("/")
+        self._advice = advice
         headers = {"Prefer": f"wait={WAIT_S}"}
         if api_key is not None:
             headers["X-API-Key"] = api_key
@@ -114,7 +115,8 @@ def find_gateway(options: argparse.Namespace) -> GatewayClient:
     key = read_api_key(options.api_key_file)
     if options.gateway:
         return GatewayClient(options.gateway, key)
-    network, table = require(options.data_dir), ProcessTable(options.data_dir)
+    network = require(options.data_dir)
+    table = ProcessTable(options.data_dir)
     table.check_original(network)
     gateway = network.gateway
     if gateway is None:

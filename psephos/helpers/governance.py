@@ -31,7 +31,8 @@ PAGE = 100
 
 def members_after(change: Change, members: Collection[str]) -> set[str]:
     """Return the set that results from applying the change to `members` (lower-case 0x-hex addresses)."""
-    account, replacement = "0x" + change.account.hex(), "0x" + change.replacement.hex()
+    account = "0x" + change.account.hex()
+    replacement = "0x" + change.replacement.hex()
     if change.kind.adds:
         return {*members, account}
     return {*members, *((replacement,) if change.kind.replaces else ())} - {account}

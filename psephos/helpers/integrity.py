@@ -83,7 +83,8 @@ def _verify_block(
     node: StoppedNode, ledger: Ledger, anew: LevelDB, height: int, verdict: IntegrityReport, counted: dict[int, Recount]
 ) -> bool:
     """Check one block against its parent, and make it the head of the new database. Returns False if it is invalid."""
-    encoded, certificate = node.store.encoded_block(height), node.store.certificate(height)
+    encoded = node.store.encoded_block(height)
+    certificate = node.store.certificate(height)
     if encoded is None or certificate is None:
         verdict.add_fault(f"block {height} {'has no certificate' if encoded else 'is missing from the database'}")
         return False
@@ -122,7 +123,8 @@ def _compare_tallies(ledger: Ledger, counted: dict[int, Recount], verdict: Integ
     state = ledger.state()
     for id_, recount in counted.items():
         election = storage.require_election(state, id_)
-        sums, roll = storage.read_sums(state, election), storage.read_roll(state, election)
+        sums = storage.read_sums(state, election)
+        roll = storage.read_roll(state, election)
         encrypted = storage.read_encrypted(state, election) if election.is_secret else None
         checks = recount.checks(sums, encrypted, roll, storage.read_log(state, id_)[1])
         if failed := ", ".join(name for name, holds in checks.items() if not holds):
@@ -153,12 +155,15 @@ def _compare(stored: LevelDB, anew: LevelDB, verdict: IntegrityReport, update_ba
         if name in _NOT_MADE_BY_BLOCKS:
             continue
         end = bytes((prefix[0] + 1,))
-        left, right = stored.scan(prefix, end), anew.scan(prefix, end)
-        one, other = next(left, None), next(right, None)
+        left = stored.scan(prefix, end)
+        right = anew.scan(prefix, end)
+        one = next(left, None)
+        other = next(right, None)
         while one is not None or other is not None:
             verdict.entries += 1
             if one == other:
-                one, other = next(left, None), next(right, None)
+                one = next(left, None)
+                other = next(right, None)
             elif other is None or (one is not None and one[0] < other[0]):
                 assert one is not None
                 if one[0] not in PRUNING_KEYS:
@@ -172,7 +177,8 @@ def _compare(stored: LevelDB, anew: LevelDB, verdict: IntegrityReport, update_ba
                 other = next(right, None)
             else:
                 verdict.add_fault(f"{name}: {_describe_key(one[0])} differs from the result of replaying the blocks")
-                one, other = next(left, None), next(right, None)
+                one = next(left, None)
+                other = next(right, None)
             if len(verdict.faults) >= FAULTS_MAX:
                 return
 

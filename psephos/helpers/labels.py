@@ -57,7 +57,8 @@ def batch_id_of(root: bytes, name: str) -> str:
 
 def labels_of(batch: Batch, site: str, batch_id: str) -> Iterator[Label]:
     """Read the batch's file again, and yield its labels in order. Raises CommandError if the file has changed."""
-    leaf_hash, index = trees.algorithm(trees.RFC6962).leaf_hash, -1
+    leaf_hash = trees.algorithm(trees.RFC6962).leaf_hash
+    index = -1
     changed = CommandError(f"{batch.source.path} has changed since it was anchored, so its labels cannot be written")
     with TreeFile(batch.tree) as tree:
         for index, leaf in enumerate(map(leaf_of, batch.source.read(lambda _: None))):

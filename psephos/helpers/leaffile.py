@@ -90,14 +90,16 @@ class LeafFile:
         texts = iter(lines)
         top = list(islice(texts, 1))
         if top and (hint := _SEPARATOR_LINE.fullmatch(top[0])):
-            self.delimiter, top = self.delimiter or hint[1], []
+            self.delimiter = self.delimiter or hint[1]
+            top = []
         rows = csv.reader(chain(top, texts), delimiter=self._delimiter(), strict=True)
         try:
             first = next(rows, None)
             if first is None:
                 return
             make = self._make_row_parser(first)
-            width, blank = len(first), 0
+            width = len(first)
+            blank = 0
             for row in rows if self.header else chain([first], rows):
                 if not "".join(row).strip():
                     blank = blank or lines.number
@@ -166,7 +168,8 @@ class _Lines:
     """Iterates over a file's lines, including their line endings. `number` is the current line number."""
 
     def __init__(self, file: IO[bytes], encoding: str, watch: Callable[[int], None]) -> None:
-        self._file, self._watch = file, watch
+        self._file = file
+        self._watch = watch
         self._text = io.TextIOWrapper(file, encoding=encoding, newline="")
         self.number = 0
 

@@ -36,7 +36,8 @@ def _under_compose(options: argparse.Namespace, project: ComposeProject, network
         return "add --compose"
     if options.command in VERBS:
         return "use " + project.command_line(f"{options.command} {getattr(options, 'name', None) or ''}")
-    gateway, node = network.of_kind("gateway")[0], network.of_kind("validator")[0]
+    gateway = network.of_kind("gateway")[0]
+    node = network.of_kind("validator")[0]
     values = {"gateway": gateway.url, "rpc": node.url, "genesis": f"FILE (save {gateway.url}/genesis.json)"}
     if given := [f"--{name} {value}" for name, value in values.items() if name in options]:
         return "add " + " ".join(given)

@@ -122,7 +122,8 @@ class NodeClient:
                 receipt: dict[str, Any] | None = self.ask("eth_getTransactionReceipt", digest)
                 reason = "the chain may lack a quorum, its links may be slow, or this node may be behind"
             except CommandError as error:
-                receipt, reason = None, str(error)
+                receipt = None
+                reason = str(error)
             if receipt is not None:
                 if receipt["status"] != "0x1":
                     raise CommandError(f"transaction {digest} failed, probably because another vote came first")
@@ -156,7 +157,8 @@ def find_node(data_dir: Path, url: str | None) -> NodeClient:
     """Return a client for the node at `url` (--rpc). Without a URL, use the first validator that answers."""
     if url:
         return NodeClient(url, load(data_dir))
-    network, table = require(data_dir), ProcessTable(data_dir)
+    network = require(data_dir)
+    table = ProcessTable(data_dir)
     table.check_original(network)
     for process in network.of_kind("validator"):
         if table.state(process.name) == "paused":

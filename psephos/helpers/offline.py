@@ -70,8 +70,10 @@ def open_stopped_node(data_dir: Path, name: str | None) -> Iterator[StoppedNode]
         overrides = read_overrides(config.override) if config.override else ()
         database = LevelDB(config.data)
     try:
-        store, domain = Store(database), domain_of(genesis)
-        found, expected = store.genesis_hash(), domain.genesis_hash
+        store = Store(database)
+        domain = domain_of(genesis)
+        found = store.genesis_hash()
+        expected = domain.genesis_hash
         if found != expected:
             stored = "no genesis block" if found is None else f"the genesis block 0x{found.hex()}"
             raise CommandError(f"{config.data} has {stored}, but {config.genesis} defines block 0x{expected.hex()}")

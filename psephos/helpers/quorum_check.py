@@ -19,7 +19,8 @@ REMEDY = (
 
 def find_absent(node: NodeClient, validators: Collection[str]) -> dict[str, str]:
     """Map each inactive validator's address (0x-hex, lower case) to the reason why it is inactive."""
-    status, deadline = node.ask("poa_status"), time.monotonic() + SYNCED_S
+    status = node.ask("poa_status")
+    deadline = time.monotonic() + SYNCED_S
     height = int(status["height"], 16)
     while (absent := absent_of(status, validators, height)) and time.monotonic() < deadline:
         time.sleep(0.2)

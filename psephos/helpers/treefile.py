@@ -107,14 +107,16 @@ class TreeFile:
         To limit memory use, the search makes several passes. Each pass compares about LEAVES_PER_PASS leaves.
         """
         parts = self.size // LEAVES_PER_PASS + 1
-        count, first = 0, self.size
+        count = 0
+        first = self.size
         for part in range(parts):
             seen: set[bytes] = set()
             for index, leaf_hash in enumerate(self.leaf_hashes()):
                 if parts > 1 and int.from_bytes(leaf_hash[:4], "big") % parts != part:
                     continue
                 if leaf_hash in seen:
-                    count, first = count + 1, min(first, index)
+                    count = count + 1
+                    first = min(first, index)
                 seen.add(leaf_hash)
         return count, first if count else None
 

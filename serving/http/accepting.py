@@ -28,7 +28,8 @@ class Acceptor:
     """
 
     def __init__(self, factory: Callable[[], asyncio.Protocol], room: Callable[[], int]) -> None:
-        self._factory, self._room = factory, room
+        self._factory = factory
+        self._room = room
         self._server: asyncio.Server | None = None
         self.sockets: list[socket.socket] = []  # duplicates of the event loop's
         self._held: FairQueue[tuple[socket.socket, float]] = FairQueue()  # by address, with the time of acceptance

@@ -35,7 +35,9 @@ class BodyRefused(Exception):
 
     def __init__(self, status: int, code: str, reason: str) -> None:
         super().__init__(reason)
-        self.status, self.code, self.reason = status, code, reason
+        self.status = status
+        self.code = code
+        self.reason = reason
 
     @property
     def headers(self) -> dict[str, str]:
@@ -87,7 +89,8 @@ async def read_body(request: web.Request, guard: ConnectionGuard, bytes_max: int
 async def _receive(request: web.Request, guard: ConnectionGuard, bytes_max: int) -> bytes:
     if (request.content_length or 0) > bytes_max:
         raise BodyTooLarge(bytes_max)
-    body, chunks = bytearray(), 0
+    body = bytearray()
+    chunks = 0
 
     async def read_on() -> None:
         nonlocal chunks
@@ -125,7 +128,8 @@ def unpack(raw: bytes, codings: str, bytes_max: int) -> bytes:
 def _inflate(raw: bytes, coding: str, bytes_max: int) -> bytes:
     bits = _RAW_DEFLATE if coding == "deflate" and raw[0] & 15 != 8 else CODINGS[coding]
     allowed = _unpacked_bytes_max(raw, bytes_max)
-    found, at = bytearray(), 0
+    found = bytearray()
+    at = 0
     for _ in range(1 if coding == "deflate" else MEMBERS_MAX):  # only gzip has members (RFC 1952, section 2.2)
         member = zlib.decompressobj(bits)
         while not member.eof:

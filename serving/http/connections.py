@@ -59,7 +59,9 @@ class GuardedConnection(asyncio.Protocol):
     )  # fmt: skip
 
     def __init__(self, guard: "ConnectionGuard", inner: asyncio.Protocol, feed: Feed) -> None:
-        self._guard, self._inner, self._feed = guard, inner, feed
+        self._guard = guard
+        self._inner = inner
+        self._feed = feed
         self._body_bytes_left = 0  # of a body of declared length
         self.transport: asyncio.Transport | None = None
         self.requests = 0  # the number of requests in progress
@@ -105,7 +107,8 @@ class GuardedConnection(asyncio.Protocol):
             if blank and _count_lines(headers) <= LINES_AT_ONCE:
                 self._parse(headers + blank)
                 data = rest
-        body, rest = data[: self._body_bytes_left], data[self._body_bytes_left :]
+        body = data[: self._body_bytes_left]
+        rest = data[self._body_bytes_left :]
         if body:
             self._parse(body)
         return rest
@@ -136,7 +139,8 @@ class GuardedConnection(asyncio.Protocol):
         if self.frames is not None:
             self._track_frames(self.frames, data)
         elif not self.requests and not self.started:
-            self.started, self.since = True, time.monotonic()
+            self.started = True
+            self.since = time.monotonic()
         if self._guard.is_admitted(self) and not self.is_aborted:
             self._body_bytes_left = max(self._feed(self._inner, data), self._body_bytes_left - len(data))
 
@@ -147,7 +151,8 @@ class GuardedConnection(asyncio.Protocol):
 
     def _track_frames(self, frames: Frames, data: bytes) -> None:
         """Track a WebSocket's message boundaries, and record when the current message began to arrive."""
-        messages, self.heard_at = frames.messages, time.monotonic()
+        messages = frames.messages
+        self.heard_at = time.monotonic()
         if not frames.feed(data):
             self._guard.abort(self)
             return
@@ -155,7 +160,8 @@ class GuardedConnection(asyncio.Protocol):
             self._guard.reset_received(self)
             self.started = False
         if frames.is_mid_message and not self.started:
-            self.started, self.since = True, time.monotonic()
+            self.started = True
+            self.since = time.monotonic()
 
     def eof_received(self) -> bool | None:
         return self._inner.eof_received() if self._guard.is_admitted(self) else None
@@ -168,11 +174,13 @@ class GuardedConnection(asyncio.Protocol):
             self._inner.connection_lost(error)
 
     def pause_writing(self) -> None:
-        self.paused_at, self._unsent_bytes = time.monotonic(), 0
+        self.paused_at = time.monotonic()
+        self._unsent_bytes = 0
         self._inner.pause_writing()
 
     def resume_writing(self) -> None:
-        self.paused_at, self.heard_at = None, time.monotonic()
+        self.paused_at = None
+        self.heard_at = time.monotonic()
         if not self.started:
             self.since = time.monotonic()  # it was not idle while it read
         self._inner.resume_writing()
@@ -243,9 +251,12 @@ class ConnectionGuard:
         bytes_max: int = BYTES_MAX,
         stop: StopSignal | None = None,
     ) -> None:
-        self._max, self._sender_s, self.idle_s = connections_max, sender_s, idle_s
+        self._max = connections_max
+        self._sender_s = sender_s
+        self.idle_s = idle_s
         self._per_address_max = connections_max if per_address_max is None else per_address_max
-        self._bytes_max, self._stop = bytes_max, stop
+        self._bytes_max = bytes_max
+        self._stop = stop
         self.received_bytes = 0
         self._unpacked = Allowance(bytes_max)
         self.slices = Budget(SLICES_SHARE, SLICES_BURST_S)
@@ -410,7 +421,8 @@ class ConnectionGuard:
             self._unpacked.give_back(connection.unpacked_bytes)
             connection.unpacked_bytes = 0
             self.reset_received(connection)
-            connection.started, connection.since = False, time.monotonic()
+            connection.started = False
+            connection.since = time.monotonic()
 
     def abort(self, connection: GuardedConnection) -> None:
         """End a connection at once."""
@@ -424,7 +436,8 @@ class ConnectionGuard:
         while True:
             await asyncio.sleep(SWEEP_S)
             self._to_evict.clear()
-            now, unread_bytes = time.monotonic(), 0
+            now = time.monotonic()
+            unread_bytes = 0
             for connection in sorted(
                 self._connections, key=lambda one: (one.unread_bytes, now - (one.paused_at or now))
             ):

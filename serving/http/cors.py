@@ -49,7 +49,8 @@ class Cors:
             app.on_response_prepare.append(self._add_headers)
 
     async def _add_headers(self, request: "web.Request", response: "web.StreamResponse") -> None:
-        headers, origin = response.headers, request.headers.get("Origin")
+        headers = response.headers
+        origin = request.headers.get("Origin")
         headers.add("Vary", "Origin")  # a cache must not give one origin's answer to another
         if origin is None or not self.allows(origin):
             return

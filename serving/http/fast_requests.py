@@ -89,7 +89,8 @@ class FastHandler(web.RequestHandler):
 
     def __init__(self, guard: ConnectionGuard, paths: Collection[str], *arguments: Any, **settings: Any) -> None:
         super().__init__(*arguments, **settings)
-        self.guard, self._paths = guard, paths
+        self.guard = guard
+        self._paths = paths
         self._early: tuple[Any, StreamReader] | None = None  # see `_hold_if_early`
         self._pending: PendingRequest | None = None
         self.handed_over: PendingRequest | None = None  # a request that `begin` accepted but aiohttp must finish

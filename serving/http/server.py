@@ -38,7 +38,10 @@ class HttpServer:
         handler: Callable[..., web.RequestHandler] = web.RequestHandler,
         fast_lane: Callable[..., FastHandler] | None = None,
     ) -> None:
-        self._guard, self._backlog, self._handler, self._fast_lane = guard, backlog, handler, fast_lane
+        self._guard = guard
+        self._backlog = backlog
+        self._handler = handler
+        self._fast_lane = fast_lane
         self._runner = web.AppRunner(app, shutdown_timeout=shutdown_s)
         self._server: Acceptor | None = None
 

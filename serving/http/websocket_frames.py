@@ -1,6 +1,8 @@
 """Finds where messages begin and end in one direction of a WebSocket, without decoding them (RFC 6455, section 5.2)."""
 
-_FINAL, _CONTROL, _MASKED = 0x80, 0x08, 0x80
+_FINAL = 0x80
+_CONTROL = 0x08
+_MASKED = 0x80
 _LENGTHS = {126: 2, 127: 8}  # maps the length code in a frame's second byte to the size of the extended length field
 # A frame costs some microseconds, however small it is. No call fits into a tiny frame, so a flood of them is an attack.
 TINY_BYTES = 32
@@ -39,14 +41,17 @@ class Frames:
             self._head += data[at : at + wanted]
             at += wanted
             if len(self._head) >= _head_bytes(self._head):
-                self._left, self._opened = _content_bytes(self._head), True
+                self._left = _content_bytes(self._head)
+                self._opened = True
                 tiny += self._left < TINY_BYTES
                 if tiny > TINY_FRAMES_MAX:
                     return False
         return True
 
     def _end_frame(self) -> None:
-        first, self._head, self._opened = self._head[0], b"", False
+        first = self._head[0]
+        self._head = b""
+        self._opened = False
         if first & _CONTROL:
             return
         self._is_fragmented = not first & _FINAL

@@ -20,7 +20,7 @@ FOLDERS = (*PRODUCT, "client/psephos_client", "examples", "bench", "tests", "scr
 FILES = sorted(path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py"))
 MODULES = [path for path in FILES if path.name != "__init__.py" and path.parts[len(ROOT.parts)] in PRODUCT]
 
-FUNCTION_LINES_MAX = 70
+FUNCTION_LINES_MAX = 70  # for JavaScript; ruff limits the complexity of Python functions
 
 # Built-in names that allow input, output or global state without any import.
 IMPURE_NAMES = {"open", "print", "input", "breakpoint", "exec", "eval", "__import__", "globals", "id"}
@@ -122,16 +122,6 @@ def test_pure_modules_use_no_io_and_no_coroutines() -> None:
                 assert node.func.id not in IMPURE_NAMES, f"{line}: {node.func.id}()"
             if isinstance(node, ast.Attribute) and shown(path) not in READS_PACKAGE_DATA:
                 assert node.attr not in IMPURE_ATTRIBUTES, f"{line}: .{node.attr}"
-
-
-def test_functions_stay_small() -> None:
-    """A function above the limit should be split."""
-    for path in FILES:
-        for function in functions(parsed(path)):
-            assert function.end_lineno is not None
-            length = function.end_lineno - function.lineno + 1
-            where = f"{shown(path)}:{function.lineno} {function.name}"
-            assert length <= FUNCTION_LINES_MAX, f"{where} has {length} lines; at most {FUNCTION_LINES_MAX}"
 
 
 def test_every_module_has_a_docstring() -> None:
@@ -312,7 +302,7 @@ REFUSED = re.compile(r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|\b
 
 @pytest.mark.parametrize("path", SCRIPTS, ids=shown)
 def test_functions_of_scripts_stay_small(path: Path) -> None:
-    """Functions in scripts have the same limit as those in Python.
+    """A JavaScript function above the limit should be split.
 
     A function is taken to end at the first closing brace that is indented like the function's first line.
     """

@@ -34,7 +34,8 @@ class _Validator:
     """Calls the nodes in turn, and signs with a validator's key."""
 
     def __init__(self, target: AttackTarget, session: aiohttp.ClientSession) -> None:
-        self._target, self._session = target, session
+        self._target = target
+        self._session = session
         self._urls = cycle(node.url for node in target.nodes)
         self.key = SigningKey(target.validator)
         self._next_nonce = 0
@@ -72,7 +73,8 @@ async def send_small_secret_batches(target: AttackTarget) -> None:
     In a network without trustees, no election has a key. The attack then only keeps asking for one.
     """
     async with target.session(len(target.nodes)) as session:
-        validator, id_ = _Validator(target, session), time.time_ns() // 1_000_000
+        validator = _Validator(target, session)
+        id_ = time.time_ns() // 1_000_000
         election = read_election(await _create_election(target, session, validator, id_))
         ballots = [
             encrypt_and_pack(election, random_scalar(), QUESTION.marks_of([0]), random_scalar) for _ in range(BALLOTS)

@@ -64,7 +64,8 @@ async def send_tiny_pieces(target: AttackTarget) -> None:
         await reader.readline()
 
     paths = {target.gateway: "/api/votes/batch"} | dict.fromkeys(target.bootnodes, "/records")
-    chunks, frames = tiny_chunks(MEBIBYTE), tiny_frames(MEBIBYTE)
+    chunks = tiny_chunks(MEBIBYTE)
+    frames = tiny_frames(MEBIBYTE)
     senders = [
         (address, partial(send, f"POST {paths.get(address, '/')} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n", chunks))
         for address in target.http_addresses

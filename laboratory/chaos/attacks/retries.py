@@ -47,13 +47,15 @@ class Retries:
         capacity = await measure_capacity(self.gateway, KIND, CAPACITY_S)
         self.election = await self.gateway.new_election()
         self.print_progress(f"{load.now_s():6.1f} s  {RETRIES}, for {self.seconds:.1f} s")
-        began_s, crowd = load.now_s(), self.gateway.caller()
+        began_s = load.now_s()
+        crowd = self.gateway.caller()
         make = self.gateway.requests(KIND, self.election, RETRIES)
         insist = partial(crowd.insist, make, CLIENTS, self.seconds, self.note)
         self.figures = await watch(self.gateway, KIND, self.election, crowd, self.seconds, insist) | {
             "capacity": capacity
         }
-        ended_s, recovery_s = began_s + self.figures["seconds"], self.figures["delivered_after_s"]
+        ended_s = began_s + self.figures["seconds"]
+        recovery_s = self.figures["delivered_after_s"]
         self.phases.append(AttackPhase(RETRIES, began_s, ended_s, recovery_s, dict(crowd.outcomes)))
 
     def note(self, batch: int, attempt: Attempt) -> None:

@@ -30,7 +30,8 @@ def judge(
     disks: Sequence[DiskContents],
 ) -> Row:
     """Return the report's row for one attack phase. The row's `breaches` lists the limits that were exceeded."""
-    begin_s, end_s = phase.began_s, phase.ended_s
+    begin_s = phase.began_s
+    end_s = phase.ended_s
     waits = ballot_latencies(requests, begin_s, end_s)
     p99 = waits[int(len(waits) * 0.99)] if waits else float("inf")
     own = [request for request in requests if begin_s <= request.started_s < end_s]

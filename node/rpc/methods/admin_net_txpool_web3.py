@@ -138,7 +138,8 @@ class MempoolMethods(MethodGroup):
 
     def _classify_transactions(self) -> Iterator[ClassifiedTransaction]:
         """Yield each transaction with its group. Iterates over a copy, since the mempool may change between items."""
-        chain, mempool = self._chain, self._node.mempool
+        chain = self._chain
+        mempool = self._node.mempool
         state = State(chain, chain.head.state_root)
         next_nonces: dict[bytes, int] = {}
         for transaction in list(mempool):

@@ -158,7 +158,8 @@ class TraceMethods(MethodGroup):
     )
     async def call(self, request: CallRequest, ref: BlockRef, config: TraceConfig) -> orjson.Fragment:
         """Trace a call on the state after a block, as geth's `structLog` or `callTracer` does."""
-        header, domain = self._blocks.state_header(ref), self._chain.domain
+        header = self._blocks.state_header(ref)
+        domain = self._chain.domain
         gas_max = self._limits.code_gas_max
         message = message_of(request, min(request.gas or gas_max, gas_max), config.overrides, domain, gas_max)
 
@@ -173,7 +174,8 @@ class TraceMethods(MethodGroup):
         """Trace the transaction at `position` of a block. If `position` is None, list the traces of all of them."""
         parent = self._blocks.state_header(BlockRef(height=height - 1))
         loaded = await self._blocks.load(height)
-        block, domain = loaded.block, self._chain.domain
+        block = loaded.block
+        domain = self._chain.domain
         first, end = (0, len(block.transactions)) if position is None else (position, position + 1)
 
         def trace(on_tick: OnTick) -> bytes:
@@ -209,7 +211,8 @@ class _Recording:
     """Records the traces of one response, one after another, and writes each as JSON. Raises TraceTooLong."""
 
     def __init__(self, config: TraceConfig, on_tick: OnTick) -> None:
-        self._config, self._on_tick = config, on_tick
+        self._config = config
+        self._on_tick = on_tick
         self._size = TraceSize()
         self._views_count = 0
         self._tracer: CallTracer | StepTracer
@@ -257,7 +260,8 @@ class _Recording:
             if isinstance(item, bytes):
                 yield item
                 continue
-            traced, is_undone = item[0], item[1] or bool(item[0].error)
+            traced = item[0]
+            is_undone = item[1] or bool(item[0].error)
             view = _call_view(traced)
             if traced.event_logs and not is_undone:
                 view["logs"] = [orjson.Fragment(self._encode(_log_view(log, first_log))) for log in traced.event_logs]

@@ -95,7 +95,8 @@ class LogMethods(MethodGroup):
     @rpc("eth_newFilter", _QUERY, result=QUANTITY)
     def new_filter(self, query: LogQuery) -> str:
         """Make an event log filter. Get new matches with eth_getFilterChanges, or all with eth_getFilterLogs."""
-        first, last = query.first, query.last
+        first = query.first
+        last = query.last
         if first.hash:
             raise RpcError(SERVER_ERROR, "a filter cannot use blockHash: use fromBlock and toBlock instead")
         if first.height > last.height >= 0:
@@ -164,7 +165,8 @@ class LogMethods(MethodGroup):
         fresh = self._arrivals.since(filter_.next_arrival)
         next_arrival = self._arrivals.count - len(fresh)
         found: list[Transaction] = []
-        bytes_left, pace = self._limits.response_bytes_max, Pace()
+        bytes_left = self._limits.response_bytes_max
+        pace = Pace()
         for transaction_hash in fresh:
             if (transaction := await self._find_transaction(transaction_hash)) is not None:
                 bytes_left -= _VIEW_BYTES + 3 * len(transaction.raw)

@@ -139,8 +139,10 @@ class PoaMethods(MethodGroup):
         `overdueMs` is how long the next block has been due. `slowWriteMs` is the time of a slow write to the disk, and
         `thinBytesPerS` the rate of a link that has held up transfers. Both are 0 after a minute without one.
         """
-        chain, head = self._chain, self._chain.head
-        peers, consensus = self._node.peers(), self._node.consensus()
+        chain = self._chain
+        head = self._chain.head
+        peers = self._node.peers()
+        consensus = self._node.consensus()
         return {
             "name": self._node.name,
             "address": data(self._node.address),
@@ -216,7 +218,8 @@ class PoaMethods(MethodGroup):
             self._waiting.give_back(client)
 
     def _encoded_block(self, height: int) -> tuple[View, int]:
-        block, receipts = self._chain.encoded_block(height), self._chain.encoded_receipts(height)
+        block = self._chain.encoded_block(height)
+        receipts = self._chain.encoded_receipts(height)
         if block is None or receipts is None:
             raise RpcError(SERVER_ERROR, f"block {height} is not kept")
         header, transactions = block

@@ -110,7 +110,8 @@ class HistoryMethods(MethodGroup):
         transactions = 0
         async with self._blocks.turns.take() as turn:
             for height in span:
-                header, encoded = self._blocks.header(BlockRef(height=height)), self._chain.encoded_block(height)
+                header = self._blocks.header(BlockRef(height=height))
+                encoded = self._chain.encoded_block(height)
                 certificate = self._chain.certificate(height)
                 if header is None or encoded is None or certificate is None:
                     continue  # genesis: nobody proposed it
@@ -156,7 +157,8 @@ class HistoryMethods(MethodGroup):
         The result is null if the transaction is unknown, has succeeded, or has failed with neither.
         """
         state = self._chain.state()
-        reason, output = failure_of(state, transaction_hash), revert_data_of(state, transaction_hash)
+        reason = failure_of(state, transaction_hash)
+        output = revert_data_of(state, transaction_hash)
         return {"reason": reason, "revertData": data(output)} if reason or output else None
 
     @rpc("poa_getEvidence", _FIRST, _LAST, result=list_of(_EVIDENCE))

@@ -173,7 +173,8 @@ class ProofMethods(MethodGroup):
         return await self._blocks.turns.map(self._change, heights, immediate=True)
 
     def _change(self, height: int) -> View:
-        header, certificate = self._blocks.known_header(BlockRef(height=height)), self._chain.certificate(height)
+        header = self._blocks.known_header(BlockRef(height=height))
+        certificate = self._chain.certificate(height)
         if certificate is None:
             raise RpcError(SERVER_ERROR, f"the certificate of block {height} is not kept")
         return {

@@ -133,7 +133,9 @@ class ProvenRoll:
     """An election, and the `weights` of the credentials (in Belenios' hex) on its roll, without the revoked."""
 
     def __init__(self, source: Source, chain: ChainReader, election: ProvenElection) -> None:
-        self.source, self._chain, self.election = source, chain, election
+        self.source = source
+        self._chain = chain
+        self.election = election
         self.weights: dict[str, int] = {}
 
     async def read_until(self, holds: Callable[[], bool]) -> bool:
@@ -151,12 +153,13 @@ class ProvenRoll:
 
     async def voted(self) -> set[str]:
         """The credentials in the election's log, which is checked against its proven root. Raises NoValidator."""
-        source, id_ = self.source, self.election.id
-        tally, logs = (
-            await self._chain.tally(self.election),
-            Logs(source.pool, source.follower, self._chain, source.domain),
-        )
-        log, found, at = Frontier(), set[str](), len(leaf_prefix(source.domain, id_))
+        source = self.source
+        id_ = self.election.id
+        tally = await self._chain.tally(self.election)
+        logs = Logs(source.pool, source.follower, self._chain, source.domain)
+        log = Frontier()
+        found = set[str]()
+        at = len(leaf_prefix(source.domain, id_))
         while log.size < tally.log_size:
             _, leaves = await logs.leaves(id_, log.size, tally.log_size - log.size)
             log.extend(leaf_hash(leaf.data) for leaf in leaves)
@@ -203,12 +206,16 @@ class _Clerk:
     """Carries out one command: keeps the roll, the table in `path` and the file of slips in step."""
 
     def __init__(self, options: argparse.Namespace, roll: ProvenRoll, path: Path, table: dict[str, Slip]) -> None:
-        self._options, self._roll, self._path, self._table = options, roll, path, table
+        self._options = options
+        self._roll = roll
+        self._path = path
+        self._table = table
         self._id = roll.election.id
         self._marks = {"election": str(self._id), "network": network_mark(roll.source.domain.genesis_hash)}
 
     async def work(self) -> Document:
-        options, roll = self._options, self._roll
+        options = self._options
+        roll = self._roll
         begun = self._begun() if options.out else {}
         void = [self._find(text, begun) for text in options.revoke]
         wanted = self._wanted(void, is_begun=bool(begun))
@@ -308,7 +315,8 @@ class _Clerk:
 
     def _make_slips(self, voters: Sequence[Row]) -> dict[str, Row]:
         """Check that the voters can be added, and write their codes to disk."""
-        roll, site = self._roll, self._options.site
+        roll = self._roll
+        site = self._options.site
         if roll.election.is_frozen or roll.election.state not in VOTING:
             raise CommandError(f"no voter can be added to election {self._id}: its roll is frozen, or it has ended")
         require_equal(self._table, roll.weights, self._path)
@@ -349,7 +357,9 @@ class _Clerk:
 
     async def _add(self, rows: dict[str, Row]) -> None:
         """Steps 2 to 5 of the module's docstring. Each does nothing if an earlier command has done it."""
-        roll, out, first = self._roll, self._options.out, self._next_number()
+        roll = self._roll
+        out = self._options.out
+        first = self._next_number()
         is_new = not out.exists()
         new = [
             Slip(

@@ -48,7 +48,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Print the ballot in Base64."""
     checked = _read(options)
-    paper, questions = checked.paper, checked.paper.definition.questions
+    paper = checked.paper
+    questions = checked.paper.definition.questions
     answers = _answers(questions, options.choice)
     with as_command_error(ValueError):
         marks = marks_of(questions, answers)
@@ -57,13 +58,12 @@ def run(options: argparse.Namespace) -> int:
     credential = ask_credential(paper.definition.uuid)
     _check_voter(checked, multiply_base(credential))
     if paper.form is None:
-        kind, name, ballot = (
-            KIND_SIGNED,
-            "signed_vote",
-            signed.sign_ballot(paper.hash, credential, marks, random_scalar),
-        )
+        kind = KIND_SIGNED
+        name = "signed_vote"
+        ballot = signed.sign_ballot(paper.hash, credential, marks, random_scalar)
     else:
-        kind, name = KIND_SECRET, "encrypted_vote"
+        kind = KIND_SECRET
+        name = "encrypted_vote"
         ballot = encrypt_and_pack(paper.form, credential, marks, random_scalar)
     print(base64.b64encode(ballot).decode())
     _say(f"Send this as `{name}`, and keep its tracker: `psephos election verify --tracker` finds it in the record.")
@@ -113,7 +113,8 @@ def _answers(questions: Sequence[Question], choices: Sequence[str]) -> list[Answ
     for choice in choices:
         number, colon, option = choice.partition(":")
         if len(questions) == 1 and (choice in questions[0].names or number != "1" or not colon):
-            number, option = "1", choice
+            number = "1"
+            option = choice
         elif not colon or number not in numbers:
             raise CommandError(f"--choice {choice!r}: expected N:OPTION, where N is a question from 1 to {numbers[-1]}")
         given[int(number) - 1].append(option)
@@ -131,12 +132,15 @@ def _option(question: Question, text: str) -> int:
 
 def _marks(question: Question, texts: Sequence[str]) -> dict[str, int]:
     """Read texts like OPTION=MARK. An option without a mark gets the rank after the one before it."""
-    marks, mark = dict[str, int](), 0
+    marks = dict[str, int]()
+    mark = 0
     for text in texts:
         if text not in question.names and (parts := _MARKED.fullmatch(text)):
-            option, mark = parts[1], int(parts[2])
+            option = parts[1]
+            mark = int(parts[2])
         elif question.type == "rank":
-            option, mark = text, mark + 1
+            option = text
+            mark = mark + 1
         else:
             raise CommandError(f"--choice {text!r}: expected OPTION=SCORE, with a score from 0 to {question.max}")
         if (name := question.names[_option(question, option)]) in marks:

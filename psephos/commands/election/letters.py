@@ -75,7 +75,8 @@ def message_of(letter: Letter, election: dict[str, Any], sender: Address) -> Ema
     """The message, for an election as GET /api/elections/ID shows it. Raises ValueError if the address is none."""
     language = election["texts"].get("lang", "en").partition("-")[0]
     greeting, invitation, subject, reminder = _WORDS.get(language, _WORDS["en"])
-    texts, title = our_texts(language), election["title"]
+    texts = our_texts(language)
+    title = election["title"]
     parts = [greeting.format(f" {letter.name}".rstrip()), title]
     guard = texts["guard_revote" if election["revote"] else "guard"]
     parts += [invitation, letter.link, guard] if letter.link else [reminder]
@@ -84,9 +85,11 @@ def message_of(letter: Letter, election: dict[str, Any], sender: Address) -> Ema
     if election["closes_at"]:
         parts.append(texts["deadline"].format(time=date_text(election["closes_at"])))
     message = EmailMessage(SMTP)
-    message["From"], message["To"] = sender, address_of(letter.email)
+    message["From"] = sender
+    message["To"] = address_of(letter.email)
     message["Subject"] = _header(title if letter.link else subject.format(title))
-    message["Date"], message["Message-ID"] = formatdate(localtime=True), make_msgid(domain=sender.domain)
+    message["Date"] = formatdate(localtime=True)
+    message["Message-ID"] = make_msgid(domain=sender.domain)
     message["Auto-Submitted"] = "auto-generated"  # so that no automatic reply quotes the link (RFC 3834)
     message.set_content("\n\n".join(map(printable, parts)), cte="quoted-printable")
     return message

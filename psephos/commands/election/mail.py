@@ -73,7 +73,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Send the messages that are not sent yet. Returns 1 if one is left to send. Raises CommandError."""
-    id_, path = read_election_id(options.election), options.file
+    id_ = read_election_id(options.election)
+    path = options.file
     with as_command_error(ValueError, prefix=f"--from {options.sender!r}: "):
         sender = address_of(options.sender)
     rows = [] if options.remind else read_rows(path, "email")
@@ -108,7 +109,8 @@ def _invitations(path: Path, rows: Sequence[Row], id_: int, site: str | None) ->
         raise CommandError(f"the codes in {path} may not be on the roll: repeat `psephos election codes` first")
     letters = []
     for row in rows:
-        name, link = row.get("name", ""), row.get("link")
+        name = row.get("name", "")
+        link = row.get("link")
         if not link and not (site and row.get("code")):
             advice = "name the voting site with --site" if row.get("code") else "if it is your table, add --remind"
             raise CommandError(f"{path} has no link for {name!r}: {advice}")
@@ -132,7 +134,8 @@ def _site_of(letter: Letter) -> str:
 def _gateway(options: argparse.Namespace, first: Letter) -> GatewayClient:
     """The gateway that the options name, or else the links' site. ./data may hold any network, so it comes last."""
     if not options.gateway and options.data_dir is None:
-        options.gateway, options.data_dir = _site_of(first) or options.site, Path("data")
+        options.gateway = _site_of(first) or options.site
+        options.data_dir = Path("data")
     return find_gateway(options)
 
 
@@ -194,7 +197,8 @@ def _on_the_roll(
 
 def _not_voted(gateway: GatewayClient, id_: int, letters: Sequence[Letter]) -> list[Letter]:
     """The reminders of those who have no ballot, by the gateway's word. Raises CommandError if ballots stay pending."""
-    results, end_s = f"/api/votes/results?election_id={id_}", time.monotonic() + PENDING_WAIT_S
+    results = f"/api/votes/results?election_id={id_}"
+    end_s = time.monotonic() + PENDING_WAIT_S
     if pending := gateway.get(results)["pending"]:
         print(f"! Warning: ballots are pending ({pending:,}). Waiting up to {PENDING_WAIT_S:.0f} s …", flush=True)
     while pending and time.monotonic() < end_s:

@@ -32,12 +32,14 @@ class MailServer:
         try:
             parts = urlsplit(url)
             default = _PORTS[parts.scheme]
-            self._host, self._port = parts.hostname or "", parts.port or default
+            self._host = parts.hostname or ""
+            self._port = parts.port or default
         except (KeyError, ValueError):
             raise CommandError(expected) from None
         if not self._host or parts.password is not None:
             raise CommandError(f"{expected}. A password belongs in --password-file or {VARIABLE}")
-        self._begins_with_tls, self._user = parts.scheme == "smtps", unquote(parts.username or "") or sender
+        self._begins_with_tls = parts.scheme == "smtps"
+        self._user = unquote(parts.username or "") or sender
         self._password = os.environ.get(VARIABLE)
         if password_file is not None:
             with as_command_error(OSError, prefix=f"--password-file {password_file} cannot be read: "):
@@ -100,7 +102,8 @@ def _refusal_of(smtp: smtplib.SMTP, message: EmailMessage) -> str | None:
     except smtplib.SMTPRecipientsRefused as error:
         code, text = next(iter(error.recipients.values()))
     except smtplib.SMTPDataError as error:
-        code, text = error.smtp_code, error.smtp_error
+        code = error.smtp_code
+        text = error.smtp_error
     else:
         return None
     if code in _TEMPORARY or code == _NOT_ADMITTED:

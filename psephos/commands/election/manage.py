@@ -135,7 +135,9 @@ def _show(election: Answer) -> Iterator[str]:
     yield f"Quorum       {election['quorum'] or 'none'}"
     yield from election["description"].splitlines()
     for number, question in enumerate(election["questions"], 1):
-        least, most, majority = question["min"], question["max"], question["majority"]
+        least = question["min"]
+        most = question["max"]
+        majority = question["majority"]
         rule = f"choose {least if least == most else f'{least} to {most}'}{' or leave blank' * question['blank']}"
         if "method" in question:
             rule = (

@@ -36,7 +36,9 @@ from psephos.helpers.output import add_json, printable
 from psephos.helpers.progress import progress
 from psephos.helpers.trust import add_trust_options, trusted_domain
 
-VALID, FALSE, UNPROVEN = 0, 1, 3
+VALID = 0
+FALSE = 1
+UNPROVEN = 3
 _VERDICTS = {VALID: "valid", FALSE: "false", UNPROVEN: "unproven"}
 
 
@@ -157,11 +159,14 @@ def network_mark(genesis_hash: bytes) -> str:
 
 def _report_record(checked: CheckedRecord, tracker: str | None, *, is_trusted: bool) -> _Findings:
     head, facts, paper, box = checked
-    definition, network, header = paper.definition, network_mark(head.genesis_hash), head.header
+    definition = paper.definition
+    network = network_mark(head.genesis_hash)
+    header = head.header
     about = {"election_id": str(facts.stored.id), "title": definition.title, "uuid": definition.uuid}
     about |= {"fingerprint": paper.fingerprint, "network": network, "state": facts.state.name.lower()}
     numbers = {"block": header.number, "roll_changes": facts.roll.changes, "network_checked": is_trusted}
-    result, when = checked.result, _date(header.timestamp)
+    result = checked.result
+    when = _date(header.timestamp)
     if result.quorum_met is False:
         result = result._replace(questions=tuple(question.without_winners() for question in result.questions))
     report = _Findings(about | numbers, result, definition.questions, has_sealed=facts.sums.sealed_voters > 0)
@@ -204,8 +209,11 @@ def _date(seconds: int) -> str:
 
 def _report_ending(report: _Findings, checked: CheckedRecord) -> None:
     """Tell the planned and the real end, the ballots that came after it, and the trustees."""
-    facts, stored, planned = checked.facts, checked.facts.stored, checked.paper.definition.closes_at
-    by_hand, late = Flag.CLOSED_EARLY in stored.flags, stored.late if stored.rules.watches_late_ballots else None
+    facts = checked.facts
+    stored = checked.facts.stored
+    planned = checked.paper.definition.closes_at
+    by_hand = Flag.CLOSED_EARLY in stored.flags
+    late = stored.late if stored.rules.watches_late_ballots else None
     report.about |= {"rules_version": stored.version, "planned_closes_at": planned or None}
     report.about |= {"closes_at": stored.closes_at or None, "closed_by_hand": by_hand, "delivered_after_end": late}
     has_ended = by_hand or facts.state in (ElectionState.DELIVERING, ElectionState.CLOSED)
@@ -226,14 +234,16 @@ def _report_ending(report: _Findings, checked: CheckedRecord) -> None:
     if has_ended and (dated := sum((one.cast_at or 0) >= stored.end_ms for one in checked.box.voters.values())):
         report.notes.append(f"Ballots that count, although they are dated after the end: {dated}.")
     if facts.trustees is not None:
-        names, needed = ["0x" + address.hex() for address in facts.trustee_addresses], facts.trustees.threshold
+        names = ["0x" + address.hex() for address in facts.trustee_addresses]
+        needed = facts.trustees.threshold
         report.about |= {"trustees": names, "trustees_needed": needed}
         report.shown.append(f"Any {needed} of these trustees can decrypt together: {', '.join(names)}.")
 
 
 def _missing_result(checked: CheckedRecord) -> str | None:
     """Why a record shows no final result; None if it shows one."""
-    facts, least = checked.facts, checked.paper.definition.ballots_min
+    facts = checked.facts
+    least = checked.paper.definition.ballots_min
     if facts.state is ElectionState.CANCELLED:
         return "The election was cancelled, so it has no result."
     if not facts.is_closed:
@@ -247,7 +257,9 @@ def _missing_result(checked: CheckedRecord) -> str | None:
 
 
 def _report_archive(audited: AuditResult, tracker: str | None) -> _Findings:
-    form, box, sums = audited.election, audited.box, audited.sums
+    form = audited.election
+    box = audited.box
+    sums = audited.sums
     # An archive says nothing of seats, majorities or methods. So it names no winners, and its rankings are not counted.
     result = result_of(Definition(form.uuid, form.uuid, form.questions), sums._replace(rows=()), 0)
     questions = tuple(question.without_winners()._replace(working=None) for question in result.questions)
@@ -274,7 +286,8 @@ def _report_archive(audited: AuditResult, tracker: str | None) -> _Findings:
 
 def _report_ballots(report: _Findings, box: BallotBox, tracker: str | None, *, is_last: bool) -> None:
     """`is_last` says whether no more ballots can come."""
-    ballots, counted = len(box.trackers), len(box.voters)
+    ballots = len(box.trackers)
+    counted = len(box.voters)
     report.about |= {"ballots": ballots, "counted": counted}
     again = f", and {ballots - counted} of them were replaced by later ones" if ballots > counted else ""
     report.shown.append(f"All {ballots} ballots are valid{again}. The sums are those of the {counted} that count.")
@@ -293,7 +306,8 @@ def _report_ballots(report: _Findings, box: BallotBox, tracker: str | None, *, i
 
 def _report_code(report: _Findings, checked: CheckedRecord, tracker: str | None) -> None:
     """Ask for a code, and say what counts for it. To have no ballot is no fault: its voter may have stayed away."""
-    facts, definition = checked.facts, checked.paper.definition
+    facts = checked.facts
+    definition = checked.paper.definition
     if not definition.has_credentials:
         raise CommandError(f"--code: the voters of election {facts.stored.id} have no codes; use --tracker")
     voter = multiply_base(ask_credential(definition.uuid))

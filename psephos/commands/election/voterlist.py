@@ -56,7 +56,8 @@ def parse_voters(text: str) -> VoterList:
         lines = list(csv_lines(text))[1:]
         has_weights = "weight" in columns
     else:
-        columns, lines = ["name", "weight"], list(_typed_lines(text, first if has_heading else 0))
+        columns = ["name", "weight"]
+        lines = list(_typed_lines(text, first if has_heading else 0))
         has_weights = any(any(cells[1:2]) for _, cells in lines)
     voters: dict[int, Row] = {}  # by line
     seen = {"name": first} if has_heading else {}  # a repeated heading is no voter
@@ -74,7 +75,8 @@ def _voter(line: int, columns: Sequence[str], cells: Sequence[str], *, needs_wei
     if stray := next((cell for at, cell in enumerate(cells) if cell and not any(columns[at : at + 1])), None):
         raise ValueError(f"line {line}: '{stray}' is in no column. Write weights without commas. {_NAME_COLUMNS}")
     row = {column: cells[at] if at < len(cells) else "" for at, column in enumerate(columns) if column}
-    name, weight = row["name"], row.get("weight") or "1"
+    name = row["name"]
+    weight = row.get("weight") or "1"
     if not name:
         raise ValueError(f"line {line}: the name is missing")
     if needs_weight and not row["weight"]:
@@ -102,7 +104,8 @@ def _refuse_unread_numbers(line: int, head: Sequence[str], columns: Sequence[str
 
 def _totals(voters: dict[int, Row]) -> Iterator[str]:
     """Warnings of lines that may be a spreadsheet's total. Raises ValueError if name and weight both say so."""
-    last, weight = max(voters, default=0), sum(int(voter["weight"]) for voter in voters.values())
+    last = max(voters, default=0)
+    weight = sum(int(voter["weight"]) for voter in voters.values())
     for line, voter in voters.items():
         name = voter["name"]
         is_total_word = [bool(_TOTAL.fullmatch(word)) for word in _BETWEEN_WORDS.split(name_key(name)) if word]

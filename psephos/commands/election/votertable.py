@@ -65,7 +65,8 @@ def delimiter_of(text: str) -> str:
 def csv_lines(text: str, first: int = 1) -> Iterator[tuple[int, list[str]]]:
     """The rows that are not empty, each after its line's number, counted from `first`. Raises ValueError."""
     rest = re.sub(r"^\ufeff?(sep=[,;\t|](?=[\r\n]))?", "", text)  # Excel's line that names the delimiter
-    reader, line = csv.reader(io.StringIO(rest, newline=""), delimiter=delimiter_of(text), strict=True), first - 1
+    reader = csv.reader(io.StringIO(rest, newline=""), delimiter=delimiter_of(text), strict=True)
+    line = first - 1
     try:
         for row in reader:
             line = first - 1 + reader.line_num
@@ -117,7 +118,8 @@ def read_table(path: Path) -> dict[str, Slip]:
         credential = row["credential"]
         if not CREDENTIAL.fullmatch(credential) or credential in table:
             raise CommandError(f"{path}: the credential {credential!r} is repeated, or does not have 64 hex digits")
-        number, weight = whole_number(path, row, "number", place), whole_number(path, row, "weight")
+        number = whole_number(path, row, "number", place)
+        weight = whole_number(path, row, "weight")
         revoked, pending = (row.get(name, "").lower() not in ("", "no", "false", "0") for name in TABLE_COLUMNS[4:])
         table[credential] = Slip(number, row.get("name", ""), weight, credential, revoked, pending, further(row))
     return table

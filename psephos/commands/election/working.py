@@ -73,7 +73,8 @@ def seat_lines(question: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _schulze(question: Mapping[str, Any]) -> Iterator[str]:
-    names, pairs = [name for group in question["order"] for name in group], question["pairs"]
+    names = [name for group in question["order"] for name in group]
+    pairs = question["pairs"]
     if names:
         yield f"Order: {' > '.join(map(' = '.join, question['order']))}"
     if left_out := [name for name in pairs if name not in names]:

@@ -209,7 +209,8 @@ class Blocks:
         return loaded
 
     def _read(self, height: int) -> LoadedBlock:
-        block, receipts = self._chain.block(height), self._chain.receipts(height)
+        block = self._chain.block(height)
+        receipts = self._chain.receipts(height)
         if block is None or receipts is None or len(receipts) != len(block.transactions):
             raise LedgerError(f"block {height} is final, but the database lacks it or its receipts")
         counts = [len(receipt.event_logs) for receipt in receipts]

@@ -80,7 +80,8 @@ class LogSearch:
     async def _scan(self, matcher: LogMatcher, span: range) -> tuple[list[Fragment], int]:
         """Collect matching event logs block by block, within the limits. Also returns the height to continue from."""
         found: list[Fragment] = []
-        visited, previous = 0, -1
+        visited = 0
+        previous = -1
         async with self._blocks.turns.take() as turn:
             for height in await self._candidates(matcher, span, turn):
                 await turn.yield_to_loop()
@@ -88,7 +89,8 @@ class LogSearch:
                     continue
                 if visited == self._limits.log_blocks_max:
                     return found, height
-                visited, previous = visited + 1, height
+                visited = visited + 1
+                previous = height
                 header = self._blocks.header(BlockRef(height=height))
                 if header is not None and matcher.may_match(header):
                     selected = await self._select(matcher, header, turn)
@@ -121,7 +123,8 @@ class LogSearch:
         return selected
 
     def _span(self, query: LogQuery) -> range:
-        first, last = query.first, query.last
+        first = query.first
+        last = query.last
         if first.hash:
             height = self._blocks.height_of(first)
             if height is None:

@@ -87,7 +87,8 @@ def transaction_view(transaction: Transaction, header: Header | None = None, ind
 
 def receipt_view(loaded: LoadedBlock, index: int) -> View:
     """The receipt of transaction `index` of a block."""
-    header, transaction = loaded.block.header, loaded.block.transactions[index]
+    header = loaded.block.header
+    transaction = loaded.block.transactions[index]
     receipt = loaded.receipts[index]
     view: View = {
         "transactionHash": data(transaction.hash),
