@@ -1,4 +1,28 @@
-"""Estimates a link's round trip and rate, from which time limits and sizes follow. Pure: the caller measures."""
+"""Estimates a link's round-trip time and bandwidth, from which timeouts and request sizes follow.
+
+The problem: the same program, with no tuning, must notice a dead peer within about a second on a LAN, and must also
+work on the slowest supported link, which has 1 Mbit/s and a round trip of 2 s (docs/adr/0014-slow-links.md).
+
+A constant timeout cannot do both. A short one aborts a large transfer on a slow link; the retry has the same size and
+the same timeout, so it never succeeds. A long one makes every crash expensive. So we use three standard techniques:
+
+- `RoundTrips` is TCP's adaptive retransmission timeout, with its exponential back-off (RFC 6298).
+- `Rate` is a delivery-rate estimate. Callers use it to size their next request.
+- `silent_since` turns an idle timeout into a minimum data rate, the usual defence against a slowloris attack.
+
+Invariants:
+
+- A timeout stays between its floor and its ceiling, whatever the samples are. The peer can delay its own answers, so
+  it controls the samples.
+- A rate is never below LEAST_BYTES_PER_S, so every time that is derived from it is finite.
+- A failure makes the next attempt easier: `back_off` doubles a timeout, and halves a rate.
+- This module is pure. Callers measure, and pass in the times.
+
+Example: with a floor of 1 s and steady round trips of 20 ms, the timeout is 1.02 s. Then the round trip jumps to
+1.5 s. The next call times out, and the timeout doubles to 2.04 s. The call after that succeeds, and its sample brings
+the timeout to about 1.7 s. If 250 kB then take 2 s to arrive, the rate is 125 kB/s, and a request that should take 4 s
+may ask for 500 kB.
+"""
 
 # On links that are at least this good, everything is slower and nothing stops.
 SLOWEST_ROUND_TRIP_S = 2.0
@@ -12,10 +36,11 @@ SAMPLE_S_MIN = 0.05  # a shorter transfer may have been a burst, or have gone in
 
 
 def silent_since(since_s: float, moved_bytes: int, now_s: float) -> float:
-    """The time from which a transfer counts as silent, after `moved_bytes` more. Before them, it was `since_s`.
+    """Return the time from which a transfer counts as idle, after `moved_bytes` more. Before them, it was `since_s`.
 
-    Each byte buys the time that it would take at the least rate, but none in advance. So one limit on this silence
-    ends both a transfer that stops and one that trickles.
+    A plain idle timer restarts at every byte, so one byte a second would keep a transfer alive for ever. Here, bytes
+    move the timer's start forward only by the time that they would take at LEAST_BYTES_PER_S. A slower transfer falls
+    ever further behind, and times out. The start never moves beyond `now_s`, so a burst earns no credit for later.
     """
     return min(now_s, since_s + moved_bytes / LEAST_BYTES_PER_S)
 
