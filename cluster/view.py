@@ -17,6 +17,21 @@ def _largest(values: list[int | None]) -> str:
     return str(max(known)) if known else "–"
 
 
+def _figures(answers: list[Health], up: int) -> str:
+    """The numbers of the status line, from each validator's answer. `up` of the validators are ready."""
+    peers = ",".join("–" if answer.peers is None else str(answer.peers) for answer in answers)
+    figures = [
+        f"height {_largest([answer.height for answer in answers])}",
+        f"round {_largest([answer.round for answer in answers])}",
+        f"validators {up}/{len(answers)}",
+        f"peers {peers}",
+        f"mempool {_largest([answer.mempool for answer in answers])}",
+        f"ballots {_largest([answer.ballots for answer in answers])}",
+        f"anchors {_largest([answer.anchors for answer in answers])}",
+    ]
+    return " · ".join(figures)
+
+
 def status_line(network: NetworkLayout, health: Mapping[str, Health], states: Mapping[str, State]) -> Text:
     """Summarise the network in one line: height, round, peers, mempool, ballots, and stopped or paused processes."""
     validators = [process.name for process in network.of_kind("validator")]
@@ -25,12 +40,7 @@ def status_line(network: NetworkLayout, health: Mapping[str, Health], states: Ma
     line = Text(no_wrap=True, overflow="ellipsis")
     needed = quorum(len(validators))
     line.append("● ", style="green" if up == len(validators) else "yellow" if up >= needed else "red")
-    peers = ",".join("–" if answer.peers is None else str(answer.peers) for answer in answers)
-    line.append(
-        f"height {_largest([answer.height for answer in answers])} · round {_largest([a.round for a in answers])} · "
-        f"validators {up}/{len(validators)} · peers {peers} · mempool {_largest([a.mempool for a in answers])} · "
-        f"ballots {_largest([a.ballots for a in answers])} · anchors {_largest([a.anchors for a in answers])}"
-    )
+    line.append(_figures(answers, up))
     if up < needed:
         line.append(f" · below the quorum of {needed}: the chain waits", style="red")
     gateway = network.gateway

@@ -58,23 +58,12 @@ PROMISES: Mapping[str, tuple[str, ...]] = {
 def make(record: RunRecord) -> ReportDocument:
     """The content of report.json, which docs/LABORATORY.md describes."""
     plan = record.plan
-    figures = record.traces.figures()
     violations = [{"promise": _promise_of(one.rule), **one._asdict()} for one in record.violations]
     broken = {one["promise"] for one in violations}
-    verdict = "broken" if broken else "kept"
-    others = "kept"
-    if record.is_interrupted:
-        verdict = "broken" if broken else "interrupted"
-        others = "not checked"
-    elif broken and record.runner == "sim":
-        others = "open"  # the simulator stops at the first violation
+    verdict, others = _verdicts(record)
     caveats = _caveats(record) if verdict == "kept" else []
     played = {one.number: one.part_of or one.fault.kind for one in record.injected if one.number is not None}
     promises = [*PROMISES, BEHAVES, *([WITHIN_LIMITS] if record.attacks else [])]
-    confirmed = [one for one in record.requests if one.kind == "submit" and one.outcome == "ok"]
-    # Heights that began after the plan's end had neither its faults nor its delays.
-    last = 1 + max((one.height for one in record.heights if one.at_s <= plan.duration_s), default=0)
-    final = [one for one in figures if one.round is not None and one.height <= last]
     longest_s, at_s = _longest_wait(record)
     return {
         "runner": record.runner,
@@ -93,12 +82,7 @@ def make(record: RunRecord) -> ReportDocument:
         "evidence": [one._asdict() for one in record.evidence[:LISTED_MAX]],
         "requests": len(record.requests),
         "outcomes": dict(Counter(request.outcome for request in record.requests).most_common()),
-        "confirmed_ms": _spread(1000 * (one.ended_s - one.started_s) for one in confirmed),
-        "final_ms": _spread(one.duration_ms for one in final),
-        "messages_a_block": _spread(one.messages for one in final),
-        "heights_traced": len(final),
-        "heights_with_round_change": sum(bool(one.round) for one in final),
-        "slowest_heights": [one._asdict() for one in record.traces.slowest()],
+        **_latency_figures(record),
         "heights": {name: height for name, (height, _) in sorted(record.disks.items())},
         "ballots": {name: ballots for name, (_, ballots) in sorted(record.disks.items())},
         "longest_wait_for_a_block_s": round(longest_s, 2),
@@ -106,6 +90,35 @@ def make(record: RunRecord) -> ReportDocument:
         "without_quorum_s": round(sum(end - begin for begin, end in record.without_quorum), 2),
         "settled_s": None if record.settled_s is None else round(record.settled_s, 2),
         **record.own_figures(),
+    }
+
+
+def _verdicts(record: RunRecord) -> tuple[str, str]:
+    """The verdict on the whole run, and the one on each promise that no violation names."""
+    if record.is_interrupted:
+        return "broken" if record.violations else "interrupted", "not checked"
+    if not record.violations:
+        return "kept", "kept"
+    if record.runner == "sim":
+        return "broken", "open"  # the simulator stops at the first violation
+    return "broken", "kept"
+
+
+def _latency_figures(record: RunRecord) -> ReportDocument:
+    """The report's fields on how long ballots and heights took."""
+    plan = record.plan
+    figures = record.traces.figures()
+    confirmed = [one for one in record.requests if one.kind == "submit" and one.outcome == "ok"]
+    # Heights that began after the plan's end had neither its faults nor its delays.
+    last = 1 + max((one.height for one in record.heights if one.at_s <= plan.duration_s), default=0)
+    final = [one for one in figures if one.round is not None and one.height <= last]
+    return {
+        "confirmed_ms": _spread(1000 * (one.ended_s - one.started_s) for one in confirmed),
+        "final_ms": _spread(one.duration_ms for one in final),
+        "messages_a_block": _spread(one.messages for one in final),
+        "heights_traced": len(final),
+        "heights_with_round_change": sum(bool(one.round) for one in final),
+        "slowest_heights": [one._asdict() for one in record.traces.slowest()],
     }
 
 

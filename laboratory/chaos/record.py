@@ -13,7 +13,7 @@ from laboratory.chaos.attacks.retries import Retries
 from laboratory.chaos.attacks.runner import AttackPhase
 from laboratory.chaos.load import Load
 from laboratory.chaos.sampler import SAMPLES_MAX, Usage
-from laboratory.history import NO_DISK, DiskContents, Violation, check
+from laboratory.history import NO_DISK, BallotRequest, DiskContents, Violation, check
 from laboratory.record import InjectedFault, Period, RunRecord
 from laboratory.report import BOUND
 
@@ -107,12 +107,10 @@ def measure_quorum(record: RunRecord) -> None:
     We learn late that a fault is over: when the call that undoes it returns, or when its process answers. So once
     that call is under way, the first confirmation of a new ballot also ends the period, and the fault.
     """
-    repeats = record.repeats()
-    confirmed = [one for one in record.requests if one.kind == "submit" and one.outcome == "ok" and one not in repeats]
+    confirmed = _confirmed_new_ballots(record)
     spans = [_Span(one, name, one.over_s(name, record.ended_s)) for one in record.injected for name in one.fault.nodes]
-    moments = {moment for span in spans for moment in (span.cause.began_s, span.cause.end_asked_s, span.over_s)}
     periods = record.without_quorum
-    for from_s, to_s in pairwise(sorted({min(moment, record.ended_s) for moment in moments if moment is not None})):
+    for from_s, to_s in pairwise(_moments_of_change(spans, record.ended_s)):
         active = [span for span in spans if span.cause.began_s <= from_s < span.over_s]
         if _has_quorum(record.validators, active):
             continue
@@ -133,6 +131,19 @@ class _Span(NamedTuple):
     cause: InjectedFault
     name: str
     over_s: float
+
+
+def _confirmed_new_ballots(record: RunRecord) -> list[BallotRequest]:
+    """The requests that show a working quorum. A repeated ballot can be confirmed without one."""
+    repeats = record.repeats()
+    submitted = (request for request in record.requests if request.kind == "submit" and request not in repeats)
+    return [request for request in submitted if request.outcome == "ok"]
+
+
+def _moments_of_change(spans: Sequence[_Span], ended_s: float) -> list[float]:
+    """The times, in order, at which a fault began, was asked to end, or was over. None is later than `ended_s`."""
+    moments = {moment for span in spans for moment in (span.cause.began_s, span.cause.end_asked_s, span.over_s)}
+    return sorted({min(moment, ended_s) for moment in moments if moment is not None})
 
 
 def _ended_by(at_s: float, ending: Sequence[_Span], spans: Sequence[_Span]) -> list[_Span]:

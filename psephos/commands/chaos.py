@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import cast
 
 import uvloop
+from rich.console import Console
 
 from chain.errors import CommandError
 from chain.signing import SigningKey
@@ -101,22 +102,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Run the faults or attacks. Returns 0 if all checks pass, else 1. Raises KeyboardInterrupt, too."""
-    for name, value, least in (
-        ("duration", options.duration, 5),
-        ("rate", options.rate, 0.1),
-        ("every", options.every, 0.1),
-    ):
-        if value is not None and value < least:
-            raise CommandError(f"--{name} {value:g}: must be at least {least:g}")
-    if options.clients is not None and not 1 <= options.clients <= 200:
-        raise CommandError(f"--clients {options.clients}: must be from 1 to 200")
-    if options.attack and options.compose:
-        raise CommandError(
-            "--attack does not work with --compose: Docker hides the attackers' addresses and the p2p ports"
-        )
+    _check_options(options)
     console = make_console(stderr=options.json)
-    if options.plan is not None and {options.duration, options.faults, options.every, options.attack} != {None}:
-        raise PlanError("--duration, --faults, --every and --attack do not go with --plan: edit the plan instead")
     given = None if options.plan is None else read_plan(options.plan, "chaos")
     network, table = open_target(options)
     if isinstance(table, ComposeProject):
@@ -151,14 +138,38 @@ def run(options: argparse.Namespace) -> int:
         finally:
             if chaos.record is not None:  # also after Ctrl-C or an error: it is the evidence
                 document = folder.finish(out, chaos.record, _replay(options, plan, out))
-                if RETRIES not in names:
-                    verdict.show(console, document["attacks"])
-                elif document["attacks"]:
-                    retries.show(console, document["attacks"][-1])
+                _show_attacks(console, names, document["attacks"])
                 report.show(console, document, out)
                 if options.json:
                     print(json.dumps(document))
     return 1 if document["violations_count"] else 0
+
+
+def _check_options(options: argparse.Namespace) -> None:
+    """Raise CommandError or PlanError if an option is out of range, or does not go with another."""
+    for name, value, least in (
+        ("duration", options.duration, 5),
+        ("rate", options.rate, 0.1),
+        ("every", options.every, 0.1),
+    ):
+        if value is not None and value < least:
+            raise CommandError(f"--{name} {value:g}: must be at least {least:g}")
+    if options.clients is not None and not 1 <= options.clients <= 200:
+        raise CommandError(f"--clients {options.clients}: must be from 1 to 200")
+    if options.attack and options.compose:
+        raise CommandError(
+            "--attack does not work with --compose: Docker hides the attackers' addresses and the p2p ports"
+        )
+    if options.plan is not None and {options.duration, options.faults, options.every, options.attack} != {None}:
+        raise PlanError("--duration, --faults, --every and --attack do not go with --plan: edit the plan instead")
+
+
+def _show_attacks(console: Console, names: Sequence[str], rows: Sequence[verdict.Row]) -> None:
+    """Print the report's rows on attacks. The retry storm has a table of its own."""
+    if RETRIES not in names:
+        verdict.show(console, rows)
+    elif rows:
+        retries.show(console, rows[-1])
 
 
 def _replay(options: argparse.Namespace, plan: Plan, out: Path) -> str:

@@ -40,17 +40,7 @@ def judge(
     for usage in usages:
         if begin_s <= usage.at_s <= end_s + (phase.recovery_s or 0):
             memory[usage.name] = max(memory[usage.name], usage.resident_bytes)
-    breaches = []
-    if phase.name != CONTROL_PHASE and not phase.sent:
-        breaches.append("idle")
-    elif p99 > WAIT_S_MAX:
-        breaches.append("slow")
-    if missing:
-        breaches.append("lost")
-    if any(peak > MEMORY_MAX for peak in memory.values()):
-        breaches.append("memory")
-    if phase.recovery_s is None or phase.recovery_s > RECOVERY_S_MAX:
-        breaches.append("recovery")
+    breaches = _breaches(phase, p99, missing, max(memory.values(), default=0))
     is_promised = phase.name not in (CONTROL_PHASE, TOGETHER)  # SECURITY.md has limits only for one attack alone
     missed = ", ".join(breaches) + ("" if is_promised or missing else " (only a goal)")
     return {
@@ -70,6 +60,22 @@ def judge(
         "well_after_s": None if phase.recovery_s is None else round(phase.recovery_s, 1),
         "breaches": breaches,
     }
+
+
+def _breaches(phase: AttackPhase, p99_s: float, missing: int, peak_bytes: int) -> list[str]:
+    """The limits that a phase exceeded, as keys of `RULES`. `missing` counts acknowledged records on no disk."""
+    breaches = []
+    if phase.name != CONTROL_PHASE and not phase.sent:
+        breaches.append("idle")
+    elif p99_s > WAIT_S_MAX:
+        breaches.append("slow")
+    if missing:
+        breaches.append("lost")
+    if peak_bytes > MEMORY_MAX:
+        breaches.append("memory")
+    if phase.recovery_s is None or phase.recovery_s > RECOVERY_S_MAX:
+        breaches.append("recovery")
+    return breaches
 
 
 def _ms(seconds: float) -> int | None:

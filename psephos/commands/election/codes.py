@@ -326,15 +326,7 @@ class _Clerk:
             raise CommandError(
                 f"{twice!r} would have two slips: --revoke the first one, or give two people different names"
             )
-        weight = sum(roll.weights.values()) + sum(int(row["weight"]) for row in voters)
-        if weight > WEIGHT_MAX or len(roll.weights) + len(voters) > VOTERS_MAX:
-            raise CommandError(f"a roll has at most {VOTERS_MAX:,} voters and the weight {WEIGHT_MAX:,} in all")
-        if (most := roll.election.stored.voters_max) is not None:
-            rule = f"election {self._id} ranks or scores in secret, so"
-            if other := next((row for row in voters if int(row["weight"]) != 1), None):
-                raise CommandError(f"{other['name']!r} has the weight {other['weight']}: {rule} each weight must be 1")
-            if (size := len(roll.weights) + len(voters)) > most:
-                raise CommandError(f"the roll would have {size:,} voters: {rule} it can have at most {most:,}")
+        self._check_limits(voters)
         if self._options.voters:
             self._warn_of_held_addresses(voters)
         rows = []
@@ -345,6 +337,19 @@ class _Clerk:
             rows.append(own | voter | own | self._marks)
         write_rows(self._unchecked, list(rows[0]), rows)
         return self._by_credential(rows)
+
+    def _check_limits(self, voters: Sequence[Row]) -> None:
+        """Raise CommandError if these voters would take the roll beyond its limits on size and weight."""
+        roll = self._roll
+        weight = sum(roll.weights.values()) + sum(int(row["weight"]) for row in voters)
+        if weight > WEIGHT_MAX or len(roll.weights) + len(voters) > VOTERS_MAX:
+            raise CommandError(f"a roll has at most {VOTERS_MAX:,} voters and the weight {WEIGHT_MAX:,} in all")
+        if (most := roll.election.stored.voters_max) is not None:
+            rule = f"election {self._id} ranks or scores in secret, so"
+            if other := next((row for row in voters if int(row["weight"]) != 1), None):
+                raise CommandError(f"{other['name']!r} has the weight {other['weight']}: {rule} each weight must be 1")
+            if (size := len(roll.weights) + len(voters)) > most:
+                raise CommandError(f"the roll would have {size:,} voters: {rule} it can have at most {most:,}")
 
     def _warn_of_held_addresses(self, voters: Sequence[Row]) -> None:
         held = [slip for slip in self._table.values() if not slip.revoked]

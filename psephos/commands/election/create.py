@@ -92,13 +92,7 @@ def _body(options: argparse.Namespace, now: float) -> dict[str, Any]:
     body = {"kinds": "secret"} if options.file is None else _read_json(options.file)
     if not isinstance(body, dict):
         raise CommandError(f"{options.file} is not an election: expected a JSON object, as for POST /api/elections")
-    given = {name: getattr(options, name) for name in ("title", "description", "quorum", "ballots_min", "min", "max")}
-    given |= {"election_id": options.election, "options": options.option, "kinds": options.kind}
-    given |= {"blank": options.blank or None, "revote": options.revote or None}
-    given |= {"credentials": "codes" if options.codes else None, "texts": options.texts and _read_json(options.texts)}
-    moments = {"opens": options.opens, "closes": options.closes}
-    given |= {f"{name}_at": parse_time(f"--{name}", text, now) for name, text in moments.items() if text is not None}
-    body |= {name: value for name, value in given.items() if value is not None}
+    body |= _given_fields(options, now)
     rule = {name: value for name in ("seats", "method", "unranked") if (value := getattr(options, name)) is not None}
     if rule:  # the short form of a question has no such fields
         if "questions" in body:
@@ -108,6 +102,17 @@ def _body(options: argparse.Namespace, now: float) -> dict[str, Any]:
         rule |= {name: body.pop(name) for name in ("options", "min", "max", "blank") if name in body}
         body["questions"] = [{"title": body.get("title"), "type": _TYPES.get(options.method, "choose"), **rule}]
     return body
+
+
+def _given_fields(options: argparse.Namespace, now: float) -> dict[str, Any]:
+    """The fields of the body that options set; they override those of --file. Raises CommandError."""
+    given = {name: getattr(options, name) for name in ("title", "description", "quorum", "ballots_min", "min", "max")}
+    given |= {"election_id": options.election, "options": options.option, "kinds": options.kind}
+    given |= {"blank": options.blank or None, "revote": options.revote or None}
+    given |= {"credentials": "codes" if options.codes else None, "texts": options.texts and _read_json(options.texts)}
+    moments = {"opens": options.opens, "closes": options.closes}
+    given |= {f"{name}_at": parse_time(f"--{name}", text, now) for name, text in moments.items() if text is not None}
+    return {name: value for name, value in given.items() if value is not None}
 
 
 def _read_json(path: Path) -> Any:

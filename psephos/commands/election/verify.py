@@ -217,14 +217,7 @@ def _report_ending(report: _Findings, checked: CheckedRecord) -> None:
     report.about |= {"rules_version": stored.version, "planned_closes_at": planned or None}
     report.about |= {"closes_at": stored.closes_at or None, "closed_by_hand": by_hand, "delivered_after_end": late}
     has_ended = by_hand or facts.state in (ElectionState.DELIVERING, ElectionState.CLOSED)
-    words = [f"The planned end was {_date(planned)}." if planned else "No end was planned."]
-    if stored.extensions:
-        words.append(f"It was moved later {'once' if stored.extensions == 1 else f'{stored.extensions} times'}.")
-    if has_ended:
-        words.append(f"Voting {'was closed by hand' if by_hand else 'ended'} at {_date(stored.closes_at)}.")
-    elif stored.closes_at and facts.state is not ElectionState.CANCELLED:
-        words.append(f"Voting ends at {_date(stored.closes_at)}.")
-    report.shown.append(" ".join(words))
+    report.shown.append(_describe_end(checked, has_ended))
     if has_ended and late is None:
         report.notes.append("Version 1 of the rules does not record which ballots were delivered after the end.")
     elif has_ended or late:
@@ -238,6 +231,22 @@ def _report_ending(report: _Findings, checked: CheckedRecord) -> None:
         needed = facts.trustees.threshold
         report.about |= {"trustees": names, "trustees_needed": needed}
         report.shown.append(f"Any {needed} of these trustees can decrypt together: {', '.join(names)}.")
+
+
+def _describe_end(checked: CheckedRecord, has_ended: bool) -> str:
+    """Sentences on the planned end of voting, its extensions, and the real end."""
+    facts = checked.facts
+    stored = facts.stored
+    planned = checked.paper.definition.closes_at
+    by_hand = Flag.CLOSED_EARLY in stored.flags
+    words = [f"The planned end was {_date(planned)}." if planned else "No end was planned."]
+    if stored.extensions:
+        words.append(f"It was moved later {'once' if stored.extensions == 1 else f'{stored.extensions} times'}.")
+    if has_ended:
+        words.append(f"Voting {'was closed by hand' if by_hand else 'ended'} at {_date(stored.closes_at)}.")
+    elif stored.closes_at and facts.state is not ElectionState.CANCELLED:
+        words.append(f"Voting ends at {_date(stored.closes_at)}.")
+    return " ".join(words)
 
 
 def _missing_result(checked: CheckedRecord) -> str | None:
