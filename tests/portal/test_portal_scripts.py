@@ -11,7 +11,7 @@ import segno
 from chain.secret.ballot import check_proofs, check_signature, read_ballot, read_election
 from chain.secret.codes import read_code
 from chain.secret.group import compact_json, point_text
-from tests.support.belenios import SAMPLES, events_of, needs_samples, sample_document, sample_names
+from tests.support.belenios import events_of, sample_bytes, sample_document, sample_names
 from tests.support.scripts import NEEDS_NODE, run
 
 DATA = Path(__file__).parent.parent / "data"
@@ -29,12 +29,11 @@ def test_the_test_vectors_give_the_same_ballots_and_codes() -> None:
 
 
 @pytest.mark.slow
-@needs_samples
 @pytest.mark.parametrize("name", sample_names("elections", "json"))
 def test_ballots_for_a_belenios_election_verify(name: str) -> None:
     """For an election that Belenios created, the scripts derive the same credentials and make a valid ballot."""
     made = sample_document(f"elections/{name}.json")
-    events = events_of((SAMPLES / f"elections/{made['uuid']}.bel").read_bytes())
+    events = events_of(sample_bytes(f"elections/{made['uuid']}.bel"))
     text, election = events[0].texts[0], read_election(events[0].texts[0])
     voters = made["ballots_in_order"][:5]
     codes, chosen = [voter["credential"] for voter in voters], [list(range(one.max)) for one in election.questions]

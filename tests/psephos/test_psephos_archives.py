@@ -10,7 +10,7 @@ from chain.secret.archive import BLOCK_BYTES, Entry, Event, InvalidArchive, read
 from chain.secret.ballot import ballot_text, derive_credential, read_ballot, read_election
 from chain.secret.group import multiply_base
 from chain.secret.packed import check_and_pack, shape_of, unpack_ballot
-from tests.support.belenios import SAMPLES, events_of, needs_samples, sample_document, sample_names
+from tests.support.belenios import events_of, sample_bytes, sample_document, sample_names
 from tests.support.meeting import verify
 
 FAULTS = {
@@ -29,10 +29,9 @@ def rows_in(verdict: dict[str, Any], archive: bytes) -> list[list[int]] | None:
 
 
 @pytest.mark.slow
-@needs_samples
 @pytest.mark.parametrize("name", sample_names("cases", "bel"))
 def test_each_small_case_gets_its_verdict(name: str, tmp_path: Path) -> None:
-    case, archive = sample_document("cases/cases.json")["archives"][name], (SAMPLES / f"cases/{name}.bel").read_bytes()
+    case, archive = sample_document("cases/cases.json")["archives"][name], sample_bytes(f"cases/{name}.bel")
     verdict = verify(tmp_path, archive)
     assert verdict["exit"] == (3 if case["holds"] else 1), case["why"]
     if case["holds"]:
@@ -40,10 +39,9 @@ def test_each_small_case_gets_its_verdict(name: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@needs_samples
 @pytest.mark.parametrize("name", sample_names("questions", "bel"))
 def test_several_questions_weights_and_second_ballots_get_their_verdicts(name: str, tmp_path: Path) -> None:
-    case, archive = sample_document("questions/cases.json")[name], (SAMPLES / f"questions/{name}.bel").read_bytes()
+    case, archive = sample_document("questions/cases.json")[name], sample_bytes(f"questions/{name}.bel")
     verdict = verify(tmp_path, archive)
     assert verdict["valid"] is False
     assert verdict["exit"] == case["exit"]
@@ -57,11 +55,10 @@ def test_several_questions_weights_and_second_ballots_get_their_verdicts(name: s
 
 
 @pytest.mark.slow
-@needs_samples
 @pytest.mark.parametrize("name", sample_names("elections", "json"))
 def test_whole_elections_give_their_results_and_their_ballots_survive_packing(name: str, tmp_path: Path) -> None:
     made = sample_document(f"elections/{name}.json")
-    archive = (SAMPLES / f"elections/{made['uuid']}.bel").read_bytes()
+    archive = sample_bytes(f"elections/{made['uuid']}.bel")
     verdict = verify(tmp_path, archive, "--tracker", made["ballots_in_order"][-1]["tracker"])
     assert (verdict["exit"], verdict["tracker"], rows_in(verdict, archive)) == (3, "counts", made["result"])
     events = events_of(archive)
@@ -75,20 +72,18 @@ def test_whole_elections_give_their_results_and_their_ballots_survive_packing(na
         assert ballot_text(form, unpack_ballot(form, packed)) == event.texts[0]
 
 
-@needs_samples
 def test_a_tracker_that_is_absent_or_replaced_is_a_fault(tmp_path: Path) -> None:
     made = sample_document("elections/votes-again.json")
-    archive, cast = (SAMPLES / f"elections/{made['uuid']}.bel").read_bytes(), made["ballots_in_order"]
+    archive, cast = sample_bytes(f"elections/{made['uuid']}.bel"), made["ballots_in_order"]
     replaced = next(one for at, one in enumerate(cast) if one["voter"] in [later["voter"] for later in cast[at + 1 :]])
     for tracker, said in ((replaced["tracker"], "replaced"), ("A" * 43 + "=", "absent")):
         verdict = verify(tmp_path, archive, "--tracker", tracker)
         assert (verdict["exit"], verdict["tracker"]) == (1, said)
 
 
-@needs_samples
 def test_an_event_cannot_show_one_text_to_us_and_another_to_belenios(tmp_path: Path) -> None:
     """Belenios reads an event's last text."""
-    setup, first, second, *rest = events_of((SAMPLES / "cases/as-cast.bel").read_bytes())
+    setup, first, second, *rest = events_of(sample_bytes("cases/as-cast.bel"))
     doubled = [setup, Event("Ballot", first.texts + second.texts), second, *rest]
     assert "has 2 texts" in verify(tmp_path, b"".join(write_archive(1, doubled)))["fault"]
 

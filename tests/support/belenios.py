@@ -4,7 +4,9 @@ import io
 import json
 import shutil
 import subprocess
+import tarfile
 import tempfile
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -12,17 +14,29 @@ import pytest
 
 from chain.secret.archive import BLOCK_BYTES, Event, read_archive, read_entry
 
-SAMPLES = Path(__file__).resolve().parents[3] / "shared" / "data" / "belenios"
-needs_samples = pytest.mark.skipif(not SAMPLES.is_dir(), reason="there is no folder ../shared/data/belenios")
+SAMPLES = Path(__file__).resolve().parents[1] / "data" / "belenios.tar.xz"  # its README.md describes the files
+
+
+@cache
+def _samples() -> dict[str, bytes]:
+    """The content of each file in the archive, by its path."""
+    with tarfile.open(SAMPLES) as archive:
+        return {member.name: file.read() for member in archive if (file := archive.extractfile(member))}
 
 
 def sample_names(folder: str, ending: str) -> list[str]:
-    """The names of the sample files in a folder. Without samples it has one name, so that a test is skipped aloud."""
-    return sorted(path.stem for path in (SAMPLES / folder).glob(f"*.{ending}")) or ["missing"]
+    """The names of the sample files in a folder, without their ending."""
+    names = sorted(Path(path).stem for path in _samples() if Path(path).match(f"{folder}/*.{ending}"))
+    assert names, f"{SAMPLES.name} has no {folder}/*.{ending}"
+    return names
+
+
+def sample_bytes(path: str) -> bytes:
+    return _samples()[path]
 
 
 def sample_document(path: str) -> Any:
-    return json.loads((SAMPLES / path).read_text(encoding="utf-8"))
+    return json.loads(sample_bytes(path))
 
 
 def events_of(archive: bytes) -> list[Event]:

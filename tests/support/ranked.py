@@ -2,15 +2,15 @@
 
 import csv
 import json
+from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
-from tests.support.belenios import SAMPLES
 from tests.support.elections import question
 from tests.support.meeting import Meeting
 
-REAL = SAMPLES.with_name("ranked")
+REAL = Path(__file__).resolve().parents[3] / "shared" / "data" / "ranked"
 needs_real_ballots = pytest.mark.skipif(not REAL.is_dir(), reason="there is no folder ../shared/data/ranked")
 NAMES = ("Ada", "Bo", "Cy")
 SCHULZE = question(*NAMES, title="Chair", type="rank", method="schulze", unranked="last")
