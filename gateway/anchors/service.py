@@ -405,11 +405,7 @@ class AnchorService:
         waiting_below, index_below = _read_cursor(cursor)
         shown: list[AnchorAnswer] = []
         if index_below is None and status != "completed":  # the cursor has not reached the final anchors yet
-            waiting = [entry for entry in reversed(self.kind.off_chain()) if status in (None, status_of(entry))]
-            if waiting_below is not None:
-                waiting = [entry for entry in waiting if anchor_order(entry) < waiting_below]
-            overtaken = await self._overtaken(waiting)  # these are listed among the final ones
-            waiting = [entry for entry in waiting if entry.key not in overtaken and _stands_in(entry)]
+            waiting = await self._listed_off_chain(status, waiting_below)
             shown = [self.view(entry) for entry in waiting[:limit]]
             if len(waiting) > limit:
                 received_ms, batch_id = anchor_order(waiting[limit - 1])
@@ -426,6 +422,14 @@ class AnchorService:
         shown = [anchor for anchor in shown if anchor["batch_id"] not in final_ids]
         shown += [self.view(on_chain) for on_chain in reversed(found)]
         return shown, f"c.{first}" if first > 0 else None
+
+    async def _listed_off_chain(self, status: str | None, below: tuple[int, bytes] | None) -> list[Entry[Anchor]]:
+        """The anchors with this status that are not on the chain and come after the cursor `below`, newest first."""
+        waiting = [entry for entry in reversed(self.kind.off_chain()) if status in (None, status_of(entry))]
+        if below is not None:
+            waiting = [entry for entry in waiting if anchor_order(entry) < below]
+        overtaken = await self._overtaken(waiting)  # these are listed among the final ones
+        return [entry for entry in waiting if entry.key not in overtaken and _stands_in(entry)]
 
     async def stats(self) -> AnchorStats:
         """The number of anchors in each status, and how long this gateway's recent anchors took to become final."""

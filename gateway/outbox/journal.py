@@ -87,7 +87,7 @@ class Journal:
 
     def oldest_received_at_ms(self, *, skip_failed: bool = False) -> int | None:
         """When the oldest pending record arrived (Unix milliseconds); None if no record is pending."""
-        oldest = next((group for group in self._unsettled if not (skip_failed and group.failed)), None)
+        oldest = next((entry for entry in self._unsettled if not (skip_failed and entry.failed)), None)
         return None if oldest is None else oldest.received_at_ms
 
     def confirmed_histories(self) -> list[ConfirmedBlocks]:
