@@ -4,6 +4,7 @@
 `catchup.py` (a validator's storage, filled by `filling.py`), or `ranked.py` (the count of a shuffled election).
 `speed.py` watches the cores' speed meanwhile. The load generator is that of `psephos bench`, in `laboratory/bench/`.
 `slow_links.py` runs the loads of `link_loads.py` on slow links, which `toxiproxy.py` makes.
+`limits/` holds the processes to the memory and disk that they are shipped with.
 
 `make bench-targets` runs `targets.py`, which repeats the benchmark of each figure that has a target (`targets.md`).
 `make bench-peers` runs `peers.py`, which sends the same transactions to Psephos and to anvil (`peers.md`). With

@@ -1,11 +1,13 @@
 """Makes a stopped network years older within minutes: appends real blocks, sealed with its validators' keys."""
 
+import contextlib
 import os
 import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
+from pathlib import Path
 
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections import storage
@@ -31,6 +33,7 @@ from serving.settings import load_genesis
 QUESTION = Question("Benchmark", (Option("yes"), Option("no")))
 SECRET_EVERY = 10  # every tenth election is secret, and stays open
 CALLS_A_BLOCK = 10
+BALLOTS_A_CALL = 500
 GAS = 20_000_000
 OPEN_S = 86_400
 PROGRESS_EVERY = 1_000
@@ -105,14 +108,9 @@ def signed_call(chain_id: int, nonce: int, data: bytes) -> Transaction:
 def add_blocks(bed: Testbed, ids: range, blocks: int, on_progress: Callable[[str], None]) -> AddedBlocks:
     """Add elections with these ids, and then empty blocks, until at least `blocks` were added.
 
-    All validators must be stopped, and the trustees must have a key. Afterwards, all have the first one's chain.
+    All validators must be stopped, and the trustees must have a key. Afterwards, all have the same chain.
     """
-    network, table = bed.own
-    folders = [table.folder(process) for process in network.of_kind("validator")]
-    keys = [load_key(folder / KEY_FILES["validator"], None) for folder in folders]
-    database = LevelDB(folders[0] / "chain")
-    try:
-        sealer = _Sealer(database, Ledger(database, load_genesis(folders[0] / "genesis.json")), keys)
+    with _appending(bed) as (sealer, database):
         last = sealer.ledger.head.number + blocks
         for group in _groups(ids):
             sealer.create(group)
@@ -124,12 +122,42 @@ def add_blocks(bed: Testbed, ids: range, blocks: int, on_progress: Callable[[str
             if number % PROGRESS_EVERY == 0:
                 on_progress(f"empty block {number:,} of {empty:,}")
         grown = database.compact() - before
-    finally:
-        database.close()
+    return AddedBlocks(list(ids), [id_ for id_ in ids if id_ % SECRET_EVERY == 0], grown / empty)
+
+
+def add_ballots(bed: Testbed, id_: int, count: int) -> None:
+    """Add an election with `count` open ballots, of as many voters. It stays open, and REGISTRAR is its registrar.
+
+    All validators must be stopped. Afterwards, all have the same chain.
+    """
+    marks = [QUESTION.marks_of([choice]) for choice in (0, 0, 1)]
+    with _appending(bed) as (sealer, _):
+        for _step in sealer.ledger.rebuild_index_filters():  # without filters, each new id costs milliseconds
+            pass
+        uuid = uuid_of(sealer.ledger.domain, id_)
+        definition = Definition(uuid, f"Election {id_}", (QUESTION,), registrars=(REGISTRAR.address,))
+        sealer.append([ABI.encode_call("create", id_, write_definition(definition))])
+        ballots = (pack_record(os.urandom(32), os.urandom(32), 0, KIND_OPEN, marks[at % 3]) for at in range(count))
+        for calls in _groups(range(0, count, BALLOTS_A_CALL)):
+            sealer.append([cast_batch(id_, list(islice(ballots, BALLOTS_A_CALL))) for _ in calls])
+
+
+@contextlib.contextmanager
+def _appending(bed: Testbed) -> Iterator[tuple[_Sealer, LevelDB]]:
+    """Open the longest chain of the stopped validators. After the `with` block, copy it to the others."""
+    network, table = bed.own
+    folders = sorted((table.folder(process) for process in network.of_kind("validator")), key=_height, reverse=True)
+    keys = [load_key(folder / KEY_FILES["validator"], None) for folder in folders]
+    with contextlib.closing(LevelDB(folders[0] / "chain")) as database:
+        yield _Sealer(database, Ledger(database, load_genesis(folders[0] / "genesis.json")), keys), database
     for folder in folders[1:]:
         shutil.rmtree(folder / "chain")
         shutil.copytree(folders[0] / "chain", folder / "chain")
-    return AddedBlocks(list(ids), [id_ for id_ in ids if id_ % SECRET_EVERY == 0], grown / empty)
+
+
+def _height(folder: Path) -> int:
+    with contextlib.closing(LevelDB(folder / "chain")) as database:
+        return Ledger(database, load_genesis(folder / "genesis.json")).head.number
 
 
 def _groups(ids: range) -> Iterator[list[int]]:
