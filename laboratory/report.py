@@ -129,10 +129,10 @@ def _promise_of(rule: str) -> str:
 
 def _beyond_tolerance(record: RunRecord) -> list[str]:
     count = len(record.validators)
-    liars = len(record.plan.liars)
+    byzantine = len(record.plan.liars)
     note = (
         f"This plan is beyond what the network tolerates: of {count} validators, {tolerance(count) or 'none'} may lie, "
-        f"and the plan has {liars}. That takes {3 * liars + 1} validators."
+        f"and the plan has {byzantine}. That takes {3 * byzantine + 1} validators."
     )
     return [note] if record.plan.is_beyond_tolerance else []
 
@@ -221,9 +221,9 @@ def findings(report: ReportDocument) -> list[tuple[str, str]]:
     for (ballots, height), names in alike.items():
         where = f"{len(names)} nodes" if len(names) > 3 else ", ".join(names)
         found.append(("on disk", f"{where}: height {height}, ballots {ballots}"))
-    for liar, first in {one["validator"]: one for one in reversed(report["evidence"])}.items():
+    for byzantine, first in {one["validator"]: one for one in reversed(report["evidence"])}.items():
         proof = "signed two different {step}s at height {height}, round {round}; {held_by} holds the evidence"
-        found.append(("caught", f"{liar} {proof.format(**first)}"))
+        found.append(("caught", f"{byzantine} {proof.format(**first)}"))
     if "anchors" in report:
         found.append(("also checked", "{anchors} anchors, and {tallies_read} readings of the tally".format(**report)))
     for name, usage in report.get("usage", {}).items():

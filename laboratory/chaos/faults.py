@@ -12,7 +12,7 @@ DELAYS_MS = (20, 400)
 
 
 @dataclass(frozen=True, slots=True)
-class Draw:
+class FaultGenerator:
     """A choice of --faults: a kind of fault, whom it hits, the bounds of its duration, and how often it is drawn."""
 
     kind: str
@@ -21,24 +21,24 @@ class Draw:
     weight: float
 
 
-DRAWS: Mapping[str, Draw] = {
-    "kill": Draw("kill", "validator", (0.0, 8.0), 4),
-    "pause": Draw("pause", "validator", (0.3, 9.0), 3),  # sometimes until its peers time out
-    "restart": Draw("restart", "validator", (0.0, 2.0), 1),
-    "blackout": Draw("blackout", "validator", (0.0, 3.0), 1),
-    "gateway": Draw("kill", "gateway", (0.0, 3.0), 2),
-    "gateway-pause": Draw("pause", "gateway", (0.3, 4.0), 1),
-    "bootnode": Draw("kill", "bootnode", (0.0, 15.0), 1),
-    "partition": Draw("partition", "validator", (0.3, 9.0), 2),
-    "delay": Draw("delay", "validator", (1.0, 9.0), 1),
+GENERATORS: Mapping[str, FaultGenerator] = {
+    "kill": FaultGenerator("kill", "validator", (0.0, 8.0), 4),
+    "pause": FaultGenerator("pause", "validator", (0.3, 9.0), 3),  # sometimes until its peers time out
+    "restart": FaultGenerator("restart", "validator", (0.0, 2.0), 1),
+    "blackout": FaultGenerator("blackout", "validator", (0.0, 3.0), 1),
+    "gateway": FaultGenerator("kill", "gateway", (0.0, 3.0), 2),
+    "gateway-pause": FaultGenerator("pause", "gateway", (0.3, 4.0), 1),
+    "bootnode": FaultGenerator("kill", "bootnode", (0.0, 15.0), 1),
+    "partition": FaultGenerator("partition", "validator", (0.3, 9.0), 2),
+    "delay": FaultGenerator("delay", "validator", (1.0, 9.0), 1),
 }
 
 
 def parse_kinds(text: str) -> tuple[str, ...]:
     """Parse a list of fault kinds such as `kill,pause`. Raises PlanError for an unknown kind."""
     kinds = tuple(dict.fromkeys(part.strip() for part in text.split(",") if part.strip()))
-    if not kinds or not set(kinds) <= set(DRAWS):
-        raise PlanError(f"--faults {text}: expected a comma-separated list of {', '.join(DRAWS)}")
+    if not kinds or not set(kinds) <= set(GENERATORS):
+        raise PlanError(f"--faults {text}: expected a comma-separated list of {', '.join(GENERATORS)}")
     return kinds
 
 
@@ -51,7 +51,7 @@ def generate_faults(
     stall because it has no quorum, but it must lose nothing.
     """
     dice = random.Random(f"faults {seed}")  # nosec B311 # the plan must be reproducible, not secret
-    weights = [DRAWS[kind].weight for kind in kinds]
+    weights = [GENERATORS[kind].weight for kind in kinds]
     free_at: dict[str, float] = {process.name: 0.0 for process in network}
     plan: list[Fault] = []
     at_s = 0.0
@@ -62,7 +62,7 @@ def generate_faults(
             return False
         nodes = () if name == "blackout" else tuple(targets)
         ms = dice.randint(*DELAYS_MS) if name == "delay" else 0
-        plan.append(Fault(DRAWS[name].kind, nodes, round(begins_s, 3), round(lasts_s, 3), ms))
+        plan.append(Fault(GENERATORS[name].kind, nodes, round(begins_s, 3), round(lasts_s, 3), ms))
         for target in targets:
             # Give a restarted process some time before its next fault.
             free_at[target] = begins_s + lasts_s + 0.5
@@ -70,13 +70,13 @@ def generate_faults(
 
     while (at_s := at_s + dice.expovariate(1 / every_s)) <= duration_s:
         (name,) = dice.choices(kinds, weights)
-        candidates = [process.name for process in network.of_kind(DRAWS[name].of)]
+        candidates = [process.name for process in network.of_kind(GENERATORS[name].of)]
         targets = candidates if name == "blackout" or not candidates else [dice.choice(candidates)]
         if name == "partition":
             targets = sorted(dice.sample(candidates, dice.randint(1, len(candidates) - 1))) if candidates[1:] else []
-        added = add(name, targets, at_s, dice.uniform(*DRAWS[name].lasts_s))
+        added = add(name, targets, at_s, dice.uniform(*GENERATORS[name].lasts_s))
         if added and name == "blackout" and "gateway" in kinds:
             # Also kill the gateway: ballots that it accepts while all validators are down exist only in its journal.
             gateways = [process.name for process in network.of_kind("gateway")]
-            add("gateway", gateways, at_s + dice.uniform(0.5, 2.0), dice.uniform(*DRAWS["gateway"].lasts_s))
+            add("gateway", gateways, at_s + dice.uniform(0.5, 2.0), dice.uniform(*GENERATORS["gateway"].lasts_s))
     return sorted(plan, key=lambda fault: fault.at_s)

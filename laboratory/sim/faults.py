@@ -60,32 +60,34 @@ def generate_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -
         return generate_slow_links(seed, nodes=nodes)
     random = Random(f"plan {seed}")
     changes = Random(f"changes {seed}")
-    drawn = random.choices(list(NODES_WEIGHTS), list(NODES_WEIGHTS.values()))[0]
+    chosen = random.choices(list(NODES_WEIGHTS), list(NODES_WEIGHTS.values()))[0]
     loses_quorum = changes.random() < 0.15
     if loses_quorum and changes.random() < 0.5:
         # If three of seven validators fail, the quorum is lost. The other four form a new set that tolerates one liar.
-        drawn = NODES_MAX
+        chosen = NODES_MAX
     restores = Random(f"restore {seed}")
     is_restored = not twins and restores.random() < RESTORES_SHARE
     if is_restored and restores.random() < 0.6:
-        drawn = 4  # here one liar and one validator that is led astray stop the chain
-    count = nodes or (max(4, drawn) if twins else drawn)
+        chosen = 4  # here one liar and one validator that is led astray stop the chain
+    count = nodes or (max(4, chosen) if twins else chosen)
     plan = Plan(count, seed, duration_s=random.choice((4, 8, 12, 20)), cold_start=True)
     validators = plan.nodes
     plan.links = _generate_link_quality(random, Random(f"steps {seed}"))
     plan.machines = _generate_machines(random, validators, skews_s=(3, 40))
     plan.erratic_ballots = random.choice((6, 12, 20))
     if tolerance(count) and (twins or random.random() < 0.5):
-        for liar in random.sample(validators, random.randint(1, tolerance(count))):
-            plan.liars[liar] = "twin" if twins else random.choice(("twin", *_PLAIN_LIES))
-            if not twins and Random(f"backdate {seed} {liar}").random() < 0.1:  # apart, so that seeds keep their faults
-                plan.liars[liar] = _BACKDATE
-    draws = random.sample(_GENERATORS, random.randint(1, len(_GENERATORS)))  # each seed uses only some kinds
+        for byzantine in random.sample(validators, random.randint(1, tolerance(count))):
+            plan.liars[byzantine] = "twin" if twins else random.choice(("twin", *_PLAIN_LIES))
+            if (
+                not twins and Random(f"backdate {seed} {byzantine}").random() < 0.1
+            ):  # apart, so that seeds keep their faults
+                plan.liars[byzantine] = _BACKDATE
+    generators = random.sample(_GENERATORS, random.randint(1, len(_GENERATORS)))  # each seed uses only some kinds
     for _ in range(random.choice((0, 2, 4, 8, 16))):
-        draw = random.choice(draws)
-        if (count == quorum(count) and draw.kind in DATA_LOSS_FAULTS) or (count == 1 and draw.whom == "two"):
+        generator = random.choice(generators)
+        if (count == quorum(count) and generator.kind in DATA_LOSS_FAULTS) or (count == 1 and generator.whom == "two"):
             continue
-        plan.faults.append(_generate_fault(random, draw, plan))
+        plan.faults.append(_generate_fault(random, generator, plan))
     if "stale-guard" in plan.kinds and seed % 4:
         plan.links = replace(plan.links, loss=0.0, prepare_loss=0.0, commit_loss=0.0, in_order=True)
     _generate_changes(changes, plan, loses_quorum=loses_quorum)
@@ -200,9 +202,9 @@ def _moment(random: Random, plan: Plan, share: float = 1) -> int:
     return random.randint(0, int(1000 * plan.duration_s * share))
 
 
-def _generate_fault(random: Random, draw: FaultGenerator, plan: Plan) -> Fault:
+def _generate_fault(random: Random, generator: FaultGenerator, plan: Plan) -> Fault:
     at_ms = _moment(random, plan)
-    kind, low_ms, high_ms, whom = draw
+    kind, low_ms, high_ms, whom = generator
     for_ms = int(low_ms * (high_ms / low_ms) ** random.random()) if low_ms else 0
     everyone = plan.nodes[: plan.validators]
     random.shuffle(everyone)

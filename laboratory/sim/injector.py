@@ -359,17 +359,17 @@ class SimInjector:
             return
         awaited = self._expect(order, (), "no healthy validators with all blocks could be left, or time ran out")
 
-        def stop_all(liar: Machine | None) -> None:
+        def stop_all(byzantine: Machine | None) -> None:
             self._awaited.remove(awaited)
             gone = [machine for machine in self._world.machines if machine.is_gone]
             for machine in gone:
                 machine.kill(silently=True)
             self._note(order, _names(gone), None)
             for machine in self._remaining():
-                share = 0 if machine is liar else self._world.random.random()  # the liar starts before all others
+                share = 0 if machine is byzantine else self._world.random.random()  # the liar starts before all others
                 self._take_down(order, [machine], share * self._finite_s(order), "power-loss")
-            if liar is not None:
-                self._note(order, [liar.name], math.inf, LIE)
+            if byzantine is not None:
+                self._note(order, [byzantine.name], math.inf, LIE)
             elif order.fault.liar:
                 self._skip(order, (), "too few validators were left to tolerate a liar", LIE)
 

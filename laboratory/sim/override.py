@@ -14,7 +14,7 @@ from node.storage.ledger import Ledger
 
 # How long to wait for a block to be in its PREPARE phase. After this time, the quorum is destroyed in any phase.
 TIMEOUT_US = 4_000_000
-DRAWS = 30  # number of random survivor sets to draw; the one most vulnerable to a liar is used
+SAMPLES = 30  # number of random survivor sets to draw; the one most vulnerable to a liar is used
 OLD_PREPARES_LIE = "clings to what the lost prepared"
 Prepares = dict[bytes, dict[bytes, SignedStatement]]  # by block hash, and then by signer
 
@@ -22,7 +22,7 @@ Prepares = dict[bytes, dict[bytes, SignedStatement]]  # by block hash, and then 
 class QuorumLoss:
     """Destroys the quorum while a block is being prepared, and then resumes the chain with an override.
 
-    If the fault asks for a `liar` and at least four validators survive, one of them claims that the
+    If the fault asks for a `byzantine` and at least four validators survive, one of them claims that the
     block was already prepared.
     """
 
@@ -67,19 +67,19 @@ class QuorumLoss:
             return
         self.awaited = None
         self.happened = True
-        liar = None
+        byzantine = None
         if fault.liar and tolerance(len(survivors)) > 0:
-            liar = world.random.choice(survivors)
+            byzantine = world.random.choice(survivors)
         self._governor.retire()
         for machine in world.machines:
             machine.is_gone = not machine.honest or (machine in members and machine not in survivors)
-        self._stop_all(liar)
+        self._stop_all(byzantine)
         world.network.reset()
         self._resume(survivors)
-        if liar is not None:
-            liar.honest = False
-            world.checker.faulty.add(liar.key.address)
-            world.lies[liar.index] = OLD_PREPARES_LIE
+        if byzantine is not None:
+            byzantine.honest = False
+            world.checker.faulty.add(byzantine.key.address)
+            world.lies[byzantine.index] = OLD_PREPARES_LIE
 
     def _survivors(self, members: list[Machine]) -> list[Machine]:
         """Choose the healthy machines that survive, or return [] if no choice is possible.
@@ -95,11 +95,11 @@ class QuorumLoss:
         tolerates_byzantine = tolerance(most) > 0  # a survivor may lie only if the new set tolerates a liar
         size = most if world.random.random() < (0.9 if tolerates_byzantine else 0.6) else world.random.randint(1, most)
         highest = max(machine.storage.database.head_height for machine in healthy)
-        draws = [world.random.sample(healthy, size) for _ in range(DRAWS)]
-        draws = [draw for draw in draws if any(each.storage.database.head_height == highest for each in draw)]
-        if not draws or highest < world.checker.height:
+        samples = [world.random.sample(healthy, size) for _ in range(SAMPLES)]
+        samples = [sample for sample in samples if any(each.storage.database.head_height == highest for each in sample)]
+        if not samples or highest < world.checker.height:
             return []
-        return next((draw for draw in draws if self._could_forge_quorum(draw)), draws[0])
+        return next((sample for sample in samples if self._could_forge_quorum(sample)), samples[0])
 
     def _could_forge_quorum(self, machines: list[Machine]) -> bool:
         """Whether these machines' old PREPAREs for a block, plus one from a liar, would be a quorum of the new set."""

@@ -69,10 +69,10 @@ class Recorder:
     def accused(self, name: str, evidence: Evidence) -> None:
         """Note the evidence that an honest node has found."""
         statement = evidence.first.statement
-        liar = self._names[evidence.validator]
+        byzantine = self._names[evidence.validator]
         if not self.record.evidence:
-            self.record.traces.marked[statement.height] = f"where {liar} was first caught"
-        self.record.evidence.append(Accusation(liar, statement.height, statement.round, statement.kind.name, name))
+            self.record.traces.marked[statement.height] = f"where {byzantine} was first caught"
+        self.record.evidence.append(Accusation(byzantine, statement.height, statement.round, statement.kind.name, name))
 
     def ended(self, name: str) -> None:
         """Take the last traces of a node that ends."""

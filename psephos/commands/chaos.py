@@ -32,7 +32,7 @@ from laboratory.chaos.attacks.catalogue import BALLOTS, OBSERVER, RETRIES, TOGET
 from laboratory.chaos.attacks.runner import AttackRunner
 from laboratory.chaos.attacks.target import attack_target_of, random_source_address
 from laboratory.chaos.chaos import SCOPES, Chaos
-from laboratory.chaos.faults import DRAWS, generate_faults, parse_kinds
+from laboratory.chaos.faults import GENERATORS, generate_faults, parse_kinds
 from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import Load
 from laboratory.chaos.record import ChaosRecord
@@ -80,7 +80,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--duration", type=float, metavar="S", help="seconds of load (default: 120)")
     parser.add_argument("--seed", type=int, metavar="N", help="seed for the faults (default: a random seed, printed)")
-    parser.add_argument("--faults", metavar="LIST", help=f"the faults to draw (default: {','.join(DRAWS)})")
+    parser.add_argument("--faults", metavar="LIST", help=f"the faults to draw (default: {','.join(GENERATORS)})")
     parser.add_argument("--every", type=float, metavar="S", help="seconds between faults (default: 4)")
     parser.add_argument("--rate", type=float, metavar="N", help="records per second (default: 40, or 50 with --attack)")
     parser.add_argument("--clients", type=int, metavar="N", help="parallel clients (default: 8, or 48 with --attack)")
@@ -115,7 +115,7 @@ def run(options: argparse.Namespace) -> int:
     names = parse_attacks(options.attack) if options.attack else ()
     if RETRIES in names:
         options.duration = max(options.duration or 0, retries.SECONDS)
-    plan = given or _draw(options, seed, network)
+    plan = given or _generate_plan(options, seed, network)
     plan.seed = seed
     plan.rate = options.rate or plan.rate
     _check(plan, network)
@@ -208,9 +208,9 @@ async def _heal_if_cancelled(chaos: Chaos, work: Coroutine[None, None, ChaosReco
         raise
 
 
-def _draw(options: argparse.Namespace, seed: int, network: NetworkLayout) -> Plan:
+def _generate_plan(options: argparse.Namespace, seed: int, network: NetworkLayout) -> Plan:
     """A random plan; for attacks, one without faults. Only a development network's links can be disturbed."""
-    possible = [name for name in DRAWS if network.dev or name not in LINK_KINDS]
+    possible = [name for name in GENERATORS if network.dev or name not in LINK_KINDS]
     kinds = possible if options.faults is None else parse_kinds(options.faults)
     plan = Plan(seed=seed, duration_s=options.duration or DURATION_S)
     if not options.attack:

@@ -48,7 +48,7 @@ METHODS = ("poa_status", "poa_getBlocks", "poa_getCertificate", "poa_getValidato
 _lies = st.lists(st.sampled_from(LIES) | st.sampled_from(("true", "lost")), min_size=1, max_size=3)
 CASES = st.builds(
     Case,
-    liar=st.integers(0, 3),
+    byzantine=st.integers(0, 3),
     conduct=st.builds(
         Conduct,
         claims=st.integers(0, 3),

@@ -154,9 +154,9 @@ def test_one_validator_with_other_points_is_a_concern(
 
 
 @story
-async def test_impostors_and_a_liar_neither_stop_a_gateway_nor_its_rewind(world: TwoHistories) -> None:
+async def test_impostors_and_a_byzantine_node_neither_stop_a_gateway_nor_its_rewind(world: TwoHistories) -> None:
     await lose_records(world, Case(3, Conduct(3, STALE)))
-    world.liars |= {4: Conduct(0, STALE, points=[(INVENTED,)]), 5: Conduct(1, STALE, points=[(INVENTED,)])}
+    world.byzantine_nodes |= {4: Conduct(0, STALE, points=[(INVENTED,)]), 5: Conduct(1, STALE, points=[(INVENTED,)])}
     assert len((await rewind_gateway(world.config(), apply=True)).records) == 3
     async with world.gateway() as gateway, watched(world, gateway.pool, gateway.follower):
         assert_confirmed(world, await vote(gateway, "new"))
@@ -183,12 +183,12 @@ async def test_rewind_names_the_point_that_is_needed_afterwards(world: TwoHistor
 
 
 @story
-async def test_rewind_needs_no_further_word_of_a_liar_who_had_the_newest_block(world: TwoHistories) -> None:
+async def test_rewind_needs_no_further_word_of_a_byzantine_node_that_had_the_newest_block(world: TwoHistories) -> None:
     """The third honest validator has fallen behind, or is down, while the head is agreed on."""
     await lose_records(world, Case(3, Conduct(3), new_blocks=16))
     world.down = {2}
     async with world.source().agreed() as chain:
-        world.liars[3] = Conduct(3, STALE)
+        world.byzantine_nodes[3] = Conduct(3, STALE)
         assert world.is_true(6, await chain.hash_at(6))
         world.down = {1, 2}
         with pytest.raises(NoValidator, match="no quorum"):
@@ -198,9 +198,9 @@ async def test_rewind_needs_no_further_word_of_a_liar_who_had_the_newest_block(w
 @story
 async def test_a_claimed_address_replaces_nobody_in_a_rewind(world: TwoHistories) -> None:
     await lose_records(world, Case(3, Conduct(0), new_blocks=16))
-    world.liars[4] = Conduct(1)
+    world.byzantine_nodes[4] = Conduct(1)
     async with world.source().agreed() as chain:
-        world.liars |= {3: Conduct(0, STALE), 4: Conduct(1, STALE)}
+        world.byzantine_nodes |= {3: Conduct(0, STALE), 4: Conduct(1, STALE)}
         assert world.is_true(6, await chain.hash_at(6))
 
 
@@ -210,15 +210,15 @@ async def test_a_claimed_height_does_not_vouch_for_remembered_blocks(world: TwoH
     shared = await lose_records(world, Case(0, Conduct(0), new_blocks=0))
     world.config().state.unlink()
     async with world.gateway() as gateway:
-        world.liars[0] = Conduct(0, {"poa_getCertificate": ["refused"]}, heights=[10**6])
+        world.byzantine_nodes[0] = Conduct(0, {"poa_getCertificate": ["refused"]}, heights=[10**6])
         await asyncio.sleep(3)
         assert not gateway.pool.verdict.may_confirm(shared + 1)
 
 
 @story
-async def test_a_liar_that_serves_one_block_a_second_holds_nobody_back(world: TwoHistories) -> None:
+async def test_a_byzantine_node_that_serves_one_block_a_second_holds_nobody_back(world: TwoHistories) -> None:
     world.go_on(60)
-    world.liars[0] = Conduct(0, {"poa_getBlocks": ["one block"]}, heights=[1_500])
+    world.byzantine_nodes[0] = Conduct(0, {"poa_getBlocks": ["one block"]}, heights=[1_500])
     async with world.gateway() as gateway:
         await reaches_head(world, gateway.follower)
 
@@ -227,7 +227,9 @@ async def test_a_liar_that_serves_one_block_a_second_holds_nobody_back(world: Tw
 def test_two_hosts_that_boast_and_refuse_hold_nobody_back(tmp_path: Path, hosts: tuple[int, int]) -> None:
     async def main(world: TwoHistories) -> None:
         world.go_on(5)
-        world.liars = {host: Conduct(host % 4, {"poa_getBlocks": ["refused"]}, heights=[10**6]) for host in hosts}
+        world.byzantine_nodes = {
+            host: Conduct(host % 4, {"poa_getBlocks": ["refused"]}, heights=[10**6]) for host in hosts
+        }
         async with world.gateway() as gateway:
             assert_confirmed(world, await vote(gateway, "new"))
         await copy_to_head(world)
@@ -236,8 +238,8 @@ def test_two_hosts_that_boast_and_refuse_hold_nobody_back(tmp_path: Path, hosts:
 
 
 @story
-async def test_a_liar_that_only_refuses_is_not_preferred_for_its_clean_record(world: TwoHistories) -> None:
-    world.liars[0] = Conduct(0, {"poa_getBlocks": ["refused"]})
+async def test_a_byzantine_node_that_only_refuses_is_not_preferred_for_its_clean_record(world: TwoHistories) -> None:
+    world.byzantine_nodes[0] = Conduct(0, {"poa_getBlocks": ["refused"]})
     async with world.gateway() as gateway:
         for honest in gateway.pool.validators[1:]:
             honest.faults = 1  # each was once too slow with a block
@@ -261,9 +263,9 @@ async def test_one_voice_does_not_say_why_a_transaction_failed(world: TwoHistori
 @story
 async def test_a_claimed_quorum_does_not_make_a_rewind_keep_a_lost_block(world: TwoHistories) -> None:
     await lose_records(world, Case(0, Conduct(0), new_blocks=16))
-    world.liars |= {4: Conduct(1), 5: Conduct(2)}
+    world.byzantine_nodes |= {4: Conduct(1), 5: Conduct(2)}
     async with world.source().agreed() as chain:
-        world.liars = {host: conduct._replace(lies=STALE) for host, conduct in world.liars.items()}
+        world.byzantine_nodes = {host: conduct._replace(lies=STALE) for host, conduct in world.byzantine_nodes.items()}
         assert world.is_true(6, await chain.hash_at(6))
 
 
@@ -286,7 +288,7 @@ def test_a_tool_outlasts_a_stall_that_is_longer_than_a_probe(tmp_path: Path, way
 def test_a_tool_waits_no_longer_for_a_silent_validator_once_a_quorum_has_answered(tmp_path: Path, way: str) -> None:
     async def main(world: TwoHistories) -> None:
         world.go_on(5)
-        world.liars[0] = Conduct(0, {"*": ["never"]})
+        world.byzantine_nodes[0] = Conduct(0, {"*": ["never"]})
         async with asyncio.timeout(TIMEOUT_S / 2), getattr(world.source(), way)():  # on fake time
             pass
 
@@ -296,7 +298,7 @@ def test_a_tool_waits_no_longer_for_a_silent_validator_once_a_quorum_has_answere
 @story
 async def test_a_lone_great_height_draws_the_follower_into_no_jump(world: TwoHistories) -> None:
     world.go_on(1)
-    world.liars[0] = Conduct(0, heights=[10**6])
+    world.byzantine_nodes[0] = Conduct(0, heights=[10**6])
     source = world.source()
     await source.pool.probe_all()
     await source.follower._step(source.pool.validators[0])
@@ -306,7 +308,7 @@ async def test_a_lone_great_height_draws_the_follower_into_no_jump(world: TwoHis
 @story
 async def test_a_block_of_another_height_is_refused(world: TwoHistories) -> None:
     world.go_on(5)
-    world.liars[0] = Conduct(0, {"poa_getBlocks": ["another height"]})
+    world.byzantine_nodes[0] = Conduct(0, {"poa_getBlocks": ["another height"]})
     source = world.source()
     with pytest.raises(NotProven, match="served block 3 in the place of block 4"):
         await source.follower.blocks(source.pool.validators[0], 4, 1)
@@ -323,7 +325,7 @@ async def test_a_block_of_another_height_is_refused(world: TwoHistories) -> None
         ((), 8, -1),
     ],
 )
-def test_readers_aim_at_a_height_that_no_liar_can_raise(
+def test_readers_aim_at_a_height_that_no_byzantine_node_can_raise(
     tmp_path: Path, claims: tuple[int, ...], verified: int, aim: int
 ) -> None:
     source = TwoHistories(tmp_path).source()

@@ -96,7 +96,7 @@ def test_table_matches_a_reference_model(puts: list[tuple[int, int]], open_seats
     """Each reserved address keeps its newest record. Of the other addresses, the most recently updated are kept."""
     table = empty(open_seats=open_seats)
     newest: dict[int, int] = {}
-    strangers: list[int] = []
+    outsiders: list[int] = []
     for number, sequence in puts:
         is_reserved = number < 3
         try:
@@ -109,10 +109,10 @@ def test_table_matches_a_reference_model(puts: list[tuple[int, int]], open_seats
             assert open_seats == 0
             continue
         if newest.get(number, 0) != sequence and not is_reserved:
-            strangers = [other for other in strangers if other != number] + [number]
-            for gone in strangers[: max(0, len(strangers) - open_seats)]:
+            outsiders = [other for other in outsiders if other != number] + [number]
+            for gone in outsiders[: max(0, len(outsiders) - open_seats)]:
                 del newest[gone]
-            strangers = strangers[-open_seats:]
+            outsiders = outsiders[-open_seats:]
         newest[number] = sequence
     assert {record.address: record.sequence for record in table.records()} == {
         KEYS[number].address: sequence for number, sequence in newest.items()

@@ -231,7 +231,7 @@ def test_waiting_only_polls_and_takes_no_other_record_for_the_callers() -> None:
 
 
 @pytest.mark.parametrize("delay_s", [4.9, 12, 17])
-def test_the_limit_on_silence_grows_until_a_slow_answer_passes_and_is_remembered(delay_s: float) -> None:
+def test_the_idle_timeout_grows_until_a_slow_answer_passes_and_is_remembered(delay_s: float) -> None:
     world = World(a=[ok()], b=[ok()], delay_s=delay_s)
     world.run(calls.get_election, 1)
     world.sent.clear()

@@ -107,15 +107,15 @@ def test_a_supervisor_of_release_1_1_belongs_to_the_folder_that_it_has_locked(tm
 
 @pytest.mark.parametrize("data", ["now"], indirect=True)
 def test_a_supervisor_keeps_its_processes_and_spares_a_new_network_at_its_path(data: Path, tmp_path: Path) -> None:
-    table, stranger = ProcessTable(data), identify(os.getppid())
-    assert stranger is not None
+    table, outsider = ProcessTable(data), identify(os.getppid())
+    assert outsider is not None
     with sole_supervisor(table):
         own = table.alive(NAME)
         data.rename(tmp_path / "moved")
-        ProcessTable(data).record(NAME, stranger)
+        ProcessTable(data).record(NAME, outsider)
         assert table.alive(NAME) == own
         table.forget(NAME)
-    assert ProcessTable(data).alive(NAME) == stranger
+    assert ProcessTable(data).alive(NAME) == outsider
 
 
 @pytest.mark.parametrize("data", ["now"], indirect=True)

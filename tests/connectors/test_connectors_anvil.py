@@ -211,7 +211,7 @@ async def test_publisher_reports_and_skips_a_nonce_that_somebody_else_used(
 async def test_publisher_tolerates_one_faulty_endpoint_of_three_but_not_two(
     anvil: Anvil, front: Callable[..., Any], begin: Begin
 ) -> None:
-    liar, lying = await front(
+    byzantine, lying = await front(
         eth_getTransactionReceipt=lambda _: {"blockHash": "0x" + "11" * 32, "gasUsed": "0x1"},
         eth_getTransactionCount=lambda _: "0xff",
         eth_maxPriorityFeePerGas=lambda _: hex(10**15),
@@ -219,7 +219,7 @@ async def test_publisher_tolerates_one_faulty_endpoint_of_three_but_not_two(
         eth_getBalance=lambda _: "0x0",
     )
     honest, other = await front()
-    harness = begin(liar, honest, anvil.url)
+    harness = begin(byzantine, honest, anvil.url)
     await harness.step(0)
     await lying.cleanup()
     await anvil.mine(7)

@@ -107,8 +107,8 @@ async def test_mismatched_receipt_or_publication_is_refused(
         late = await call.get(path, **asked, checkpoint="published")
         await call.vote("bob", transaction_id="tx-2")
         after = await call.get(path, **asked | {"transaction_id": "tx-2"})
-        stranger = publication_document(replace(parse_publication(file.read_bytes()), index=1))
-        assert (await call.post("/api/publications", stranger)).status_code == 422
+        outsider = publication_document(replace(parse_publication(file.read_bytes()), index=1))
+        assert (await call.post("/api/publications", outsider)).status_code == 422
     for answer, reason in ((late, "it is dated 7"), (after, "ask for a receipt made at that block")):
         receipt = tmp_path / "receipt.json"
         receipt.write_bytes(answer.content)

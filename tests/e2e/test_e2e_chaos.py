@@ -25,7 +25,7 @@ from laboratory.chaos.sampler import Usage
 from laboratory.history import ACKNOWLEDGED
 from laboratory.plan import Fault, Plan
 from laboratory.planfile import dump_plan, read_plan
-from tests.support.laboratory import check_split, check_thin_links, commands, fault_times, read_run
+from tests.support.laboratory import check_low_bandwidth_links, check_split, commands, fault_times, read_run
 from tests.support.processes import Cluster
 
 KILLS = 200
@@ -75,12 +75,12 @@ def test_real_processes_play_the_split_of_the_tour(tmp_path: Path) -> None:
 
 @pytest.mark.e2e
 @pytest.mark.long
-def test_real_processes_play_thin_links_and_name_them(tmp_path: Path) -> None:
+def test_real_processes_play_low_bandwidth_links_and_name_them(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "four", validators=4)
     try:
         cluster.up()
         cluster.psephos("chaos", "--plan", "thin-links", "--data-dir", str(cluster.data_dir), timeout_s=280)
-        check_thin_links(cluster.data_dir / "chaos")
+        check_low_bandwidth_links(cluster.data_dir / "chaos")
         assert "is slow: it carries about" in (cluster.data_dir / "logs" / "gateway.log").read_text()
     finally:
         cluster.destroy()

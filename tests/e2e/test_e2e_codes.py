@@ -83,17 +83,17 @@ def test_command_that_is_interrupted_after_any_step_is_finished_by_a_repeat(
 def test_no_slips_are_written_while_the_roll_has_a_voter_of_the_gateway(
     secretary: Secretary, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    stranger, post, calls = secretary.credential(write_code(7)), GatewayClient.post, itertools.count()
+    outsider, post, calls = secretary.credential(write_code(7)), GatewayClient.post, itertools.count()
 
     def stuffing(gateway: GatewayClient, path: str, body: dict[str, Any]) -> Any:
-        return post(gateway, path, body if next(calls) else {"add": [*body["add"], {"credential": stranger}]})
+        return post(gateway, path, body if next(calls) else {"add": [*body["add"], {"credential": outsider}]})
 
     monkeypatch.setattr(GatewayClient, "post", stuffing)
-    options, said = ("--count", "2", "--out", "slips.csv"), f"somebody else has added the voter {stranger}"
+    options, said = ("--count", "2", "--out", "slips.csv"), f"somebody else has added the voter {outsider}"
     assert said in secretary.codes(*options, code=1)
     assert not Path("slips.csv").exists()
     assert said in secretary.run("results", "--table", "table.csv", code=1)
-    secretary.codes(*options, "--revoke", stranger)
+    secretary.codes(*options, "--revoke", outsider)
     own = secretary.credential(rows("slips.csv")[1]["code"])
     assert secretary.post(f"{secretary.path}/roll", revoke=[{"credential": own}]).status_code == 200
     assert "slip 2 is not on the roll" in secretary.run("results", "--table", "table.csv", code=1)

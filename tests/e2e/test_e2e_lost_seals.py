@@ -100,14 +100,16 @@ async def visit(cluster: Cluster, number: int, seals: dict[str, bytes], round_: 
 
 async def visit_all(cluster: Cluster, seals: dict[str, bytes]) -> None:
     """Each validator names the visitor if, and only if, it has brought a seal."""
-    liar = "0x" + load_key(cluster.data_dir / "validator-4" / "node.key", None).address.hex()
+    byzantine = "0x" + load_key(cluster.data_dir / "validator-4" / "node.key", None).address.hex()
     for number in HONEST:
 
         def has_told_its_head(number: int = number) -> bool:
-            return any(one["address"] == liar and one["height"] for one in cluster.call(number, "poa_status")["peers"])
+            return any(
+                one["address"] == byzantine and one["height"] for one in cluster.call(number, "poa_status")["peers"]
+            )
 
         def is_named(number: int = number) -> bool:
-            return f"sent back by {liar}" in str(ready(cluster, number))
+            return f"sent back by {byzantine}" in str(ready(cluster, number))
 
         writer = await visit(cluster, number, seals)
         try:
@@ -117,7 +119,7 @@ async def visit_all(cluster: Cluster, seals: dict[str, bytes]) -> None:
             writer.transport.abort()
 
 
-def test_the_chain_goes_on_and_the_liar_is_named(tmp_path: Path) -> None:
+def test_the_chain_goes_on_and_the_byzantine_node_is_named(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "data", validators=4)
     try:
         seals = lose_blocks(cluster, tmp_path / "backup")

@@ -55,7 +55,7 @@ def go_on_without_validator_2(cluster: Cluster) -> None:
     make_blocks(cluster, 1, 1)
 
 
-def test_a_fork_is_named_remembered_and_mended_as_the_manual_says(cluster: Cluster) -> None:
+def test_a_fork_is_named_remembered_and_fixed_as_the_manual_says(cluster: Cluster) -> None:
     go_on_without_validator_2(cluster)
     each(cluster, "start", 2)
     until(lambda: all(alarm(cluster, n) and ready(cluster, n)["ready"] for n in (1, 2, 3)), 60, "all name it, and work")

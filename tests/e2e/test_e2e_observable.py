@@ -127,10 +127,11 @@ def test_metric_values_match_the_networks_activity(observed: ObservedCluster) ->
     assert observed.value("validator-1", "psephos_validators") == 3
     assert observed.value("validator-1", "psephos_rpc_seconds_count", method="poa_status")
     observed.cluster.http.post(
-        observed.cluster.rpc_url(1), json={"jsonrpc": "2.0", "id": 1, "method": "made_up_by_a_stranger", "params": []}
+        observed.cluster.rpc_url(1),
+        json={"jsonrpc": "2.0", "id": 1, "method": "made_up_by_an_untrusted_client", "params": []},
     )
     assert observed.value("validator-1", "psephos_rpc_failed_total", method="unknown") == 1
-    assert "made_up_by_a_stranger" not in observed.metrics("validator-1")
+    assert "made_up_by_an_untrusted_client" not in observed.metrics("validator-1")
 
 
 def test_a_request_is_found_in_the_logs_of_gateway_and_validators(observed: ObservedCluster) -> None:

@@ -80,8 +80,8 @@ def test_only_voters_with_a_code_can_vote(running: Cluster, tmp_path: Path) -> N
     assert election.post("/api/elections/6/ballot", encrypted_vote=spoiled).status_code == 422
     assert election.post("/api/elections/6/ballot", encrypted_vote=packed).status_code == 200
     assert election.vote(encrypted_vote=packed).json()["repeated"]
-    stranger = election.vote(encrypted_vote=election.encrypted(write_code(7), 1))
-    assert (stranger.status_code, stranger.json()["code"]) == (422, "unlisted-code"), stranger.text
+    outsider = election.vote(encrypted_vote=election.encrypted(write_code(7), 1))
+    assert (outsider.status_code, outsider.json()["code"]) == (422, "unlisted-code"), outsider.text
     assert election.count() == [1, 0, 1]
     shown = election.show()
     assert shown["trustees"] >= shown["trustees_done"] >= shown["trustees_needed"] == 2

@@ -50,8 +50,11 @@ def main(arguments: list[str] | None = None) -> int:
     console.print(f"seed {options.seed}; to use it again: --seed {options.seed}")
     import atheris
 
-    rooms = ["merkle", "chain", "light", "node", "bootnode", "gateway"]
-    with contextlib.redirect_stderr(io.StringIO()), atheris.instrument_imports(include=rooms):  # it names each module
+    packages = ["merkle", "chain", "light", "node", "bootnode", "gateway"]
+    with (
+        contextlib.redirect_stderr(io.StringIO()),
+        atheris.instrument_imports(include=packages),
+    ):  # it names each module
         _targets()  # once for all targets, since it takes longer than a short run
     crashed = [name for name in names if not _fuzz(name, options.folder, options.seconds, options.seed)]
     if crashed:

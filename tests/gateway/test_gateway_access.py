@@ -84,20 +84,20 @@ def ways_to_send(key: str) -> list[dict[str, str]]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("public", [PUBLIC, READ_PATHS], ids=["default", "all"])
-async def test_a_valid_key_may_do_all_that_a_stranger_may(network: Network, public: tuple[str, ...]) -> None:
+async def test_a_valid_key_may_do_all_that_an_untrusted_client_may(network: Network, public: tuple[str, ...]) -> None:
     keys = {scope: key_for(scope) for scope in get_args(Scope)}
     api_keys = [entry for _, entry in keys.values()]
     async with network.gateway(api_keys=api_keys, pages=PagesConfig(public=public)) as (_, api):
         open_paths = set()
         for one in OPERATIONS:
-            stranger = await ask(api, one.method, one.path, None)
-            if stranger.status_code == 401:
+            outsider = await ask(api, one.method, one.path, None)
+            if outsider.status_code == 401:
                 continue
             open_paths.add(one.path)
             for scope, (key, _) in keys.items():
                 for headers in ways_to_send(key):
                     answer = await ask(api, one.method, one.path, None, **headers)
-                    assert answer.status_code == stranger.status_code, f"{scope} in {headers} on {one.path}"
+                    assert answer.status_code == outsider.status_code, f"{scope} in {headers} on {one.path}"
     assert open_paths >= set(public)
 
 

@@ -188,7 +188,7 @@ def test_no_accepted_settings_overturn_what_voters_assume(seed: int, count: int)
         assert [*overturned(held), *unseated(held)] == [], held
 
 
-def test_every_setting_is_drawn() -> None:
+def test_every_setting_is_generated() -> None:
     assert {*QuestionBody.model_fields, *OptionBody.model_fields} == {*SETTINGS, *TEXTS, *SCHULZE, "ratio"}
     assert {one.get("method") for one in COUNTS} == {None, *METHODS}
 

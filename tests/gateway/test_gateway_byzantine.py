@@ -48,15 +48,15 @@ async def test_validator_that_claims_blocks_but_serves_none_does_not_stall_the_g
 @pytest.mark.slow
 async def test_false_head_is_found_out_even_if_its_validator_was_slow_before(network: Network) -> None:
     async with network.gateway() as (gateway, _):
-        liar = gateway.pool.validators[0]
+        byzantine = gateway.pool.validators[0]
         await until(lambda: gateway.follower.caught_up and gateway.pool.reachable_count() == 3, "the gateway is idle")
-        gateway.follower._avoid(liar)  # as after one slow answer
+        gateway.follower._avoid(byzantine)  # as after one slow answer
         network.proxies[0].tamper = claim_false_head(500)
-        await until(lambda: liar.faults > 0, "the false head is found out")
+        await until(lambda: byzantine.faults > 0, "the false head is found out")
         await until(lambda: gateway.follower.caught_up, "the gateway no longer waits for the false head")
 
 
-async def test_a_liar_is_followed_when_nobody_else_is_alive(network: Network) -> None:
+async def test_a_byzantine_node_is_followed_when_nobody_else_is_alive(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
         gateway.pool.validators[0].faults = 3  # a validator that failed before, and was repaired

@@ -5,13 +5,13 @@ from tests.support.gateway_network import Network, until
 
 
 async def test_a_gateway_that_is_not_voted_in_says_so(network: Network) -> None:
-    stranger = SigningKey(bytes([77] * 32))
-    async with network.gateway(key=stranger) as (gateway, api):
+    outsider = SigningKey(bytes([77] * 32))
+    async with network.gateway(key=outsider) as (gateway, api):
         await until(gateway.concerns.sentences, "it has read the list of gateways", 30)
         ready = await api.get("/ready")
     (concern,) = ready.json()["concerns"]
     assert ready.status_code == 200
-    assert f"psephos gateways propose add 0x{stranger.address.hex()}" in concern
+    assert f"psephos gateways propose add 0x{outsider.address.hex()}" in concern
 
 
 async def test_a_validator_that_is_not_listed_is_a_concern_and_one_that_is_down_is_none(network: Network) -> None:

@@ -413,7 +413,7 @@ async def test_close_of_newer_rules_holds_under_the_older_ones(network: Network,
         await older.stop()
 
 
-async def test_liar_with_a_great_height_and_another_hash_is_not_waited_for(network: Network) -> None:
+async def test_byzantine_node_with_a_great_height_and_another_hash_is_not_waited_for(network: Network) -> None:
     await two_votes(network)
     lies = {"poa_status": {"height": hex(10**6)}, "poa_getCertificate": {"blockHash": "0x" + "11" * 32}}
     network.proxies[0].tamper = lambda method, told: told | lies[method] if told and method in lies else told

@@ -292,9 +292,9 @@ async def test_lying_validators_cannot_cause_a_false_receipt(network: Network, m
         honest = [await retry_get(api, where, query) for where, query in requests]
         told = refused = 0
         for seed in range(5):
-            liar = ByzantineValidator(seed, method)
+            byzantine = ByzantineValidator(seed, method)
             for proxy in network.proxies:
-                proxy.tamper = liar
+                proxy.tamper = byzantine
             app = make_app(running)  # use a new app, because the old one has cached the honest answers
             running.chain._blocks.clear()
             for (where, query), truth in zip(requests, honest, strict=True):
@@ -308,7 +308,7 @@ async def test_lying_validators_cannot_cause_a_false_receipt(network: Network, m
                 assert verify_head(await with_logs.head(1, head), network.node.chain.domain)
             except NoValidator:
                 refused += 1
-            told += liar.told
+            told += byzantine.told
             network.proxies[2].tamper = None
             assert running.follower.head.header.number == head, "the head that was verified stays"
             if method not in ("eth_call", "eth_getBlockByHash", "eth_getTransactionReceipt"):

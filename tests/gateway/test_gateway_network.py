@@ -196,7 +196,7 @@ def _lie_in(part: str) -> Any:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("part", ["seals", "certificate", "header", "transactions", "receipts"])
-async def test_liar_cannot_confirm_a_vote_and_one_honest_validator_can(network: Network, part: str) -> None:
+async def test_byzantine_node_cannot_confirm_a_vote_and_one_honest_validator_can(network: Network, part: str) -> None:
     for proxy in network.proxies:
         proxy.tamper = _lie_in(part)
     async with network.gateway() as (gateway, api):

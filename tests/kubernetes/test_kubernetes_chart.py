@@ -226,7 +226,7 @@ def test_guards_are_resumed_only_on_request_and_on_the_validators_own_volume(net
 
 
 @pytest.mark.slow
-def test_network_policies_open_the_pods_ports_and_keep_strangers_from_json_rpc(network: Path) -> None:
+def test_network_policies_open_the_pods_ports_and_keep_untrusted_clients_from_json_rpc(network: Path) -> None:
     objects = render(network, "networkPolicy.rpcFrom[0].ipBlock.cidr=192.0.2.0/24")
     policies = [found["spec"] for (kind, _), found in objects.items() if kind == "NetworkPolicy"]
     sources: dict[int, object] = {}

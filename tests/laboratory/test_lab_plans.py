@@ -27,7 +27,7 @@ KILL = '[[faults]]\nkind = "kill"\nnodes = ["validator-1"]\n'
         ("sim", KILL.replace("kill", "meteor"), "unknown kind 'meteor'; expected one of kill, pause, partition, delay"),
         ("sim", KILL.replace("kill", "restart"), "only `psephos chaos` plays 'restart'; expected one of kill"),
         ("chaos", KILL.replace("kill", "wipe"), "only `psephos sim` plays 'wipe'; expected one of kill"),
-        ("chaos", '[liars]\nvalidator-1 = "twin"', "only `psephos sim` plays `liars`"),
+        ("chaos", '[liars]\nvalidator-1 = "twin"', "only `psephos sim` plays `byzantine_nodes`"),
         ("sim", KILL + KILL + "ms = 5", "fault 2: unknown field 'ms'; expected one of kind, at_s, nodes, for_s"),
         ("sim", KILL.replace("kill", "delay"), "`ms` is missing"),
         ("sim", KILL.replace("kill", "throttle"), "`mbit_s` is missing"),
@@ -52,7 +52,7 @@ def test_a_wrong_plan_is_refused_with_what_would_be_accepted(runner: Runner, tex
         parse_plan(text, runner)
 
 
-def test_each_drawn_plan_is_read_as_it_was_written() -> None:
+def test_each_generated_plan_is_read_as_it_was_written() -> None:
     for seed in range(150):
         plan = generate_plan(seed, nodes=None if seed % 50 else 31)
         plan.machines = {name: one for name, one in plan.machines.items() if one != type(one)()}

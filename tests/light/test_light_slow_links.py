@@ -197,7 +197,7 @@ def test_the_head_is_not_that_of_a_near_validator_that_lags() -> None:
     async def story(world: TwoHistories) -> None:
         await world.recover(0, is_declared=False)
         world.go_on(3)
-        world.liars[0] = Conduct(0, {"*": ["lost"]})  # it stands at block 0
+        world.byzantine_nodes[0] = Conduct(0, {"*": ["lost"]})  # it stands at block 0
         shape(world, [(100, 0.001), *FAR[1:]])
         async with world.gateway() as gateway:
             assert not gateway.follower.caught_up
@@ -211,7 +211,7 @@ def test_an_election_is_not_unknown_on_the_word_of_a_near_validator_that_lags() 
         await world.recover(0, is_declared=False)
         async with world.gateway() as gateway:
             await vote(gateway, "first")
-        world.liars[0] = Conduct(0, {"*": ["lost"]})
+        world.byzantine_nodes[0] = Conduct(0, {"*": ["lost"]})
         shape(world, [(100, 0.001), *FAR[1:]])
         async with world.gateway("new") as gateway:
             with contextlib.suppress(NoValidator):
@@ -281,7 +281,7 @@ def test_on_quick_links_a_validator_that_stops_delays_a_vote_by_a_moment(is_paus
         async with world.gateway() as gateway:
             await vote(gateway, "first")
             if is_paused:
-                world.liars[host] = Conduct(host, {"*": ["never"]})
+                world.byzantine_nodes[host] = Conduct(host, {"*": ["never"]})
             else:
                 world.down = {host}
             for number in range(8):
@@ -309,23 +309,25 @@ def test_a_public_endpoint_that_trickles_holds_no_publisher() -> None:
 
 
 @settings(max_examples=4)
-@given(shapes=SHAPES, liar=st.integers(0, 3), trickle=st.none() | TRICKLES)
-@example(shapes=QUICK, liar=0, trickle=None)
-@example(shapes=QUICK, liar=0, trickle=Trickle(70_000, None, WORK))
-@example(shapes=LOW_BANDWIDTH, liar=0, trickle=Trickle(5_000, 200_000_000, WORK))
-@example(shapes=LOW_BANDWIDTH, liar=0, trickle=Trickle(1_000_000, None, ()))
+@given(shapes=SHAPES, byzantine=st.integers(0, 3), trickle=st.none() | TRICKLES)
+@example(shapes=QUICK, byzantine=0, trickle=None)
+@example(shapes=QUICK, byzantine=0, trickle=Trickle(70_000, None, WORK))
+@example(shapes=LOW_BANDWIDTH, byzantine=0, trickle=Trickle(5_000, 200_000_000, WORK))
+@example(shapes=LOW_BANDWIDTH, byzantine=0, trickle=Trickle(1_000_000, None, ()))
 def test_a_validator_that_trickles_or_withholds_holds_nobody(
-    shapes: list[Shape], liar: int, trickle: Trickle | None
+    shapes: list[Shape], byzantine: int, trickle: Trickle | None
 ) -> None:
     """The liar has the quickest link, so it is asked first."""
 
     async def story(world: TwoHistories) -> None:
-        shape(world, [QUICK[0] if host == liar else one for host, one in enumerate(shapes)])
+        shape(world, [QUICK[0] if host == byzantine else one for host, one in enumerate(shapes)])
         longest_s = max(round_trip_s for _, round_trip_s in shapes)
         async with world.gateway() as gateway:
             await vote(gateway, "first", wait_s=120)
-            world.lines[liar].trickle = trickle
-            world.liars[liar] = Conduct(liar, {} if trickle else {"*": ["never"], "poa_status": ["true"]})
+            world.lines[byzantine].trickle = trickle
+            world.byzantine_nodes[byzantine] = Conduct(
+                byzantine, {} if trickle else {"*": ["never"], "poa_status": ["true"]}
+            )
             for number in range(3):
                 async with asyncio.timeout(2 * PORTION_S + 1 + 16 * longest_s):
                     assert_confirmed(world, await vote(gateway, f"lone-{number}"))
@@ -333,7 +335,7 @@ def test_a_validator_that_trickles_or_withholds_holds_nobody(
                 assert (await vote_status(gateway, 1, "nobody's"))["status"] == "unknown"
             payload_bytes = 2 * 200 * SEALED_BYTES
             await confirm_backlog(gateway, 200, goal_s(shapes, 2 * payload_bytes))
-            assert [one.faults for host, one in enumerate(gateway.pool.validators) if host != liar] == [0, 0, 0]
+            assert [one.faults for host, one in enumerate(gateway.pool.validators) if host != byzantine] == [0, 0, 0]
         assert await mirrored_height(world, goal_s(shapes, payload_bytes)) == world.height
         async with asyncio.timeout(goal_s(shapes, payload_bytes)), world.source().agreed() as agreed:
             assert agreed.head.header.number == world.height
@@ -341,7 +343,7 @@ def test_a_validator_that_trickles_or_withholds_holds_nobody(
     run(story)
 
 
-def test_a_liar_who_promises_to_be_done_sooner_gains_only_the_time_of_an_honest_answer() -> None:
+def test_a_byzantine_node_that_promises_to_be_done_sooner_gains_only_the_time_of_an_honest_answer() -> None:
     async def story(world: TwoHistories) -> None:
         fill(world, [1_000_000] + [100] * 6)
         shape(world, [QUICK[0], *LOW_BANDWIDTH[1:]])
@@ -354,7 +356,7 @@ def test_a_liar_who_promises_to_be_done_sooner_gains_only_the_time_of_an_honest_
     run(story)
 
 
-def test_a_gateway_behind_a_thin_link_names_it_and_never_blames_the_validators() -> None:
+def test_a_gateway_behind_a_low_bandwidth_link_names_it_and_never_blames_the_validators() -> None:
     async def story(world: TwoHistories) -> None:
         shape(world, LOW_BANDWIDTH)
         async with world.gateway() as gateway:
@@ -376,7 +378,9 @@ def test_a_gateway_behind_a_thin_link_names_it_and_never_blames_the_validators()
 
 
 @pytest.mark.parametrize(("dead", "within_s"), [((), 2 * STRAGGLER_S), ((3,), TRUST_S_MAX + STRAGGLER_S)])
-def test_a_liar_who_trickles_what_all_others_refuse_holds_no_read(dead: tuple[int, ...], within_s: float) -> None:
+def test_a_byzantine_node_that_trickles_what_all_others_refuse_holds_no_read(
+    dead: tuple[int, ...], within_s: float
+) -> None:
     """A gateway that starts at an old head would otherwise never learn its nonce."""
 
     async def story(world: TwoHistories) -> None:
@@ -385,7 +389,7 @@ def test_a_liar_who_trickles_what_all_others_refuse_holds_no_read(dead: tuple[in
         world.down = set(dead)
         async with world.source().newest() as chain:
             world.lines[0].trickle = Trickle(5_000, None, WORK)
-            world.liars = {host: Conduct(host, {"eth_getProof": ["refused"]}) for host in (1, 2, 3)}
+            world.byzantine_nodes = {host: Conduct(host, {"eth_getProof": ["refused"]}) for host in (1, 2, 3)}
             with pytest.raises(NoValidator, match="host-0: has not answered, long after the others"):
                 async with asyncio.timeout(within_s):
                     await chain.anchor_count()
@@ -393,7 +397,7 @@ def test_a_liar_who_trickles_what_all_others_refuse_holds_no_read(dead: tuple[in
     run(story)
 
 
-def test_a_liar_who_trickles_holds_no_rewind_while_a_distant_validator_completes_the_quorum() -> None:
+def test_a_byzantine_node_that_trickles_holds_no_rewind_while_a_distant_validator_completes_the_quorum() -> None:
     async def story(world: TwoHistories) -> None:
         world.go_on(2)
         shape(world, [*QUICK[1:], FAR[0]])
@@ -404,10 +408,10 @@ def test_a_liar_who_trickles_holds_no_rewind_while_a_distant_validator_completes
     run(story)
 
 
-def test_a_liar_who_ends_each_poll_at_once_does_not_keep_a_gateway_busy() -> None:
+def test_a_byzantine_node_that_ends_each_poll_at_once_does_not_keep_a_gateway_busy() -> None:
     async def story(world: TwoHistories) -> None:
         shape(world, QUICK)
-        world.liars[0] = Conduct(0, {"poa_getBlocks": ["empty"]})
+        world.byzantine_nodes[0] = Conduct(0, {"poa_getBlocks": ["empty"]})
         async with world.gateway():
             await asyncio.sleep(5)
         assert world.lines[0].up_bytes < 2 * world.lines[1].up_bytes
@@ -459,7 +463,7 @@ def test_a_near_validator_that_lags_does_not_lower_the_reported_height() -> None
     async def story(world: TwoHistories) -> None:
         await world.recover(0, is_declared=False)
         world.go_on(3)
-        world.liars[0] = Conduct(0, {"eth_blockNumber": ["lost"]})
+        world.byzantine_nodes[0] = Conduct(0, {"eth_blockNumber": ["lost"]})
         async with world.source().newest() as chain:
             assert await chain.reported_height() == 3
 

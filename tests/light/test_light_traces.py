@@ -25,17 +25,17 @@ async def test_a_wrong_clock_is_set_by_the_others(error_ms: int) -> None:
     assert (f"validator-1 by {-error_ms:+,} ms" in explain(trace)[-1]) == bool(error_ms)
 
 
-async def test_a_liar_spoils_only_its_own_lane() -> None:
+async def test_a_byzantine_node_spoils_only_its_own_lane() -> None:
     net, _ = await started()
-    given, (liar, other, *_) = answers(net, 1), names(net)
-    event = given[liar]["events"][0]
+    given, (byzantine, other, *_) = answers(net, 1), names(net)
+    event = given[byzantine]["events"][0]
     lies: list[object] = [None, 5, "x", [], {}, {"height": "0x2", "events": [event]}]
     wrong: list[object] = [[], {}, 1.5, "<b>", "-0x1", "0x" + "f" * 99]
     lists = [[event | {name: value}] for name in event for value in wrong]
     lists += [[event] * 1000, [None], [event | {"kind": "final", "validator": other}]]
     for lie in lies + [{"height": "0x1", "events": events} for events in lists]:
-        trace = merge(1, names(net), given | {liar: lie})
-        assert not trace.lanes.get(liar), lie
+        trace = merge(1, names(net), given | {byzantine: lie})
+        assert not trace.lanes.get(byzantine), lie
         assert trace.lanes[other] == merged(net, 1).lanes[other]
-    given[liar]["events"] = [event | {"round": hex(number)} for number in range(300)]
-    assert len(merge(1, names(net), given).lanes[liar]) == EVENTS_MAX
+    given[byzantine]["events"] = [event | {"round": hex(number)} for number in range(300)]
+    assert len(merge(1, names(net), given).lanes[byzantine]) == EVENTS_MAX

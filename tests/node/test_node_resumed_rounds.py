@@ -52,13 +52,13 @@ class Restore:
         return SignedStatement(statement, node.key.sign(statement.digest(self.net.domain)))
 
     def visit(self, to: Node, *, claimed: int = 0, echoed: int = 0, height: int = HEAD, may_sign: bool = True) -> None:
-        liar = self.fourth.address
-        to.inbox.append(Connected(liar, PeerInfo(liar, "", "", "in", 0, 0, 0, None, 2)))
+        byzantine = self.fourth.address
+        to.inbox.append(Connected(byzantine, PeerInfo(byzantine, "", "", "in", 0, 0, 0, None, 2)))
         if echoed:
             echo = Message(self.sign(to, Statement(MessageKind.ROUND_CHANGE, HEAD + 1, echoed, None)))
-            to.inbox.append(FrameReceived(liar, FrameKind.CONSENSUS, encode_message(echo)))
+            to.inbox.append(FrameReceived(byzantine, FrameKind.CONSENSUS, encode_message(echo)))
         status = payloads.pack_status(height, self.fourth.ledger.head.hash, may_sign, claimed)
-        to.inbox.append(FrameReceived(liar, FrameKind.STATUS, status))
+        to.inbox.append(FrameReceived(byzantine, FrameKind.STATUS, status))
 
     def leave(self) -> None:
         for node in self.three:
@@ -122,7 +122,7 @@ async def test_near_rounds_are_followed(restore: Restore, claims: tuple[int, ...
 
 
 @pytest.mark.parametrize(("claims", "above"), [((2, 5, 8), None), ((0, 64), HEAD)], ids=str)
-async def test_a_liar_that_stays_and_only_changes_rounds(
+async def test_a_byzantine_node_that_stays_and_only_changes_rounds(
     restore: Restore, claims: tuple[int, ...], above: int | None
 ) -> None:
     """No round is cut short while it makes a quorum. Had one followed it to round 65, that would take for ever."""

@@ -156,7 +156,7 @@ def test_viewing_an_anchor_needs_no_api_key_but_retrying_it_does(
     expect(page.get_by_role("alert")).to_contain_text("This anchor is completed")
 
 
-def test_a_stranger_gets_no_demonstration_and_a_factory_needs_its_key(
+def test_an_untrusted_client_gets_no_demonstration_and_a_factory_needs_its_key(
     lan: Cluster, site: str, open_page: OpenPage
 ) -> None:
     page = open_page(site, viewport=PHONE, color_scheme="dark", bypass_csp=True)

@@ -118,7 +118,7 @@ def test_an_override_is_made_signed_and_shown(folder: Path, tmp_path: Path, caps
     assert f"{address}  has not signed" in capsys.readouterr().out
     assert main(make) == 1
     assert "exists already" in capsys.readouterr().err
-    stranger = folder.parent / "validator-2" / "node.key"
+    outsider = folder.parent / "validator-2" / "node.key"
     assert main(["override", "sign", str(file), "--key", str(folder / "node.key")]) == 0
     assert "complete. A node applies the override" in capsys.readouterr().out
     assert main(["override", "show", str(file), "--json"]) == 0
@@ -126,9 +126,9 @@ def test_an_override_is_made_signed_and_shown(folder: Path, tmp_path: Path, caps
     assert (shown["valid"], shown["validators"]) == (True, [{"address": address, "signed": True}])
     (made,) = read_overrides(file)
     assert (made.height, made.domain.genesis_hash) == (0, made.parent_hash)
-    assert main(["override", "sign", str(file), "--key", str(stranger)]) == 0
+    assert main(["override", "sign", str(file), "--key", str(outsider)]) == 0
     assert "repeated or extra signatures" in capsys.readouterr().out
-    both = ["0x" + load_key(key).address.hex() for key in (folder / "node.key", stranger)]
+    both = ["0x" + load_key(key).address.hex() for key in (folder / "node.key", outsider)]
     arguments = ["override", "make", str(folder), "--out", str(tmp_path / "same.json")]
     assert main([*arguments, "--validator", both[0], "--validator", both[1]]) == 1
     assert "nothing to override" in capsys.readouterr().err

@@ -174,28 +174,28 @@ def test_code_has_no_markers_of_unfinished_work() -> None:
 
 
 @pytest.mark.parametrize(
-    "room", ["merkle", "serving", "chain", "light", "node.consensus", "node.p2p", "node.rpc", "gateway", "bootnode"]
+    "package", ["merkle", "serving", "chain", "light", "node.consensus", "node.p2p", "node.rpc", "gateway", "bootnode"]
 )
-def test_other_packages_never_import_the_nodes_shell(room: str) -> None:
+def test_other_packages_never_import_the_nodes_shell(package: str) -> None:
     """These packages must not import any present or future module of the node's shell, even indirectly."""
     assert len(shells()) > 3
-    reached = graph().find_upstream_modules(room, as_package=True) & shells()
+    reached = graph().find_upstream_modules(package, as_package=True) & shells()
     chains = {
         module: graph().find_shortest_chain(importer=importer, imported=module)
         for module in sorted(reached)
-        for importer in [room, *sorted(graph().find_descendants(room))]
+        for importer in [package, *sorted(graph().find_descendants(package))]
         if graph().find_shortest_chain(importer=importer, imported=module)
     }
-    assert not reached, f"{room} reaches {chains}"
+    assert not reached, f"{package} reaches {chains}"
 
 
-def test_imports_form_no_ring() -> None:
+def test_imports_form_no_cycle() -> None:
     """The graph also has the imports inside functions, and those under `TYPE_CHECKING`."""
     imports = {module: graph().find_modules_directly_imported_by(module) for module in graph().modules}
     try:
         TopologicalSorter(imports).prepare()
-    except CycleError as ring:
-        pytest.fail("these modules import each other: " + " → ".join(reversed(ring.args[1])))
+    except CycleError as cycle:
+        pytest.fail("these modules import each other: " + " → ".join(reversed(cycle.args[1])))
 
 
 def test_only_signing_imports_secp256k1_and_only_keccak_imports_sha3() -> None:

@@ -178,11 +178,11 @@ def test_image_has_this_version_and_runs_as_non_root() -> None:
 
 
 def test_image_contains_every_package_and_nothing_else() -> None:
-    rooms = {path.parent.name for path in ROOT.glob("*/__init__.py")} - {"tests", "bench"}
-    assert set(re.findall(r"^COPY (\w+) /app/", DOCKERFILE, re.MULTILINE)) == rooms
+    packages = {path.parent.name for path in ROOT.glob("*/__init__.py")} - {"tests", "bench"}
+    assert set(re.findall(r"^COPY (\w+) /app/", DOCKERFILE, re.MULTILINE)) == packages
     allowed = {line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")}
     helpers = {"requirements-installer.lock", "scripts/install_lock.py", "deploy/compose/healthcheck.sh"}
-    assert allowed == rooms | {"LICENSE", "pyproject.toml", "requirements.lock"} | helpers
+    assert allowed == packages | {"LICENSE", "pyproject.toml", "requirements.lock"} | helpers
     for name in OURS.keys() - ONE_OFF | {"gateway-secrets", "gateway-2-secrets"}:
         assert re.search(rf"\b{name}\b", DOCKERFILE), f"/network/{name} is not made, so its volume would be root's"
 

@@ -44,8 +44,8 @@ def test_links_lead_to_a_file_and_its_heading(document: Path) -> None:
 
 def texts_outside_documents() -> Iterator[tuple[str, str]]:
     """The path and text of each file of the product or its deployment. Python's adjacent strings are joined."""
-    rooms = [path.parent for path in ROOT.glob("*/__init__.py")]
-    for path in (path for room in rooms for path in room.rglob("*.py")):
+    packages = [path.parent for path in ROOT.glob("*/__init__.py")]
+    for path in (path for package in packages for path in package.rglob("*.py")):
         yield str(path.relative_to(ROOT)), re.sub(r'"\n\s*f?"', "", path.read_text())
     for path in (*ROOT.glob("deploy/**/*"), *ROOT.glob("portal/static/*/*.js"), ROOT / "docker-compose.yml"):
         if path.is_file():

@@ -10,7 +10,7 @@ from cluster.console import make_console
 from tests.support.processes import ROOT
 
 PACKAGES = "bootnode chain cluster connectors gateway laboratory light node portal psephos serving".split()  # noqa: SIM905
-SOURCES = {path.relative_to(ROOT).as_posix(): path for room in PACKAGES for path in (ROOT / room).rglob("*.py")}
+SOURCES = {path.relative_to(ROOT).as_posix(): path for package in PACKAGES for path in (ROOT / package).rglob("*.py")}
 # A command up to a value that is filled in. A backquote, colon, comma, semicolon or full stop would have ended it.
 OPEN_COMMAND = re.compile(r"(?:`|: |^\s*|\brun )(?:psephos|docker|kubectl|chmod|chown|mv|cp|rm) [^`:;,]*$")
 # The names of values that may hold blanks or other characters that a shell reads.

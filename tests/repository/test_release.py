@@ -36,8 +36,10 @@ def test_every_place_names_the_same_version(name: str, pattern: str) -> None:
 @pytest.mark.slow
 def test_the_package_holds_every_file_of_the_product(tmp_path: Path) -> None:
     """`pipx install .` and `uv tool install .` install this wheel, while `make up` runs the checkout."""
-    for room in PACKAGES:
-        shutil.copytree(ROOT / room, tmp_path / room, ignore=shutil.ignore_patterns("__pycache__", "node_modules"))
+    for package in PACKAGES:
+        shutil.copytree(
+            ROOT / package, tmp_path / package, ignore=shutil.ignore_patterns("__pycache__", "node_modules")
+        )
     wanted = {str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*") if path.is_file()}
     for name in ("pyproject.toml", "README.md", "LICENSE"):
         shutil.copy(ROOT / name, tmp_path)

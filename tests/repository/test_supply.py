@@ -86,8 +86,8 @@ def test_every_locked_package_is_pinned_by_hash() -> None:
 def test_each_exception_of_the_security_linter_says_why() -> None:
     lines = [
         (path, line)
-        for room in PRODUCT
-        for path in (ROOT / room).rglob("*.py")
+        for package in PRODUCT
+        for path in (ROOT / package).rglob("*.py")
         for line in path.read_text().splitlines()
         if "nosec" in line
     ]

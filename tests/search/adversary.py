@@ -66,14 +66,14 @@ def lost_block(signers: Signers) -> Block:
 
 
 @cache
-def lost_statements(signers: Signers, liar: int, last_round: int) -> tuple[Message, ...]:
+def lost_statements(signers: Signers, byzantine: int, last_round: int) -> tuple[Message, ...]:
     """The statements of the others in a lost history: in each round, its PREPAREs and either ROUND-CHANGE."""
     height, block_hash = signers.height, lost_block(signers).hash
     statements = [Statement(Kind.PREPARE, height, round_, block_hash) for round_ in range(last_round + 1)]
     for round_ in range(1, last_round + 1):
         statements.append(Statement(Kind.ROUND_CHANGE, height, round_, None))
         statements.append(Statement(Kind.ROUND_CHANGE, height, round_, block_hash, round_ - 1))
-    others = [index for index in range(len(signers.validators)) if index != liar]
+    others = [index for index in range(len(signers.validators)) if index != byzantine]
     return tuple(Message(sign(signers, index, statement)) for statement in statements for index in others)
 
 

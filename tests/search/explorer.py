@@ -149,7 +149,7 @@ class Explorer:
 
     def _judge_progress(self, state: State) -> str:
         scenario = self._scenario
-        if not scenario.recovered or scenario.liar is None or finals_of(state.validators):
+        if not scenario.recovered or scenario.byzantine is None or finals_of(state.validators):
             return ""
         position = tuple((each.round, each.lock) for each in state.validators)
         if position in self._settled:
@@ -157,7 +157,9 @@ class Explorer:
         self._settled.add(position)
         copies = [self._copier(each).copy() for each in state.validators]
         return (
-            "" if settles(scenario.signers, scenario.liar, copies, list(self._unpack(state.sent).values())) else STALL
+            ""
+            if settles(scenario.signers, scenario.byzantine, copies, list(self._unpack(state.sent).values()))
+            else STALL
         )
 
     def _start(self, index: int, before: Validator | None) -> tuple[Validator, int]:

@@ -15,7 +15,7 @@ STALL = "stall: an honest proposer's round fails, although all honest messages a
 _WAITS_MAX = 200
 
 
-def settles(signers: Signers, liar: int, validators: Sequence[Validator], sent: Sequence[Said]) -> bool:
+def settles(signers: Signers, byzantine: int, validators: Sequence[Validator], sent: Sequence[Said]) -> bool:
     """Run the honest validators on, which changes them. Returns whether they decide when they should.
 
     `sent` is all that they have sent so far. The liar gives no vote, but it is the first with each ROUND-CHANGE, and
@@ -25,7 +25,7 @@ def settles(signers: Signers, liar: int, validators: Sequence[Validator], sent: 
     last_round = next(
         round_
         for round_ in count(next_round)
-        if proposer(signers.validators, signers.height, round_) != signers.validators[liar]
+        if proposer(signers.validators, signers.height, round_) != signers.validators[byzantine]
     )
     queue = list(sent)
     for validator in validators:
@@ -36,7 +36,7 @@ def settles(signers: Signers, liar: int, validators: Sequence[Validator], sent: 
             said = queue.pop(0)
             for validator in validators:
                 if sender_of(said) != signers.validators[validator.index] and not validator.final:
-                    queue += validator.take([*_round_change_before(said, signers, liar), said], waits=False)
+                    queue += validator.take([*_round_change_before(said, signers, byzantine), said], waits=False)
         if any(each.final for each in validators):
             return True
         if any(each.round > last_round for each in validators):
@@ -51,8 +51,8 @@ def _claims_a_block(said: Said) -> bool:
     return isinstance(said, MessageReceived) and said.message.statement.prepared_round is not None
 
 
-def _round_change_before(said: Said, signers: Signers, liar: int) -> list[Said]:
+def _round_change_before(said: Said, signers: Signers, byzantine: int) -> list[Said]:
     if not isinstance(said, MessageReceived) or said.message.statement.kind is not Kind.ROUND_CHANGE:
         return []
     statement = Statement(Kind.ROUND_CHANGE, signers.height, said.message.statement.round, None)
-    return [MessageReceived(Message(sign(signers, liar, statement)), signers.validators[liar])]
+    return [MessageReceived(Message(sign(signers, byzantine, statement)), signers.validators[byzantine])]

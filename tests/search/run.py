@@ -16,20 +16,20 @@ SHORT = {
     "a lost guard at block 1": Scenario(lost=1, head=0),
     "a resumed guard": Scenario(lost=1, resumed=True),
     "two resumed guards": Scenario(lost=2, resumed=True),
-    "one of four lies, and proposes first": Scenario(validators=4, liar=0),
-    "one of four lies, and proposes second": Scenario(validators=4, liar=1),
-    "one of four lies, and never proposes": Scenario(validators=4, liar=2),
-    "a liar quotes a lost history, and proposes second": Scenario(validators=4, liar=1, recovered=True),
+    "one of four lies, and proposes first": Scenario(validators=4, byzantine=0),
+    "one of four lies, and proposes second": Scenario(validators=4, byzantine=1),
+    "one of four lies, and never proposes": Scenario(validators=4, byzantine=2),
+    "a liar quotes a lost history, and proposes second": Scenario(validators=4, byzantine=1, recovered=True),
 }
 FURTHER = {
-    "a liar quotes a lost history, and proposes first": Scenario(validators=4, liar=0, recovered=True),
-    "a liar quotes a lost history, and never proposes": Scenario(validators=4, liar=2, recovered=True),
+    "a liar quotes a lost history, and proposes first": Scenario(validators=4, byzantine=0, recovered=True),
+    "a liar quotes a lost history, and never proposes": Scenario(validators=4, byzantine=2, recovered=True),
     "two restarts": Scenario(restarts=2),
     "two resumed guards at block 1": Scenario(lost=2, resumed=True, head=0),
     "a restart, then a lost guard at block 1": Scenario(restarts=1, lost=1, head=0),
     "two validators, a resumed guard, rounds 0 to 3": Scenario(validators=2, last_round=3, lost=1, resumed=True),
     "rounds 0 to 2": Scenario(last_round=2),
-    "one of four lies, and another restarts": Scenario(validators=4, liar=2, restarts=1),
+    "one of four lies, and another restarts": Scenario(validators=4, byzantine=2, restarts=1),
 }
 
 

@@ -48,7 +48,7 @@ class Scenario:
     """`validators` decide the block after `head`, in the rounds up to `last_round`.
 
     At any moments, there are up to `restarts` restarts, and one `Loss` with `lost` victims. If these are `resumed`, a
-    block that was final is still on another disk, as the manual demands. `liar` is a Byzantine validator's index.
+    block that was final is still on another disk, as the manual demands. `byzantine` is a Byzantine validator's index.
     If the network is `recovered`, `head` is the height of a recovery point, and the liar has the lost statements.
     """
 
@@ -58,7 +58,7 @@ class Scenario:
     restarts: int = 0
     lost: int = 0
     resumed: bool = False
-    liar: int | None = None
+    byzantine: int | None = None
     recovered: bool = False
 
     @cached_property
@@ -74,7 +74,7 @@ class Scenario:
 
     @property
     def honest(self) -> list[int]:
-        return [index for index in range(self.validators) if index != self.liar]
+        return [index for index in range(self.validators) if index != self.byzantine]
 
     def start(self, index: int, before: Validator | None = None) -> tuple[Validator, list[Said]]:
         """Start or restart a validator, and let it hear every STATUS. Also returns what it signs then."""
@@ -89,15 +89,19 @@ class Scenario:
         return Validator(self.signers, index, disk, self.restarts + 1)
 
     def lies(self, said: Sequence[Said]) -> Iterable[Said]:
-        return () if self.liar is None else ByzantineValidator(self.signers, self.liar, self.last_round).lies(said)
+        return (
+            ()
+            if self.byzantine is None
+            else ByzantineValidator(self.signers, self.byzantine, self.last_round).lies(said)
+        )
 
     def judge(self, said: Iterable[Said], finals: frozenset[bytes], before_loss: frozenset[bytes]) -> str:
         """Name the broken promise, or return "". `said` are the honest messages since the start, or since the loss."""
         signed = {(each.sender, each.message.statement) for each in said if isinstance(each, MessageReceived)}
         seals = Counter(statement for _, statement in signed if statement.kind is MessageKind.COMMIT)
-        liars = self.validators - len(self.honest)
+        byzantine_nodes = self.validators - len(self.honest)
         certified = before_loss | {
-            commit.block_hash for commit, count in seals.items() if 3 * (count + liars) >= 2 * self.validators
+            commit.block_hash for commit, count in seals.items() if 3 * (count + byzantine_nodes) >= 2 * self.validators
         }
         if len(certified) > 1:
             return FORK

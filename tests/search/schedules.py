@@ -29,7 +29,7 @@ class Schedule:
         self.last_round, self._byzantine = chance.randrange(1, ROUNDS_MAX), chance.randrange(4)
         self._reach, self._restarts = chance.choice((0.7, 0.9, 1.0)), chance.choice((0.0, 0.2, 0.5))
         self._quiet_rounds = chance.randrange(self.last_round + 1)
-        self._scenario = Scenario(validators=4, liar=self._byzantine, recovered=bool(seed % 4))
+        self._scenario = Scenario(validators=4, byzantine=self._byzantine, recovered=bool(seed % 4))
         self._signers = SCENARIOS[self._scenario.recovered].signers  # shared, so that signatures are cached
         self._said: list[Said] = []
         self.validators: dict[int, Validator] = {}

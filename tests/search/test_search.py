@@ -49,8 +49,8 @@ def test_the_search_finds_a_planted_bug(monkeypatch: pytest.MonkeyPatch, bug: st
     assert Explorer(SHORT[scenario]).run().broken == broken
 
 
-def test_one_liar_forks_three_validators() -> None:
-    assert Explorer(Scenario(validators=3, last_round=0, liar=1)).run().broken == FORK
+def test_one_byzantine_node_forks_three_validators() -> None:
+    assert Explorer(Scenario(validators=3, last_round=0, byzantine=1)).run().broken == FORK
 
 
 def test_a_small_search_reaches_decisions_and_finds_nothing() -> None:

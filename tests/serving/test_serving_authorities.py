@@ -111,7 +111,9 @@ async def test_each_source_of_authorities_is_trusted(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("client", [callback, call_of_a_validator, command])
-async def test_authorities_are_loaded_at_the_first_https_call_and_refuse_a_stranger(port: int, client: Client) -> None:
+async def test_authorities_are_loaded_at_the_first_https_call_and_refuse_an_unknown_one(
+    port: int, client: Client
+) -> None:
     await client("http://127.0.0.1:9")
     assert authorities._load.cache_info().misses == 0
     for _ in range(2):

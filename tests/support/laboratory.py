@@ -44,7 +44,7 @@ def check_split(folder: Path) -> None:
     assert f'height {report["slowest_heights"][0]["height"]}"' in (folder / "report.html").read_text()
 
 
-def check_thin_links(folder: Path) -> None:
+def check_low_bandwidth_links(folder: Path) -> None:
     """Check a run of the plan `thin-links`, whichever runner played it."""
     report, history = read_run(folder)
     assert (report["violations"], report["faults"]) == ([], {"throttle": 1})

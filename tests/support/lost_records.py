@@ -21,9 +21,9 @@ ANCHOR = Anchor(bytes(31) + b"\7", bytes([171] * 32), 7, "sha256")
 
 
 class Case(NamedTuple):
-    """Host `liar` lies. Beside the blocks with records, each history has so many more."""
+    """Host `byzantine` lies. Beside the blocks with records, each history has so many more."""
 
-    liar: int
+    byzantine: int
     conduct: Conduct
     is_lost: bool = True
     old_blocks: int = 8
@@ -52,14 +52,14 @@ async def lose_records(world: TwoHistories, case: Case, *, is_declared: bool = T
     if case.is_lost:
         await world.recover(shared, is_declared=is_declared)
     world.go_on(case.new_blocks)
-    world.liars[case.liar], world.block_every_s = case.conduct, case.block_every_s
+    world.byzantine_nodes[case.byzantine], world.block_every_s = case.conduct, case.block_every_s
     return shared
 
 
 @contextlib.asynccontextmanager
 async def watched(world: TwoHistories, pool: Pool, follower: Follower) -> AsyncIterator[None]:
     """Check all the time that a reader is on the true chain, has not stopped, and blames nobody honest."""
-    honest = [validator for number, validator in enumerate(pool.validators) if number not in world.liars]
+    honest = [validator for number, validator in enumerate(pool.validators) if number not in world.byzantine_nodes]
 
     async def watch() -> None:
         while True:

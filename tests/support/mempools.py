@@ -47,7 +47,7 @@ def select(mempool: Mempool, accounts: Accounts, gas_max: int = GAS_MAX, bytes_m
     return list(mempool.select(gas_max=gas_max, bytes_max=bytes_max, next_nonce=accounts.nonce))
 
 
-def strangers(count: int, accounts: Accounts) -> list[SigningKey]:
+def outsiders(count: int, accounts: Accounts) -> list[SigningKey]:
     """Keys of new accounts without any balance."""
     keys = [SigningKey((1_000 + number).to_bytes(32, "big")) for number in range(count)]
     accounts.balances |= {key.address: 0 for key in keys}

@@ -70,7 +70,7 @@ def _served(node: LoneNode) -> Served:
 
 
 class TwoHistories:
-    """The hosts, their chains, and the readers' files. All are honest until a test enters one in `liars`.
+    """The hosts, their chains, and the readers' files. All are honest until a test enters one in `byzantine_nodes`.
 
     Hosts 0 to 3 are the validators. A liar with a higher number is a further host that the readers ask.
     """
@@ -82,7 +82,7 @@ class TwoHistories:
         self._public.node.mines_at_once = True
         self.points: tuple[RecoveryPoint, ...] = ()  # those of the validators
         self.genesis: Genesis = self.node.chain.genesis  # that of the readers
-        self.liars: dict[int, Conduct] = {}
+        self.byzantine_nodes: dict[int, Conduct] = {}
         self.down: set[int] = set()
         self.lines: dict[int, Line] = {}  # a host without one is near
         self.is_mining = True
@@ -154,10 +154,10 @@ class TwoHistories:
         return choices[(self._turns[host, what] - 1) % len(choices)]
 
     async def _answer(self, host: int, call: dict[str, Any]) -> Any:
-        conduct, method = self.liars.get(host, Conduct(host)), call["method"]
+        conduct, method = self.byzantine_nodes.get(host, Conduct(host)), call["method"]
         lie = self._next(host, method, conduct.lies.get(method) or conduct.lies.get("*") or ["true"])
         stall_s = max(self.stalled_until_s - time.monotonic(), 0)
-        await asyncio.sleep(stall_s + (BYZANTINE_S if host in self.liars else HONEST_S))
+        await asyncio.sleep(stall_s + (BYZANTINE_S if host in self.byzantine_nodes else HONEST_S))
         if host in self.down:
             raise RpcFailure("cannot connect")
         if lie == "never":
@@ -195,7 +195,7 @@ class TwoHistories:
     # -- the readers
 
     def nodes(self) -> list[ValidatorNode]:
-        return [ValidatorNode(f"host-{n}", f"http://host-{n}", "") for n in sorted({0, 1, 2, 3, *self.liars})]
+        return [ValidatorNode(f"host-{n}", f"http://host-{n}", "") for n in sorted({0, 1, 2, 3, *self.byzantine_nodes})]
 
     def source(self) -> Source:
         return Source(self.genesis, self.nodes())

@@ -263,8 +263,8 @@ class _Clerk:
         if len(slips) == 1:
             return slips[0]
         if not slips and CREDENTIAL.fullmatch(text) and text in self._roll.weights:
-            stranger = Slip(self._next_number(), "added by somebody else", self._roll.weights[text], text)
-            return self._table.setdefault(text, stranger)
+            unlisted = Slip(self._next_number(), "added by somebody else", self._roll.weights[text], text)
+            return self._table.setdefault(text, unlisted)
         raise CommandError(f"--revoke {text}: {self._path} has {len(slips)} such slips. Give the number of one")
 
     async def _revoke(self, slips: Sequence[Slip]) -> None:

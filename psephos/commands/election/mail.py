@@ -86,7 +86,7 @@ def run(options: argparse.Namespace) -> int:
         _require_network(gateway, id_, path, {row["network"] for row in rows if row.get("network")})
         if election["state"] not in ("scheduled", "open"):
             raise CommandError(f"election {id_} is {election['state']}: nobody can vote, so nothing is sent")
-        letters, strangers = _on_the_roll(gateway, election, path, letters)
+        letters, unlisted = _on_the_roll(gateway, election, path, letters)
         if options.remind:
             letters = _not_voted(gateway, id_, letters)
     letters = list({letter.mark: letter for letter in _with_address(letters)}.values())
@@ -98,7 +98,7 @@ def run(options: argparse.Namespace) -> int:
     else:
         with closing(MailServer(options.smtp, options.password_file, sender.addr_spec)) as server:
             is_complete = _send(server, letters, compose, Path(f"{path}.sent"))
-    return 0 if is_complete and not strangers else 1
+    return 0 if is_complete and not unlisted else 1
 
 
 # --- who gets a letter -------------------------------------------------------------------------------------------

@@ -21,7 +21,7 @@ from cluster.processes import ProcessTable
 from laboratory.bench.chart import Band, Curve, Panel, draw
 from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.disks import read_disk
-from laboratory.chaos.faults import DRAWS, generate_faults, parse_kinds
+from laboratory.chaos.faults import GENERATORS, generate_faults, parse_kinds
 from laboratory.history import LoggedBallot
 from laboratory.plan import Plan
 from laboratory.planfile import dump_plan, parse_plan
@@ -41,16 +41,16 @@ def network() -> NetworkLayout:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_fault_plan_depends_on_its_seed_and_stays_within_bounds(network: NetworkLayout, seed: int) -> None:
-    plan = generate_faults(seed, 100.0, tuple(DRAWS), network, every_s=2.0)
-    assert plan == generate_faults(seed, 100.0, tuple(DRAWS), network, every_s=2.0)
-    assert plan != generate_faults(seed + 1, 100.0, tuple(DRAWS), network, every_s=2.0)
+    plan = generate_faults(seed, 100.0, tuple(GENERATORS), network, every_s=2.0)
+    assert plan == generate_faults(seed, 100.0, tuple(GENERATORS), network, every_s=2.0)
+    assert plan != generate_faults(seed + 1, 100.0, tuple(GENERATORS), network, every_s=2.0)
     assert len(plan) > 10
     assert parse_plan(dump_plan(Plan(duration_s=100, faults=plan)), "chaos").faults == plan
     held: dict[str, float] = {}
     for fault in plan:
         assert 0 <= fault.at_s <= fault.at_s + fault.for_s <= 100.01
         for target in fault.nodes or [one.name for one in network.of_kind("validator")]:
-            assert (fault.kind, network.named(target).kind) in {(draw.kind, draw.of) for draw in DRAWS.values()}
+            assert (fault.kind, network.named(target).kind) in {(draw.kind, draw.of) for draw in GENERATORS.values()}
             assert held.get(target, 0.0) <= fault.at_s, f"{target} is disturbed twice at {fault}"
             held[target] = fault.at_s + fault.for_s
 
@@ -104,8 +104,8 @@ def test_read_disk_reports_each_problem(tmp_path: Path) -> None:
     assert "block 3 is not found by its hash" in problems
     assert "block 3: " in problems.replace("block 3 is", "")  # block 3's certificate has one seal, and needs two
     assert read_disk("v", chain.folder, chain.genesis, 77).problems[-1] == "there is no election 77"
-    stranger = replace(chain.genesis, chain_id=8)
-    assert "block 0 is another network's" in read_disk("v", chain.folder, stranger, ELECTION).problems
+    outsider = replace(chain.genesis, chain_id=8)
+    assert "block 0 is another network's" in read_disk("v", chain.folder, outsider, ELECTION).problems
 
 
 # -- the chart -------------------------------------------------------------------------------------------------------

@@ -22,7 +22,7 @@ from laboratory.sim.clock import WALL_START_S
 from laboratory.sim.run import SeedResult, record_plan
 from laboratory.sim.world import World
 from psephos.cli import main
-from tests.support.laboratory import TOUR, check_split, check_thin_links, commands, read_run
+from tests.support.laboratory import TOUR, check_low_bandwidth_links, check_split, commands, read_run
 
 pytestmark = pytest.mark.slow
 ONE = ("validator-1",)
@@ -62,18 +62,18 @@ def test_a_slow_link_hurts_most_when_the_quorum_needs_it() -> None:
     assert near <= far < 0.2 < needed
 
 
-def test_thin_links_slow_ballots_down_and_stop_nothing() -> None:
+def test_low_bandwidth_links_slow_ballots_down_and_stop_nothing() -> None:
     play("thin-links")
-    check_thin_links(Path("thin-links"))
+    check_low_bandwidth_links(Path("thin-links"))
 
 
-def test_a_liar_among_four_is_caught() -> None:
+def test_a_byzantine_node_among_four_is_caught() -> None:
     report, _ = play("liar-among-four")
     assert {one["validator"] for one in report["evidence"]} == {"validator-4"}
     assert not report["beyond_tolerance"]
 
 
-def test_a_liar_among_three_forks_the_chain() -> None:
+def test_a_byzantine_node_among_three_forks_the_chain() -> None:
     report, _ = play("liar-among-three", 1)
     assert report["beyond_tolerance"]
     assert [one["promise"] for one in report["violations"]] == ["The chain does not fork"]
@@ -118,7 +118,7 @@ def test_each_kind_can_last_until_the_end(kind: str) -> None:
     assert report_of(record)["faults"] == {kind: 1}
 
 
-def test_too_many_liars_who_do_no_harm_break_no_promise() -> None:
+def test_too_many_byzantine_nodes_that_do_no_harm_break_no_promise() -> None:
     _, record = record_plan(Plan(duration_s=1, liars={"validator-1": "bad-blocks", "validator-2": "bad-blocks"}))
     assert not record.violations
 

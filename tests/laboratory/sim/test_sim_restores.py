@@ -22,7 +22,7 @@ def beside_a_byzantine(fault: Fault, seed: int, duration_s: int = 8) -> Plan:
     return Plan(4, seed, duration_s, rate=1.5, faults=[fault], liars={"validator-4": LOST_HISTORY})
 
 
-def test_drawn_plans_often_have_each_kind_of_restore_beside_one_liar_among_four() -> None:
+def test_generated_plans_often_have_each_kind_of_restore_beside_one_byzantine_node_among_four() -> None:
     plans = [plan for plan in map(generate_plan, range(500)) if plan.validators == 4 and LOST_HISTORY in plan.kinds]
     drawn = Counter((fault.kind, fault.lose_blocks) for plan in plans for fault in plan.faults)
     assert min(drawn[RESTORE, True], drawn[RESTORE, False], drawn[SEVERAL_GUARDS, False]) >= 8
@@ -39,7 +39,7 @@ def test_a_restore_declares_a_point_and_keeps_every_ballot(lose_blocks: bool) ->
 
 
 @pytest.mark.slow
-def test_drawn_restores_really_happen() -> None:
+def test_generated_restores_really_happen() -> None:
     plans = (plan for plan in map(generate_plan, count()) if plan.validators == 4 and LOST_HISTORY in plan.kinds)
     worlds = [World(plan) for plan in islice(plans, 6)]
     for world in worlds:
@@ -57,14 +57,16 @@ def test_drawn_restores_really_happen() -> None:
         ("a lost block is final", LOSS, "agreement"),
     ],
 )
-def test_the_liar_uses_a_planted_bug(monkeypatch: pytest.MonkeyPatch, bug: str, fault: Fault, invariant: str) -> None:
+def test_the_byzantine_node_uses_a_planted_bug(
+    monkeypatch: pytest.MonkeyPatch, bug: str, fault: Fault, invariant: str
+) -> None:
     for change in BUGS[bug]:
         change.apply_in(monkeypatch)
     assert invariant in (run_plan(beside_a_byzantine(fault, seed)).invariant for seed in range(20))
 
 
 @pytest.mark.slow
-def test_a_chain_that_stands_is_noticed_while_the_liar_is_still_there(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_stalled_chain_is_noticed_while_the_byzantine_node_is_still_there(monkeypatch: pytest.MonkeyPatch) -> None:
     for change in BUGS["one STATUS sets the round of a resumed guard"]:
         change.apply_in(monkeypatch)
     results = (run_plan(replace(beside_a_byzantine(GUARDS, seed, 70), rate=0.2)) for seed in range(30))

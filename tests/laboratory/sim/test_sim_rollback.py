@@ -23,7 +23,7 @@ def test_a_recovery_with_lost_blocks_holds_every_invariant(seed: int) -> None:
         ("a fork is named with a block that nobody sealed", "no fork is named without cause"),
     ],
 )
-def test_the_referee_catches_a_planted_bug(monkeypatch: pytest.MonkeyPatch, bug: str, invariant: str) -> None:
+def test_the_invariant_checker_catches_a_planted_bug(monkeypatch: pytest.MonkeyPatch, bug: str, invariant: str) -> None:
     for change in ROLLBACK[bug]:
         change.apply_in(monkeypatch)
     assert run_plan(generate_rollback(0), Rollback).invariant == invariant

@@ -139,13 +139,13 @@ def test_a_validator_whose_link_is_slower_than_the_chain_keeps_gaining_blocks() 
 
 
 @pytest.mark.parametrize("seed", [pytest.param(seed, marks=pytest.mark.long if seed else SLOW) for seed in range(20)])
-def test_drawn_slow_links_stop_nothing(seed: int) -> None:
+def test_generated_slow_links_stop_nothing(seed: int) -> None:
     result = run_plan(generate_slow_links(seed))
     assert not result.invariant, result
 
 
 @SLOW
-def test_the_referee_finds_timers_that_do_not_grow() -> None:
+def test_the_invariant_checker_finds_timers_that_do_not_grow() -> None:
     plan = Plan(4, duration_s=200, rate=0.1, filler_mbit_s=0.5)
     plan.faults = [Fault("throttle", tuple(plan.nodes), mbit_s=1)]
     with patch.object(RoundTiming, "needed_ms", return_value=0):

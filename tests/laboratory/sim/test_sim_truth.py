@@ -313,7 +313,7 @@ def test_no_kind_and_no_variant_is_left_out() -> None:
     }
 
 
-def test_drawn_plans_reach_every_kind_with_and_without_each_variant() -> None:
+def test_generated_plans_reach_every_kind_with_and_without_each_variant() -> None:
     faults = [fault for seed in range(200) for fault in generate_plan(seed).faults]
     for kind in PLAYED:
         drawn = [fault for fault in faults if fault.kind == kind]
@@ -333,18 +333,18 @@ def test_each_kind_does_what_its_history_says(kind: str, variant: dict[str, Any]
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(12), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(12, 100))])
-def test_a_drawn_plan_does_what_its_history_says(seed: int) -> None:
+def test_a_generated_plan_does_what_its_history_says(seed: int) -> None:
     play(generate_plan(seed))
 
 
 @pytest.mark.slow
-def test_a_fault_that_is_spared_beside_a_liar_is_only_skipped() -> None:
+def test_a_fault_that_is_spared_beside_a_byzantine_node_is_only_skipped() -> None:
     record = play(replace(plan_of("lose-guard"), liars={"validator-4": "replay"}))
     assert (record.injected, len(record.skipped)) == ([], 1)
 
 
 @pytest.mark.slow
-def test_the_history_tells_of_an_operator_who_goes_on_without_a_liar() -> None:
+def test_the_history_tells_of_an_operator_who_goes_on_without_a_byzantine_node() -> None:
     record = play(replace(plan_of("lose-several-guards", for_s=math.inf), liars={"validator-4": "lost-history"}))
     assert [one.began_s for one in record.injected if one.fault.kind == "kill"] == [3, 15]
 

@@ -450,10 +450,10 @@ def test_messages_for_the_next_height_are_buffered_up_to_a_limit(signers: Signer
 def test_messages_from_non_validators_are_ignored(signers: Signers) -> None:
     bench = EngineHarness(signers, 0)
     seven = Signers(7)
-    stranger = next(i for i in range(7) if seven.validators[i] not in signers.validators)
-    message = seven.round_change(stranger, 9)
+    outsider = next(i for i in range(7) if seven.validators[i] not in signers.validators)
+    message = seven.round_change(outsider, 9)
     before = bench.engine.status()
-    ready = bench.step(MessageReceived(message, seven.validators[stranger]))
+    ready = bench.step(MessageReceived(message, seven.validators[outsider]))
     assert ready == Ready()
     assert bench.engine.status() == before
 
@@ -518,7 +518,9 @@ def test_one_proposer_lengthens_no_wait_and_quick_rounds_undo_what_two_have_taug
 
 
 @pytest.mark.parametrize(("count", "tolerated"), [(3, 0), (4, 1), (7, 2)])
-def test_liars_that_waste_their_turns_do_not_make_quick_links_count_as_thin(count: int, tolerated: int) -> None:
+def test_byzantine_nodes_that_waste_their_turns_do_not_make_quick_links_count_as_low_bandwidth(
+    count: int, tolerated: int
+) -> None:
     timing, validators = RoundTiming(POLICY), Signers(count).validators
     timing.measured = LinksMeasured(pending_bytes=8 << 20)
     for proposer in validators[: tolerated + 1]:

@@ -171,8 +171,8 @@ def test_valid_certificate_round_trips_and_invalid_ones_are_refused(signers: Sig
     verify_certificate(good, header, signers.validators, signers.domain, RECOVER)
     verify_certificate(certify(signers, 0, [0, 1, 2, 3]), header, signers.validators, signers.domain)
     assert unpack_certificate(pack_certificate(good)) == good
-    stranger = next(i for i, each in enumerate(Signers(7).validators) if each not in signers.validators)
-    seal = Signers(7).say(stranger, MessageKind.COMMIT, 2, header.hash).signed.signature
+    outsider = next(i for i, each in enumerate(Signers(7).validators) if each not in signers.validators)
+    seal = Signers(7).say(outsider, MessageKind.COMMIT, 2, header.hash).signed.signature
     prepare = signers.say(2, MessageKind.PREPARE, 2, header.hash).signed.signature
     for bad, reason in (
         (certify(signers, 2, [0, 1]), "2 seals"),

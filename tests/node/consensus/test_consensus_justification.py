@@ -57,9 +57,9 @@ def test_higher_rounds_need_a_quorum_of_round_changes(signers: Signers) -> None:
     refused(signers.proposal(2, block, (*justification[:2], justification[0])), signers, "twice")
     refused(signers.proposal(2, block, changes(signers, 3, {})), signers, "carries a ROUND_CHANGE of round 3")
     refused(signers.proposal(2, block, (*justification, *justification)), signers, "of 6 statements")
-    strangers = Signers(7)
-    stranger = next(i for i in range(7) if strangers.validators[i] not in signers.validators)
-    intruder = strangers.sign(stranger, Statement(MessageKind.ROUND_CHANGE, 1, 2, None))
+    outsiders = Signers(7)
+    outsider = next(i for i in range(7) if outsiders.validators[i] not in signers.validators)
+    intruder = outsiders.sign(outsider, Statement(MessageKind.ROUND_CHANGE, 1, 2, None))
     refused(signers.proposal(2, block, (*justification[:2], intruder)), signers, "is not a validator")
     unreadable = SignedStatement(justification[0].statement, bytes(65))
     refused(signers.proposal(2, block, (*justification[:2], unreadable)), signers, "bad signature")
@@ -101,8 +101,8 @@ def test_the_highest_prepared_round_wins(signers: Signers) -> None:
 
 def test_prepared_round_must_be_below_the_round_of_the_round_change(signers: Signers) -> None:
     block = signers.block(0)
-    liar = signers.sign(0, Statement(MessageKind.ROUND_CHANGE, 1, 2, block.hash, 2))
-    justification = (liar, *changes(signers, 2, {})[1:])
+    byzantine = signers.sign(0, Statement(MessageKind.ROUND_CHANGE, 1, 2, block.hash, 2))
+    justification = (byzantine, *changes(signers, 2, {})[1:])
     refused(signers.proposal(2, block, justification, signers.prepares(2, block)), signers, "prepared in round 2")
 
 

@@ -213,8 +213,8 @@ def test_future_messages_are_kept_from_a_peer_that_is_about_to_become_a_validato
     assert newcomer in bench.engine.status().heard_ms
     assert second.number == bench.engine.height
 
-    stranger = EngineHarness(fresh_guard(), Head(GENESIS, three))
-    stranger.step(PeerConnected(newcomer))
-    stranger.step(MessageReceived(Message(early), newcomer))
-    stranger.step(HeadAdvanced(Head(block.header, three)))
-    assert newcomer not in stranger.engine.status().heard_ms
+    outsider = EngineHarness(fresh_guard(), Head(GENESIS, three))
+    outsider.step(PeerConnected(newcomer))
+    outsider.step(MessageReceived(Message(early), newcomer))
+    outsider.step(HeadAdvanced(Head(block.header, three)))
+    assert newcomer not in outsider.engine.status().heard_ms

@@ -46,7 +46,7 @@ def first_round(engine: Engine) -> int | None:
     ],
     ids=["a higher head", "a far round", "an offer to make blocks", "an old statement"],
 )
-def test_one_liar_holds_back_a_resumed_guard_only_without_a_point(lie: PeerStatus | MessageReceived) -> None:
+def test_one_byzantine_node_holds_back_a_resumed_guard_only_without_a_point(lie: PeerStatus | MessageReceived) -> None:
     for points, is_prompt in (((RecoveryPoint(0, 1),), True), ((), False)):
         engine = resumed(*points)
         engine.step(lie, *HONEST, now_ms=0)
@@ -87,8 +87,8 @@ def test_a_validator_that_kept_its_guard_refutes_no_claim() -> None:
 def test_one_claimed_head_does_not_keep_a_lost_guard_from_its_floor() -> None:
     signers = Scenario(validators=7).signers
     validator = Validator(signers, 0, empty_disk(signers, 0, lost=True), 0)
-    _, liar, *honest = signers.validators
-    validator.take([PeerStatus(liar, 10**6), *(PeerStatus(each, 3) for each in honest)], waits=False)
+    _, byzantine, *honest = signers.validators
+    validator.take([PeerStatus(byzantine, 10**6), *(PeerStatus(each, 3) for each in honest)], waits=False)
     assert replay(validator.disk.guard, signers.domain, signers.validators[0])[0].floor == 5
 
 

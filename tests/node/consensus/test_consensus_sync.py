@@ -195,9 +195,9 @@ def test_one_lying_peer_neither_raises_the_credible_height_nor_stalls_the_sync()
     signers = Signers(4)
     follower = Follower(signers, POLICY)
     chain = make_chain(signers, 3)
-    liar, honest = sorted(signers.validators[1:3])  # the syncer asks the liar first
+    byzantine, honest = sorted(signers.validators[1:3])  # the syncer asks the liar first
     follower.peers = {honest: chain}
-    follower.step(PeerStatus(liar, 2**62))
+    follower.step(PeerStatus(byzantine, 2**62))
     assert follower.syncer.credible_height(signers.validators) == 0
     follower.step(PeerStatus(honest, 3))
     assert follower.syncer.credible_height(signers.validators) == 3
@@ -263,12 +263,12 @@ def test_blocks_of_another_history_that_nobody_asked_for_do_not_crowd_out_the_tr
     """The liar pushes them before each answer. It spares the next height, where `fork_detection` would notice it."""
     signers, length = Signers(4), 40
     follower, true = Follower(signers, POLICY), make_chain(signers, length)
-    liar, honest = signers.validators[1:3]
+    byzantine, honest = signers.validators[1:3]
     other = [(Block(replace(block.header, parent_hash=bytes(32))), certificate) for block, certificate in true]
     follower.step(PeerStatus(honest, length))
     answers = 0
     while (height := follower.head.header.number) < length:
-        follower.step(Fetched(liar, other[height + 1 :][: POLICY.range_blocks_max]))
+        follower.step(Fetched(byzantine, other[height + 1 :][: POLICY.range_blocks_max]))
         fetch = follower.asked.pop(0)
         follower.step(Fetched(honest, true[fetch.from_height - 1 :][: fetch.count]))
         follower.apply()

@@ -104,7 +104,7 @@ async def test_a_check_is_finished_and_kept_if_its_caller_gives_up(chain: Secret
     assert unchecked_ballots(chain.state(), transaction, transaction.gas_limit) is None
 
 
-async def test_strangers_wait_for_each_other_but_blocks_and_members_do_not(
+async def test_untrusted_clients_wait_for_each_other_but_blocks_and_members_do_not(
     chain: SecretChain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     found, checks, flood_ends = ballots_of(chain, batch(chain)), BallotChecks(), asyncio.Event()

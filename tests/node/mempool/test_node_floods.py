@@ -43,8 +43,8 @@ async def test_flood_does_not_delay_other_senders(flood: str) -> None:
     network = RuntimeNetwork(GENESIS, VALIDATORS)
     network.start()
     assert await network.run(network.all_reach(1))
-    strangers = [SigningKey(number.to_bytes(32, "big")) for number in range(10**6, 10**6 + 3_000)]
-    assert await submit(network, [make(key, **FLOODS[flood]) for key in strangers]) >= 2_500
+    outsiders = [SigningKey(number.to_bytes(32, "big")) for number in range(10**6, 10**6 + 3_000)]
+    assert await submit(network, [make(key, **FLOODS[flood]) for key in outsiders]) >= 2_500
     before = max(node.height for node in network.running())
     others = [make(GATEWAY), make(VALIDATORS[0]), make(ORDINARY)]
     assert await submit(network, others) == len(others)

@@ -12,7 +12,7 @@ from chain.signing import SigningKey
 from chain.transaction import Transaction
 from node.mempool.pool import REPLACEMENTS_MAX, SENDERS_MAX, Mempool
 from tests.support.chain import GATEWAY, KEYS, NON_MEMBER, POOR, RICH
-from tests.support.mempools import GAS_MAX, NEWCOMER, Accounts, make, pool, select, strangers
+from tests.support.mempools import GAS_MAX, NEWCOMER, Accounts, make, outsiders, pool, select
 
 SENDERS = [GATEWAY, RICH, NEWCOMER]
 
@@ -195,7 +195,7 @@ def fill(mempool: Mempool, accounts: Accounts, transactions: list[Transaction]) 
 def test_new_accounts_crowd_out_nobody(nonce: int) -> None:
     accounts, mempool = Accounts(), pool(transactions_max=100)
     mempool.set_members({GATEWAY.address})
-    flood = [make(key, nonce) for key in strangers(200, accounts)]
+    flood = [make(key, nonce) for key in outsiders(200, accounts)]
     assert fill(mempool, accounts, flood) == (5 if nonce else 20)
     assert mempool.should_announce(flood[0].hash) == (nonce == 0)
     votes = [make(GATEWAY, each) for each in range(16)]
@@ -214,7 +214,7 @@ def test_new_accounts_crowd_out_nobody(nonce: int) -> None:
 
 def test_non_member_senders_per_block_are_limited_and_the_rest_go_next() -> None:
     accounts, mempool = Accounts(), pool()
-    flood = [make(key) for key in strangers(SENDERS_MAX + 1, accounts)]
+    flood = [make(key) for key in outsiders(SENDERS_MAX + 1, accounts)]
     for transaction in flood:
         mempool.add(transaction, state=accounts)
     chosen = select(mempool, accounts)
@@ -227,7 +227,7 @@ def test_non_member_senders_per_block_are_limited_and_the_rest_go_next() -> None
 def test_queued_transactions_become_evictable_and_finally_expire() -> None:
     # The mempool holds 200 transactions. Of these, 10 may come from new accounts and wait for an earlier nonce.
     accounts, mempool = Accounts(), pool(transactions_max=200)
-    early = [make(key, 1) for key in strangers(12, accounts)]
+    early = [make(key, 1) for key in outsiders(12, accounts)]
     mempool.tick(5)
     assert fill(mempool, accounts, early) == 10
     mempool.tick(10_004)
@@ -240,14 +240,14 @@ def test_queued_transactions_become_evictable_and_finally_expire() -> None:
     assert set(mempool) == set(early[2:])
     mempool.tick(600_005)
     assert set(mempool) == set(early[10:])
-    mempool.add(make(strangers(11, accounts)[10], 0), state=accounts)
+    mempool.add(make(outsiders(11, accounts)[10], 0), state=accounts)
     mempool.tick(10**9)
     assert sorted(transaction.nonce for transaction in mempool) == [0, 1], "what can run is kept"
 
 
 def test_high_gas_limits_do_not_crowd_out_other_transactions() -> None:
     accounts, mempool = Accounts(), pool()
-    greedy = [make(key, gas_limit=GAS_MAX) for key in strangers(200, accounts)]
+    greedy = [make(key, gas_limit=GAS_MAX) for key in outsiders(200, accounts)]
     modest = [make(key, gas_limit=GAS_MAX // 2) for key in (POOR, NON_MEMBER, RICH)]
     for transaction in (*greedy, *modest):
         mempool.add(transaction, state=accounts)

@@ -2,14 +2,14 @@
 
 from node.mempool.pool import LARGE_BYTES, LARGE_BYTES_SHARE
 from tests.support.chain import GATEWAY, RICH
-from tests.support.mempools import GAS_MAX, NEWCOMER, Accounts, make, pool, select, strangers
+from tests.support.mempools import GAS_MAX, NEWCOMER, Accounts, make, outsiders, pool, select
 
 
 def test_large_non_member_transactions_are_rationed_but_all_get_selected() -> None:
     accounts, mempool = Accounts(), pool()
     mempool.set_members({GATEWAY.address})
     size = 4 * LARGE_BYTES_SHARE
-    flood = [make(key, data=bytes(size), gas_limit=GAS_MAX // 4) for key in strangers(5, accounts)]
+    flood = [make(key, data=bytes(size), gas_limit=GAS_MAX // 4) for key in outsiders(5, accounts)]
     small = [make(key) for key in (RICH, NEWCOMER)]
     for transaction in (*flood, *small):
         mempool.add(transaction, state=accounts)
@@ -30,7 +30,7 @@ def test_large_non_member_transactions_are_rationed_but_all_get_selected() -> No
 
 def test_a_block_is_never_empty_because_all_that_waits_is_large() -> None:
     accounts, mempool = Accounts(), pool()
-    flood = [make(key, data=bytes(1 << 19), gas_limit=GAS_MAX // 4) for key in strangers(3, accounts)]
+    flood = [make(key, data=bytes(1 << 19), gas_limit=GAS_MAX // 4) for key in outsiders(3, accounts)]
     for transaction in flood:
         mempool.add(transaction, state=accounts)
     for transaction in flood:

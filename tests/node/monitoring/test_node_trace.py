@@ -43,18 +43,18 @@ async def test_a_dead_proposer_shows_as_timeout_round_change_and_new_proposal() 
     assert steps(view, dead) == []
 
 
-async def test_no_stranger_makes_a_trace_grow_and_a_validator_only_its_own_part() -> None:
-    net, (victim, liar, honest, _, observer) = await started()
+async def test_no_non_member_makes_a_trace_grow_and_a_validator_only_its_own_part() -> None:
+    net, (victim, byzantine, honest, _, observer) = await started()
     assert victim.runtime is not None
     trace = victim.runtime.trace
     before = trace.count
     for height in range(1, 9):
         await prepare(victim, observer, height, 0)  # the nearest that a stranger gets: connected, with a valid key
-        await prepare(victim, liar, 2 + AHEAD_MAX + height, 0)
+        await prepare(victim, byzantine, 2 + AHEAD_MAX + height, 0)
         assert trace.view(100 + height) is None
     assert (trace.count, list(trace._heights)) == (before, [1, 2])
     for number in range(3 * EVENTS_MAX):
-        await prepare(victim, liar, 2, 2 + number // 2, number)
+        await prepare(victim, byzantine, 2, 2 + number // 2, number)
     assert trace.count == before + EVENTS_MAX
     assert await net.run(net.all_reach(2))
     assert "prepare" in dict(steps(trace.view(2), address(honest)))

@@ -177,13 +177,13 @@ async def test_record_with_another_members_endpoint_opens_no_session(peer_group:
     """
     second = await peer_group.start(2)
     expiry_s = int(time.time()) + 600
-    liar = sign_record(key_of(3), DOMAIN, endpoints=(second.network.endpoint,), sequence=1, expires_at_s=expiry_s)
+    byzantine = sign_record(key_of(3), DOMAIN, endpoints=(second.network.endpoint,), sequence=1, expires_at_s=expiry_s)
     asked = 0
 
     async def answer(_request: web.Request) -> web.Response:
         nonlocal asked
         asked += 1
-        return web.json_response({"records": [record_document(liar)]})
+        return web.json_response({"records": [record_document(byzantine)]})
 
     async with serving(lie(answer)) as url:
         node = await peer_group.start(1, bootnodes=[url])

@@ -86,6 +86,6 @@ def test_frames_wait_where_they_can_be_overtaken_and_replaced() -> None:
 
 
 @pytest.mark.parametrize("honest", [Link(), Link(1, 1e7), Link(300, 2e5, 3_000)])
-@pytest.mark.parametrize("liar", [Link(9_000, 4e3, 60_000), Link(0, 1e9)])
-def test_one_link_of_three_does_not_move_the_figures_of_a_quorum(honest: Link, liar: Link) -> None:
-    assert slowest_needed([liar, honest, honest], 2) == honest
+@pytest.mark.parametrize("byzantine", [Link(9_000, 4e3, 60_000), Link(0, 1e9)])
+def test_one_link_of_three_does_not_move_the_figures_of_a_quorum(honest: Link, byzantine: Link) -> None:
+    assert slowest_needed([byzantine, honest, honest], 2) == honest

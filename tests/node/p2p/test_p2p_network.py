@@ -140,7 +140,7 @@ async def test_malformed_frames_end_the_session(peer_group: PeerGroup, data: byt
 
 
 @pytest.mark.slow
-async def test_frozen_peer_is_dropped_after_the_silence_limit(peer_group: PeerGroup) -> None:
+async def test_frozen_peer_is_dropped_after_the_idle_timeout(peer_group: PeerGroup) -> None:
     """The peer acts like a process frozen by SIGSTOP: its socket stays open, but it neither reads nor answers."""
     first = await peer_group.start(1)
     peer = await hand_made(peer_group, first)
@@ -328,7 +328,7 @@ async def test_certificate_is_reissued_after_the_clock_is_set_back(
     await until(lambda: third.connected_to() == {first.address, ahead.address})
 
 
-async def test_strangers_cannot_use_up_the_handshakes_permanently(peer_group: PeerGroup) -> None:
+async def test_non_members_cannot_use_up_the_handshakes_permanently(peer_group: PeerGroup) -> None:
     """Connections that never start a handshake are refused or time out, so members can still connect later."""
     first = await peer_group.start(1, policy=replace(QUICK, handshakes_max=3, handshake_ms_max=300))
     idle = [await asyncio.open_connection("127.0.0.1", first.port) for _ in range(6)]
@@ -377,13 +377,13 @@ async def test_stop_closes_a_connection_that_is_being_accepted(peer_group: PeerG
     """The network stops while it accepts a connection. A socket left open would cause a warning, and fail the test."""
     for turns in range(12):
         node = await peer_group.start(1)
-        with socket.create_connection(("127.0.0.1", node.port)) as stranger:
+        with socket.create_connection(("127.0.0.1", node.port)) as outsider:
             for _ in range(turns):
                 await asyncio.sleep(0)
             await peer_group.stop(node)
-            stranger.settimeout(DEADLINE_S)
+            outsider.settimeout(DEADLINE_S)
             with contextlib.suppress(ConnectionResetError):
-                assert await asyncio.to_thread(stranger.recv, 1) == b""
+                assert await asyncio.to_thread(outsider.recv, 1) == b""
     gc.collect()
 
 

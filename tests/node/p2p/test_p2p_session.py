@@ -157,7 +157,7 @@ def ticks_until_timeout(ours: Session, *, step_ms: int = 250, end_ms: int = 100_
     return end_ms
 
 
-def test_silence_ends_a_session() -> None:
+def test_the_idle_timeout_ends_a_session() -> None:
     assert ticks_until_timeout(opened()) == LIMITS.idle_timeout_ms + 250
 
 

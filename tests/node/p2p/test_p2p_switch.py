@@ -66,7 +66,7 @@ async def test_a_link_that_is_dialled_during_a_cut_opens_only_after_it(peer_grou
 
 
 @pytest.mark.slow
-async def test_both_sides_of_a_long_cut_give_up_for_silence_and_meet_again(peer_group: PeerGroup) -> None:
+async def test_both_sides_of_a_long_cut_time_out_and_meet_again(peer_group: PeerGroup) -> None:
     one, two = await pair(peer_group, policy=QUICK)
     await put(peer_group, CUT)
     await until(lambda: not one.connected_to() and not two.connected_to() and one.lost() and two.lost())

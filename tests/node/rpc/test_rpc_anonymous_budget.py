@@ -13,7 +13,7 @@ from tests.support.lone_node import ALICE, BOB, GATEWAY_KEY, LoneNode
 from tests.support.rpc_requests import call
 
 
-async def test_only_strangers_wait_and_only_while_a_member_does(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_untrusted_clients_wait_and_only_while_a_member_does(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.rpc.anonymous_budget.BURST_S", 0.0)
     monkeypatch.setattr("node.rpc.anonymous_budget.PAUSE_S_MAX", 3_600.0)
     node = LoneNode()
@@ -61,7 +61,7 @@ async def test_a_crowds_large_messages_begin_one_by_one_and_not_for_callers_who_
     assert (await waiting, len(node.mempool)) == (None, 0)
 
 
-async def test_one_strangers_long_read_does_not_lock_the_others_out(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_one_untrusted_clients_long_read_does_not_lock_the_others_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.rpc.anonymous_budget.BURST_S", 0.0)
     node = LoneNode()
     node.mempool.set_members({GATEWAY_KEY.address})

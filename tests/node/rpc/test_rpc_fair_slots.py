@@ -119,11 +119,11 @@ async def test_new_client_is_admitted_when_another_holds_all_slots(
         node.include()
         assert [len(blocks) for blocks in await asyncio.gather(*polls)] == [1] * 5
     here, there = aiohttp.TCPConnector(), aiohttp.TCPConnector(local_addr=(NON_MEMBER, 0))
-    async with aiohttp.ClientSession(connector=here) as greedy, aiohttp.ClientSession(connector=there) as stranger:
+    async with aiohttp.ClientSession(connector=here) as greedy, aiohttp.ClientSession(connector=there) as outsider:
         held = [await greedy.ws_connect(server_url) for _ in range(4)]
         with pytest.raises(aiohttp.WSServerHandshakeError):
             await greedy.ws_connect(server_url)
-        await (await stranger.ws_connect(server_url)).close()
+        await (await outsider.ws_connect(server_url)).close()
         for socket in held:
             await socket.close()
 

@@ -121,9 +121,9 @@ async def test_a_node_that_dies_at_each_other_sync_goes_on_from_the_last_one(
 async def test_a_run_ends_before_a_bad_block(image: dict[bytes, bytes], fault: str) -> None:
     net, observer = one_behind(image)
     net.delivers = lambda *_: False
-    liar, items = net.running()[0], []
+    byzantine, items = net.running()[0], []
     for height in range(1, 41):
-        encoded, certificate = liar.ledger.encoded_block(height), liar.ledger.certificate(height)
+        encoded, certificate = byzantine.ledger.encoded_block(height), byzantine.ledger.certificate(height)
         assert encoded is not None
         assert certificate is not None
         if height == 30 and fault == "certificate":
@@ -131,9 +131,9 @@ async def test_a_run_ends_before_a_bad_block(image: dict[bytes, bytes], fault: s
         items.append(
             (encoded[0], [] if height == 30 and fault == "body" else encoded[1], pack_certificate(certificate))
         )
-    await observer.handle(FrameReceived(liar.address, FrameKind.BLOCKS, payloads.pack_blocks(items)))
+    await observer.handle(FrameReceived(byzantine.address, FrameKind.BLOCKS, payloads.pack_blocks(items)))
     assert observer.ledger.head_height() == observer.height == 29
-    assert [peer for _, peer, _ in net.drops] == [liar.address]
+    assert [peer for _, peer, _ in net.drops] == [byzantine.address]
 
 
 @pytest.mark.parametrize("run_keys", [1, 2, 7, 8])

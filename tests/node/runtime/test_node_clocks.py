@@ -69,12 +69,12 @@ async def test_a_slow_clock_is_noticed_on_connecting_before_any_block() -> None:
 async def test_a_backdated_block_is_refused(lag_s: int, is_taken: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     net = network(*[HOUR_S] * 4)
     net.start()
-    honest, liar = net.running()[:2]
-    liar.clock_error_s -= lag_s  # it also tells the others this time
-    assert liar.runtime is not None
-    monkeypatch.setattr(liar.runtime, "_time_s", liar.runtime._wall_clock_s)
+    honest, byzantine = net.running()[:2]
+    byzantine.clock_error_s -= lag_s  # it also tells the others this time
+    assert byzantine.runtime is not None
+    monkeypatch.setattr(byzantine.runtime, "_time_s", byzantine.runtime._wall_clock_s)
     assert await net.run(lambda: honest.height == 1)
-    assert (honest.ledger.head.miner == liar.address) == is_taken
+    assert (honest.ledger.head.miner == byzantine.address) == is_taken
 
 
 async def test_a_slow_clock_that_nobody_can_tell_from_a_lie_does_not_stop_the_chain() -> None:

@@ -152,7 +152,7 @@ async def test_an_override_of_a_quorum_that_was_not_lost_is_a_fork(won: int, los
 @pytest.mark.parametrize("keys", [KEYS[2:3], KEYS[2:4], [KEYS[2], KEYS[2]]])
 async def test_a_chain_without_a_quorum_is_no_fork_and_costs_few_requests(keys: list[SigningKey]) -> None:
     net = forked(20, 10, 30, keys)
-    first, second, liar, _ = net.nodes.values()
+    first, second, byzantine, _ = net.nodes.values()
     sent: list[tuple[Node, Node, FrameKind]] = []
 
     def delivers(sender: Node, to: Node, kind: FrameKind, _payload: bytes) -> bool:
@@ -164,7 +164,7 @@ async def test_a_chain_without_a_quorum_is_no_fork_and_costs_few_requests(keys: 
     await net.run(lambda: False, within_ms=6_000)
     assert first.height > 35
     assert first.forks == second.forks == []
-    assert sent.count((first, liar, FrameKind.GET_BLOCKS)) <= 6
+    assert sent.count((first, byzantine, FrameKind.GET_BLOCKS)) <= 6
 
 
 async def test_a_proof_is_checked_once_and_a_peer_with_two_chains_is_dropped() -> None:

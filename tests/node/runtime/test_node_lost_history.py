@@ -32,7 +32,7 @@ class Recovery:
     def __init__(self, seed: int) -> None:
         self.chance, self.net = random.Random(seed), network(4)
         *validators, self.observer = self.net.nodes.values()
-        self.liar = validators.pop(seed % 4)
+        self.byzantine = validators.pop(seed % 4)
         self.honest = validators
         self.said = defaultdict[bytes, dict[bytes, None]](dict)  # each validator's payloads in the lost history
 
@@ -80,28 +80,30 @@ class Recovery:
         self.tell(to, peer, FrameKind.STATUS, payloads.pack_status(to.height, to.ledger.head.hash))
 
     def lie(self, to: Node) -> None:
-        chance, liar = self.chance, self.liar
+        chance, byzantine = self.chance, self.byzantine
         match chance.choice(["echo", "echo", "statement", "statement", "status", "status", "blocks", "connect"]):
             case "echo" if self.said[to.address]:
-                self.tell(to, liar, FrameKind.CONSENSUS, chance.choice(list(self.said[to.address])))
+                self.tell(to, byzantine, FrameKind.CONSENSUS, chance.choice(list(self.said[to.address])))
             case "statement":
-                own = [each for each in self.said[liar.address] if decode_message(each).statement.height > to.height]
+                own = [
+                    each for each in self.said[byzantine.address] if decode_message(each).statement.height > to.height
+                ]
                 for payload in own[: chance.randrange(8)]:
-                    self.tell(to, liar, FrameKind.CONSENSUS, payload)
+                    self.tell(to, byzantine, FrameKind.CONSENSUS, payload)
             case "status":
-                head = chance.choice([to.ledger.head, liar.ledger.head])
+                head = chance.choice([to.ledger.head, byzantine.ledger.head])
                 height = chance.choice([head.number, 10**6])
                 status = payloads.pack_status(height, head.hash, chance.random() < 0.8, chance.choice([0, 2**31]))
-                self.tell(to, liar, FrameKind.STATUS, status)
+                self.tell(to, byzantine, FrameKind.STATUS, status)
             case "blocks":
-                self.tell(to, liar, FrameKind.BLOCKS, self._lost_blocks(to.height + 1))
+                self.tell(to, byzantine, FrameKind.BLOCKS, self._lost_blocks(to.height + 1))
             case _:
-                self.connect(to, liar)
+                self.connect(to, byzantine)
 
     def _lost_blocks(self, first: int) -> bytes:
         items: list[tuple[bytes, list[bytes], object]] = []
         for height in range(first, LOST + 1):
-            block, certificate = self.liar.ledger.encoded_block(height), self.liar.ledger.certificate(height)
+            block, certificate = self.byzantine.ledger.encoded_block(height), self.byzantine.ledger.certificate(height)
             assert block is not None
             assert certificate is not None
             items.append((*block, pack_certificate(certificate)))
@@ -117,7 +119,7 @@ class Recovery:
                 node.stop()
             elif node.runtime is None and chance.random() < 0.2:
                 node.start()
-                self.connect(node, self.liar)
+                self.connect(node, self.byzantine)
                 for _ in range(chance.randrange(4)):
                     self.lie(node)
             elif node.runtime is not None and chance.random() < 0.1:
@@ -131,8 +133,8 @@ class Recovery:
         net.domain = replace(net.domain, recoveries=(self.point,))
         net.check()
         assert [node.forks for node in nodes] == [[]] * len(nodes)
-        assert {peer for _, peer, _ in net.drops} <= {self.liar.address}
-        assert set(net.evidence) <= {self.liar.address}
+        assert {peer for _, peer, _ in net.drops} <= {self.byzantine.address}
+        assert set(net.evidence) <= {self.byzantine.address}
 
     async def recover(self) -> None:
         for node in self.honest:
@@ -161,7 +163,7 @@ async def test_many_more_lies() -> None:
 
 RULES = {
     "one echo is believed": Change(f"{ENGINE}._weigh_echo", "self._agreement.committee.tolerance", "0"),
-    "one higher head is awaited": Change("node.consensus.resumption:find_start", "len(ahead) > liars", "ahead"),
+    "one higher head is awaited": Change("node.consensus.resumption:find_start", "len(ahead) > tolerated", "ahead"),
 }
 
 
@@ -184,14 +186,14 @@ async def test_only_more_than_f_connected_validators_make_a_guard_stale() -> Non
         assert await recovery.net.run(lambda: not victim.inbox)
         return runtime_of(victim).engine.status().is_guard_recovering
 
-    for peer in (recovery.observer, recovery.liar):
+    for peer in (recovery.observer, recovery.byzantine):
         recovery.connect(victim, peer)
         assert not await is_stale_after(peer)
-    assert set(runtime_of(victim).doubters()) == {recovery.liar.address, recovery.observer.address}
-    victim.inbox.append(Disconnected(recovery.liar.address, "gone"))
+    assert set(runtime_of(victim).doubters()) == {recovery.byzantine.address, recovery.observer.address}
+    victim.inbox.append(Disconnected(recovery.byzantine.address, "gone"))
     assert not await is_stale_after(witness)
-    recovery.connect(victim, recovery.liar)
-    assert await is_stale_after(recovery.liar)
+    recovery.connect(victim, recovery.byzantine)
+    assert await is_stale_after(recovery.byzantine)
 
 
 async def test_an_own_unknown_seal_in_a_final_block_still_makes_a_guard_stale() -> None:

@@ -73,7 +73,7 @@ async def test_a_network_with_some_guards_starts_in_any_order(without_guard: int
     await start_in_every_order(without_guard)
 
 
-async def test_a_kill_in_the_first_seconds_is_explained_and_guard_resume_mends_it() -> None:
+async def test_a_kill_in_the_first_seconds_is_explained_and_guard_resume_fixes_it() -> None:
     net = network(3, observers=0)
     first, *others = nodes = list(net.nodes.values())
     for node in nodes:

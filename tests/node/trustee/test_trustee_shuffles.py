@@ -149,10 +149,10 @@ def test_no_trustee_opens_a_ballot_that_a_shuffle_brings_from_another_election(e
     """Two trustees shuffle, with true proofs, a list into which they have put a ballot of an election that is open."""
     ended.cast(8, [0, 1], questions=(RANK,))
     count, foreign = ended.count(), read_count(ended.chain.state(), 8).tally[0]
-    for step, liar in ((1, 2), (2, 3)):
+    for step, byzantine in ((1, 2), (2, 3)):
         count = count._replace(tally=(foreign, *count.tally[1:])) if step == false_step else count
-        ended.post(liar, step, data := ended.made_by(liar, count))
-        count = count.after(board.Upload(liar, step, len(data), board.upload_hash(data)), data)
+        ended.post(byzantine, step, data := ended.made_by(byzantine, count))
+        count = count.after(board.Upload(byzantine, step, len(data), board.upload_hash(data)), data)
     assert count.is_shuffled
     ended.run(1)
     assert ended.posted(1, false_step) > 0
