@@ -137,7 +137,7 @@ class Bootnode:
         return _json(200, {"new": is_new, "records": len(self._table)})
 
     async def _get_health(self, _request: web.Request) -> web.Response:
-        return _json(200, {"status": "ok", "name": self._config.name, "records": len(self._table)})
+        return _json(200, {"status": "ok", "name": self._config.name, "records": len(self._table), "conditions": []})
 
     def _encoded(self) -> bytes:
         if self._listing is None:

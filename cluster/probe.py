@@ -16,6 +16,7 @@ from cluster.fault_injection import LinkFault
 from cluster.network import NODES, NetworkLayout, Process
 from cluster.processes import POLL_S, ProcessTable
 from serving.authorities import HTTPS
+from serving.conditions import Condition, read_conditions
 from serving.link_faults import delay_ms
 
 TIMEOUT_S = 1.0
@@ -35,7 +36,7 @@ class Health:
     ballots: int | None = None
     anchors: int | None = None
     level: int | None = None
-    concerns: tuple[str, ...] = ()  # `detail` includes them
+    conditions: tuple[Condition, ...] = ()  # `detail` includes their messages
 
 
 def _number(value: object) -> int | None:
@@ -95,8 +96,9 @@ class Prober:
         detail = "" if ready.is_success else str(told.get("detail") or told.get("reason") or "not ready")
         if told.get("cause") and told.get("level") not in (1, 2):  # a gateway at which records wait
             detail = str(told.get("meaning"))
-        concerns = tuple(map(str, told["concerns"])) if isinstance(told.get("concerns"), list) else ()
-        detail = "; ".join(dict.fromkeys(each for each in (detail, *concerns) if each))
+        conditions = read_conditions(told)
+        messages = [detail, *(condition.message for condition in conditions)]
+        detail = "; ".join(dict.fromkeys(filter(None, messages)))
         return Health(
             healthy=healthy.is_success,
             ready=ready.is_success,
@@ -108,7 +110,7 @@ class Prober:
             ballots=_number(status.get("ballots")),
             anchors=_number(status.get("anchors")),
             level=_number(told.get("level")),
-            concerns=concerns,
+            conditions=conditions,
         )
 
     def _call(

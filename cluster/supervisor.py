@@ -22,8 +22,8 @@ from cluster.probe import Health, Prober, can_sign
 from cluster.processes import SUPERVISOR, SUPERVISOR_LOCK, ProcessTable, identify, setting_variables, stop_all
 from gateway.config import load_config
 from gateway.elections.demos import DEMO_ELECTION, SECRET_ELECTION, demo_elections
-from node.monitoring.warnings import TOO_FEW_SIGN
 from serving.authorities import HTTPS
+from serving.conditions import Code, has_code
 from serving.interrupts import hangups_are_ignored
 from serving.settings import load_genesis
 from serving.shell import shell_word
@@ -219,7 +219,7 @@ class Supervisor:
                         self._say(DONE, f"{name} answers ({time.monotonic() - began:.1f} s)")
                 waiting = [name for name in running if not self._is_started(health[name])]
                 now = time.monotonic()
-                if not any(health[name].detail.startswith(TOO_FEW_SIGN) for name in waiting):
+                if not any(has_code(health[name].conditions, Code.TOO_FEW_SIGNERS) for name in waiting):
                     unblocked_at = now
                 if not waiting or now - began > self.ready_timeout_s or now - unblocked_at > BLOCKED_S:
                     for name in waiting:
@@ -246,8 +246,10 @@ class Supervisor:
                 faults.append(f"{name} is not ready: {answer.detail or f'it is at level {answer.level}'}")
         cuts = self.table.link_faults()
         if not can_sign(self.network, health, cuts):
-            details = [health[one.name].detail for one in self.network.of_kind("validator")]
-            too_few = [detail for detail in details if detail.startswith(TOO_FEW_SIGN)]  # each tells the same story
+            answers = [health[validator.name] for validator in self.network.of_kind("validator")]
+            details = [answer.detail for answer in answers]
+            # All validators that report this condition say the same, so only the first is quoted.
+            too_few = [answer.detail for answer in answers if has_code(answer.conditions, Code.TOO_FEW_SIGNERS)]
             reasons = [*map(str, cuts), *too_few[:1], *(detail for detail in details if detail not in too_few)]
             faults.append("; ".join(["no quorum of the validators can sign", *dict.fromkeys(filter(None, reasons))]))
         return faults

@@ -941,6 +941,13 @@ class HealthAnswer(Answer):
     height: Height
 
 
+class ConditionAnswer(Answer):
+    """Something that the operator should fix, or that is slow."""
+
+    code: Annotated[str, Field(description="for programs: see docs/MONITORING.md, Conditions", examples=["lagging"])]
+    message: Annotated[str, Field(description="for people; its wording may change", examples=["this gateway lags"])]
+
+
 class ReadyAnswer(Answer):
     """Whether the gateway accepts records, and its level of degradation."""
 
@@ -955,7 +962,8 @@ class ReadyAnswer(Answer):
     height: Height
     block_hash: BlockHash
     journal_depth: Annotated[int, Field(description="number of records that are not final yet", examples=[0])]
-    concerns: Annotated[list[str], Field(description="what the operator should mend, and what is slow", examples=[[]])]
+    concerns: Annotated[list[str], Field(description="the messages of `conditions`", examples=[[]])]
+    conditions: Annotated[list[ConditionAnswer], Field(examples=[[]])]
 
 
 @with_config(extra="allow")

@@ -11,6 +11,7 @@ from gateway.outbox.journal import Journal
 from gateway.outbox.sender import Sender
 from light.following.follower import Follower
 from light.following.pool import Pool, Validator
+from serving.conditions import Code, Condition
 from serving.warnings import SLOW_ROUND_TRIP_S, disk_figure, link_figures
 
 CAUSES: Mapping[Cause, str] = {
@@ -66,21 +67,24 @@ class Diagnosis:
             return "undecided"
         return "undelivered" if is_stalled else None
 
-    def delays(self) -> dict[str, str]:
-        """A sentence with a figure for each thing that is late or slow, by subject. It names no host."""
-        found = {}
+    def delays(self) -> list[Condition]:
+        """A condition with a figure for each thing that is late or slow. It names no host."""
+        found = []
         cause = self.cause()
         if cause == "lagging":
             head = self._follower.head.header.number
             best = self._pool.best_height()
-            found["a lag"] = f"this gateway lags: it has verified block {head}, and the validators have block {best}"
+            message = f"this gateway lags: it has verified block {head}, and the validators have block {best}"
+            found.append(Condition(Code.LAGGING, message))
         if cause == "undecided" and (overdue_s := self._overdue_s(0)) >= OVERDUE_IF_STALLED_S:
-            found["an overdue block"] = f"the validators' next block has been due for {overdue_s:.0f} s"
+            message = f"the validators' next block has been due for {overdue_s:.0f} s"
+            found.append(Condition(Code.BLOCK_OVERDUE, message))
         if self._journal is not None and (write_s := self._journal.writes.slow_s()):
-            found["this gateway's disk"] = f"this gateway's disk is slow: {disk_figure(write_s)}"
+            message = f"this gateway's disk is slow: {disk_figure(write_s)}"
+            found.append(Condition(Code.SLOW_DISK, message))
         for validator in self._pool.validators:
             if validator.reachable:
-                found |= self._slow_at(validator)
+                found += self._slow_at(validator)
         return found
 
     def _answering(self) -> list[Validator]:
@@ -97,21 +101,24 @@ class Diagnosis:
         )
         return max(told[: quorum(self._pool.set_size)], default=0)
 
-    def _slow_at(self, validator: Validator) -> dict[str, str]:
+    def _slow_at(self, validator: Validator) -> list[Condition]:
         """Name what is slow on the way to a validator, and by its word. Of its links, only the slowest is named."""
-        found = {}
+        found = []
         name = validator.node.node_id
         told = validator.delays
         # The smoothed round trip says whether the link is far, but takes a minute to reach the figure.
         is_far = (validator.link.round_trip_s or 0) >= SLOW_ROUND_TRIP_S
         if figures := link_figures(validator.link.saturated_bytes_per_s, is_far * (validator.latency_ms or 0) / 1000):
-            found[f"the link to {name}"] = f"this gateway's link to {name} is slow: {figures}"
+            message = f"this gateway's link to {name} is slow: {figures}"
+            found.append(Condition(Code.SLOW_LINK, message, f"to {name}"))
         if told.slow_write_s:
-            found[f"the disk of {name}"] = f"{name} says that its disk is slow: {disk_figure(told.slow_write_s)}"
+            message = f"{name} says that its disk is slow: {disk_figure(told.slow_write_s)}"
+            found.append(Condition(Code.SLOW_DISK, message, f"of {name}"))
         if slow := [link for link in told.links if link_figures(link.bytes_per_s, link.round_trip_s)]:
             link = min(slow, key=lambda link: (not link.bytes_per_s, link.bytes_per_s, -link.round_trip_s))
             names = [validator.node.node_id for validator in self._pool.validators if validator.address == link.peer]
             peer = [*names, f"0x{link.peer.hex()}"][0]
             figures = link_figures(link.bytes_per_s, link.round_trip_s)
-            found[f"the links of {name}"] = f"{name} says that its link to {peer} is slow: {figures}"
+            message = f"{name} says that its link to {peer} is slow: {figures}"
+            found.append(Condition(Code.SLOW_LINK, message, f"of {name}"))
         return found

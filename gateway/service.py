@@ -43,6 +43,7 @@ from light.following.rpc_client import RpcClient
 from light.reading.reads import ChainReader
 from light.reading.recount import Auditor
 from light.reading.state import VerifiedState, genesis_state, load_state
+from serving.conditions import ConditionLog
 from serving.fairness import Budget
 from serving.forks import Forks
 from serving.logs import fields
@@ -51,7 +52,6 @@ from serving.relays import Relays
 from serving.stopping import StopSignal
 from serving.switch import Switch
 from serving.tasks import BackgroundTasks, cancel_and_wait, in_thread, wait_at_most
-from serving.warnings import Warnings
 
 log = logging.getLogger(__name__)
 
@@ -342,7 +342,7 @@ class Gateway:
         """Log each change of the degradation level (see LEVELS) and of its cause, and each delay."""
         before: int | None = None
         said = ""
-        delays = Warnings()
+        delays = ConditionLog()
         while True:
             self.diagnosis.look()
             level = self.level()

@@ -60,9 +60,9 @@ from node.storage.leveldb import LevelDB, watch_database
 from node.storage.pruning import prune
 from node.storage.recovery_checks import refuse_lost_chain, refuse_lost_guard
 from node.storage.restoring import finish_restore
-from node.trustee.concerns import LACKS
 from node.trustee.role import AbsentTrustee, Trustee
 from serving import memory
+from serving.conditions import Code, Condition, ConditionLog, has_code
 from serving.endpoint import Endpoint, parse_bind
 from serving.fallbacks import check_libraries
 from serving.forks import Forks
@@ -76,7 +76,6 @@ from serving.settings import load_genesis, make_folders, with_sources
 from serving.stopping import StopSignal
 from serving.tasks import BackgroundTasks, call_later, supervise
 from serving.version import VERSION
-from serving.warnings import Warnings
 
 log = logging.getLogger(__name__)
 
@@ -194,7 +193,7 @@ class Service:
         self._started_at_height = self.chain.head.number
         self._trustee = self._make_trustee(key)
         self.watchers: set[Watcher] = set()
-        self._warnings = Warnings()
+        self._condition_log = ConditionLog()
         self._warnings_due_ms = 0
         self._rules_logger = RulesLogger(self.chain.rules)
 
@@ -258,7 +257,7 @@ class Service:
         )  # fmt: skip
         self._rules_logger.log_changes(self.chain.rules, self.chain.upgrade)
         self._forks.remind()
-        self.warnings()
+        self.conditions()
         if server.operators_address is not None:  # its port may change at each start
             url = f"http://{Endpoint(*server.operators_address)}"
             self._config.rpc.operators.url_file.write_text(url + "\n")
@@ -313,14 +312,14 @@ class Service:
                     watcher.trace_grew()
             before, blocking = blocking, self._runtime.engine.blocking()
             if blocking != before:
-                self.warnings()
+                self.conditions()
             elif isinstance(event, FrameReceived) and event.kind is FrameKind.STATUS:
                 self._warn_if_due()  # a chain that stands has no other occasion to log why
 
     def _warn_if_due(self) -> None:
         if (now_ms := monotonic_ms()) >= self._warnings_due_ms:
             self._warnings_due_ms = now_ms + WARNINGS_EVERY_MS
-            self.warnings()
+            self.conditions()
 
     async def _rebuild_filters(self) -> None:
         pace = Pace()
@@ -356,7 +355,7 @@ class Service:
                 self._inbox.put(event)
                 if not isinstance(event, FrameReceived):
                     self._log_quorum_change()
-                    self.warnings()
+                    self.conditions()
         except InboxFull as error:
             self._metrics.inbox_dropped += 1
             # Dropping is harmless: the peer resends the message, or this node requests it again.
@@ -422,34 +421,37 @@ class Service:
     def slow_write_s(self) -> float:
         return self._disk.writes.slow_s()
 
-    def warnings(self) -> list[str]:
-        """Problems that the operator should look into now, one sentence each."""
+    def conditions(self) -> list[Condition]:
+        """Problems that the operator should look into now. Logs those that have begun or ended."""
         error_s = self._runtime.clock_error_s
         twins = self._network.twins()
         self._metrics.clock_error_s = error_s
         self._metrics.keys_used_twice = len(twins)
         ahead_s = self.chain.head.timestamp - int(time.time())
         is_behind = ahead_s > 2 * self._config.consensus.clock_drift_max_s  # a block may be ahead by the drift itself
-        sentences = list_warnings(error_s, self.address, twins, ahead_s if is_behind else 0)
+        found = list_warnings(error_s, self.address, twins, ahead_s if is_behind else 0)
         if (upgrade := self.chain.upgrade) is not None and upgrade.version > NEWEST:
-            sentences["rules"] = describe_upgrade(upgrade)
+            found.append(Condition(Code.UPGRADE_NEEDED, describe_upgrade(upgrade)))
         status = self.consensus()
         folder = self._config.guard.parent
         if status.blocking:
-            sentences["guards"] = self._describe_guards()
+            found.append(Condition(Code.TOO_FEW_SIGNERS, self._describe_guards()))
         if status.claims:
-            sentences["claims"] = NameAccounts(self.chain.genesis.names).add_names(describe_claims(status, folder))
+            found.append(self._with_names(Condition(Code.GUARD_HELD_UP, describe_claims(status, folder))))
         if overdue := describe_overdue(status, self.address, folder, monotonic_ms()):
-            sentences["an overdue block"] = NameAccounts(self.chain.genesis.names).add_names(overdue)
+            found.append(self._with_names(Condition(Code.BLOCK_OVERDUE, overdue)))
         if doubters := self._runtime.doubters():
-            sentences["echoes"] = describe_doubters(doubters)
+            found.append(Condition(Code.GUARD_DOUBTED, describe_doubters(doubters)))
         slow_links = list_slow_links({peer.address: self._network.link(peer.address) for peer in self.peers()})
-        for about, sentence in slow_links.items():
-            sentences[about] = NameAccounts(self.chain.genesis.names).add_names(sentence)
+        found += map(self._with_names, slow_links)
         if sync_s := self.slow_write_s():
-            sentences["a slow disk"] = describe_slow_disk(sync_s)
-        self._warnings.update(sentences)
-        return [*self._describe_forks(), *sentences.values(), *self._trustee.concerns]
+            found.append(Condition(Code.SLOW_DISK, describe_slow_disk(sync_s)))
+        self._condition_log.update(found)  # forks, and the trustee's conditions, are logged where they are found
+        forks = [Condition(Code.FORK, message) for message in self._describe_forks()]
+        return [*forks, *found, *self._trustee.conditions]
+
+    def _with_names(self, condition: Condition) -> Condition:
+        return replace(condition, message=NameAccounts(self.chain.genesis.names).add_names(condition.message))
 
     def _describe_forks(self) -> list[str]:
         sentences = list(map(self._forks.describe, self._forks.open))
@@ -476,9 +478,9 @@ class Service:
         )  # fmt: skip
 
     async def _fill_metrics(self, page: Page) -> None:
-        self.warnings()
+        self.conditions()
         page.put(FORK_DETECTED, bool(self._forks.open))
-        page.put(SHARE_MISSING, any(concern.startswith(LACKS) for concern in self._trustee.concerns))
+        page.put(SHARE_MISSING, has_code(self._trustee.conditions, Code.SHARE_MISSING))
         await self._metrics.fill(page, self, self._database)
 
     def _on_evidence(self, evidence: Evidence) -> None:

@@ -8,6 +8,7 @@ A process uses it in this order:
   `pacing` splits long work into slices. `overload` queues requests for the CPU, and refuses what waits too long.
 - **Working.** `tasks` and `workers` run things in the background, `files` writes durably, and `memory` returns what is
   freed. `histogram` and `metrics` measure. `forks` names and remembers forks, and `warnings` slow links and disks.
+  `conditions` is the form in which a process reports such problems.
   `csv_escaping` keeps formulas out of CSV files, and `shell` quotes values in suggested commands.
 - **Asking others.** `fetching` bounds an answer's size and silence, and `bounded_json` the work of parsing it.
   `authorities` says whose certificates HTTPS clients trust. `link_estimate` derives time limits and sizes.

@@ -1,10 +1,7 @@
-"""The warnings that nodes and gateways share: slow links and disks, and a log line when a warning begins or ends."""
+"""When nodes and gateways call a link or a disk slow, and the words for its figures."""
 
-import logging
 import time
 from collections.abc import Callable
-
-log = logging.getLogger(__name__)
 
 SLOW_ROUND_TRIP_S = 0.5
 SLOW_MBIT_S = 20
@@ -52,20 +49,3 @@ class WriteTimer:
         (ended_s, took_s) = self._slow
         longest_s = max(0 if began_s is None else now_s - began_s, took_s if now_s - ended_s < LATELY_S else 0)
         return longest_s if longest_s >= SLOW_WRITE_S else 0
-
-
-class Warnings:
-    """The current warnings. Each has a subject, which stays while the figures in its sentence change."""
-
-    def __init__(self) -> None:
-        self._sentences: dict[str, str] = {}
-
-    def update(self, sentences: dict[str, str]) -> None:
-        """Replace the current warnings, which are given by subject, and log each one that begins or ends."""
-        for about, sentence in sentences.items():
-            if about not in self._sentences:
-                log.warning("%s", sentence)
-        for about in self._sentences:
-            if about not in sentences:
-                log.info("no longer a concern: %s", about)
-        self._sentences = sentences

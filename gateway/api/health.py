@@ -38,7 +38,7 @@ async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
     stopping = gateway.stop_signal is not None and gateway.stop_signal.requested
     is_ready = level <= level_max and not stopping
     head = gateway.follower.head.header
-    delays = gateway.diagnosis.delays().values()
+    conditions = [*gateway.loss_watch.conditions(), *gateway.concerns.conditions(), *gateway.diagnosis.delays()]
     shown: answers.ReadyAnswer = {
         "ready": is_ready,
         "status": gateway.pool.verdict.status or ("ready" if is_ready else "not_ready"),
@@ -49,6 +49,7 @@ async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
         "height": head.number,
         "block_hash": "0x" + head.hash.hex(),
         "journal_depth": gateway.outbox.pending_count,
-        "concerns": [*gateway.loss_watch.concerns(), *gateway.concerns.sentences(), *delays],
+        "concerns": [condition.message for condition in conditions],
+        "conditions": [{"code": condition.code, "message": condition.message} for condition in conditions],
     }
     return answer(shown, 200 if is_ready else 503)

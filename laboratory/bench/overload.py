@@ -19,6 +19,7 @@ from laboratory.bench.machine import process_usage
 from laboratory.bench.votes import WAIT
 from laboratory.bench.wire import HttpTarget
 from serving.authorities import HTTPS
+from serving.conditions import Code, Condition, has_code, read_conditions
 
 # For each kind of load: the records in a request, and the clients that find the capacity.
 KINDS = {
@@ -148,7 +149,7 @@ async def watch(
     The lone votes go to `election`, from the load's address unless that sends single votes, too. Raises CommandError.
     """
     target = HttpTarget.of(gateway.url)
-    concerns = set[str]()
+    conditions = set[Condition]()
     lone = Caller(target) if kind.endswith("votes") else gateway.caller()
     coded = Caller(target)
     by_code = await gateway.coded_requests(int(seconds * PROBES_PER_S) + 2)
@@ -159,7 +160,7 @@ async def watch(
         run(),
         lone.offer(gateway.requests("votes", election, "lone"), PROBES_PER_S, seconds),
         coded.offer(by_code, PROBES_PER_S, seconds),
-        *(_monitor(one, seconds, concerns) for one in monitors.values()),
+        *(_monitor(one, seconds, conditions) for one in monitors.values()),
     )
     load.close()
     ended_s = time.monotonic()
@@ -167,7 +168,7 @@ async def watch(
     backlog = (await gateway.ask("/ready"))["journal_depth"]
     await asyncio.sleep(CALM_S)
     after = await gateway.caller(give_up_s=PATIENT_S).send(gateway.requests("votes", election, "after")(0))
-    is_over = not any(OVERLOADED in one for one in (await gateway.ask("/ready"))["concerns"])
+    is_over = not has_code(read_conditions(await gateway.ask("/ready")), Code.OVERLOADED)
     await gateway.deliver_backlog()
     return {
         "seconds": ended_s - began_s,
@@ -181,7 +182,8 @@ async def watch(
         "monitors": min(one.share(ACCEPTED) for one in monitors.values()),
         "lone": dict(lone.outcomes),
         "coded": dict(coded.outcomes),
-        "concerns": sorted(concerns),
+        "concerns": sorted(condition.message for condition in conditions),
+        "conditions": sorted({condition.code for condition in conditions}),
         "backlog": backlog,
         "is_usual_after": after.outcome == ACCEPTED and is_over,
         "delivered_after_s": time.monotonic() - ended_s,
@@ -192,14 +194,14 @@ def _monitored(gateway: Watched) -> list[str]:
     return [f"{gateway.url}/health", f"{gateway.url}/ready", *filter(None, [gateway.metrics_url])]
 
 
-async def _monitor(caller: Caller, seconds: float, concerns: set[str]) -> None:
-    """Ask for one path, as Kubernetes or Prometheus would, and note the concerns of `/ready`."""
+async def _monitor(caller: Caller, seconds: float, conditions: set[Condition]) -> None:
+    """Ask for one path, as Kubernetes or Prometheus would, and note the conditions of `/ready`."""
     host, port, path = caller.target
     until_s = time.monotonic() + seconds
     while time.monotonic() < until_s:
         attempt = await caller.send(f"GET {path} HTTP/1.1\r\nHost: {host}:{port}\r\n\r\n".encode())
         if path == "/ready" and attempt.outcome == ACCEPTED:
-            concerns.update(orjson.loads(attempt.body)["concerns"])
+            conditions.update(read_conditions(orjson.loads(attempt.body)))
         await asyncio.sleep(max(0, 2 / PROBES_PER_S - attempt.took_s))
 
 
@@ -211,7 +213,7 @@ def goals(figures: Figures, capacity: Figures) -> list[tuple[str, str, bool]]:
     """For each goal under overload: its words, what `watch` has found, and whether that meets it."""
     useful = figures["per_cpu_second"] / capacity["per_cpu_second"]
     rates = f"{useful:.0%}; {figures['per_second']:,.0f} a second by the clock, on {figures['cores']:.2f} cores"
-    is_named = any(OVERLOADED in one for one in figures["concerns"])
+    is_named = Code.OVERLOADED in figures["conditions"]
     rows = [
         ("half of the capacity is acknowledged, for each second of CPU time", rates, useful >= USEFUL_MIN),
         ("99% of requests are answered in time", f"{figures['answered']:.1%}", figures["answered"] >= ANSWERED_MIN),

@@ -22,6 +22,7 @@ from light.following.follower import Follower
 from light.following.pool import Pool, Validator
 from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from light.following.verdict import Evidence, FinalityVerdict, PointsClaim, Testimony, judge
+from serving.conditions import Code, Condition
 from serving.forks import Forks
 
 log = logging.getLogger(__name__)
@@ -103,16 +104,19 @@ class LossWatch:
             log.error("%s", self._ruled_out)
             self.judge()
 
-    def concerns(self) -> list[str]:
-        """A sentence for each open fork, for any other reason to stop, and for each validator with other points."""
-        found = [self.forks.describe(fork) for fork in self.forks.open]
+    def conditions(self) -> list[Condition]:
+        """A condition for each open fork, for any other reason to stop, and for each validator with other points."""
+        found = [Condition(Code.FORK, self.forks.describe(fork)) for fork in self.forks.open]
         verdict = self._pool.verdict
         if verdict.status == "ahead":
             advice = "If it is lost for good, run `psephos rewind` (docs/RECOVERY.md, Forks)"
-            found.append(f"ahead: {verdict.doubt}. {advice}")
-        elif verdict.missing_point or self._ruled_out:
-            found.append(verdict.doubt)
-        return found + [self._other_points(validator) for validator in self._differing()]
+            found.append(Condition(Code.BLOCKS_MISSING, f"ahead: {verdict.doubt}. {advice}"))
+        elif verdict.missing_point:
+            found.append(Condition(Code.RECOVERY_POINTS_DIFFER, verdict.doubt))
+        elif self._ruled_out:
+            found.append(Condition(Code.FORK, verdict.doubt))
+        messages = map(self._other_points, self._differing())
+        return found + [Condition(Code.RECOVERY_POINTS_DIFFER, message) for message in messages]
 
     def _differing(self) -> list[Validator]:
         """The validators whose recovery points, as they named them last, are not those of this process."""

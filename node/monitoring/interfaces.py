@@ -13,6 +13,7 @@ from node.mempool.pool import Mempool
 from node.monitoring.trace import Trace
 from node.p2p.events import PeerInfo
 from node.storage.ledger import Ledger
+from serving.conditions import Condition
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,8 +65,8 @@ class NodePort(Protocol):
     def slow_write_s(self) -> float:
         """The seconds that a slow write to the disk has lately taken; 0 if none was slow."""
 
-    def warnings(self) -> list[str]:
-        """Problems that the operator should look into now, one sentence each. The node still serves despite them."""
+    def conditions(self) -> list[Condition]:
+        """Problems that the operator should look into now. The node still serves despite them."""
 
     def ready(self) -> tuple[bool, str]:
         """Whether this node can serve, and one sentence that says why or why not."""

@@ -11,15 +11,15 @@ from node.consensus.events import EngineStatus
 from node.consensus.link_quality import Link
 from node.consensus.resumption import ROUNDS_NEAR
 from node.storage.recovery_checks import MANUAL
+from serving.conditions import Code, Condition
 from serving.shell import shell_word
 from serving.warnings import disk_figure, link_figures
 
-TOO_FEW_SIGN = "too few validators can sign"
 OVERDUE_MS = 15_000  # a block that has been due for so long is a concern: one dead validator costs far less
 
 
-def list_warnings(clock_error_s: int, own: bytes, twins: Sequence[bytes], head_ahead_s: int = 0) -> dict[str, str]:
-    """Describe the current warnings. Returns a dictionary from each warning's subject to its message.
+def list_warnings(clock_error_s: int, own: bytes, twins: Sequence[bytes], head_ahead_s: int = 0) -> list[Condition]:
+    """The conditions for a wrong clock, and for keys that are used twice.
 
     Args:
         clock_error_s: seconds by which this machine's clock is ahead of most validators' (negative: behind).
@@ -28,30 +28,31 @@ def list_warnings(clock_error_s: int, own: bytes, twins: Sequence[bytes], head_a
         head_ahead_s: seconds by which the head's timestamp is in the future; 0 if that is within the tolerance. This
             shows a slow clock even if no majority of validators is in reach.
     """
-    warnings = {}
+    warnings = []
     if clock_error_s:
         side = "ahead of" if clock_error_s > 0 else "behind"
-        warnings["clock"] = (
-            f"this machine's clock is about {abs(clock_error_s)} s {side} those of most validators: correct it"
-        )
+        message = f"this machine's clock is about {abs(clock_error_s)} s {side} those of most validators: correct it"
+        warnings.append(Condition(Code.CLOCK_WRONG, message))
     elif head_ahead_s:
-        warnings["clock"] = (
+        message = (
             f"this machine's clock is about {head_ahead_s} s behind the newest block's timestamp: "
             "correct it, unless it is the other validators' clocks that are or were ahead"
         )
+        warnings.append(Condition(Code.CLOCK_WRONG, message))
     for address in twins:
         whose = "this node's key" if address == own else f"the key of 0x{address.hex()}"
-        warnings[f"key 0x{address.hex()}"] = f"two processes use {whose}, which can fork the chain: stop one of them"
+        message = f"two processes use {whose}, which can fork the chain: stop one of them"
+        warnings.append(Condition(Code.KEY_USED_TWICE, message, f"0x{address.hex()}"))
     return warnings
 
 
-def list_slow_links(links: Mapping[bytes, Link]) -> dict[str, str]:
-    """Name the slow ones among the links to these peers, with their figures. The result is as in `list_warnings`."""
-    warnings = {}
+def list_slow_links(links: Mapping[bytes, Link]) -> list[Condition]:
+    """Name the slow ones among the links to these peers, with their figures."""
+    warnings = []
     for peer, link in links.items():
         if figures := link_figures(link.saturated_bytes_per_s, link.round_trip_ms / 1000):
-            about = f"the link to 0x{peer.hex()}"
-            warnings[about] = f"{about} is slow, so blocks take longer: {figures}"
+            message = f"the link to 0x{peer.hex()} is slow, so blocks take longer: {figures}"
+            warnings.append(Condition(Code.SLOW_LINK, message, f"to 0x{peer.hex()}"))
     return warnings
 
 
@@ -67,7 +68,7 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
     """
     count = len(status.validators)
     names = ", ".join("this validator" if validator == own else f"0x{validator.hex()}" for validator in status.blocking)
-    problem = f"{TOO_FEW_SIGN} (a quorum is {quorum(count)} of {count}): sign guards hold back {names}"
+    problem = f"too few validators can sign (a quorum is {quorum(count)} of {count}): sign guards hold back {names}"
     absent = ", ".join(
         f"0x{validator.hex()}" for validator in status.validators if validator != own and validator not in status.heads
     )

@@ -106,7 +106,13 @@ class RpcServer:
     async def _ready(self, _request: web.Request) -> web.Response:
         """Whether this node can serve."""
         ready, reason = self._node.ready()
-        answer = {"ready": ready, "reason": reason, "concerns": self._node.warnings()}
+        conditions = self._node.conditions()
+        answer = {
+            "ready": ready,
+            "reason": reason,
+            "concerns": [condition.message for condition in conditions],
+            "conditions": [{"code": condition.code, "message": condition.message} for condition in conditions],
+        }
         return _json_response(200 if ready else 503, answer)
 
 

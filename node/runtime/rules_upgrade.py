@@ -32,7 +32,7 @@ class RulesLogger:
         self._logged = (rules.version, upgrade)
         if rules.version != version:
             log.info("version %d of the rules is in force", rules.version)
-        if upgrade is not None and upgrade.version <= NEWEST:  # `Service.warnings` reports unsupported upgrades
+        if upgrade is not None and upgrade.version <= NEWEST:  # `Service.conditions` reports unsupported upgrades
             log.info("%s", describe_upgrade(upgrade))
 
 

@@ -1,21 +1,23 @@
-"""Says what keeps a trustee from counting: in its log, under `concerns` in /ready, and in `trustee status`."""
+"""Says what keeps a trustee from counting: in its log, under `conditions` in /ready, and in `trustee status`."""
 
-LACKS = "the trustee lacks its share of key"
-REFUSES = "the trustee refuses to decrypt election"
+from serving.conditions import Code, Condition
 
 
-def describe_missing(key: int) -> str:
+def describe_missing(key: int) -> Condition:
     """Explain that the trustee has no share, or a wrong one, of the key of the ceremony with this number."""
-    return (
-        f"{LACKS} {key}, so it cannot help to count that key's secret elections. Stop the node, restore its newest "
-        "trustee.json (`secrets` under [trustee] in node.toml), and start it. Without a backup, "
-        "`psephos trustees renew` makes a key for later elections"
+    message = (
+        f"the trustee lacks its share of key {key}, so it cannot help to count that key's secret elections. Stop the "
+        "node, restore its newest trustee.json (`secrets` under [trustee] in node.toml), and start it. Without a "
+        "backup, `psephos trustees renew` makes a key for later elections"
     )
+    return Condition(Code.SHARE_MISSING, message, f"of key {key}")
 
 
-def describe_refusal(election: int) -> str:
+def describe_refusal(election: int) -> Condition:
     """Explain that the trustee has decrypted something else for the election with this id."""
-    return (
-        f"{REFUSES} {election}: it has decrypted another sum or list for it, in blocks that this chain does not have, "
-        "and the difference could reveal a ballot. The election is never counted, and must be held again under a new id"
+    message = (
+        f"the trustee refuses to decrypt election {election}: it has decrypted another sum or list for it, in blocks "
+        "that this chain does not have, and the difference could reveal a ballot. The election is never counted, and "
+        "must be held again under a new id"
     )
+    return Condition(Code.DECRYPTION_REFUSED, message, f"in election {election}")

@@ -15,6 +15,7 @@ from chain.contracts import trustees
 from chain.contracts.addresses import ELECTIONS, TRUSTEES
 from chain.contracts.elections import counting, storage
 from chain.contracts.elections.storage import ABI, Election
+from chain.contracts.layout import StorageReader
 from chain.contracts.trustees import Ceremony, Phase
 from chain.secret import ceremony
 from chain.secret.ballot import BallotForm
@@ -143,7 +144,7 @@ def _forget(newest: Ceremony | None, is_needed: Callable[[int], bool], kept: Tru
 # --- counting ----------------------------------------------------------------------------------------------------
 
 
-def lacks_share(state: State, number: int, address: bytes, share: int | None) -> bool:
+def lacks_share(state: StorageReader, number: int, address: bytes, share: int | None) -> bool:
     """Whether `address` is a trustee of the confirmed ceremony `number`, and `share` is not its share of that key."""
     key = trustees.read_ceremony(state, number)
     if key is None or address not in key.members:

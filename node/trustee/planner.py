@@ -25,7 +25,7 @@ from node.trustee.concerns import describe_missing, describe_refusal
 from node.trustee.duties import Duty, SecondDecryption, TrusteeSecrets, key_duty, lacks_share, sums_duty
 from node.trustee.search import Search
 from node.trustee.shuffler import Next, Shuffler, Work
-from serving.warnings import Warnings
+from serving.conditions import Condition, ConditionLog
 
 log = logging.getLogger(__name__)
 
@@ -86,8 +86,8 @@ class Planner:
         self._lacks: dict[int, bool] = {}  # `lacks_share`, by ceremony: a confirmed key's share never changes
         self._unshared: dict[int, int] = {}  # for each due election whose share is missing, its ceremony
         self._refused: set[int] = set()  # the due elections for which the trustee has decrypted something else
-        self._warnings = Warnings()
-        self.concerns: tuple[str, ...] = ()  # as of the last plan. Each is logged when it begins and when it ends
+        self._condition_log = ConditionLog()
+        self.conditions: tuple[Condition, ...] = ()  # as of the last plan
 
     @property
     def deadline_s(self) -> float | None:
@@ -132,16 +132,14 @@ class Planner:
                 break
             self._waiting.remove(id_)
             gas += self._add(plan, state, timestamp, id_, now_s)
-        self._update_concerns(state, plan.kept)
+        self._update_conditions(state, plan.kept)
         return plan
 
-    def _update_concerns(self, state: State, kept: TrusteeSecrets) -> None:
+    def _update_conditions(self, state: State, kept: TrusteeSecrets) -> None:
         keys = {trustees.key_in_force(state), *self._unshared.values()}
         missing = [key for key in sorted(keys) if self._lacks_share(state, key, kept)]
-        sentences = {f"the share of key {key}": describe_missing(key) for key in missing}
-        sentences |= {f"election {id_}": describe_refusal(id_) for id_ in sorted(self._refused)}
-        self._warnings.update(sentences)
-        self.concerns = tuple(sentences.values())
+        self.conditions = (*map(describe_missing, missing), *map(describe_refusal, sorted(self._refused)))
+        self._condition_log.update(self.conditions)
 
     def _lacks_share(self, state: State, ceremony: int, kept: TrusteeSecrets) -> bool:
         if ceremony not in self._lacks:

@@ -25,6 +25,7 @@ from node.trustee.concerns import describe_missing
 from node.trustee.duties import Duty, lacks_share
 from node.trustee.planner import RETRY_AFTER_S, Job, Planner, elections_in, has_only_records
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
+from serving.conditions import Condition
 from serving.keyfiles import random_scalar
 from serving.tasks import BackgroundTasks, call_later, in_thread, wait_at_most
 
@@ -74,9 +75,9 @@ class Trustee:
         self._timestamp = ledger.head.timestamp
 
     @property
-    def concerns(self) -> tuple[str, ...]:
-        """The reasons why this trustee cannot count, one sentence each. The planner has logged them."""
-        return self._planner.concerns
+    def conditions(self) -> tuple[Condition, ...]:
+        """The reasons why this trustee cannot count. The planner has logged them."""
+        return self._planner.conditions
 
     def head_advanced(self, receipts: Sequence[TransactionReceipt]) -> None:
         """Plan again, since a block with these receipts is final. Must be called for every block."""
@@ -176,9 +177,9 @@ class AbsentTrustee:
 
     def _look(self) -> None:
         key = key_in_force(state := self._ledger.state())
-        self.concerns = (describe_missing(key),) if lacks_share(state, key, self._address, None) else ()
-        for concern in self.concerns:
-            log.warning("%s", concern)
+        self.conditions = (describe_missing(key),) if lacks_share(state, key, self._address, None) else ()
+        for condition in self.conditions:
+            log.warning("%s", condition.message)
 
 
 class _ClosingReader:

@@ -72,7 +72,7 @@ def network_view(gateway: Gateway) -> answers.NetworkAnswer:
         "level": gateway.level(),
         "meaning": gateway.meaning(gateway.level()),
         "cause": gateway.diagnosis.cause(),
-        "delays": list(gateway.diagnosis.delays().values()),
+        "delays": [condition.message for condition in gateway.diagnosis.delays()],
         "history": gateway.pool.verdict.status or None,
         "height": head.header.number,
         "time": head.header.timestamp,

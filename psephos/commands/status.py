@@ -22,6 +22,7 @@ from cluster.probe import Health, Prober, can_sign
 from cluster.processes import SUPERVISOR
 from psephos.helpers.output import add_json
 from psephos.helpers.target import add_target, open_target
+from serving.conditions import Code, Condition
 
 Row = dict[str, object]
 _NUMBERS = ("height", "behind", "blocks/s", "round", "peers", "mempool", "ballots", "ballots/s", "anchors", "pid")
@@ -77,7 +78,8 @@ def _ask(network: NetworkLayout, table: Control, prober: Prober) -> Mapping[str,
             continue
         lost = tuple(f"it does not reach {name}" for name in prober.validators_lost_by(gateway))
         detail = "; ".join(filter(None, (found.detail, *lost)))
-        health[gateway.name] = replace(found, detail=detail, concerns=found.concerns + lost)
+        more = tuple(Condition(Code.VALIDATOR_UNREACHABLE, message) for message in lost)
+        health[gateway.name] = replace(found, detail=detail, conditions=found.conditions + more)
     return health
 
 
@@ -203,7 +205,8 @@ def _row(process: Process, table: Control, health: Health) -> Row:
         "ballots": health.ballots,
         "anchors": health.anchors,
         "level": health.level,
-        "concerns": list(health.concerns),
+        "concerns": [condition.message for condition in health.conditions],
+        "conditions": [{"code": condition.code, "message": condition.message} for condition in health.conditions],
         "healthy": health.healthy,
         "ready": health.ready,
         "health": told,

@@ -14,12 +14,13 @@ from cluster.configs import render
 from cluster.creation import KEY_FILES, join, new_keys
 from cluster.network import CONFIG_FILES, LOCAL, NetworkLayout, Ports, Process
 from node.config import NodeConfig, load_config
-from node.trustee.concerns import LACKS, REFUSES, describe_missing
-from node.trustee.duties import TrusteeSecrets
+from node.trustee.concerns import describe_missing
+from node.trustee.duties import TrusteeSecrets, lacks_share
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from psephos.commands.trustees import ROUNDS, CeremonyStatus, ceremonies_document, newest_ceremonies, read_ceremony
 from psephos.helpers.nodeclient import NodeClient
 from psephos.helpers.output import Document, add_json, result
+from serving.conditions import Code, has_code
 from serving.files import make_folder, write_atomically
 from serving.keyfiles import describe_key
 from serving.shell import shell_word
@@ -108,20 +109,23 @@ def _status(options: argparse.Namespace, document: Document) -> int:
         if behind := node.ask("eth_syncing"):
             print(f"  The node is catching up: {height} of {int(behind['highestBlock'], 16)} blocks.")
         in_force, newest = newest_ceremonies(node)
-        concerns = {concern for concern in node.concerns() if concern.startswith((LACKS, REFUSES))}
+        codes = (Code.SHARE_MISSING, Code.DECRYPTION_REFUSED)
+        conditions = {condition for condition in node.conditions() if condition.code in codes}
+        account = bytes.fromhex(address[2:])
+        usable = [key for key, share in kept.shares.items() if not lacks_share(node, key, account, share)]
     if in_force is not None and address in in_force.members and in_force.number not in kept.shares and not behind:
-        concerns.add(describe_missing(in_force.number))  # the node may still have it in memory, until it stops
+        conditions.add(describe_missing(in_force.number))  # the node may still have it in memory, until it stops
     document |= {"answers": True, "height": height, "syncing": bool(behind), **ceremonies_document(in_force, newest)}
     if newest is None or address not in newest.members:
         print(f"  Height {height}. The validators have not voted for this trustee, or have replaced it.")
         print("  This trustee gets no new blocks: the validators refuse its connections until they vote for it.")
     elif newest.phase is not Phase.CONFIRMED:
         _print_ceremony(newest, address)
-    _print_shares([key for key in kept.shares if describe_missing(key) not in concerns], in_force, options.folder)
-    document["concerns"] = sorted(concerns)
-    for concern in sorted(concerns):
-        print(f"✗ {concern}")
-    return 1 if any(concern.startswith(LACKS) for concern in concerns) else 0
+    _print_shares(usable, in_force, options.folder)
+    document["concerns"] = sorted(condition.message for condition in conditions)
+    for message in document["concerns"]:
+        print(f"✗ {message}")
+    return 1 if has_code(conditions, Code.SHARE_MISSING) else 0
 
 
 def _print_ceremony(newest: CeremonyStatus, address: str) -> None:

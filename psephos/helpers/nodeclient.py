@@ -19,6 +19,7 @@ from cluster.processes import ProcessTable
 from light.following.rpc_client import ANSWER_BYTES_MAX, ANSWER_VALUES_MAX
 from serving.authorities import HTTPS
 from serving.bounded_json import parse_json
+from serving.conditions import Condition, read_conditions
 from serving.fetching import fetch
 
 GAS = 5_000_000
@@ -62,13 +63,17 @@ class NodeClient:
             raise CommandError(f"{self.url} refused {method}: {answer['error'].get('message')}")
         return answer["result"]
 
-    def concerns(self) -> list[str]:
-        """The problems that the node names in `GET /ready`, one sentence each."""
+    def conditions(self) -> tuple[Condition, ...]:
+        """The problems that the node names in `GET /ready`."""
         try:
             _, content = fetch(self._http, "GET", f"{self.url}/ready", ANSWER_BYTES_MAX)
-            return list(map(str, parse_json(content, ANSWER_VALUES_MAX)["concerns"]))
-        except (httpx.HTTPError, ValueError, KeyError, TypeError) as error:
-            raise CommandError(f"{self.url}/ready lists no concerns ({describe(error)}): read the node's log") from None
+            return read_conditions(parse_json(content, ANSWER_VALUES_MAX))
+        except (httpx.HTTPError, ValueError) as error:
+            raise CommandError(f"{self.url}/ready cannot be read ({describe(error)}): read the node's log") from None
+
+    def storage(self, address: bytes, slot: int) -> int:
+        """A contract's storage slot at the head, not proven. With this, the client is a `StorageReader`."""
+        return int(self.ask("eth_getStorageAt", "0x" + address.hex(), hex(slot), "latest"), 16)
 
     def view(self, name: str, *arguments: object) -> Any:
         """Call a view function of the Validators contract at the head, and return its only result."""

@@ -75,8 +75,8 @@ async def test_gateway_with_a_lost_head_is_forked_from_its_start(world: TwoHisto
     world.down = {0, 1, 2, 3}
     async with world.gateway() as gateway:
         assert (gateway.pool.verdict.status, (await vote(gateway, "lost", wait_s=0))["status"]) == ("forked", "pending")
-        assert "lost in a recovery" in gateway.loss_watch.concerns()[0]
-        assert "psephos rewind" in gateway.loss_watch.concerns()[0]
+        assert "lost in a recovery" in gateway.loss_watch.conditions()[0].message
+        assert "psephos rewind" in gateway.loss_watch.conditions()[0].message
         assert network_view(gateway)["recoveries"] == [point._asdict() for point in world.points]
         assert parse_genesis(json.loads(gateway.genesis_json)).recoveries == world.points
 
@@ -117,7 +117,7 @@ async def test_reader_that_lacks_the_point_stops_until_it_has_the_new_file(world
         world.down = {0, 1, 2, 3}
         await asyncio.sleep(BOUND_S)
         assert (gateway.pool.verdict.status, gateway.pool.verdict.may_confirm(1)) == ("forked", False)
-        assert "needs the new file" in gateway.loss_watch.concerns()[0]
+        assert "needs the new file" in gateway.loss_watch.conditions()[0].message
         assert "new genesis.json" in gateway.meaning(gateway.level())
         assert gateway.domain.recoveries == (), "it adopts no point"
     world.down = set()
@@ -135,7 +135,7 @@ async def test_reader_that_lacks_the_point_stops_until_it_has_the_new_file(world
     world.genesis = new_file
     async with world.gateway() as gateway, watched(world, gateway.pool, gateway.follower):
         assert_confirmed(world, await vote(gateway, "lost"))
-        assert gateway.loss_watch.concerns() == []
+        assert gateway.loss_watch.conditions() == []
 
 
 @pytest.mark.parametrize("points", [(), (INVENTED,)])
@@ -146,7 +146,7 @@ def test_one_validator_with_other_points_is_a_concern(
         await lose_records(world, Case(2, Conduct(2, points=[points])))
         async with world.gateway("new") as gateway, watched(world, gateway.pool, gateway.follower):
             await asyncio.sleep(3)
-            (concern,) = gateway.loss_watch.concerns()
+            (concern,) = (condition.message for condition in gateway.loss_watch.conditions())
             assert concern.startswith("host-2 has other recovery points")
             assert caplog.text.count(concern) == 1
 
@@ -162,7 +162,7 @@ async def test_impostors_and_a_byzantine_node_neither_stop_a_gateway_nor_its_rew
         assert_confirmed(world, await vote(gateway, "new"))
         await asyncio.sleep(BOUND_S)
         assert gateway.loss_watch.forks.open == ()
-        assert [one.partition(" claim ")[0] for one in gateway.concerns.sentences()] == [
+        assert [one.message.partition(" claim ")[0] for one in gateway.concerns.conditions()] == [
             "host-0 and host-4",
             "host-1 and host-5",
         ]

@@ -191,7 +191,7 @@ async def test_bootnode_cannot_be_used_for_traffic_amplification(url: str) -> No
 
 async def test_health_and_unknown_paths(url: str) -> None:
     for path in ("/health", "/ready"):
-        assert await get(url, path) == (200, {"status": "ok", "name": "bootnode", "records": 0})
+        assert await get(url, path) == (200, {"status": "ok", "name": "bootnode", "records": 0, "conditions": []})
     assert (await get(url, "/elsewhere"))[0] == 404
     async with aiohttp.ClientSession() as client, client.delete(f"{url}/records") as response:
         assert response.status == 405

@@ -7,10 +7,11 @@ from tests.support.gateway_network import Network, until
 async def test_a_gateway_that_is_not_voted_in_says_so(network: Network) -> None:
     outsider = SigningKey(bytes([77] * 32))
     async with network.gateway(key=outsider) as (gateway, api):
-        await until(gateway.concerns.sentences, "it has read the list of gateways", 30)
+        await until(gateway.concerns.conditions, "it has read the list of gateways", 30)
         ready = await api.get("/ready")
     (concern,) = ready.json()["concerns"]
     assert ready.status_code == 200
+    assert ready.json()["conditions"] == [{"code": "not-voted-in", "message": concern}]
     assert f"psephos gateways propose add 0x{outsider.address.hex()}" in concern
 
 
@@ -21,7 +22,7 @@ async def test_a_validator_that_is_not_listed_is_a_concern_and_one_that_is_down_
         await until(lambda: gateway.level() == 2, "two validators answer")
         assert (await api.get("/ready")).json()["concerns"] == []
         missing, last.address, last.alive = last.address, first.address, True  # two URLs of one validator
-        await until(gateway.concerns.sentences, "all URLs have answered", 30)
+        await until(gateway.concerns.conditions, "all URLs have answered", 30)
         ready = await api.get("/ready")
     unknown, twice = ready.json()["concerns"]
     assert (ready.status_code, missing in unknown, first.address in unknown) == (200, True, False)

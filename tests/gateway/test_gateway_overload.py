@@ -105,11 +105,13 @@ async def test_what_waits_too_long_is_refused_keeps_nothing_and_is_named_once(
         assert len(gateway.ballots.entries) == 1
         assert not gateway.anchors.kind.entries
         assert journal_of(gateway).accepted_count <= accepted + 2, "the closing, and the word that all is delivered"
-        assert (ready.status_code, ready.json()["concerns"]) == (200, [concerns.OVERLOADED])
+        assert (ready.status_code, ready.json()["concerns"]) == (200, [concerns.OVERLOADED.message])
         assert gateway.overload.refused_count == 13
-        assert [one.message for one in caplog.records if one.levelno >= logging.WARNING] == [concerns.OVERLOADED]
+        assert [one.message for one in caplog.records if one.levelno >= logging.WARNING] == [
+            concerns.OVERLOADED.message
+        ]
         monkeypatch.setattr(overload, "LASTS_S", 0)
-        await until(lambda: not gateway.concerns.sentences() and gateway.default_wait_s(), "the overload is over")
+        await until(lambda: not gateway.concerns.conditions() and gateway.default_wait_s(), "the overload is over")
 
 
 async def test_patient_requests_outlast_refusals_and_those_of_callers_who_left_are_not_stored(

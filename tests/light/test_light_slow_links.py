@@ -366,13 +366,13 @@ def test_a_gateway_behind_a_low_bandwidth_link_names_it_and_never_blames_the_val
                 backlog = tasks.create_task(confirm_backlog(gateway, 500, 600))
                 while not backlog.done():
                     causes.add(gateway.diagnosis.cause())
-                    sentences.update(gateway.diagnosis.delays().values())
+                    sentences.update(condition.message for condition in gateway.diagnosis.delays())
                     await asyncio.sleep(0.5)
             assert {None, "lagging"} <= causes <= {None, "lagging", "undelivered"}
             rates = [float(each.split()[-2]) for each in sentences if "is slow: it carries about" in each]
             assert max(rates) == pytest.approx(1, rel=0.1)
             await asyncio.sleep(2 * LATELY_S)
-            assert (gateway.diagnosis.cause(), gateway.diagnosis.delays()) == (None, {})
+            assert (gateway.diagnosis.cause(), gateway.diagnosis.delays()) == (None, [])
 
     run(story)
 

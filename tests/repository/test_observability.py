@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 import yaml  # type: ignore[import-untyped]
 
+from serving.conditions import Code
 from tests.support.metrics_document import EVERY, PATH, between, render
 from tests.support.promql import FOLDER, GIVEN, alerts, base_of, expressions, names_in, panels
 
@@ -68,6 +69,11 @@ def test_each_alert_is_well_formed_and_has_a_line_in_the_runbook(rule: dict[str,
 def test_runbook_lists_exactly_the_defined_alerts() -> None:
     told = set(re.findall(r"^\| `(Psephos\w+)` \|", PATH.read_text(), re.MULTILINE))
     assert told == {rule["alert"] for rule in alerts()}
+
+
+def test_documented_conditions_are_exactly_those_of_the_code() -> None:
+    section = PATH.read_text().partition("### Conditions\n")[2].partition("\n#")[0]
+    assert sorted(re.findall(r"^\| `([a-z-]+)` \|.+\|.+\|.+\|$", section, re.MULTILINE)) == sorted(Code)
 
 
 def test_documented_metrics_table_matches_the_code() -> None:

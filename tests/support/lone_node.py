@@ -29,6 +29,7 @@ from node.monitoring.trace import Trace
 from node.p2p.events import PeerInfo
 from node.rpc.methods.common.dev_accounts import MNEMONIC, derive
 from node.storage.ledger import Ledger
+from serving.conditions import Condition
 from tests.support.elections import document
 
 CHAIN_ID = 7770
@@ -185,7 +186,7 @@ class LoneNode:
     def slow_write_s(self) -> float:
         return 0
 
-    def warnings(self) -> list[str]:
+    def conditions(self) -> list[Condition]:
         return []
 
     def ready(self) -> tuple[bool, str]:

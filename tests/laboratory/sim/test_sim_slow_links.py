@@ -67,8 +67,8 @@ def test_a_backlog_is_confirmed_within_the_goals(count: int, mbit_s: int, sizes:
     first, *others = world.honest_processes()
     named = list_slow_links({each.address: world.network.link(first, each.address) for each in others})
     assert named
-    for sentence in named.values():
-        assert float(sentence.split()[-2]) == pytest.approx(mbit_s, rel=0.2), sentence
+    for condition in named:
+        assert float(condition.message.split()[-2]) == pytest.approx(mbit_s, rel=0.2), condition
 
 
 @SLOW

@@ -55,14 +55,14 @@ def test_a_slow_link_is_named_until_it_has_healed() -> None:
     pair = Pair(1, 2_000)
     pair.near.send(FrameKind.BLOCKS, bytes(9 * SECOND))
     pair.wait(5)
-    (sentence,) = list_slow_links({b"": pair.far.link()}).values()
+    (sentence,) = (condition.message for condition in list_slow_links({b"": pair.far.link()}))
     assert sentence.endswith("it carries about 1 Mbit/s, and a round trip takes 2.0 s")
     pair.mbit_s, pair.delay_us = math.inf, 0
     for _ in range(2):
         pair.wait(3)
         pair.near.send(FrameKind.BLOCKS, bytes(SECOND))
     pair.wait(1)
-    assert list_slow_links({b"far": pair.near.link(), b"near": pair.far.link()}) == {}
+    assert list_slow_links({b"far": pair.near.link(), b"near": pair.far.link()}) == []
 
 
 def test_a_block_is_repeated_only_after_its_first_copy_could_have_been_answered() -> None:

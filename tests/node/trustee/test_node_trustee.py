@@ -20,6 +20,7 @@ from node.trustee.duties import TrusteeSecrets
 from node.trustee.planner import RETRY_AFTER_S, Planner, elections_in, has_only_records
 from node.trustee.role import LANE_SIZES, AbsentTrustee, Trustee
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
+from serving.conditions import Condition
 from serving.keyfiles import SecretError
 from tests.support.chain import (
     ELECTIONS,
@@ -175,10 +176,10 @@ def test_sum_is_decrypted_only_after_a_block_shows_that_the_election_ended(netwo
     assert duties_after(1) == [ABI.functions["decrypt"].id]
 
 
-def concerns(network: Trustees, planner: Planner, kept: TrusteeSecrets) -> tuple[str, ...]:
+def concerns(network: Trustees, planner: Planner, kept: TrusteeSecrets) -> tuple[Condition, ...]:
     plan = planner.plan(network.chain.state(), network.chain.now, kept, now_s=0, changed=[7])
     assert not any(duty.to for duty in plan.duties)
-    return planner.concerns
+    return planner.conditions
 
 
 def test_after_a_rollback_the_same_sum_is_decrypted_again_and_no_other(
@@ -200,7 +201,7 @@ def test_after_a_rollback_the_same_sum_is_decrypted_again_and_no_other(
     planner = Planner(VALIDATORS[0], network.draw)
     for _ in range(2):
         assert concerns(network, planner, network.kept(VALIDATORS[0])) == (describe_refusal(7),)
-    assert caplog.messages == [describe_refusal(7)]
+    assert caplog.messages == [describe_refusal(7).message]
 
 
 @pytest.mark.slow
@@ -228,7 +229,7 @@ def test_a_trustee_whose_configuration_names_no_secrets_says_so_too(network: Tru
     network.work()
     for one in absent:
         one.head_advanced(network.chain.receipts[-1])
-    assert [one.concerns for one in absent] == [(describe_missing(1),), ()]
+    assert [one.conditions for one in absent] == [(describe_missing(1),), ()]
 
 
 class CountingReader:

@@ -435,5 +435,8 @@ async def test_health_and_readiness(rpc: Caller, node: LoneNode) -> None:
     assert (await rpc.http.get(rpc.url + "/ready")).status_code == 200
     node.readiness = (False, "only 1 of 3 validators are reachable, but a quorum needs 2")
     ready = await rpc.http.get(rpc.url + "/ready")
-    assert (ready.status_code, ready.json()) == (503, {"ready": False, "reason": node.readiness[1], "concerns": []})
+    assert (ready.status_code, ready.json()) == (
+        503,
+        {"ready": False, "reason": node.readiness[1], "concerns": [], "conditions": []},
+    )
     assert len(VALIDATOR_KEYS) == 3

@@ -1,0 +1,109 @@
+"""Conditions: how every process reports what its operator should look into.
+
+Like a condition in Kubernetes, each has a stable `code` for programs and a `message` for people. Programs decide by
+the code alone, so a message can be reworded. A process lists only the conditions that hold now, in `GET /ready`. A
+condition does not by itself make a process unready.
+
+To add one, add a member to `Code`, and a row to the table "Conditions" in docs/MONITORING.md; a test compares the two.
+"""
+
+import logging
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+log = logging.getLogger(__name__)
+
+
+class Code(StrEnum):
+    """The kinds of conditions. The values are part of the API: never change one."""
+
+    # Nodes and gateways
+    FORK = "fork"
+    BLOCK_OVERDUE = "block-overdue"
+    SLOW_LINK = "slow-link"
+    SLOW_DISK = "slow-disk"
+    # Nodes
+    CLOCK_WRONG = "clock-wrong"
+    KEY_USED_TWICE = "key-used-twice"
+    UPGRADE_NEEDED = "upgrade-needed"
+    TOO_FEW_SIGNERS = "too-few-signers"
+    GUARD_HELD_UP = "guard-held-up"
+    GUARD_DOUBTED = "guard-doubted"
+    SHARE_MISSING = "share-missing"
+    DECRYPTION_REFUSED = "decryption-refused"
+    # Gateways
+    OVERLOADED = "overloaded"
+    NOT_VOTED_IN = "not-voted-in"
+    VALIDATOR_NOT_LISTED = "validator-not-listed"
+    VALIDATOR_LISTED_TWICE = "validator-listed-twice"
+    LAGGING = "lagging"
+    BLOCKS_MISSING = "blocks-missing"
+    RECOVERY_POINTS_DIFFER = "recovery-points-differ"
+    # `psephos status`, about a gateway
+    VALIDATOR_UNREACHABLE = "validator-unreachable"
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    """One thing that is wrong or slow now.
+
+    Attributes:
+        code: a `Code`. If it was read from a process of another release, it may be any text, or empty.
+        message: what is wrong, with figures, and what to do about it.
+        subject: tells apart several conditions with one code, such as the links to two peers. It stays the same while
+            the figures in the message change. Only `ConditionLog` uses it.
+    """
+
+    code: str
+    message: str
+    subject: str = field(default="", compare=False)
+
+
+def has_code(conditions: Iterable[Condition], code: Code) -> bool:
+    """Whether one of the conditions has this code."""
+    return any(condition.code == code for condition in conditions)
+
+
+class ConditionLog:
+    """Logs each condition once when it begins, and once when it ends."""
+
+    def __init__(self) -> None:
+        self._messages: dict[str, str] = {}
+
+    def update(self, conditions: Iterable[Condition]) -> None:
+        """Take all the conditions that hold now, and log how they differ from those of the last call."""
+        messages = {f"{condition.code} {condition.subject}".strip(): condition.message for condition in conditions}
+        for name, message in messages.items():
+            if name not in self._messages:
+                log.warning("%s", message)
+        for name in self._messages:
+            if name not in messages:
+                log.info("no longer a concern: %s", name)
+        self._messages = messages
+
+
+# Up to release 1.3.0, `/ready` had only sentences, and commands recognised these by their first words. Both releases
+# run side by side during an upgrade. So we translate those sentences, and our own messages still begin in this way.
+_CODES_OF_OLD_SENTENCES = {
+    "too few validators can sign": Code.TOO_FEW_SIGNERS,
+    "the trustee lacks its share of key": Code.SHARE_MISSING,
+    "the trustee refuses to decrypt election": Code.DECRYPTION_REFUSED,
+    "this gateway is overloaded": Code.OVERLOADED,
+}
+
+
+def read_conditions(ready: Mapping[str, object]) -> tuple[Condition, ...]:
+    """The conditions in `ready`, the JSON answer of any release to `GET /ready`. Malformed items are left out."""
+    match ready:
+        case {"conditions": [*items]}:
+            valid = [item for item in items if isinstance(item, dict) and item.keys() >= {"code", "message"}]
+            return tuple(Condition(str(item["code"]), str(item["message"])) for item in valid)
+        case {"concerns": [*sentences]}:
+            return tuple(_from_old_sentence(str(sentence)) for sentence in sentences)
+    return ()
+
+
+def _from_old_sentence(sentence: str) -> Condition:
+    codes = (code for beginning, code in _CODES_OF_OLD_SENTENCES.items() if sentence.startswith(beginning))
+    return Condition(next(codes, ""), sentence)
