@@ -3,14 +3,13 @@
 import hashlib
 import hmac
 import secrets
-import time
-from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextvars import ContextVar
 from typing import Literal
 
 from gateway.config import ApiKeyConfig, RatesConfig
 from gateway.problems import Forbidden, RateLimited, Unauthenticated
+from serving.admission.rate_limit import RateLimiter
 
 # The scope that a call requires. The scopes `open` (monitoring) and `code` (voters with a code) need no API key.
 Need = Literal["vote", "organise", "manage", "anchor", "read", "admin", "code", "open"]
@@ -18,7 +17,6 @@ _EITHER = {"manage": ("organise", "vote"), "read": ("read", "organise")}  # the 
 
 KEY_PREFIX = "psk_"
 CALLER: ContextVar[str] = ContextVar("caller", default="")  # the caller: its API key's name, or its address
-BUCKETS_MAX = 100_000
 
 
 def new_api_key() -> tuple[str, str]:
@@ -32,37 +30,10 @@ def hash_api_key(key: str) -> str:
     return hashlib.sha256(key.encode(errors="replace")).hexdigest()
 
 
-class Rate:
-    """A rate limiter: a token bucket for each recent key, such as a client or a voter. Unlimited if `per_s` is 0."""
-
-    def __init__(self, per_s: float, burst: int, now_s: Callable[[], float] = time.monotonic) -> None:
-        self._per_s = per_s
-        self._burst = burst
-        self._now_s = now_s
-        self._buckets: OrderedDict[object, tuple[float, float]] = OrderedDict()  # key → (tokens, time of last use)
-
-    def __contains__(self, key: object) -> bool:
-        """Whether a key was used recently."""
-        return key in self._buckets
-
-    def take(self, key: object, price: float = 1) -> float:
-        """Take `price` tokens and return 0. If there are too few, take none and return the seconds to wait."""
-        if not self._per_s:
-            return 0.0
-        now = self._now_s()
-        tokens, when = self._buckets.get(key, (float(self._burst), now))
-        tokens = min(tokens + (now - when) * self._per_s, float(self._burst))
-        wait_s = 0.0 if tokens >= price else (price - tokens) / self._per_s
-        self._buckets[key] = (tokens if wait_s else tokens - price, now)
-        self._buckets.move_to_end(key)
-        while len(self._buckets) > BUCKETS_MAX:
-            self._buckets.popitem(last=False)
-        return wait_s
-
-    def charge(self, key: object, detail: str, price: float = 1) -> None:
-        """Take `price` tokens. If there are too few, raise RateLimited with this `detail`."""
-        if wait_s := self.take(key, price):
-            raise RateLimited("too-many-requests", detail, retry_after_s=round(wait_s, 3))
+def charge(limiter: RateLimiter, key: object, detail: str, price: float = 1) -> None:
+    """Take `price` tokens from the bucket of `key`. If there are too few, raise RateLimited with this `detail`."""
+    if wait_s := limiter.take(key, price):
+        raise RateLimited("too-many-requests", detail, retry_after_s=round(wait_s, 3))
 
 
 def scopes_for(need: Need) -> tuple[str, ...]:
@@ -80,8 +51,8 @@ class Gatekeeper:
 
     def __init__(self, keys: Sequence[ApiKeyConfig], rates: RatesConfig) -> None:
         self._keys = [(bytes.fromhex(key.sha256), key) for key in keys]
-        self._clients = Rate(rates.client_per_s, rates.client_burst)
-        self._voters = Rate(rates.voter_per_minute / 60, rates.voter_burst)
+        self._clients = RateLimiter(rates.client_per_s, rates.client_burst)
+        self._voters = RateLimiter(rates.voter_per_minute / 60, rates.voter_burst)
         self.requires_keys = bool(keys)
         self.has_rate_limits = rates.client_per_s > 0 or rates.voter_per_minute > 0
         self.can_refuse = self.requires_keys or rates.client_per_s > 0  # whether `admit` can refuse a request
@@ -104,7 +75,7 @@ class Gatekeeper:
                 raise Forbidden("scope-missing", f"This API key lacks the scope {scopes}.")
             client = key.name
         CALLER.set(client)
-        self._clients.charge(client, "This client has sent too many requests (setting `rates.client_per_s`).")
+        charge(self._clients, client, "This client has sent too many requests (setting `rates.client_per_s`).")
 
     def permits(self, presented: str | None, need: Need) -> bool:
         """Whether this API key has a scope, or the gateway asks for no keys. Charges no rate limit."""
@@ -116,10 +87,12 @@ class Gatekeeper:
         Anybody can copy a signed ballot. So its voter pays for it once, and its copies have a limit of their own.
         """
         if not signature or nullifier + signature not in self._voters:
-            self._voters.charge(nullifier, "This voter has sent too many votes (setting `rates.voter_per_minute`).")
+            charge(self._voters, nullifier, "This voter has sent too many votes (setting `rates.voter_per_minute`).")
         if signature:
-            self._voters.charge(
-                nullifier + signature, "This ballot was sent too often (setting `rates.voter_per_minute`)."
+            charge(
+                self._voters,
+                nullifier + signature,
+                "This ballot was sent too often (setting `rates.voter_per_minute`).",
             )
 
     def find(self, presented: str | None) -> ApiKeyConfig | None:

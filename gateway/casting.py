@@ -25,7 +25,7 @@ from light.checking.records import Ballot, Refusal, same_ballot
 from light.following.pool import NewerElection, NoValidator
 from light.reading.definitions import ProvenElection
 from light.reading.reads import ChainRecord
-from serving.overload import THREAD_WEIGHT_MAX
+from serving.admission.overload import THREAD_WEIGHT_MAX
 
 T = TypeVar("T")
 
@@ -33,7 +33,7 @@ T = TypeVar("T")
 # ballot is accepted without being checked against the election's definition.
 CREATE_S = 1.0
 ROLL_S = 5.0  # a vote waits at most this long for the roll. After that, only the chain checks a `voter_id`
-VOTE_BYTES = 100  # what storing a vote of a batch costs, in the weights of `serving.overload`
+VOTE_BYTES = 100  # what storing a vote of a batch costs, in the weights of `serving.admission.overload`
 ALREADY_CAST = "This voter has already cast a different ballot in this election; only the first counts."
 MAY_BE_THIS = (
     "A ballot of this voter stands in this election, and only that counts. It is encrypted: without a transaction_id "

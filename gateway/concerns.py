@@ -7,8 +7,8 @@ from collections import Counter
 from light.following.follower import Follower
 from light.following.pool import NoValidator, Pool
 from light.reading.reads import ChainReader
+from serving.admission.overload import Overload
 from serving.conditions import Code, Condition, ConditionLog
-from serving.overload import Overload
 
 INTERVAL_S = 2.0
 OVERLOADED = Condition(

@@ -17,7 +17,7 @@ from gateway.problems import Unavailable, unknown_election
 from gateway.service import Gateway
 from gateway.views import results_view
 from light.following.pool import NoValidator
-from serving.fairness import CLIENT, Budget, FairSlots
+from serving.admission.fairness import CLIENT, Budget, FairSlots
 from serving.tasks import cancel_and_wait
 
 CONNECTIONS_PER_WAITER = 8  # so waiting callers leave most connections to others

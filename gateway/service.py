@@ -43,11 +43,11 @@ from light.following.rpc_client import RpcClient
 from light.reading.reads import ChainReader
 from light.reading.recount import Auditor
 from light.reading.state import VerifiedState, genesis_state, load_state
+from serving.admission.fairness import Budget
+from serving.admission.overload import Overload
 from serving.conditions import ConditionLog
-from serving.fairness import Budget
 from serving.forks import Forks
 from serving.logs import fields
-from serving.overload import Overload
 from serving.relays import Relays
 from serving.stopping import StopSignal
 from serving.switch import Switch

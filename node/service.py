@@ -62,6 +62,7 @@ from node.storage.recovery_checks import refuse_lost_chain, refuse_lost_guard
 from node.storage.restoring import finish_restore
 from node.trustee.role import AbsentTrustee, Trustee
 from serving import memory
+from serving.admission.pacing import Pace
 from serving.conditions import Code, Condition, ConditionLog, has_code
 from serving.endpoint import Endpoint, parse_bind
 from serving.fallbacks import check_libraries
@@ -71,7 +72,6 @@ from serving.interpreter import collect_garbage_on_growth, tune_interpreter
 from serving.keyfiles import load_key, read_or_make_secret
 from serving.logs import Format, configure, fields
 from serving.metrics import FORK_DETECTED, MetricsServer, Page
-from serving.pacing import Pace
 from serving.settings import load_genesis, make_folders, with_sources
 from serving.stopping import StopSignal
 from serving.tasks import BackgroundTasks, call_later, supervise

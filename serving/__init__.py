@@ -4,8 +4,8 @@ A process uses it in this order:
 
 - **Starting.** `settings` reads a TOML file and the environment. `keyfiles` and `keystore` load keys and secrets.
   `logs` sets up log lines, and `interpreter` the garbage collector. `fallbacks` warns of unfit libraries.
-- **Listening.** `http/` is the HTTP server and its guards. `fairness` keeps one caller from taking everything, and
-  `pacing` splits long work into slices. `overload` queues requests for the CPU, and refuses what waits too long.
+- **Listening.** `http/` is the HTTP server and its guards. `admission/` has the queues and limits that keep one
+  caller from taking everything, and sheds load.
 - **Working.** `tasks` and `workers` run things in the background, `files` writes durably, and `memory` returns what is
   freed. `histogram` and `metrics` measure. `forks` names and remembers forks, and `warnings` slow links and disks.
   `conditions` is the form in which a process reports such problems.

@@ -15,7 +15,7 @@ from gateway.api.operations import Parameter, Reply, number, operation
 from gateway.elections.ballot_files import PIECE_CHARACTERS, as_blt, as_csv
 from gateway.elections.counts import CountedTally
 from gateway.problems import Conflict, Unavailable, not_valid, unknown_election
-from serving.fairness import CLIENT, Budget, FairSlots
+from serving.admission.fairness import CLIENT, Budget, FairSlots
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
 
 DOWNLOADS_AT_ONCE = 8  # each may keep the ballots of a whole election in memory

@@ -22,13 +22,13 @@ from gateway.service import Gateway
 from light.checking.identifiers import ELECTION_ID_EXPECTED, HASH_EXPECTED, election_id_of_text, parse_hash
 from light.following.pool import NoValidator
 from light.reading.logs import Logs
-from serving.fairness import CLIENT
+from serving.admission.fairness import CLIENT
+from serving.admission.overload import RETRY_AFTER_S, TICKET, Overloaded, Ticket
 from serving.histogram import Calls
 from serving.http.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused, BodyTooLarge
 from serving.http.bodies import read_body as read_body_bytes
 from serving.http.connections import ConnectionGuard, GuardedConnection
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
-from serving.overload import RETRY_AFTER_S, TICKET, Overloaded, Ticket
 
 log = logging.getLogger(__name__)
 

@@ -43,16 +43,16 @@ from gateway.requests import BALLOT_BODY_BYTES_MAX, AnchorBody, VoteBody, read_p
 from gateway.service import Gateway
 from gateway.views import vote_answer
 from light.checking.records import Anchor
+from serving.admission.overload import RETRY_AFTER_S, Ticket, WaitOutcome
 from serving.batcher import UNLIMITED, Batcher, BatchFailed
 from serving.http.fast_requests import FastHandler, PendingRequest
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
-from serving.overload import RETRY_AFTER_S, Ticket, WaitOutcome
 
 log = logging.getLogger(__name__)
 
 SUBMIT = "/api/votes/submit"
 ANCHOR = "/v1/anchor"
-# What a request costs besides its body, in the weights of `serving.overload`. Each anchor is a transaction.
+# What a request costs besides its body, in the weights of `serving.admission.overload`. Each anchor is a transaction.
 WEIGHTS = {SUBMIT: 256, ANCHOR: 1_024}
 # Header keys are `istr`. A plain `str` would be case-folded at each lookup.
 _REQUEST_ID = istr(REQUEST_ID_HEADER)

@@ -36,7 +36,7 @@ from gateway.views import (
 from light.checking.identifiers import HASH_PATTERN, parse_hash, show_election_id
 from light.checking.receipt import receipt_document
 from light.following.pool import NoValidator
-from serving.overload import TICKET
+from serving.admission.overload import TICKET
 
 _ID = "7d0c4b1e-6d0f-4a36-9a53-0b6f9b1f2f11"
 ELECTION_QUERY = election_in("query")

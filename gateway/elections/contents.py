@@ -17,9 +17,9 @@ from gateway.problems import Invalid, Problem, Unavailable
 from gateway.requests import VoteRequest
 from light.checking.records import Ballot
 from light.reading.definitions import option_number
+from serving.admission.overload import JOB_WEIGHT
 from serving.batcher import Batcher
 from serving.keyfiles import random_scalar
-from serving.overload import JOB_WEIGHT
 from serving.workers import compute
 
 # The number of an option, accepted while the election could not be read. It is only in the journal: see `completed`.
@@ -205,7 +205,7 @@ async def _check_batch(ballots: list[tuple[Paper, bytes]]) -> dict[int, Exceptio
 
 
 def weight_of(paper: Paper, vote: VoteRequest) -> int:
-    """The places in the worker threads that `signed_content` needs: see `serving.overload`.
+    """The places in the worker threads that `signed_content` needs: see `serving.admission.overload`.
 
     Packed ballots are light, since many are checked together.
     """

@@ -25,7 +25,7 @@ from light.reading.definitions import ProvenTally
 from light.reading.logs import Logs
 from light.reading.reads import ChainReader
 from merkle.log import Frontier
-from serving.fairness import CLIENT, Budget, FairSlots
+from serving.admission.fairness import CLIENT, Budget, FairSlots
 from serving.tasks import cancel_and_wait
 
 WAIT_S = 8.0  # for a count. It goes on if it takes longer

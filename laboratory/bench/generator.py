@@ -15,7 +15,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
 
 from laboratory.bench.wire import CONNECT_AT_ONCE, HttpConnection, HttpTarget, connect
-from serving.overload import RETRY_AFTER_S
+from serving.admission.overload import RETRY_AFTER_S
 
 TICK_S = 0.001
 FAILURES_SHOWN = 3

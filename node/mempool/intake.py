@@ -12,8 +12,8 @@ from chain.state import State
 from chain.transaction import Transaction, decode_transaction, usable_gas
 from node.mempool.pool import Mempool
 from node.storage.ledger import Ledger
-from serving.fairness import Budget, FairQueue
-from serving.pacing import SMALL_BATCH_MAX, Pace, Turn, Turns
+from serving.admission.fairness import Budget, FairQueue
+from serving.admission.pacing import SMALL_BATCH_MAX, Pace, Turn, Turns
 from serving.tasks import call_later
 
 SMALL_SLICE_S = 0.0001  # time budget for small batches per event loop pass; kept low so consensus is not delayed

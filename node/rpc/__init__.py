@@ -18,7 +18,7 @@ answer of `rpc.discover` and the entry in docs/RPC.md (`python -m tests.support.
 A parameter that a method cannot honour is refused by name, never ignored.
 
 Methods run on the event loop that consensus needs too, and any stranger may call them. So every list has a limit
-(`limits`), long reads take turns (`serving.pacing`), and work that cannot pause runs in a thread within a share of
+(`limits`), long reads take turns (`pacing.Turns`), and work that cannot pause runs in a thread within a share of
 the processor (`Blocks.read_in_thread` and `run_code`). While ballots wait, all strangers share one budget
 (`anonymous_budget`).
 

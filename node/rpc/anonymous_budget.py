@@ -11,7 +11,7 @@ from weakref import WeakValueDictionary
 
 from node.mempool.pool import Mempool
 from node.rpc.stepping import Started
-from serving.fairness import CLIENT, Budget, FairLock
+from serving.admission.fairness import CLIENT, Budget, FairLock
 
 BURST_S = 0.02
 # Long reads go on once they have begun, within a budget of their own. Their debt must not lock out the others, since

@@ -15,11 +15,11 @@ from node.rpc.definitions import Method
 from node.rpc.jsonrpc import Invalid, Request, RpcError, setting
 from node.rpc.limits import Limits
 from node.rpc.stepping import run_until
+from serving.admission.fairness import ANSWER_STARTED, Allowance
+from serving.admission.pacing import READ_SLICE_S, Turns
 from serving.bounded_json import count_values, too_many_values
-from serving.fairness import ANSWER_STARTED, Allowance
 from serving.histogram import Calls
 from serving.logs import REQUEST_ID
-from serving.pacing import READ_SLICE_S, Turns
 
 logger = logging.getLogger(__name__)
 

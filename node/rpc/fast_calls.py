@@ -14,13 +14,13 @@ from multidict import istr
 
 from node.rpc.dispatch import Dispatcher
 from node.rpc.jsonrpc import Request
-from serving.fairness import CLIENT
+from serving.admission.fairness import CLIENT
+from serving.admission.pacing import SMALL_BATCH_MAX
 from serving.http.connections import ConnectionGuard
 from serving.http.cors import Cors
 from serving.http.fast_requests import FastHandler, PendingRequest
 from serving.http.hosts import Hosts
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
-from serving.pacing import SMALL_BATCH_MAX
 
 # Calls above this size are not grouped, because checking a large call could delay the other calls in its group.
 GROUPED_BYTES_MAX = 2_048

@@ -21,7 +21,7 @@ from node.rpc.limits import Limits
 from node.rpc.statuspage import HEADERS, status_page
 from node.rpc.token import SCHEME, BadToken, check_token
 from node.rpc.websocket import WebSocketCaller
-from serving.fairness import CLIENT, Allowance, FairSlots
+from serving.admission.fairness import CLIENT, Allowance, FairSlots
 from serving.histogram import Calls
 from serving.http.bodies import BodyRefused, BodyTooLarge, read_body
 from serving.http.connections import ConnectionGuard

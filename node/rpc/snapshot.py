@@ -8,7 +8,7 @@ import msgpack
 from aiohttp import web
 
 from node.storage.store import Database
-from serving.pacing import READ_SLICE_S
+from serving.admission.pacing import READ_SLICE_S
 
 PIECE_BYTES = 1 << 20
 

@@ -15,7 +15,7 @@ from light.checking.proofs import FinalBlock
 from light.following.pool import Validator
 from merkle.patricia import EMPTY_ROOT
 from portal.explorer import answers
-from serving.fairness import FairSlots
+from serving.admission.fairness import FairSlots
 from serving.tasks import spawn
 
 BLOCKS_KEPT = 120

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from aiohttp import web
 
-from gateway.access import Rate
+from gateway.access import charge
 from gateway.answers import ADDRESS, HASH
 from gateway.api.common import GATEWAY, LOGS, Json, answer, hash_of, may_read, number_of
 from gateway.api.operations import Parameter, in_path, number, number_or_name, operation
@@ -20,7 +20,8 @@ from portal.explorer.addresses import address_view
 from portal.explorer.blocks import block_view, summarise_block
 from portal.explorer.search import LOOKUPS, ROOTS_NOTE, search
 from portal.explorer.transactions import whole_transaction
-from serving.fairness import CLIENT
+from serving.admission.fairness import CLIENT
+from serving.admission.rate_limit import RateLimiter
 
 HEIGHT_MAX = 999_999_999
 CACHED_BLOCKS_MAX = 2_000  # cache entries need no expiry time, because final blocks never change
@@ -54,11 +55,11 @@ class ExplorerState:
     def __init__(self) -> None:
         self._lines: OrderedDict[int, answers.BlockLine] = OrderedDict()
         self.lookup_slots = asyncio.Semaphore(LOOKUPS_MAX)
-        self._prices = Rate(PRICE_PER_S, PRICE_BURST)
+        self._prices = RateLimiter(PRICE_PER_S, PRICE_BURST)
 
     def charge(self, request: web.Request, price: int) -> None:
         """Charge a request to its caller's budget. Raises Problem 429."""
-        self._prices.charge(CLIENT.get(), "This caller has made too many lookups in a short time.", price)
+        charge(self._prices, CLIENT.get(), "This caller has made too many lookups in a short time.", price)
 
     def cached(self, heights: Iterable[int]) -> dict[int, answers.BlockLine]:
         """Return the cached summaries of these blocks, keyed by height. Uncached blocks are left out."""

@@ -11,7 +11,7 @@ from gateway.api.operations import Reply, operation
 from gateway.problems import Problem
 from portal.explorer import answers
 from portal.explorer.live import Live, network_view
-from serving.fairness import CLIENT
+from serving.admission.fairness import CLIENT
 from serving.http.fast_requests import bytes_after_upgrade
 from serving.tasks import cancel_and_wait
 

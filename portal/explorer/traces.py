@@ -9,7 +9,7 @@ import orjson
 from aiohttp import web
 
 from chain.hexes import data
-from gateway.access import Rate
+from gateway.access import charge
 from gateway.api.common import GATEWAY, Json
 from gateway.api.operations import number_or_name, operation
 from gateway.problems import Problem, not_valid
@@ -21,6 +21,7 @@ from light.following.traces import HEIGHTS_KEPT, OWN_WORD, explain, merge
 from portal.diagram import drawing
 from portal.explorer import answers
 from portal.explorer.lookups import EXPLORER, TRANSACTION_PRICE
+from serving.admission.rate_limit import RateLimiter
 from serving.link_estimate import SLOWEST_ROUND_TRIP_S
 from serving.tasks import in_thread
 
@@ -41,7 +42,7 @@ class Drawings:
     def __init__(self) -> None:
         self._made: dict[int, tuple[float, bytes]] = {}  # by height: when (monotonic), and the answer
         self._lock = asyncio.Lock()
-        self._rate = Rate(DRAWINGS_PER_S, DRAWINGS_BURST)
+        self._rate = RateLimiter(DRAWINGS_PER_S, DRAWINGS_BURST)
 
     async def get(self, request: web.Request, height: int) -> bytes:
         """The JSON of `answers.ShownTrace`. Raises Problem 429."""
@@ -51,7 +52,7 @@ class Drawings:
             if height not in self._made:
                 request.app[EXPLORER].charge(request, DRAWING_PRICE)
                 price = min(max(1, (gateway.pool.set_size / 10) ** 2), DRAWINGS_BURST)
-                self._rate.charge("", "This gateway has drawn too many diagrams in a short time.", price)
+                charge(self._rate, "", "This gateway has drawn too many diagrams in a short time.", price)
                 body = await _collect(gateway, height)
                 self._made[height] = time.monotonic(), body
             return self._made[height][1]

@@ -9,7 +9,7 @@ import socket
 import time
 from collections.abc import Callable
 
-from serving.fairness import FairQueue
+from serving.admission.fairness import FairQueue
 from serving.tasks import call_later
 
 ACCEPTS_MAX = 1_024  # in one pass; each takes some microseconds

@@ -19,7 +19,7 @@ from typing import cast
 
 from aiohttp import web
 
-from serving.fairness import CLIENT, Allowance, Budget
+from serving.admission.fairness import CLIENT, Allowance, Budget
 from serving.http.websocket_frames import Frames
 from serving.link_estimate import silent_since
 from serving.stopping import StopSignal
@@ -75,7 +75,9 @@ class GuardedConnection(asyncio.Protocol):
         self._unsent_bytes = 0  # at the last `note_reading`
         self.address = ""  # the peer's IP address
         self.is_aborted = False  # the connection was aborted, and is not closed yet
-        self.is_queued = False  # its request waits for the CPU, and nothing of it is done: see `serving.overload`
+        self.is_queued = (
+            False  # its request waits for the CPU, and nothing of it is done: see `serving.admission.overload`
+        )
         # Set only for a WebSocket. Slow readers of a WebSocket are disconnected by its handler, not by this guard.
         self.frames: Frames | None = None
         self.heard_at = self.since  # when a WebSocket's client last sent anything, or had read all that waited here

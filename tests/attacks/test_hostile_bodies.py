@@ -38,7 +38,7 @@ from laboratory.chaos.attacks.hostile import (
 from node.rpc.limits import Limits
 from node.rpc.server import Operators, RpcServer
 from portal.mount import PORTAL
-from serving.fairness import Budget
+from serving.admission.fairness import Budget
 from serving.http.bodies import ANY_RATIO_BYTES
 from serving.http.server import HttpServer
 from serving.metrics import COMMON, MetricsServer, Page

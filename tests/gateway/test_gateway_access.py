@@ -12,7 +12,7 @@ from typing import Any, get_args
 import httpx
 import pytest
 
-from gateway.access import KEY_PREFIX, Rate, hash_api_key, new_api_key, scopes_for
+from gateway.access import KEY_PREFIX, hash_api_key, new_api_key, scopes_for
 from gateway.config import (
     PUBLIC,
     ApiKeyConfig,
@@ -26,6 +26,7 @@ from gateway.config import (
 from gateway.server import check_public
 from portal.mount import PORTAL
 from psephos.cli import main
+from serving.admission.rate_limit import RateLimiter
 from serving.http.connections import raise_file_limit
 from serving.settings import ConfigError
 from tests.support.gateway_network import OPERATIONS, Caller, Network, key_for, until
@@ -137,13 +138,13 @@ def test_the_environment_allows_anonymous_callers(monkeypatch: pytest.MonkeyPatc
 
 def test_rate_limit_allows_a_burst_and_then_a_steady_rate() -> None:
     now = 0.0
-    rate = Rate(2.0, 3, lambda: now)
+    rate = RateLimiter(2.0, 3, lambda: now)
     assert [rate.take("a") for _ in range(4)] == [0, 0, 0, 0.5]
     assert rate.take("b") == 0, "another one's bucket is full"
     now = 0.5
     assert rate.take("a") == 0
     assert rate.take("a") == 0.5
-    assert not any(Rate(0.0, 1, lambda: now).take("a") for _ in range(100)), "off"
+    assert not any(RateLimiter(0.0, 1, lambda: now).take("a") for _ in range(100)), "off"
 
 
 async def test_clients_and_voters_are_rate_limited(network: Network) -> None:

@@ -21,8 +21,8 @@ from gateway.service import Gateway
 from laboratory.bench import impatient
 from laboratory.bench.wire import HttpTarget
 from laboratory.chaos.attacks.target import random_source_address
-from serving import overload
-from serving.overload import SLICE_BYTES, THREAD_PLACES, WorkQueue
+from serving.admission import overload
+from serving.admission.overload import SLICE_BYTES, THREAD_PLACES, WorkQueue
 from tests.support.gateway_meetings import MEETING, change, create
 from tests.support.gateway_network import Caller, Network, journal_of, key_for, until
 from tests.support.meeting import YES, Meeting

@@ -13,7 +13,7 @@ from gateway.api.operations import adapter_of
 from gateway.config import PagesConfig
 from portal.explorer import live
 from portal.explorer.answers import LiveMessage
-from serving.fairness import FairSlots
+from serving.admission.fairness import FairSlots
 from tests.support.gateway_network import Caller, Network
 
 

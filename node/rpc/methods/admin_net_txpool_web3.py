@@ -12,7 +12,7 @@ from node.rpc.methods.common.group import MethodGroup
 from node.rpc.methods.common.params import ADDRESS, BOOLEAN, DATA, HASH, QUANTITY
 from node.rpc.methods.common.results import PROGRESS, STRING, TRANSACTION, list_of, map_of, record
 from node.rpc.methods.common.views import View, syncing_view, transaction_view
-from serving.pacing import Pace
+from serving.admission.pacing import Pace
 
 
 class NodeMethods(MethodGroup):

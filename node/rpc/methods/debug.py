@@ -47,7 +47,7 @@ from node.rpc.methods.common.params import (
 from node.rpc.methods.common.results import list_of, record
 from node.rpc.methods.common.views import View
 from node.rpc.methods.eth_state import Overrides, message_of
-from serving.pacing import OnTick
+from serving.admission.pacing import OnTick
 
 _FLAGS = ("disableStack", "enableMemory", "disableMemory", "disableStorage", "enableReturnData", "disableReturnData")
 _CALL_FLAGS = ("onlyTopCall", "withLog")

@@ -12,7 +12,7 @@ from node.rpc.methods.common.group import MethodGroup
 from node.rpc.methods.common.params import BLOCK, BLOCK_NUMBER, BOOLEAN, DATA, HASH, INDEX, QUANTITY, BlockRef
 from node.rpc.methods.common.results import BLOCK_VIEW, RECEIPT, TRANSACTION, list_of, nullable
 from node.rpc.methods.common.views import View, block_view, encode_block, receipt_view, transaction_view
-from serving.pacing import encoded
+from serving.admission.pacing import encoded
 
 _BLOCK = Param("block", BLOCK, "The block.")
 _NUMBER = Param("block", BLOCK_NUMBER, "The block's height, or a tag.")

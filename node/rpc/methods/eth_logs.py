@@ -25,8 +25,8 @@ from node.rpc.methods.common.log_search import LogMatcher, LogSearch
 from node.rpc.methods.common.params import BOOLEAN, LOG_FILTER, QUANTITY, BlockRef, LogQuery
 from node.rpc.methods.common.results import EVENT_LOG, HASHES, TRANSACTION, list_of
 from node.rpc.methods.common.views import transaction_view
-from serving.fairness import CLIENT, FairSlots
-from serving.pacing import Pace, encoded
+from serving.admission.fairness import CLIENT, FairSlots
+from serving.admission.pacing import Pace, encoded
 
 _ID = Param("filterId", QUANTITY, "The filter's id, as returned when the filter was made.")
 _QUERY = Param("filter", LOG_FILTER, "The blocks, addresses and topics that event logs must match.")

@@ -47,7 +47,7 @@ from node.rpc.methods.common.params import (
 )
 from node.rpc.methods.common.results import list_of, record
 from node.rpc.methods.common.views import View
-from serving.pacing import OnTick, Pace, encoded
+from serving.admission.pacing import OnTick, Pace, encoded
 
 PROOF_SLOTS_MAX = 1_024
 # Calls within these limits take up to about 2 ms, and run on the event loop. Larger calls can take over 40 ms, so they

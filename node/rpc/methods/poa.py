@@ -17,7 +17,7 @@ from node.rpc.methods.common.group import MethodGroup
 from node.rpc.methods.common.params import ADDRESS, BLOCK, BOOLEAN, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef
 from node.rpc.methods.common.results import CERTIFICATE, STRING, list_of, map_of, nullable, record
 from node.rpc.methods.common.views import View, certificate_view, syncing_view
-from serving.fairness import CLIENT, FairSlots
+from serving.admission.fairness import CLIENT, FairSlots
 
 _VALIDATORS = record(
     "validators",

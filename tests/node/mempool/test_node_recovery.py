@@ -11,8 +11,8 @@ from chain.transaction import Transaction, decode_transaction
 from merkle import rlp
 from node.mempool import intake
 from node.mempool.intake import Recovery
-from serving import pacing
-from serving.pacing import SMALL_BATCH_MAX
+from serving.admission import pacing
+from serving.admission.pacing import SMALL_BATCH_MAX
 from tests.support.ledgers import CHAIN_ID, RICH_KEY, transfer
 
 _NUMBERS = [rlp.encode_int(number) for number in (CHAIN_ID, 7, 0, 0, 21_000)]

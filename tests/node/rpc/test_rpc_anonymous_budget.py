@@ -8,7 +8,7 @@ from node.rpc.anonymous_budget import SUBMISSIONS_MAX, UntrustedClients
 from node.rpc.api import Api
 from node.rpc.dispatch import DENSE_BYTES, Dispatcher
 from node.rpc.limits import Limits
-from serving.fairness import CLIENT
+from serving.admission.fairness import CLIENT
 from tests.support.lone_node import ALICE, BOB, GATEWAY_KEY, LoneNode
 from tests.support.rpc_requests import call
 

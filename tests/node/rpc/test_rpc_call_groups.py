@@ -13,9 +13,9 @@ from chain.signing import SigningKey
 from node.rpc.fast_calls import GROUPED_BYTES_MAX
 from node.rpc.limits import Limits
 from node.rpc.server import RpcServer
-from serving.fairness import CLIENT
+from serving.admission.fairness import CLIENT
+from serving.admission.pacing import SMALL_BATCH_MAX
 from serving.histogram import Calls
-from serving.pacing import SMALL_BATCH_MAX
 from tests.support.lone_node import BOB, LoneNode
 from tests.support.rpc_requests import SENT, call, post, served
 from tests.support.system import needs_loopback_addresses

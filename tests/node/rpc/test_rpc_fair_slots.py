@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 from chain.calls import call
 from node.rpc.limits import Limits
 from node.rpc.methods import eth_state
-from serving.fairness import AHEAD_MAX, CLIENT, FairLock, FairSlots
-from serving.pacing import READ_SLICE_S, Turns
+from serving.admission.fairness import AHEAD_MAX, CLIENT, FairLock, FairSlots
+from serving.admission.pacing import READ_SLICE_S, Turns
 from tests.support.lone_node import ABIS, ADDRESSES, ANCHOR_CALL, GATEWAY_KEY, Caller, LoneNode, RpcFailure
 from tests.support.system import needs_loopback_addresses
 

@@ -16,7 +16,7 @@ from node.rpc.methods.common.log_search import LogSearch
 from node.rpc.methods.common.params import BlockRef, LogQuery
 from node.rpc.methods.eth_subscribe import NOTIFICATIONS_PER_TURN, Subscriptions
 from node.rpc.server import RpcServer
-from serving import pacing
+from serving.admission import pacing
 from tests.support.lone_node import ALICE, ANCHOR_CALL, BOB, GATEWAY_KEY, LoneNode
 
 

@@ -20,8 +20,8 @@ from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, TIMED_OUT, RpcError, 
 from node.rpc.limits import Limits
 from node.rpc.methods.common.params import BlockRef
 from node.storage.ledger import Ledger
-from serving.fairness import Budget
-from serving.pacing import OnTick, Turns, make_gil_yielder
+from serving.admission.fairness import Budget
+from serving.admission.pacing import OnTick, Turns, make_gil_yielder
 
 T = TypeVar("T")
 

@@ -14,7 +14,7 @@ from node.rpc.limits import Limits
 from node.rpc.methods.common.blocks import Blocks
 from node.rpc.methods.common.params import BlockRef, LogQuery
 from node.rpc.methods.common.views import log_view
-from serving.pacing import Turn, encoded
+from serving.admission.pacing import Turn, encoded
 
 
 class LogMatcher:

@@ -15,7 +15,7 @@ from contextvars import Context, ContextVar
 from functools import partial
 from typing import TYPE_CHECKING
 
-from serving.fairness import FairQueue
+from serving.admission.fairness import FairQueue
 from serving.tasks import call_later
 from serving.workers import THREADS
 

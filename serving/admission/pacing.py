@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import orjson
 
-from serving.fairness import ANSWER_STARTED, Budget
+from serving.admission.fairness import ANSWER_STARTED, Budget
 
 SLICE_S = 0.004
 # The time slice of a long read. A message between validators can be delayed by one slice at each hop.

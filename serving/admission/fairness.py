@@ -1,11 +1,46 @@
-"""Shares limited resources fairly, so that no client can take all the capacity or monopolise a lock."""
+"""Shares limited resources among clients, so that one client cannot shut out the others.
+
+**The problem.** A server has only so many WebSockets, so much memory and so much CPU time, and anybody may ask for
+them. A limit protects the server, but it also tells an attacker how much to take in order to leave nothing.
+
+**Why the obvious solutions fail.** `asyncio.Lock` and `asyncio.Semaphore` serve first come, first served. A client with
+1,000 waiting requests then puts 1,000 requests in front of everybody else. A fixed quota for each client avoids that,
+but wastes the server in the usual case, in which one backend is the only client.
+
+**The solution** is fair queueing (Nagle, RFC 970): each client has a queue of its own, and the queues are served
+round-robin. A lone client gets everything, and each of n busy clients gets every n-th turn. A server names the client
+once for each request, in the context variable CLIENT, so that the code in between need not pass it on.
+
+    class       shares                                     when it is used up
+    FairQueue   the order of service                       (it has no limit; its user must have one)
+    Allowance   a sum, usually of bytes                    the request waits in a FairQueue, or is refused
+    FairLock    one lock                                   the request waits in a FairQueue
+    Budget      one lock, and a fraction of a core         the same, and the next holder first pauses
+    FairSlots   what a client may keep as long as it       nobody waits, since nothing may ever become free. Only
+                likes, such as a WebSocket                 clients that already have an equal share are refused
+
+**Invariants.**
+
+1. With `FairQueue.take`, a client's first item waits for at most one item of each other client.
+2. An Allowance never lends more than its total, and a lock has at most one holder. A cancelled waiter holds nothing.
+3. FairSlots never refuses a client that has less than an equal share. The price is that its limit is soft.
+4. Queues and slots keep no state for a client that neither waits nor holds anything.
+
+All this is for one event loop, and is not thread-safe. An attacker with many addresses counts as many clients.
+
+**Example.** A Budget has a share of 0.2 and no burst. While it is held, client A queues the requests a1, a2 and a3, and
+then client B queues b1. They get the lock in the order a1, b1, a2, a3. Request a1 works for 10 ms, and reports that
+with `spend`. So b1 gets the lock, but pauses for 10 / 0.2 = 50 ms before it begins. The event loop has those 50 ms for
+urgent work, such as consensus.
+"""
 
 import asyncio
 import math
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import Executor
+from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from itertools import chain
 from typing import Generic, TypeVar
@@ -52,24 +87,6 @@ class FairSlots:
         self._held[client] -= 1
         if not self._held[client]:
             del self._held[client]
-
-
-class Allowance:
-    """An amount, such as of memory, that requests borrow from while they are being answered."""
-
-    def __init__(self, amount: int) -> None:
-        self._left = amount
-
-    def take(self, amount: int) -> bool:
-        """Borrow an amount. Returns False, and takes nothing, if less than that is left."""
-        if amount > self._left:
-            return False
-        self._left -= amount
-        return True
-
-    def give_back(self, amount: int) -> None:
-        """Return what `take` has lent."""
-        self._left += amount
 
 
 class FairQueue(Generic[Item]):
@@ -135,39 +152,90 @@ class FairQueue(Generic[Item]):
         return removed
 
 
+class Allowance:
+    """A hard limit on a sum, usually of bytes, that requests borrow from: a weighted semaphore with a fair queue.
+
+    Call `wait` or `borrow` only while holding nothing of it. Otherwise two requests that each hold half, and each wait
+    for more, would deadlock. A holder who needs more calls `take`, and gives up if that fails.
+
+    Waiting clients take turns. While the request whose turn it is does not fit, those behind it wait, too, so that a
+    stream of small requests cannot starve a large one.
+
+    Attributes:
+        total: the limit.
+        left: how much of it is not lent.
+    """
+
+    def __init__(self, total: int) -> None:
+        self.total = total
+        self.left = total
+        self._waiting: FairQueue[tuple[int, asyncio.Future[None]]] = FairQueue()
+
+    def take(self, amount: int) -> bool:
+        """Borrow an amount at once, ahead of all who wait. Returns False, and takes nothing, if less is left."""
+        if amount > self.left:
+            return False
+        self.left -= amount
+        return True
+
+    async def wait(self, amount: int) -> None:
+        """Borrow an amount, in the current CLIENT's turn. If this is cancelled, nothing is borrowed.
+
+        Raises ValueError if the amount exceeds `total`, since it would never fit.
+        """
+        if amount > self.total:
+            raise ValueError(f"amount: expected at most {self.total}, not {amount}")
+        if not self._waiting and self.take(amount):
+            return
+        granted = asyncio.get_running_loop().create_future()
+        self._waiting.put((amount, granted))
+        try:
+            await granted
+        except asyncio.CancelledError:
+            # The amount may have been granted just before the cancellation. If not, the next request may fit now.
+            self.give_back(0 if granted.cancelled() else amount)
+            raise
+
+    def give_back(self, amount: int) -> None:
+        """Return what was borrowed, or a part of it, and lend to those who wait."""
+        self.left += amount
+        while self._waiting:
+            wanted, granted = next(iter(self._waiting))
+            if not granted.cancelled():
+                if not self.take(wanted):
+                    return
+                granted.set_result(None)
+            self._waiting.take()
+
+    @asynccontextmanager
+    async def borrow(self, amount: int, timeout_s: float | None) -> AsyncIterator[None]:
+        """Hold an amount during an `async with` block. Raises TimeoutError after waiting `timeout_s`, or as `wait`."""
+        async with asyncio.timeout(timeout_s):
+            await self.wait(amount)
+        try:
+            yield
+        finally:
+            self.give_back(amount)
+
+
 class FairLock:
-    """A lock that is granted to clients in round-robin order."""
+    """A lock that is granted to clients in round-robin order: an `Allowance` of one."""
 
     def __init__(self) -> None:
-        self._is_held = False
-        self._waiting: FairQueue[asyncio.Future[None]] = FairQueue()
+        self._permit = Allowance(1)
 
     def locked(self) -> bool:
         """Whether the lock is held."""
-        return self._is_held
+        return not self._permit.left
 
     async def acquire(self) -> None:
-        """Wait for the lock."""
-        if not self._is_held:
-            self._is_held = True
-            return
-        future = asyncio.get_running_loop().create_future()
-        self._waiting.put(future)
-        try:
-            await future
-        except asyncio.CancelledError:
-            if future.done() and not future.cancelled():  # this task got the lock just before it was cancelled
-                self.release()
-            raise
+        """Wait for the lock, in the current CLIENT's turn."""
+        if not self._permit.take(1):  # a free lock has no waiters, so this overtakes nobody
+            await self._permit.wait(1)
 
     def release(self) -> None:
         """Hand the lock over to the next waiter, if there is one."""
-        while self._waiting:
-            future = self._waiting.take()
-            if not future.done():
-                future.set_result(None)
-                return
-        self._is_held = False
+        self._permit.give_back(1)
 
     async def __aenter__(self) -> None:
         await self.acquire()
@@ -195,7 +263,7 @@ class Budget(FairLock):
     ) -> None:
         """`is_contended` returns whether urgent work is waiting. The budget is charged only if it returns True.
 
-        Work that would make the next holder pause for longer than `pause_s_max` is not charged.
+        No holder pauses for longer than `pause_s_max` seconds: any debt beyond that is forgiven.
         """
         super().__init__()
         self._pause_s_max = pause_s_max
@@ -208,11 +276,13 @@ class Budget(FairLock):
     async def acquire(self) -> None:
         """Wait for the lock. If the budget is overdrawn, also wait until it has recovered."""
         await super().acquire()
-        rest_s = self._full_at_s - self._burst_s / self._share - time.monotonic()
-        if rest_s > 0 or self._since_yield_s >= SLICE_S:
+        # This is a token bucket, stored as the time at which it will be full. Filling an empty bucket takes
+        # burst_s / share seconds. If that time lies further ahead, the bucket is overdrawn by the difference.
+        pause_s = self._full_at_s - self._burst_s / self._share - time.monotonic()
+        if pause_s > 0 or self._since_yield_s >= SLICE_S:
             self._since_yield_s = 0.0
             try:
-                await asyncio.sleep(max(rest_s, 0))
+                await asyncio.sleep(max(pause_s, 0))
             except asyncio.CancelledError:
                 self.release()
                 raise

@@ -9,8 +9,17 @@ from typing import Any, cast
 
 import pytest
 
+from serving.admission.overload import (
+    LASTS_S,
+    QUEUE_TIMEOUT_S,
+    SLICE_BYTES,
+    THREAD_PLACES,
+    TICKET,
+    Overload,
+    Overloaded,
+    Ticket,
+)
 from serving.http.connections import GuardedConnection
-from serving.overload import LASTS_S, QUEUE_TIMEOUT_S, SLICE_BYTES, THREAD_PLACES, TICKET, Overload, Overloaded, Ticket
 from tests.support.fake_time import run_on_fake_time
 
 BATCH, VOTE = 50_000, 100  # bytes
