@@ -69,7 +69,7 @@ services:
     build: &build
       context: .
       args: {BASE_IMAGE: "${PSEPHOS_BASE_IMAGE:-python:3.13-slim}"}
-    pull_policy: build  # always this folder's code, and never a stranger's image of that name
+    pull_policy: build  # always this folder's code, and never somebody else's image of that name
     restart: "no"
     mem_limit: 256m
     pids_limit: 32

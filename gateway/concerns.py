@@ -1,4 +1,4 @@
-"""Finds faults in a gateway's set-up that its operator should mend, although the gateway can serve requests."""
+"""Finds faults in a gateway's set-up that its operator should fix, although the gateway can serve requests."""
 
 import asyncio
 import contextlib

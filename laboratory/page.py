@@ -105,7 +105,7 @@ def _course(record: RunRecord) -> Iterator[str]:
             yield f'<p class="aside">{_words(explanation)}</p>'
     if record.injected:
         yield """<p class="aside">Lines that agree hide each other. A bar is pale until its process answers again.
-A chain that stands while it has no quorum breaks no promise.</p>"""
+A chain that stalls while it has no quorum breaks no promise.</p>"""
         rows = [
             (
                 f"`{one.fault.kind}`" + (f", part of `{one.part_of}`" if one.part_of else ""),

@@ -105,7 +105,8 @@ KINDS: Mapping[str, FaultKind] = {
     ),
     "lose-several-guards": FaultKind(
         "all nodes lose power for a quarter of `for_s`, and these lose their sign guards; after `for_s`, an operator "
-        "stops these for 0.2 s, and resumes their guards; again with `--above`, if a liar or a claim holds them up",
+        "stops these for 0.2 s, and resumes their guards; again with `--above`, "
+        "if a Byzantine validator or a claim holds them up",
         "sim",
         (*_TIMED, "after_signing", "wipe", "staggered"),
     ),
@@ -121,7 +122,8 @@ KINDS: Mapping[str, FaultKind] = {
     ),
     "set-change": FaultKind("the validators vote one node in or out, or replace one", "sim", ("slow_one",)),
     "quorum-lost": FaultKind(
-        "within 4 s, all liars and too many validators go for ever; the other nodes lose power for up to `for_s`, and "
+        "within 4 s, all Byzantine validators and too many others go for ever; "
+        "the other nodes lose power for up to `for_s`, and "
         "an override names new validators among them",
         "sim",
         ("for_s", "liar"),

@@ -28,7 +28,7 @@ RECOVERS = "the network recovers after the faults"
 BOUND = "bound: "  # begins the name of each rule about an attack
 WITHIN_LIMITS = "Each attack alone stays within its limits"
 BEHAVES = "Honest processes keep their own rules"  # for every rule that is not listed below
-# Each promise, and the rules that check it: those of `history.py`, and the invariants of the simulator's referee.
+# Each promise, and the rules that check it: those of `history.py`, and of the simulator's invariant checker.
 PROMISES: Mapping[str, tuple[str, ...]] = {
     "No acknowledged record is lost": (
         "an acknowledged ballot is on each disk exactly once",

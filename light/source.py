@@ -16,7 +16,7 @@ from light.reading.reads import ChainReader
 from light.reading.state import genesis_state
 from serving.forks import Forks
 
-TIMEOUT_S = 10.0  # of silence: a validator may take long to read many large blocks on a busy machine
+TIMEOUT_S = 10.0  # the idle timeout: a validator may take long to read many large blocks on a busy machine
 PROBE_INTERVAL_S = 1.0
 POLL_S = 2.0
 RECHECK_S = 0.2

@@ -314,7 +314,7 @@ class Service:
             if blocking != before:
                 self.conditions()
             elif isinstance(event, FrameReceived) and event.kind is FrameKind.STATUS:
-                self._warn_if_due()  # a chain that stands has no other occasion to log why
+                self._warn_if_due()  # a stalled chain has no other occasion to log why
 
     def _warn_if_due(self) -> None:
         if (now_ms := monotonic_ms()) >= self._warnings_due_ms:

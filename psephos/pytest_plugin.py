@@ -1,4 +1,4 @@
-"""The pytest plugin that comes with Psephos: the fixture `psephos_network`. It imports no other room.
+"""The pytest plugin that comes with Psephos: the fixture `psephos_network`. It imports no other package of ours.
 
 Server and client have equal copies. If both are installed, one's fixture replaces the other's.
 """

@@ -10,7 +10,7 @@ A process uses it in this order:
   freed. `histogram` and `metrics` measure. `forks` names and remembers forks, and `warnings` slow links and disks.
   `conditions` is the form in which a process reports such problems.
   `csv_escaping` keeps formulas out of CSV files, and `shell` quotes values in suggested commands.
-- **Asking others.** `fetching` bounds an answer's size and silence, and `bounded_json` the work of parsing it.
+- **Asking others.** `fetching` bounds an answer's size and idle time, and `bounded_json` the work of parsing it.
   `authorities` says whose certificates HTTPS clients trust. `link_estimate` derives time limits and sizes.
 - **Experiments.** `link_faults` describes cuts, delays and throttles. `switch` plays them; for a gateway, in `relays`.
 - **Stopping.** `stopping` turns a signal into a server's orderly end, and `interrupts` into a command's. `outputs`

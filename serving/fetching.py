@@ -1,4 +1,4 @@
-"""Reads the HTTP answers of servers that are not trusted, within limits of size, silence and rate."""
+"""Reads the HTTP answers of servers that are not trusted, within limits of size, idle time and rate."""
 
 import asyncio
 import json
@@ -14,7 +14,7 @@ CONNECTING_S = 3 * SLOWEST_ROUND_TRIP_S  # TCP and TLS 1.2
 def fetch(client: httpx.Client, method: str, url: str, bytes_max: int, body: object = None) -> tuple[int, bytes]:
     """Send a request, with `body` as JSON unless it is None. Returns the answer's status and body.
 
-    The client's timeout limits the server's silence. An answer may take longer while it keeps the least rate.
+    The client's timeout is an idle timeout. An answer may take longer while it keeps the least rate.
     Raises httpx.HTTPError, also if `url` is malformed, or the answer exceeds `bytes_max` or is compressed.
     """
     sent = _encoded(body)

@@ -68,9 +68,7 @@ class Forks:
         try:
             self._write(self.open, self.accepted)
         except OSError as error:
-            log.warning(
-                "cannot write %s (%s), so a restart would forget a fork. Mend the disk first", self._path, error
-            )
+            log.warning("cannot write %s (%s), so a restart would forget a fork. Fix the disk first", self._path, error)
 
     def accept(self, *others: Fork) -> None:
         """Durably accept all open forks, and `others`, which replace the same ones seen from the other side.
@@ -106,4 +104,4 @@ def _read(path: Path) -> tuple[tuple[Fork, ...], tuple[Fork, ...], bool]:
     except FileNotFoundError:
         return (), (), False
     except (OSError, ValueError) as error:
-        raise OperatorError(f"cannot read {path}: {error}. It tells of a fork: mend it, or move it away") from None
+        raise OperatorError(f"cannot read {path}: {error}. It tells of a fork: fix it, or move it away") from None

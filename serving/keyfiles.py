@@ -110,7 +110,10 @@ def read_or_make_secret(path: Path, what: str) -> bytes:
 
 
 def random_scalar() -> int:
-    """Draw a secret number below the order of the group that encrypts ballots. Pass it as `draw` to `chain.secret`."""
+    """Generate a secret number below the order of the group that encrypts ballots.
+
+    Pass it as `draw` to `chain.secret`.
+    """
     return secrets.randbelow(ORDER)
 
 

@@ -83,7 +83,8 @@ async def supervise(main: Coroutine[Any, Any, T]) -> T:
     failed: asyncio.Future[WorkerFailed] = loop.create_future()
 
     def handle(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        if "worker" not in context:  # concerns one connection only, and must not let a stranger end the process
+        # Concerns one connection only, and must not let an untrusted client end the process.
+        if "worker" not in context:
             loop.default_exception_handler(context)
             return
         log.critical("cannot go on: %s", context["message"], exc_info=context["exception"])

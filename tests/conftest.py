@@ -20,7 +20,7 @@ pytest_plugins = ["tests.support.leaks", "tests.support.tiers", "tests.support.w
 def pytest_configure(config: pytest.Config) -> None:
     """Give every user the same verdict: fixed seeds, no saved examples, and no time limits in property tests.
 
-    `make fuzz` draws a new seed, and passes it as `--hypothesis-seed` and `--randomly-seed`.
+    `make fuzz` generates a new seed, and passes it as `--hypothesis-seed` and `--randomly-seed`.
     """
     if config.getoption("randomly_seed", None) == "default":
         config.option.randomly_seed = 1  # for the order of the tests, and for the module `random` in each test
@@ -30,7 +30,7 @@ def pytest_configure(config: pytest.Config) -> None:
     )
     settings.load_profile("any machine")
     if is_fixed:
-        # Hypothesis also draws the constants of all loaded modules, so its examples would depend on the earlier tests.
+        # Hypothesis also uses the constants of all loaded modules, so its examples would depend on the earlier tests.
         patch = pytest.MonkeyPatch()
         patch.setattr(providers, "_get_local_constants", Constants)
         config.add_cleanup(patch.undo)

@@ -43,7 +43,7 @@ class Endpoints:
         return await self._rpc.call(url, method, parameters, TIMEOUT_S)
 
     async def ask_large(self, url: str, method: str, *parameters: object) -> Any:
-        """Like `ask`, for an answer that may need long on a thin link."""
+        """Like `ask`, for an answer that may need long on a low-bandwidth link."""
         try:
             async with asyncio.timeout(LARGE_WITHIN_S):
                 return await self._rpc.call(url, method, parameters, TIMEOUT_S, Transfer())

@@ -1,4 +1,5 @@
-# Four validators, which tolerate one liar, and two gateways. It extends docker-compose.yml: see docs/COMPOSE.md.
+# Four validators, which tolerate one Byzantine fault, and two gateways. It extends docker-compose.yml: see
+# docs/COMPOSE.md.
 #
 #   export COMPOSE_FILE=docker-compose.yml:deploy/compose/four.yml
 #   docker compose up --wait

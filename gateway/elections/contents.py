@@ -265,7 +265,8 @@ def _code(key: ElectionKey, paper: Paper, vote: VoteRequest, name: str) -> str:
 async def _checked(paper: Paper, checks: PackedChecks, code: str, text: str, admit: Admit) -> bytes:
     """The content of a ballot that was made elsewhere. Raises InvalidBallot or Problem.
 
-    Credentials are public. So the signature comes before `admit`, or a stranger could use up a voter's rate limit.
+    Credentials are public. So the signature comes before `admit`, or an untrusted client could use up a voter's rate
+    limit.
     """
 
     def admit_owner(credential: bytes, response: bytes) -> None:

@@ -100,7 +100,8 @@ class Replay:
     def confirmed_histories(self, settlings: set[int] | None = None) -> list[ConfirmedBlocks]:
         """The blocks of these SETTLED events; by default, those from which the gateway would answer.
 
-        Release 1.0.0 may have changed to another history at each start and each jump. So a new trail begins there.
+        Release 1.0.0 may have changed to another history at each start and each jump. So a new list of confirmed blocks
+        begins there.
         """
         if settlings is None:
             newest = (record if record.location else record.earlier for record in self.records.values())

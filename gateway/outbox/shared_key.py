@@ -27,7 +27,10 @@ async def warn_of_shared_key(pool: Pool, sender: Sender) -> None:
 
 
 async def _first_free_nonce(pool: Pool, account: str) -> int:
-    """Mempools count, since they may hold transactions from before a restart. A liar can only prevent the warning."""
+    """Mempools count, since they may hold transactions from before a restart.
+
+    A Byzantine validator can only prevent the warning.
+    """
     while True:
         try:
             return max(map(hex_int, await pool.ask_quorum("eth_getTransactionCount", (account, "pending"))))

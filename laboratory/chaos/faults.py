@@ -1,4 +1,4 @@
-"""Draws random faults for a real network. The same seed gives the same faults."""
+"""Generates random faults for a real network. The same seed gives the same faults."""
 
 import random
 from collections.abc import Mapping, Sequence
@@ -13,7 +13,7 @@ DELAYS_MS = (20, 400)
 
 @dataclass(frozen=True, slots=True)
 class FaultGenerator:
-    """A choice of --faults: a kind of fault, whom it hits, the bounds of its duration, and how often it is drawn."""
+    """A choice of --faults: a kind of fault, whom it hits, the bounds of its duration, and how often it is chosen."""
 
     kind: str
     of: ProcessKind

@@ -49,7 +49,7 @@ class ChaosRecord(RunRecord):
         if self.is_interrupted:
             ending = "The run was interrupted before it had compared the answers with the disks."
         self.notes.append(
-            f"Each of {load.clients} clients waits for its answer, so fewer ballots are sent while the chain stands."
+            f"Each of {load.clients} clients waits for its answer, so fewer ballots are sent while the chain stalls."
         )
         self.notes.append(ending)
 

@@ -9,7 +9,8 @@ from laboratory.sim.node import Machine, Stage
 class FaultBudget:
     """Tracks faulty nodes. `recovering` maps each machine that lost data to the height that it must reach to recover.
 
-    Liars and machines with a stale sign guard may behave arbitrarily. They count as faulty for the whole run.
+    Byzantine validators and machines with a stale sign guard may behave arbitrarily. They count as faulty for the whole
+    run.
     """
 
     def __init__(self, world: Stage) -> None:
@@ -27,7 +28,7 @@ class FaultBudget:
         return {*self.recovering, *self._byzantine()}
 
     def tolerates(self, validators: Iterable[bytes], *more: int) -> bool:
-        """Whether a validator set has at most f liars, and has a quorum even without its faulty machines.
+        """Whether a set has at most f Byzantine validators, and has a quorum even without its faulty machines.
 
         `more` holds the indexes of additional machines to treat as faulty.
         """

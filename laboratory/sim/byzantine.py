@@ -1,6 +1,6 @@
-"""Byzantine validators ("liars"): real nodes with a wrapper that alters their outgoing messages and adds false ones.
+"""Byzantine validators: real nodes with a wrapper that alters their outgoing messages and adds false ones.
 
-A liar signs false messages with its own key, replays other validators' messages, or sends messages that were signed for
+Each signs false messages with its own key, replays other validators' messages, or sends messages that were signed for
 another network. Twins (two honest nodes that share one key) need no code here.
 """
 
@@ -40,7 +40,7 @@ class ByzantineValidator:
         self._random = world.random
         self._key: SigningKey = process.machine.key
         self._domain = world.foundation.domain
-        self._others: dict[tuple[int, int], Block] = {}  # (height, round) → the block that the liar has made up
+        self._others: dict[tuple[int, int], Block] = {}  # (height, round) → the block that this node has made up
         self._speak: Callable[[Message, bytes], None] = {
             "equivocate": self._equivocate,
             "backdate": self._backdate,
@@ -87,7 +87,8 @@ class ByzantineValidator:
     def _equivocate(self, message: Message, payload: bytes) -> None:
         """Propose two blocks in one round, one to each half of the other validators, and vote for both.
 
-        Every second time, each half first gets the votes for its own block. That forks a chain which tolerates no liar.
+        Every second time, each half first gets the votes for its own block. That forks a chain which tolerates no
+        Byzantine validator.
         """
         statement = message.statement
         attached = message.attachments
@@ -190,14 +191,14 @@ class ByzantineValidator:
         return ledger.build((), miner=miner, timestamp=ledger.head.timestamp).executed.block
 
     def _proposal_in_a_stolen_turn(self, height: int, round_: int) -> tuple[Statement, Attachments]:
-        """Propose out of turn, with genuine ROUND-CHANGEs. The block's miner is the rightful proposer or the liar."""
+        """Propose out of turn, with genuine ROUND-CHANGEs. The block's miner is the rightful proposer or this node."""
         whose_turn = proposer(self._process.ledger.next_validators, height, round_)
         block = self._own_block(self._random.choice((whose_turn, self._key.address)))
         changes = self._world.round_changes.get((height, round_), {})
         return Statement(Step.PROPOSAL, height, round_, block.hash), Attachments(block, tuple(changes.values()))
 
     def _unjustified(self, height: int, round_: int) -> tuple[Statement, Attachments]:
-        """Propose a new block that is justified only by the liar's own ROUND-CHANGE, attached zero or more times."""
+        """Propose a new block that is justified only by this node's own ROUND-CHANGE, attached zero or more times."""
         block = self._own_block(self._key.address)
         statement = Statement(Step.ROUND_CHANGE, height, max(1, round_), None)
         change = SignedStatement(statement, self._key.sign(statement.digest(self._domain)))
@@ -245,9 +246,10 @@ class ByzantineValidator:
         return payloads.pack_blocks(items)
 
     def _replay(self) -> None:
-        """Replay an old message: broadcast it if the liar signed it, and otherwise send it back to its signer.
+        """Replay an old message: broadcast it if this node signed it, and otherwise send it back to its signer.
 
-        Occasionally, broadcast the message even though another validator signed it. The peers then disconnect the liar.
+        Occasionally, broadcast the message even though another validator signed it. The peers then disconnect this
+        node.
         """
         if not self._process.is_running:
             return
@@ -283,7 +285,7 @@ class ByzantineValidator:
 
 
 class ByzantineHistory(ByzantineValidator):
-    """Lies in its STATUS, and after a restore uses the `lost` history. At each start, it draws how.
+    """Lies in its STATUS, and after a restore uses the `lost` history. At each start, it chooses how at random.
 
     Nobody knows how far a lost history went. So above a recovery point, it has everybody's ROUND-CHANGE of any round.
     """
@@ -337,7 +339,7 @@ class ByzantineHistory(ByzantineValidator):
             self._peers.send(peer, FrameKind.CONSENSUS, encode_message(self._random.choice(forgotten).bare))
 
     def _repeat(self, peer: bytes) -> None:
-        """Send again what the liar said at this height in the lost history, with the lost blocks in it."""
+        """Send again what this node said at this height in the lost history, with the lost blocks in it."""
         for message in self._lost.messages.get(self._key.address, ()):
             if message.statement.height == self._process.runtime.engine.height:
                 self._peers.send(peer, FrameKind.CONSENSUS, encode_message(message))
@@ -352,7 +354,7 @@ class ByzantineHistory(ByzantineValidator):
         return payloads.pack_blocks(items) if items else None
 
     def _quote(self, peer: bytes) -> None:
-        """Propose a new block in the liar's next turn or in a far one, justified by lost ROUND-CHANGEs."""
+        """Propose a new block in this node's next turn or in a far one, justified by lost ROUND-CHANGEs."""
         ledger = self._process.ledger
         (height, now, _) = self._process.runtime.engine.position
         validators = ledger.next_validators

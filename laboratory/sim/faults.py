@@ -1,4 +1,4 @@
-"""Draws the plan of a random run from its seed. Removing one fault does not change the others."""
+"""Generates the plan of a random run from its seed. Removing one fault does not change the others."""
 
 from collections.abc import Iterable
 from dataclasses import replace
@@ -63,12 +63,13 @@ def generate_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -
     chosen = random.choices(list(NODES_WEIGHTS), list(NODES_WEIGHTS.values()))[0]
     loses_quorum = changes.random() < 0.15
     if loses_quorum and changes.random() < 0.5:
-        # If three of seven validators fail, the quorum is lost. The other four form a new set that tolerates one liar.
+        # If three of seven validators fail, the quorum is lost. The other four form a new set that tolerates one
+        # Byzantine validator.
         chosen = NODES_MAX
     restores = Random(f"restore {seed}")
     is_restored = not twins and restores.random() < RESTORES_SHARE
     if is_restored and restores.random() < 0.6:
-        chosen = 4  # here one liar and one validator that is led astray stop the chain
+        chosen = 4  # here one Byzantine validator and one validator that is led astray stop the chain
     count = nodes or (max(4, chosen) if twins else chosen)
     plan = Plan(count, seed, duration_s=random.choice((4, 8, 12, 20)), cold_start=True)
     validators = plan.nodes
@@ -102,10 +103,10 @@ def generate_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -
         plan.faults.append(
             replace(_generate_fault(far, FaultGenerator("delay", 200, 8_000, "some"), plan), ms=far.randint(20, 800))
         )
-    if count >= 2 and (thin := Random(f"throttle {seed}")).random() < 0.1:
-        throttle = _generate_fault(thin, FaultGenerator("throttle", 200, 8_000, "some"), plan)
-        plan.faults.append(replace(throttle, mbit_s=thin.choice((0.1, 1, 10))))
-        plan.filler_mbit_s = thin.choice((0, 1))
+    if count >= 2 and (throttling := Random(f"throttle {seed}")).random() < 0.1:
+        throttle = _generate_fault(throttling, FaultGenerator("throttle", 200, 8_000, "some"), plan)
+        plan.faults.append(replace(throttle, mbit_s=throttling.choice((0.1, 1, 10))))
+        plan.filler_mbit_s = throttling.choice((0, 1))
     if is_restored:
         _generate_restores(restores, plan)
     plan.faults = [one for one in plan.faults if one.kind != "partition" or len(one.nodes) < len(plan.nodes)]
@@ -114,7 +115,7 @@ def generate_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -
 
 
 def generate_slow_links(seed: int, *, nodes: int | None = None) -> Plan:
-    """A long plan with large transactions, whose links change at any moment, and always keep the promise."""
+    """A long plan with large transactions, whose links change at any moment, within the supported range."""
     random = Random(f"slow plan {seed}")
     plan = Plan(nodes or random.choice((2, 3, 3, 4, 4, 5, 7)), seed, duration_s=150, rate=0.3)
     plan.filler_mbit_s = random.choice((0.2, 0.7, 1.5))
@@ -134,9 +135,10 @@ def generate_slow_links(seed: int, *, nodes: int | None = None) -> Plan:
 
 
 def _generate_restores(random: Random, plan: Plan) -> None:
-    """Let the whole network be restored, mostly beside a liar that keeps the lost history.
+    """Let the whole network be restored, mostly beside a Byzantine validator that keeps the lost history.
 
-    A quarter of these plans have no other fault, and last so long that the chain must go on while the liar is there.
+    A quarter of these plans have no other fault, and last so long that the chain must go on while the Byzantine
+    validator is there.
     """
     count = plan.validators
     validators = plan.nodes[: plan.validators]

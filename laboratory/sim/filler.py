@@ -16,7 +16,7 @@ _NON_MEMBER = SigningKey(keccak256(b"sim filler"))
 
 
 class Filler:
-    """Signs as the second gateway if the plan does not use that, since a stranger gets only a share of each block."""
+    """Signs as the second gateway if the plan does not use that, since a non-member gets only a share of each block."""
 
     def __init__(self, world: Stage) -> None:
         self._world = world

@@ -1,4 +1,7 @@
-"""The referee's model of forks. It sees every block that any node has held, so it needs none of the nodes' code."""
+"""The invariant checker's model of forks.
+
+It sees every block that any node has held, so it needs none of the nodes' code.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable

@@ -37,7 +37,7 @@ SLOW_CHANGE_S = 3
 RESTART_S = (0.001, 0.2)  # the bounds of a quick restart
 RESUME_S = 0.2  # how long an operator stops a node to resume its guard
 POLL_US = 10_000
-OPERATOR_US = 12_000_000  # so long an operator watches a chain stand, before giving `--above`
+OPERATOR_US = 12_000_000  # so long an operator watches a stalled chain, before giving `--above`
 Action = Callable[[], None]
 _GONE = "the node was gone for ever"
 _TOO_MANY = "the node lies or has yet to recover, or too many others do"
@@ -337,7 +337,7 @@ class SimInjector:
         before = set(self._world.checker.validators)
         campaign = self._governor.ask()
         if campaign is None:
-            self._skip(order, (), "another change was under way, or the drawn one was not possible or not safe")
+            self._skip(order, (), "another change was under way, or the chosen one was not possible or not safe")
             return
         target = campaign.target
         names = _names(one for one in world.machines if one.key.address in before ^ set(target))
@@ -366,12 +366,13 @@ class SimInjector:
                 machine.kill(silently=True)
             self._note(order, _names(gone), None)
             for machine in self._remaining():
-                share = 0 if machine is byzantine else self._world.random.random()  # the liar starts before all others
+                # The Byzantine validator starts before all others.
+                share = 0 if machine is byzantine else self._world.random.random()
                 self._take_down(order, [machine], share * self._finite_s(order), "power-loss")
             if byzantine is not None:
                 self._note(order, [byzantine.name], math.inf, LIE)
             elif order.fault.liar:
-                self._skip(order, (), "too few validators were left to tolerate a liar", LIE)
+                self._skip(order, (), "too few validators were left to tolerate a Byzantine validator", LIE)
 
         self._quorum_loss.await_moment(order.fault, stop_all)
 
@@ -535,7 +536,11 @@ class SimInjector:
             self._skip(order, fault.nodes, "a node has yet to recover, or the validators were changing")
             return
         if world.checker.may_byzantine_hold_next_block():
-            self._skip(order, fault.nodes, "a liar may be the only one with the newest block, which needs a `restore`")
+            self._skip(
+                order,
+                fault.nodes,
+                "a Byzantine validator may be the only one with the newest block, which needs a `restore`",
+            )
             return
         for_s = self._finite_s(order)
         victims = [self._machines[name] for name in fault.nodes]
@@ -569,7 +574,10 @@ class SimInjector:
         self._note(order, _names(others), 0, "wipe")
 
     def _attend(self, order: Order, victims: list[Machine]) -> None:
-        """Watch resumed guards until they sign. If a liar or a claim holds them up, give `--above`, once."""
+        """Watch resumed guards until they sign.
+
+        If a Byzantine validator or a claim holds them up, give `--above`, once.
+        """
         world = self._world
         before = self._restore.newest_copy().head_height
 

@@ -145,7 +145,7 @@ class InvariantChecker:
     def booted(self, name: str, ledger: Ledger, durable_height: int) -> None:
         """Check an honest node at startup.
 
-        The node may be one block ahead of the referee's chain, if it wrote that block just before a crash.
+        The node may be one block ahead of the invariant checker's chain, if it wrote that block just before a crash.
         """
         height = ledger.head.number
         block = ledger.block(height)
@@ -200,7 +200,7 @@ class InvariantChecker:
         self.on_new_block()
 
     def _compare(self, name: str, ledger: Ledger) -> None:
-        """Compare the node's newest tally and validator sets with the referee's own models.
+        """Compare the node's newest tally and validator sets with the invariant checker's own models.
 
         A state root is not checked again for the same validators; `audit` checks every node's database after the run.
         """

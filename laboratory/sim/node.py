@@ -81,7 +81,7 @@ class Stage(ABC):
         self.faults_ended = False
         self.senders: dict[bytes, bytes] = {}  # a transaction's hash → its sender, recovered once for all nodes
         self.lies = {plan.nodes.index(name): lie for name, lie in plan.liars.items()}  # by a machine's index
-        # What liars can reuse:
+        # What Byzantine validators can reuse:
         self.proposed: dict[bytes, Block] = {}  # by hash
         self.overheard: list[tuple[bytes, bytes]] = []  # (signer, payload)
         self.round_changes: dict[tuple[int, int], dict[bytes, SignedStatement]] = {}  # by (height, round), and signer
@@ -96,7 +96,10 @@ class Stage(ABC):
             self.recorder.note_quorum(self.has_quorum())
 
     def has_quorum(self) -> bool:
-        """Whether a quorum of the validators can sign, and each of them hears a quorum. A liar need hear nobody."""
+        """Whether a quorum of the validators can sign, and each of them hears a quorum.
+
+        A Byzantine validator need hear nobody.
+        """
         validators = self.checker.validators
         needed = quorum(len(validators))
         if self.network.is_lost is not None and needed > 1:  # no COMMIT arrives
@@ -120,7 +123,10 @@ class Stage(ABC):
 
     @abstractmethod
     def wrap_peers(self, process: "SimProcess", peers: Peers) -> Peers:
-        """The `Peers` that a process sends its messages through. A liar gets a wrapper that alters them."""
+        """The `Peers` that a process sends its messages through.
+
+        A Byzantine validator gets a wrapper that alters them.
+        """
 
     @abstractmethod
     def overhear(self, payload: bytes, signer: bytes, message: Message) -> None:

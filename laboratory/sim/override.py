@@ -14,7 +14,7 @@ from node.storage.ledger import Ledger
 
 # How long to wait for a block to be in its PREPARE phase. After this time, the quorum is destroyed in any phase.
 TIMEOUT_US = 4_000_000
-SAMPLES = 30  # number of random survivor sets to draw; the one most vulnerable to a liar is used
+SAMPLES = 30  # number of random survivor sets to generate; the one most vulnerable to a Byzantine validator is used
 OLD_PREPARES_LIE = "clings to what the lost prepared"
 Prepares = dict[bytes, dict[bytes, SignedStatement]]  # by block hash, and then by signer
 
@@ -92,7 +92,8 @@ class QuorumLoss:
         most = min(len(healthy), quorum(len({each.key.address for each in members})) - 1)
         if most < 1:
             return []
-        tolerates_byzantine = tolerance(most) > 0  # a survivor may lie only if the new set tolerates a liar
+        # A survivor may lie only if the new set tolerates a Byzantine validator.
+        tolerates_byzantine = tolerance(most) > 0
         size = most if world.random.random() < (0.9 if tolerates_byzantine else 0.6) else world.random.randint(1, most)
         highest = max(machine.storage.database.head_height for machine in healthy)
         samples = [world.random.sample(healthy, size) for _ in range(SAMPLES)]
@@ -102,7 +103,7 @@ class QuorumLoss:
         return next((sample for sample in samples if self._could_forge_quorum(sample)), samples[0])
 
     def _could_forge_quorum(self, machines: list[Machine]) -> bool:
-        """Whether these machines' old PREPAREs for a block, plus one from a liar, would be a quorum of the new set."""
+        """Whether these machines' old PREPAREs for a block, plus a Byzantine one, would be a quorum of the new set."""
         validators = sorted(machine.key.address for machine in machines)
         for block_hash, votes in self.prepares.items():
             block = self._world.proposed.get(block_hash)
@@ -115,7 +116,7 @@ class QuorumLoss:
 
     def _resume(self, survivors: list[Machine]) -> None:
         world = self._world
-        # A survivor's disk may hold a final block that the referee has not seen yet.
+        # A survivor's disk may hold a final block that the invariant checker has not seen yet.
         heads = {machine.index: self._look_at(machine) for machine in survivors}
         head = max(heads.values(), key=lambda ledger: ledger.head.number).head
         others = [machine for machine in world.machines if not machine.is_gone and machine not in survivors]

@@ -1,4 +1,4 @@
-"""Demands blocks while the faults last: on slow links that keep the promise, and beside a liar after a restore."""
+"""Demands blocks while the faults last: on supported slow links, and beside a Byzantine validator after a restore."""
 
 from collections.abc import Callable
 from itertools import combinations
@@ -82,7 +82,7 @@ class ProgressWatch:
 
 
 class RestoreWatch:
-    """Checks that a restored chain goes on while a liar is there, if the plan has no other fault."""
+    """Checks that a restored chain goes on while a Byzantine validator is there, if the plan has no other fault."""
 
     def __init__(self, world: Stage) -> None:
         self._world = world

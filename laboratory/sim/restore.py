@@ -19,7 +19,7 @@ BlockItem = tuple[bytes, list[bytes], object]  # a block and its certificate, as
 
 @dataclass
 class LostHistory:
-    """A liar's store from before a restore: each signer's messages, and final blocks with their hashes."""
+    """A Byzantine validator's store from before a restore: each signer's messages, and final blocks with hashes."""
 
     messages: dict[bytes, list[Message]] = field(default_factory=dict)
     blocks: dict[int, BlockItem] = field(default_factory=dict)  # by height
@@ -92,7 +92,7 @@ class Restore:
         world.checker.declare(point)
 
     def keep_history(self, height: int) -> None:
-        """Let liars keep all that was said or decided above `height`."""
+        """Let Byzantine validators keep all that was said or decided above `height`."""
         ledger = Ledger(self.newest_copy(), self._world.foundation.genesis, run_keys=RUN_KEYS)
         for signer, heard in self._heard.items():
             self.lost.messages[signer] = [each for each in heard.values() if each.statement.height > height]
@@ -104,7 +104,10 @@ class Restore:
                 self.lost.hashes[number] = certificate.block_hash
 
     def give_up_blocks(self, height: int) -> None:
-        """Rewind the gateways: the first sends the ballots of the lost blocks again. The referee still demands each."""
+        """Rewind the gateways: the first sends the ballots of the lost blocks again.
+
+        The invariant checker still demands each.
+        """
         checker = self._world.checker
         ballots = checker.election_model.ballots
         self.lost_blocks_count += max(0, checker.height - height)

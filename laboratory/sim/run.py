@@ -123,7 +123,7 @@ def _step_limit(scheduler: Scheduler) -> Iterator[None]:
 
 
 def run_seed(seed: int, *, nodes: int | None = None, twins: bool = False) -> SeedResult:
-    """Draw the seed's plan, and run it."""
+    """Generate the seed's plan, and run it."""
     return run_plan(generate_plan(seed, nodes=nodes, twins=twins))
 
 

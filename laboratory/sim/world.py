@@ -167,9 +167,10 @@ class World(Stage):
         return ByzantineValidator(self, process, peers, lie, self.quorum_loss.prepares)
 
     def overhear(self, payload: bytes, signer: bytes, message: Message) -> None:
-        """Save a consensus message for liars to reuse.
+        """Save a consensus message for Byzantine validators to reuse.
 
-        Liars collect the ROUND-CHANGEs that name no prepared block, because these can justify any new block.
+        Byzantine validators collect the ROUND-CHANGEs that name no prepared block, because these can justify any new
+        block.
         """
         signed = message.signed
         block = message.attachments.block
@@ -231,7 +232,10 @@ class World(Stage):
                 researcher.send_next(processes[self.scheduler.now_us // CONTRACT_CALL_US % len(processes)])
 
     def _end_faults(self) -> None:
-        """End all faults, and stop the liars. If no quorum is left without them, they restart and lie no more."""
+        """End all faults, and stop the Byzantine validators.
+
+        If no quorum is left without them, they restart and lie no more.
+        """
         self.faults_ended = True
         self._faults_ended_us = self.scheduler.now_us
         self._faults_ended_height = self.checker.height

@@ -8,11 +8,11 @@ from chain.transaction import TRANSACTION_BYTES_MAX
 from light.following.rpc_client import hex_bytes, hex_int
 from serving.link_estimate import SLOWEST_BYTES_PER_S
 
-FIGURE_MAX = 10**9  # a liar's figures must not make a sentence long
+FIGURE_MAX = 10**9  # a Byzantine validator's figures must not make a sentence long
 
 
 class PeerLink(NamedTuple):
-    """A validator's link to the node with the address `peer`. `bytes_per_s` is 0 unless the link is thin."""
+    """A validator's link to the node with the address `peer`. `bytes_per_s` is 0 unless the link has low bandwidth."""
 
     peer: bytes
     bytes_per_s: int
@@ -31,7 +31,10 @@ class Delays(NamedTuple):
 
     @property
     def transfer_s(self) -> float:
-        """How long the largest transaction takes on its usual link: 0 unless that is thin, and at most as promised."""
+        """How long the largest transaction takes on its usual link: 0 unless its bandwidth is low.
+
+        It is at most the time on the slowest supported link.
+        """
         rates = [max(link.bytes_per_s, SLOWEST_BYTES_PER_S) if link.bytes_per_s else math.inf for link in self.links]
         return TRANSACTION_BYTES_MAX / median_low(rates or [math.inf])
 

@@ -253,14 +253,18 @@ class Follower:
         await asyncio.sleep(PAUSE_S)
 
     def _avoid(self, validator: Validator) -> None:
-        """Poll others first. As many are avoided as a quorum can spare, so that liars cannot take turns."""
+        """Poll others first.
+
+        As many are avoided as a quorum can spare, so that Byzantine validators cannot take turns.
+        """
         others = [avoided for avoided in self._avoided if avoided is not validator]
         self._avoided = [*others, validator][-self._pool.spare_count :]
 
     def _choose(self) -> Validator | None:
         """Choose the validator to poll: an active one that is not avoided, with the fewest faults, and far ahead.
 
-        A refusal is no fault. So faults must not come first, or a liar that only refuses would always be chosen.
+        A refusal is no fault. So faults must not come first, or a Byzantine validator that only refuses would always be
+        chosen.
         """
         mine = self.head.header.number
         avoided = self._avoided
@@ -290,7 +294,8 @@ class Follower:
         """
         height = self.head.header.number
         best = self._pool.best_height()
-        # A jump takes several calls, which a liar could drag out. So its own claim is no reason to try one.
+        # A jump takes several calls, which a Byzantine validator could drag out. So its own claim is no reason to try
+        # one.
         if min(validator.height, best) - height > self.jump_heights:
             self._aims[validator] = best
             # No parent's hash will show that its chain still has our head.
@@ -302,7 +307,8 @@ class Follower:
         is_waiting = validator.reachable and 0 <= best <= height  # the next block is not made yet
         items = await self._poll(validator, height + 1, count, transfer)
         if len(items) < expected or transfer.receiving_s > SECOND_AFTER_S:
-            self._avoid(validator)  # else a liar could serve one block a second, and always be asked again
+            # Else a Byzantine validator could serve one block a second, and always be asked again.
+            self._avoid(validator)
         for number, item in enumerate(items, height + 1):
             if number <= self.head.header.number:
                 continue
@@ -358,7 +364,7 @@ class Follower:
             raise
         if not items and claimed >= height:
             raise BlockWithheld(f"says that it has block {claimed}, but does not serve block {height}")
-        if not items and transfer.took_s < transfer.wait_s / 2:  # a liar, or a node with too many polls
+        if not items and transfer.took_s < transfer.wait_s / 2:  # a Byzantine validator, or a node with too many polls
             raise RpcFailure(f"has not waited for block {height}")
         return items
 

@@ -35,7 +35,7 @@ ConfirmedBlocks = Sequence[BlockId]
 
 
 async def count_shared(confirmed: ConfirmedBlocks, has: Callable[[BlockId], Awaitable[bool]]) -> int:
-    """How many blocks of a trail another chain `has`. It asks about the newest first, and then by bisection."""
+    """How many of the confirmed blocks another chain `has`. It asks about the newest first, and then by bisection."""
     low = 0
     high = len(confirmed)
     at = high - 1
@@ -54,7 +54,7 @@ class _Seen:
 
     due: int  # the height that it must have
     shared: int = -1  # it has all remembered blocks up to this height
-    matched: dict[int, BlockId] = field(default_factory=dict)  # the newest block that it has of each trail
+    matched: dict[int, BlockId] = field(default_factory=dict)  # the newest block that it has of each history
     fork: Fork | None = None
 
 
@@ -67,7 +67,7 @@ class LossWatch:
         self.forks = forks
         head = follower.head.header
         self._followed = [(head.number, head.hash)]
-        # The first head is also a trail of its own, since the follower may skip from it on one validator's word.
+        # The first head is also a history of its own, since the follower may skip from it on one validator's word.
         self._histories: list[ConfirmedBlocks] = [self._followed, self._followed.copy()]
         self._seen: dict[Validator, _Seen] = {}
         self.newest = head.number  # the height of the newest block that is remembered

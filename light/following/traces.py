@@ -223,7 +223,7 @@ def _parse(answer: Any, height: int, owner: str, names: Mapping[str, str]) -> tu
 
 
 def _shifts_ms(trace: MergedTrace) -> dict[str, int]:
-    """The shift of each lane that brings it to the median clock. So a few liars cannot move the others.
+    """The shift of each lane that brings it to the median clock. So a few Byzantine validators cannot move the others.
 
     Two clocks count as equal unless a message has arrived before it was sent. Then the quickest messages in both
     directions are taken to be equally quick, as NTP does (RFC 5905, section 8). But one of them may have been held

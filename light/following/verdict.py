@@ -143,8 +143,8 @@ def _lost_fork(before: FinalityVerdict, evidence: Evidence, is_held: bool) -> Fo
 def _missing_point(evidence: Evidence) -> RecoveryPoint | None:
     """A point that so many validators name that the rest are no quorum, or that all nodes name.
 
-    An address counts only if all who claim it agree. So impostors cannot stop a process by an invented point. Liars can
-    silence as many honest validators in this way, but enough remain.
+    An address counts only if all who claim it agree. So impostors cannot stop a process by an invented point. Byzantine
+    validators can silence as many honest validators in this way, but enough remain.
     """
     for point in sorted({point for claim in evidence.claims for point in claim.points}):
         naming = [claim.address for claim in evidence.claims if point in claim.points]

@@ -158,7 +158,8 @@ class ChainReader:
                 break
             # Another gateway may have made the election in a block that has not arrived here yet.
             if not await self._follower.wait_for(header.number + 1, end_s - loop.time()):
-                if known is None and await self._is_election_denied(id_):  # else one liar could keep a lost id taken
+                # Else one Byzantine validator could keep a lost id taken.
+                if known is None and await self._is_election_denied(id_):
                     break
                 raise NoValidator(f"election {id_} is reported by a validator, but its block has not arrived yet")
         self._pool.require()  # it may have been created in a block that the validators lack

@@ -30,7 +30,10 @@ class Link:
 
     @property
     def saturated_bytes_per_s(self) -> int:
-        """The rate to tell people: `bytes_per_s` if the link is thin, and has lately held up transfers. Otherwise 0."""
+        """The rate to tell people: `bytes_per_s` if the link's low bandwidth has lately held up transfers.
+
+        Otherwise 0.
+        """
         return int(self.bytes_per_s) if self.is_low_bandwidth and (self.quiet_ms or 0) < LATELY_MS else 0
 
     def transfer_ms(self, bytes_count: int) -> int:
@@ -49,7 +52,9 @@ def slowest_needed(links: Sequence[Link], count: int) -> Link:
         return Link(bytes_per_s=UNLIMITED_BYTES_PER_S)
     if count > len(links):
         return Link()
-    thin = sorted(links, key=lambda link: (link.saturated_ms > 0, -link.bytes_per_s))[count - 1]
+    saturated = sorted(links, key=lambda link: (link.saturated_ms > 0, -link.bytes_per_s))[count - 1]
     round_trip_ms = sorted(link.round_trip_ms for link in links)[count - 1]
-    bytes_per_s = thin.bytes_per_s if thin.saturated_ms else sorted(link.bytes_per_s for link in links)[-count]
-    return Link(round_trip_ms, bytes_per_s, thin.saturated_ms)
+    bytes_per_s = (
+        saturated.bytes_per_s if saturated.saturated_ms else sorted(link.bytes_per_s for link in links)[-count]
+    )
+    return Link(round_trip_ms, bytes_per_s, saturated.saturated_ms)

@@ -347,7 +347,8 @@ class Syncer:
         if not asked:
             return None
         sending_count = sum(self._is_sending(peer) for peer in asked if peer in self._validators)
-        if sending_count > max(1, tolerance(len(self._validators))):  # one is honest, and all may share one thin line
+        # One is honest, and all may share one low-bandwidth link.
+        if sending_count > max(1, tolerance(len(self._validators))):
             return now_ms + self._policy.retry_after_ms
         at_ms = max(asked.values()) + self._fetch_timeout_ms(peer)
         return at_ms if at_ms > now_ms else None

@@ -26,7 +26,7 @@ _LEVELS = 8  # backoff steps: the interval between a transaction's offers double
 ASK_AGAIN_MS = 1_000  # the delay before a transaction is requested again; it doubles each time, up to 64 s
 ASK_AGAIN_MS_MAX = 64_000
 ASKED_MAX = 65_536  # how many requested hashes the node remembers, and how many for each peer that has asked
-OFFERS_SHARE = 20  # offers take at most one part in so many of a thin link
+OFFERS_SHARE = 20  # offers take at most one part in so many of a low-bandwidth link
 SERVE_EVERY_MS = 20  # how often to look whether a link has room for requested transactions
 
 

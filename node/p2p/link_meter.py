@@ -11,9 +11,11 @@ from node.consensus.link_quality import Link
 from serving.link_estimate import SAMPLE_BYTES_MIN, Rate, RoundTrips
 
 LARGE_BYTES = SAMPLE_BYTES_MIN  # the transfer of a frame of this size is timed
-WINDOW_BYTES_MIN = 64 << 10  # so many bytes may always be under way. They delay a PING by 0.5 s on the thinnest link
-LONG_MS = 250  # a busy peer can take nearly this long to answer, so only a longer transfer shows a thin link
-PIECE_MS = 1_000  # a frame that takes longer to arrive is measured in pieces, so that a thin link is known early
+# So many bytes may always be under way. They delay a PING by 0.5 s on the slowest supported link.
+WINDOW_BYTES_MIN = 64 << 10
+LONG_MS = 250  # a busy peer can take nearly this long to answer, so only a longer transfer shows a low-bandwidth link
+# A frame that takes longer to arrive is measured in pieces, so that a low-bandwidth link is known early.
+PIECE_MS = 1_000
 PAUSE_MS = 2_500  # a living peer is never silent for so long: one of the two processes was paused, or the link was cut
 ROUND_TRIPS_KEPT = 4  # the least of these is the link's; the others may have waited in a queue
 PINGS_MAX = 4_096  # unanswered ones that are remembered
@@ -64,7 +66,7 @@ class LinkMeter:
     def __init__(self, *, ping_every_ms: int, idle_timeout_ms_min: int, now_ms: int) -> None:
         self._ping_every_ms = ping_every_ms
         self._idle_timeout = RoundTrips(floor_s=idle_timeout_ms_min / 1000, ceiling_s=4 * idle_timeout_ms_min / 1000)
-        self._idle_timeout.note(0)  # the floor alone covers the promised round trip
+        self._idle_timeout.note(0)  # the floor alone covers the round trip of the slowest supported link
         self._round_trips_ms: deque[int] = deque(maxlen=ROUND_TRIPS_KEPT)
         self._out = _Direction()
         self._in = _Direction()
@@ -84,7 +86,7 @@ class LinkMeter:
 
     @property
     def idle_timeout_ms(self) -> int:
-        """The silence after which the peer counts as dead."""
+        """The idle time after which the peer counts as dead."""
         return round(1000 * self._idle_timeout.limit_s)
 
     @property
@@ -98,8 +100,8 @@ class LinkMeter:
     def link(self, *, now_ms: int) -> Link:
         """The figures so far."""
         used = [direction for direction in (self._out, self._in) if direction.is_used] or [self._out]
-        thin = [direction for direction in used if direction.saturated_ms]
-        slower = min(thin, key=_rate_of) if thin else max(used, key=_rate_of)
+        saturated = [direction for direction in used if direction.saturated_ms]
+        slower = min(saturated, key=_rate_of) if saturated else max(used, key=_rate_of)
         busy_ms = now_ms if self.sent_bytes - self.delivered_bytes >= LARGE_BYTES else self._busy_ms
         quiet_ms = None if busy_ms is None else now_ms - busy_ms
         return Link(self.round_trip_ms or 0, _rate_of(slower), slower.saturated_ms, quiet_ms)

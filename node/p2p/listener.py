@@ -90,7 +90,7 @@ class PeerListener:
                 ssl=self._credentials().server,
                 ssl_handshake_timeout=self._policy.handshake_ms_max / 1000,
             )
-        except Exception as error:  # whatever a stranger does, it must not end this process
+        except Exception as error:  # whatever a non-member does, it must not end this process
             self.refused(f"no TLS session: {describe(error)}")
 
     def refused(self, reason: str) -> None:

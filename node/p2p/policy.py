@@ -28,5 +28,5 @@ class NetworkPolicy:
     """Initial interval for polling bootnodes. It doubles up to `announce_cap_ms`, and resets when a peer is lost."""
     announce_cap_ms: int = 30_000
     bootnode_ms_max: int = 10_000
-    """Time limit for the connection to a bootnode, which takes up to three round trips, and for its silence."""
+    """Time limit for the connection to a bootnode, which takes up to three round trips, and its idle timeout."""
     record_life_s: int = 3_600

@@ -69,7 +69,7 @@ class SessionLimits:
     ping_after_ms: int = 1_000
     """The time between two pings. They also show a peer which is sending a long frame that we are alive."""
     idle_timeout_ms: int = 5_000
-    """Silence, beyond the measured round trip, after which the peer counts as dead."""
+    """Idle time, beyond the measured round trip, after which the peer counts as dead."""
     frame_ms_max: int = 30_000
     """Time limit for a frame, in either direction, beyond the time that its bytes take at `bytes_per_s_min`."""
     bytes_per_s_min: int = LEAST_BYTES_PER_S
@@ -197,7 +197,7 @@ class Session:
         slept_ms = now_ms - self._ticked_ms
         self._ticked_ms = now_ms
         if slept_ms > limits.ping_after_ms:
-            # This process was paused, so the peer's messages may still be unread. Do not count that time as silence.
+            # This process was paused, so the peer's messages may still be unread. Do not count that as idle time.
             self._heard_ms = max(self._heard_ms, now_ms - limits.ping_after_ms)
             self._awake_ms = now_ms
         if not self.is_open and now_ms - self._began_ms > limits.hello_ms_max:

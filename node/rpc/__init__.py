@@ -17,9 +17,9 @@ To add a method, write it in a group with the decorator `definitions.rpc`. That 
 answer of `rpc.discover` and the entry in docs/RPC.md (`python -m tests.support.rpc_document` writes that page).
 A parameter that a method cannot honour is refused by name, never ignored.
 
-Methods run on the event loop that consensus needs too, and any stranger may call them. So every list has a limit
-(`limits`), long reads take turns (`pacing.Turns`), and work that cannot pause runs in a thread within a share of
-the processor (`Blocks.read_in_thread` and `run_code`). While ballots wait, all strangers share one budget
+Methods run on the event loop that consensus needs too, and any untrusted client may call them. So every list has a
+limit (`limits`), long reads take turns (`pacing.Turns`), and work that cannot pause runs in a thread within a share
+of the processor (`Blocks.read_in_thread` and `run_code`). While ballots wait, all untrusted clients share one budget
 (`anonymous_budget`).
 
 `snapshot` serves a backup, and `statuspage` a browser. `stepping` measures how long a call computes.

@@ -1,4 +1,4 @@
-"""Keeps strangers' calls from filling the event loop while ballots and anchors wait for a block.
+"""Keeps untrusted clients' calls from filling the event loop while ballots and anchors wait for a block.
 
 Each kind of call has limits of its own, but many kinds at once would still add up to a whole core. Every step of
 consensus would then wait for a long pass of the event loop.
@@ -15,22 +15,22 @@ from serving.admission.fairness import CLIENT, Budget, FairLock
 
 BURST_S = 0.02
 # Long reads go on once they have begun, within a budget of their own. Their debt must not lock out the others, since
-# even a gateway is a stranger until it has sent something.
+# even a gateway is untrusted until it has sent something.
 PAUSE_S_MAX = 0.25
 KNOWN_MAX = 256
-SUBMISSIONS_MAX = 4  # large messages with transactions that one stranger may have in progress
+SUBMISSIONS_MAX = 4  # large messages with transactions that one untrusted client may have in progress
 
 T = TypeVar("T")
 
 
 class UntrustedClients:
-    """One budget for all calls of strangers. It is charged only while a member's transaction is pending.
+    """One budget for all calls of untrusted clients. It is charged only while a member's transaction is pending.
 
-    A member is a validator or a gateway. A stranger is a client from whose IP address this node has not yet accepted a
-    member's transaction.
+    A member is a validator or a gateway. An untrusted client is one from whose IP address this node has not yet
+    accepted a member's transaction.
 
     Args:
-        share: the fraction of a core that strangers may use together.
+        share: the fraction of a core that untrusted clients may use together.
     """
 
     def __init__(self, mempool: Mempool, share: float) -> None:
@@ -50,11 +50,11 @@ class UntrustedClients:
 
     @property
     def is_calling(self) -> bool:
-        """Whether the current client is a stranger."""
+        """Whether the current client is untrusted."""
         return CLIENT.get() not in self._known
 
     async def arrive(self) -> None:
-        """Let one large message begin in each pass of the event loop. Strangers take turns.
+        """Let one large message begin in each pass of the event loop. Clients take turns.
 
         A batch is parsed, and runs for a time slice, before it first queues. A crowd's batches must not do so at once.
         """
@@ -69,7 +69,7 @@ class UntrustedClients:
         return self._submissions.setdefault(CLIENT.get(), asyncio.Semaphore(SUBMISSIONS_MAX))
 
     async def wait(self) -> None:
-        """Wait until the budget allows more work. Strangers take turns. The caller must hold no lock."""
+        """Wait until the budget allows more work. Clients take turns. The caller must hold no lock."""
         if self._mempool.has_member_transactions:
             async with self._budget:
                 pass

@@ -42,7 +42,7 @@ class Dispatcher:
         calls: the metrics object that records how long each call took.
         turns: the scheduler for long reads. Long batches use it too.
         values: limits the JSON values of all pending dense messages. A listener's dispatchers share it.
-        strangers: the budget of callers who are not members; None if all callers are trusted.
+        untrusted: the budget of callers who are not members; None if all callers are trusted.
     """
 
     def __init__(
@@ -80,7 +80,7 @@ class Dispatcher:
     async def _answer_in_turn(
         self, untrusted: UntrustedClients, body: bytes, is_connected: Callable[[], bool]
     ) -> bytes | None:
-        """Let a stranger's large message wait before it is parsed, and drop it if its caller has left by then."""
+        """Let an untrusted client's large message wait before it is parsed, and drop it if the client leaves."""
         async with untrusted.submissions() if any(name in body for name in self._bulk_names) else nullcontext():
             if is_connected():
                 await untrusted.arrive()

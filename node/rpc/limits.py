@@ -13,7 +13,7 @@ class Limits:
 
     body_bytes_max: Annotated[int, "Maximum size of an HTTP body or WebSocket message."] = 16 << 20
     requests_bytes_max: Annotated[int, "Maximum total size of pending requests and unread responses."] = 128 << 20
-    sender_timeout_s: Annotated[float, "Time limit for headers, and for silence amid a body or a response."] = 9.0
+    sender_timeout_s: Annotated[float, "Time limit for headers, and idle timeout of a body or a response."] = 9.0
     idle_timeout_s: Annotated[float, "How long an idle connection is kept open."] = 75.0
     connections_max: Annotated[int, "Maximum number of open connections per listener."] = 1_024
     connections_per_address_max: Annotated[int, "Maximum number of open connections per IP address."] = 512

@@ -56,7 +56,7 @@ class RpcListener:
         cors_origins: the origins whose web pages may call, by HTTP or WebSocket. Other clients are not restricted.
         secret: the key that verifies the token in each request, or None if requests need no token.
         calls: the metrics object that records how long each call took.
-        strangers: the budget of callers who are not members; None if all callers are trusted.
+        untrusted: the budget of callers who are not members; None if all callers are trusted.
         stop: after this signal, each connection is closed after its next response.
     """
 

@@ -53,7 +53,8 @@ from serving.link_estimate import SLOWEST_BYTES_PER_S
 log = logging.getLogger(__name__)
 
 STATUS_AFTER_MS = 100  # delay before reporting a new head to validators, so that one STATUS covers several blocks
-STATUS_EVERY_MS = 5_000  # an idle chain has few blocks, so STATUS shows that this node is alive, and mends a lost one
+# An idle chain has few blocks, so STATUS shows that this node is alive, and replaces a lost one.
+STATUS_EVERY_MS = 5_000
 CLOCK_POLL_MS = 50  # the wall clock tells whole seconds, so it is read this often in the last second before a due block
 AWAITED_AHEAD_MAX = 3  # a recovering guard needs at most this many blocks: see `Engine._recover_guard`
 UPGRADE_AHEAD_MAX = 100  # the blocks up to a change of rules are made at once, if no more than these are left
@@ -448,7 +449,10 @@ class Runtime:
                 self._peers.send(peer, FrameKind.CONSENSUS, encode_message(send.message.bare))
 
     def _can_use_block(self, peer: bytes, statement: Statement) -> bool:
-        """Only the proposer needs a ROUND-CHANGE's block. Who is far behind on a thin link needs final blocks first."""
+        """Only the proposer needs a ROUND-CHANGE's block.
+
+        Who is far behind on a low-bandwidth link needs final blocks first.
+        """
         if statement.kind is Step.ROUND_CHANGE:
             return peer == proposer(self._ledger.next_validators, statement.height, statement.round)
         is_near = statement.height <= self.peer_chains.head_of(peer) + 1 + self._policy.future_heights_max

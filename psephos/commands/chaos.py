@@ -63,7 +63,8 @@ EXAMPLES = ("psephos chaos --plan dead-proposer", "psephos chaos --duration 60 -
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
-        "Plays a plan of faults (docs/LABORATORY.md), or draws one, while votes arrive. Then it kills all processes "
+        "Plays a plan of faults (docs/LABORATORY.md), or generates one, while votes arrive. "
+        "Then it kills all processes "
         "and checks every node's data. Each acknowledged ballot must be stored exactly once, refused ballots must be "
         "absent, and tallies must never have decreased. After the checks, the command restarts the processes and "
         "writes a report. With --attack, attackers on this machine flood the network instead. Exit code 0: every "
@@ -80,7 +81,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--duration", type=float, metavar="S", help="seconds of load (default: 120)")
     parser.add_argument("--seed", type=int, metavar="N", help="seed for the faults (default: a random seed, printed)")
-    parser.add_argument("--faults", metavar="LIST", help=f"the faults to draw (default: {','.join(GENERATORS)})")
+    parser.add_argument("--faults", metavar="LIST", help=f"the faults to generate (default: {','.join(GENERATORS)})")
     parser.add_argument("--every", type=float, metavar="S", help="seconds between faults (default: 4)")
     parser.add_argument("--rate", type=float, metavar="N", help="records per second (default: 40, or 50 with --attack)")
     parser.add_argument("--clients", type=int, metavar="N", help="parallel clients (default: 8, or 48 with --attack)")

@@ -91,7 +91,8 @@ def _show_guard(path: Path, domain: Domain, address: bytes, folder: Path) -> Doc
         print("  resumed: signs once it has heard from the other validators, and has caught up with them")
     elif not state.has_recovered:
         print(
-            f"  has not signed since it was lost. If the chain stands, see `psephos guard resume {shell_word(folder)}`"
+            f"  has not signed since it was lost. "
+            f"If the chain is stalled, see `psephos guard resume {shell_word(folder)}`"
         )
     if state.floor:
         print(f"  signs nothing at or below height {state.floor}")

@@ -28,5 +28,5 @@ def run(options: argparse.Namespace) -> int:
         raise CommandError("; ".join(table.advice(network)))
     faults = list(dict.fromkeys([*table.link_faults(), cut]))
     table.set_link_faults(network, faults)
-    print(*faults, f"{table.command_line('heal')} mends all links", sep="\n")
+    print(*faults, f"{table.command_line('heal')} restores all links", sep="\n")
     return 0

@@ -128,6 +128,4 @@ def _write_points(path: Path, points: list[RecoveryPoint]) -> None:
         text = json.dumps(document, indent=2, ensure_ascii=False) + "\n"
         write_atomically(target, text, mode=stat.S_IMODE(target.stat().st_mode))
     except OSError as error:
-        raise OSError(
-            f"{path} cannot be written: {error.strerror}. Mend that, and run the same command again"
-        ) from None
+        raise OSError(f"{path} cannot be written: {error.strerror}. Fix that, and run the same command again") from None

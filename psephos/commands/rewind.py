@@ -71,7 +71,7 @@ def run(options: argparse.Namespace) -> int:
         except (NoValidator, JournalCorrupt) as error:
             raise CommandError(f"{error}. Nothing was changed") from None
         except OSError as error:
-            raise CommandError(f"{error}. Mend that, and run this command again") from None
+            raise CommandError(f"{error}. Fix that, and run this command again") from None
         loss = report.loss
         missing_from, missing_until = map(format_time, report.missing) if report.missing else (None, None)
         document |= {
@@ -194,6 +194,7 @@ def _warn_if_final(point: NeededPoint | None, genesis: Path, options: argparse.N
         step = "Run this on every genesis.json, first on those of gateways, publishers and mirrors, and restart each"
         command += f" --timestamp {point.timestamp} --yes"
     print(
-        f"⚠ No recovery point rules out the lost blocks, so one liar could revive them. {step}:\n  {command}",
+        f"⚠ No recovery point rules out the lost blocks, so one Byzantine validator could revive them. "
+        f"{step}:\n  {command}",
         file=sys.stderr if options.json else sys.stdout,
     )

@@ -1,4 +1,4 @@
-"""`psephos sim`: plays a plan of faults in a simulated network, or draws plans from seeds."""
+"""`psephos sim`: plays a plan of faults in a simulated network, or generates plans from seeds."""
 
 import argparse
 import json
@@ -30,7 +30,8 @@ EXAMPLES = ("psephos sim --plan dead-proposer --out report", "psephos sim --seed
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Simulates a network: the nodes run the real code, but their clocks, links and disks are simulated. It plays "
-        "a plan of faults (docs/LABORATORY.md), or draws one from each seed, on all cores. The same plan always gives "
+        "a plan of faults (docs/LABORATORY.md), or generates one from each seed, on all cores. "
+        "The same plan always gives "
         "the same run. A failed run also writes shrunk.toml, with the fewest faults that still cause the failure. "
         "Exit code 0: every promise was kept; 1: one was broken; 2: the plan cannot be played; 130 or 143: "
         "it was interrupted."
@@ -50,7 +51,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         type=int,
         choices=range(1, VALIDATORS_MAX + 1),
         metavar="N",
-        help=f"1 to {VALIDATORS_MAX} validators (default: the seed draws 1 to 7)",
+        help=f"1 to {VALIDATORS_MAX} validators (default: the seed chooses 1 to 7)",
     )
     parser.add_argument("--twins", action="store_true", help="in every run, two nodes have the same key (twins)")
     add_json(parser)
@@ -63,7 +64,7 @@ def run(options: argparse.Namespace) -> int:
     count = SEEDS if options.seeds is None else options.seeds
     if options.plan is not None:
         if options.twins or {options.seeds, options.first, options.nodes} != {None}:
-            raise PlanError("--seeds, --from, --nodes and --twins draw plans; with --plan, edit the plan instead")
+            raise PlanError("--seeds, --from, --nodes and --twins generate plans; with --plan, edit the plan instead")
         document = _play(read_plan(options.plan, "sim"), options.out or OUT, console, options.plan)
     elif count < 1:
         raise PlanError(f"--seeds {count}: expected at least 1")

@@ -31,7 +31,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         type=_height,
         default="latest",
         metavar="HEIGHT",
-        help="a number, `latest` (default), or `pending` for the height in progress, at which a chain stands",
+        help="a number, `latest` (default), or `pending` for the height in progress, at which a chain is stalled",
     )
     add_target(parser)
     add_json(parser)

@@ -56,7 +56,7 @@ async def read_body(request: web.Request, guard: ConnectionGuard, bytes_max: int
     """Read and decompress a body. Raises BodyRefused.
 
     Args:
-        guard: limits the sender's silence. It also counts a decompressed body until the request ends, so that many
+        guard: enforces the idle timeout. It also counts a decompressed body until the request ends, so that many
             small requests cannot fill the memory.
         bytes_max: limits the size both before and after decompression (default: `request.client_max_size`).
     """

@@ -393,7 +393,7 @@ class ConnectionGuard:
         return True
 
     def body_timeout_s(self, request: web.Request) -> float:
-        """The seconds left for more of the request's body to arrive. The time of its headers counts as silence."""
+        """The seconds left for more of the request's body to arrive. The time of its headers counts as idle."""
         connection = self._by_transport.get(request.transport)
         return self._sender_s - (time.monotonic() - connection.since if connection is not None else 0)
 

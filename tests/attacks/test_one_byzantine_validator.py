@@ -1,7 +1,8 @@
 """Searches for a lie with which one validator of four misleads a reader, after a recovery and without one.
 
-Whatever the liar draws: nothing of a lost block is confirmed, counted, copied or published; the reader reaches the true
-head in bounded time, and never stops; and no honest validator is blamed. The examples are lies that once worked.
+Whatever the Byzantine validator answers: nothing of a lost block is confirmed, counted, copied or published; the reader
+reaches the true head in bounded time, and never stops; and no honest validator is blamed. The examples are lies that
+once worked.
 """
 
 import asyncio

@@ -206,7 +206,10 @@ async def test_a_claimed_address_replaces_nobody_in_a_rewind(world: TwoHistories
 
 @story
 async def test_a_claimed_height_does_not_vouch_for_remembered_blocks(world: TwoHistories) -> None:
-    """The liar first admits that it lacks them. Then it claims a great height, and is too busy to show anything."""
+    """The Byzantine validator first admits that it lacks them.
+
+    Then it claims a great height, and is too busy to show anything.
+    """
     shared = await lose_records(world, Case(0, Conduct(0), new_blocks=0))
     world.config().state.unlink()
     async with world.gateway() as gateway:

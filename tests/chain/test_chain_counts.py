@@ -149,7 +149,7 @@ class Recount:
 
 
 class Script:
-    """Draws batches of new ballots and retries, and changes of the roll."""
+    """Generates batches of new ballots and retries, and changes of the roll."""
 
     def __init__(self, box: Box, random: Random) -> None:
         self._box, self._random = box, random

@@ -165,7 +165,7 @@ def test_a_changed_byte_anywhere_in_an_upload_is_refused(stage: int) -> None:
 
 @pytest.mark.usefixtures("verifier")
 def test_a_shuffle_of_another_list_is_refused() -> None:
-    """This is how a liar would have a ballot of another election opened, or would copy one ballot over another."""
+    """This way a dishonest trustee could have a ballot of another election opened, or copy one ballot over another."""
     count, (first, _) = stages()[0], stages()[0].tally
     foreign = unpack_ballot(RANKED, cast(RANKED, 7, 3, 2, 1)).ciphertexts[0]
     for tally in ((first, first), (first, foreign)):

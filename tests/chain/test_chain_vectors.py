@@ -23,7 +23,7 @@ def test_ballot_with_fixed_randomness_matches_the_test_vector(case: dict[str, An
     assert point_text(multiply_base(secret)) == case["public_credential"]
     drawn = map(int, case["randomness"])
     ballot = encrypt_ballot(election, secret, case["choices"], lambda: next(drawn))
-    assert next(drawn, None) is None, "it drew all numbers"
+    assert next(drawn, None) is None, "it used all numbers"
     assert ballot_text(election, ballot) == case["ballot"]
     assert check_and_pack(election, read_ballot(election, case["ballot"])).hex() == case["packed"]
     assert check_packed(election, bytes.fromhex(case["packed"])) == ballot

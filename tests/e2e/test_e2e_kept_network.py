@@ -1,4 +1,4 @@
-"""This version opens the network that each release made. If a test here fails, mend the code, never the archive."""
+"""This version opens the network that each release made. If a test here fails, fix the code, never the archive."""
 
 import json
 import tarfile

@@ -48,7 +48,7 @@ def test_a_cut_survives_a_restart_and_ends_with_heal_or_down(cluster: Cluster) -
 
 
 def test_nobody_cuts_a_link_of_a_production_network(cluster: Cluster) -> None:
-    """No port leads to the switch. So try what even a stranger cannot: the command, and writing the file."""
+    """No port leads to the switch. So try what even an untrusted client cannot: the command, and writing the file."""
     cluster.validators = 2
     cluster.psephos("init", *cluster.up_arguments[1:])
     refused = cluster.psephos("partition", "validator-1", "--data-dir", str(cluster.data_dir), check=False)

@@ -229,7 +229,7 @@ def test_look_ups_in_the_lost_history_confirm_nothing(recovered: Recovered, tmp_
             assert shown["status"] != "confirmed"
             return lie == "none" or recovered.proxies.stale_blocks > 0
 
-        until(has_lied, WITHIN_S, "the liar has served the lost ballot's block")
+        until(has_lied, WITHIN_S, "the proxy has served the lost ballot's block")
         sent = recovered.anchor(lie)
         ballot = recovered.vote(lie)
         recovered.settle()

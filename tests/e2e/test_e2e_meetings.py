@@ -204,7 +204,7 @@ def test_company_meets(network: Cluster, kill: Callable[[], object], kind: str) 
     for at in range(1, len(votes), 25):
         batch = votes[at : at + 25]
         assert done(company.post("/api/votes/batch", votes=batch))["summary"]["confirmed"] == len(batch)
-    done(company.post("/api/votes/submit", **votes[0] | {"voter_id": "a stranger"}), 422)
+    done(company.post("/api/votes/submit", **votes[0] | {"voter_id": "an outsider"}), 422)
     result, expected = company.final(), list[tuple[Any, ...]]()
     for number in range(14):
         pro, contra = (sum(weights[at] for at, one in enumerate(choices) if one[number] == [side]) for side in (0, 1))

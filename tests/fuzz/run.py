@@ -1,5 +1,5 @@
 """`make fuzz` runs libFuzzer (through atheris) on each target in turn. Code coverage guides the choice of inputs.
-Then it runs the property tests. Unlike `make test`, it draws a new seed each time, and prints it.
+Then it runs the property tests. Unlike `make test`, it generates a new seed each time, and prints it.
 
 An input that causes a crash is saved in --folder, and the command to replay it is printed. When you fix the bug, add
 that input to tests/data/fuzz/TARGET/, so that the test suite runs it as a regression test.

@@ -1,6 +1,6 @@
 """Whichever of two gateways a backend asks, it hears the truth.
 
-A seed draws requests, outages and restarts. Once all is delivered:
+A seed generates requests, outages and restarts. Once all is delivered:
 1. each read route gives the same answer at both gateways, but for OWN_ROUTES and OWN_FIELDS;
 2. that answer agrees with the blocks, and the blocks with a model of what was accepted;
 3. nothing that was said on the way has turned out false;
@@ -106,7 +106,7 @@ class Logged(NamedTuple):
 
 
 class Backend:
-    """Takes drawn steps at two gateways, and writes down what they say."""
+    """Takes generated steps at two gateways, and writes down what they say."""
 
     def __init__(self, sites: tuple[Site, Site], chance: random.Random) -> None:
         self._sites, self._chance = sites, chance

@@ -70,7 +70,7 @@ class Held(NamedTuple):
         return result_of(self.definition, sums, self.roll_weight)
 
 
-# --- drawing -----------------------------------------------------------------------------------------------------
+# --- generating --------------------------------------------------------------------------------------------------
 
 
 def accepted(question: dict[str, Any], version: int = 2, **fields: Any) -> Definition:

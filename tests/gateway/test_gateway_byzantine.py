@@ -85,7 +85,7 @@ async def test_validator_that_forges_proofs_is_skipped(network: Network) -> None
     network.proxies[0].tamper = corrupt_answers("eth_getProof")
     async with network.gateway() as (gateway, api):
         for one in gateway.pool.validators[1:]:
-            one.latency_ms = 1e6  # so the liar is asked first
+            one.latency_ms = 1e6  # so the Byzantine validator is asked first
         assert (await api.vote("ann", 1, wait=20)).status_code == 200
         result = (await api.get("/api/votes/results", election_id=1)).json()
         assert (result["total"], result["stale"], result["verified"]) == (1, False, True)
@@ -213,7 +213,7 @@ async def test_validator_that_returns_another_voters_ballot_is_not_believed(netw
 
 async def test_forged_nonce_proof_does_not_stop_sending(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     network.proxies[0].tamper = corrupt_answers("eth_getProof")
-    monkeypatch.setattr(Pool, "ordered", lambda self: list(self.validators))  # asks the liar first
+    monkeypatch.setattr(Pool, "ordered", lambda self: list(self.validators))  # asks the Byzantine validator first
     async with network.gateway() as (_, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
 
@@ -252,7 +252,7 @@ async def test_validator_cannot_omit_anchors_from_the_list(network: Network, mon
             made = {"batch_id": batch, "merkle_root": "ab" * 32, "product_count": 1}
             assert (await api.post("/v1/anchor", made)).status_code == 202
         await until(lambda: gateway.outbox.pending_count == 0, "all are final")
-        monkeypatch.setattr(Pool, "ordered", lambda self: list(self.validators))  # asks the liar first
+        monkeypatch.setattr(Pool, "ordered", lambda self: list(self.validators))  # asks the Byzantine validator first
         nothing = "0x" + encode(["(uint256,bytes32,bytes32,uint64,string,uint64)[]"], [[]]).hex()
         network.proxies[0].tamper = lambda method, result: nothing if method == "eth_call" else result
         page = (await api.get("/v1/anchors")).json()

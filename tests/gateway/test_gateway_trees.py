@@ -153,7 +153,7 @@ async def test_batch_is_built_anchored_and_proven_by_a_product_receipt(
             assert answer["valid"] is False, lie
             assert any(word in answer["reason"] for word in words.split("|")), answer
     assert threads
-    assert threading.get_ident() not in threads, "a stranger's receipt must not hold the event loop"
+    assert threading.get_ident() not in threads, "an untrusted client's receipt must not hold the event loop"
 
 
 async def test_unsafe_trees_can_be_verified_but_not_built(network: Network) -> None:

@@ -1,4 +1,4 @@
-"""Real gateways and readers on fake time: slow links make them slower, and neither these nor a liar stop them.
+"""Real gateways and readers on fake time: neither slow links nor a Byzantine validator stop them.
 
 The goals are those of `python -m bench links`. The validators' own links are quick here.
 """
@@ -317,7 +317,7 @@ def test_a_public_endpoint_that_trickles_holds_no_publisher() -> None:
 def test_a_validator_that_trickles_or_withholds_holds_nobody(
     shapes: list[Shape], byzantine: int, trickle: Trickle | None
 ) -> None:
-    """The liar has the quickest link, so it is asked first."""
+    """The Byzantine validator has the quickest link, so it is asked first."""
 
     async def story(world: TwoHistories) -> None:
         shape(world, [QUICK[0] if host == byzantine else one for host, one in enumerate(shapes)])
@@ -449,7 +449,7 @@ def test_a_vote_that_waits_for_the_fixed_block_time_is_no_stall() -> None:
 
 
 def test_a_peer_that_is_listed_many_times_counts_once() -> None:
-    """Otherwise a liar would choose how much work each answer of a stalled gateway takes."""
+    """Otherwise a Byzantine validator would choose how much work each answer of a stalled gateway takes."""
 
     async def story(world: TwoHistories) -> None:
         world.status = {"peers": [{"address": "0x" + KEYS[0].address.hex()}] * 100}

@@ -102,7 +102,7 @@ def test_every_verdict_gives_its_reason_and_is_stable(past: str) -> None:
         ("aa", "cd", False),
         ("xy", "abcd", False),  # observers
         ("ab", "abcd", False),  # impostors
-        ("abc", "a", True),  # a liar claims an honest validator's address
+        ("abc", "a", True),  # a Byzantine validator claims an honest validator's address
         ("x", "", True),
     ],
 )

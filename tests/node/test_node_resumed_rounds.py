@@ -209,7 +209,10 @@ async def test_a_false_offer_to_make_blocks_is_overruled(restore: Restore) -> No
 async def test_one_block_does_not_use_up_the_command(
     restore: Restore, claimed: int, height: int, may_sign: bool
 ) -> None:
-    """The liar helps with a block while the victim waits, and stops again. It could do so after every command."""
+    """The Byzantine validator helps with a block while the victim waits, and stops again.
+
+    It could do so after every command.
+    """
     net, (*others, victim) = restore.net, restore.three
     restore.restart(victim, above=HEAD)
     victim.stop()
@@ -241,6 +244,6 @@ async def test_a_guard_with_a_far_round_is_named_and_can_be_freed(restore: Resto
 
     restore.restart(victim, above=HEAD)
     assert await net.run(lambda: status_of(victim).signs)
-    restore.visit(victim, echoed=FAR)  # the liar has kept what the deleted guard signed
+    restore.visit(victim, echoed=FAR)  # the Byzantine validator has kept what the deleted guard signed
     assert await restore.goes_on()
     assert not describe_overdue(status_of(first), first.address, FOLDER, net.now_ms)

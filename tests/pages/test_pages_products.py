@@ -71,7 +71,7 @@ def test_a_factory_registers_products_and_a_customer_checks_one(
     page.on("request", lambda request: sent.append(request.url + (request.post_data or "")))
     page.get_by_label("List of products").set_input_files(file)
     expect(page.get_by_text("Line 3 is empty")).to_be_visible()
-    file = tmp_path / "mended.csv"
+    file = tmp_path / "fixed.csv"
     file.write_bytes("\r\n".join(rows[:2] + rows[3:]).encode("utf-8-sig"))
     page.get_by_label("List of products").set_input_files(file)
     expect(page.get_by_text("1 of them is the same as an earlier one")).to_be_visible()

@@ -17,7 +17,7 @@ _records: list[bytes] = []
 
 @pytest.fixture
 async def record() -> bytes:
-    """The record of an election that is counted despite a liar. It is made once."""
+    """The record of an election that is counted despite a dishonest trustee. It is made once."""
     if not _records:
         ranking = Ranking().shuffle_and_decrypt()
         ranking.attest()

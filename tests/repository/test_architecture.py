@@ -71,7 +71,7 @@ def configuration() -> dict[str, list[dict[str, list[str]]]]:
 
 def pure_sources() -> list[str]:
     """The pure modules, read from the import-linter contract, so that there is only one list of them."""
-    (contract,) = [c for c in configuration()["contracts"] if str(c["name"]).startswith("Pure rooms")]
+    (contract,) = [c for c in configuration()["contracts"] if str(c["name"]).startswith("Pure packages")]
     return contract["source_modules"]
 
 

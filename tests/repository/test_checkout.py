@@ -1,4 +1,4 @@
-"""A checkout is the same on every system, and sends nobody to a stranger's package."""
+"""A checkout is the same on every system, and sends nobody to somebody else's package."""
 
 import shutil
 import subprocess

@@ -11,9 +11,9 @@ LEAKING = """
 import gc, socket
 
 def test_leaking():
-    ring = [socket.socket()]
-    ring.append(ring)
-    gc.collect()  # the ring gets old, so that it is not collected soon
+    cycle = [socket.socket()]
+    cycle.append(cycle)
+    gc.collect()  # the cycle gets old, so that it is not collected soon
 
 def test_innocent():
     gc.collect()
@@ -26,5 +26,5 @@ def test_the_leaking_test_is_the_one_that_fails(tmp_path: Path) -> None:
     options = ["-q", "-Werror", "--disable-plugin-autoload", "-p", "tests.support.leaks", str(tmp_path)]
     done = subprocess.run([sys.executable, "-m", "pytest", *options], cwd=ROOT, capture_output=True, text=True)
     assert "ERROR at teardown of test_leaking" in done.stdout
-    assert "ring = [socket.socket()]" in done.stdout
+    assert "cycle = [socket.socket()]" in done.stdout
     assert "2 passed, 1 error" in done.stdout

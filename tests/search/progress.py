@@ -18,8 +18,8 @@ _WAITS_MAX = 200
 def settles(signers: Signers, byzantine: int, validators: Sequence[Validator], sent: Sequence[Said]) -> bool:
     """Run the honest validators on, which changes them. Returns whether they decide when they should.
 
-    `sent` is all that they have sent so far. The liar gives no vote, but it is the first with each ROUND-CHANGE, and
-    claims no block in it. The ROUND-CHANGEs that do claim one arrive last.
+    `sent` is all that they have sent so far. The Byzantine validator gives no vote, but it is the first with each
+    ROUND-CHANGE, and claims no block in it. The ROUND-CHANGEs that do claim one arrive last.
     """
     next_round = max(each.round for each in validators) + 1
     last_round = next(

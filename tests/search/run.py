@@ -19,11 +19,17 @@ SHORT = {
     "one of four lies, and proposes first": Scenario(validators=4, byzantine=0),
     "one of four lies, and proposes second": Scenario(validators=4, byzantine=1),
     "one of four lies, and never proposes": Scenario(validators=4, byzantine=2),
-    "a liar quotes a lost history, and proposes second": Scenario(validators=4, byzantine=1, recovered=True),
+    "a Byzantine validator quotes a lost history, and proposes second": Scenario(
+        validators=4, byzantine=1, recovered=True
+    ),
 }
 FURTHER = {
-    "a liar quotes a lost history, and proposes first": Scenario(validators=4, byzantine=0, recovered=True),
-    "a liar quotes a lost history, and never proposes": Scenario(validators=4, byzantine=2, recovered=True),
+    "a Byzantine validator quotes a lost history, and proposes first": Scenario(
+        validators=4, byzantine=0, recovered=True
+    ),
+    "a Byzantine validator quotes a lost history, and never proposes": Scenario(
+        validators=4, byzantine=2, recovered=True
+    ),
     "two restarts": Scenario(restarts=2),
     "two resumed guards at block 1": Scenario(lost=2, resumed=True, head=0),
     "a restart, then a lost guard at block 1": Scenario(restarts=1, lost=1, head=0),

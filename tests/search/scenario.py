@@ -49,7 +49,8 @@ class Scenario:
 
     At any moments, there are up to `restarts` restarts, and one `Loss` with `lost` victims. If these are `resumed`, a
     block that was final is still on another disk, as the manual demands. `byzantine` is a Byzantine validator's index.
-    If the network is `recovered`, `head` is the height of a recovery point, and the liar has the lost statements.
+    If the network is `recovered`, `head` is the height of a recovery point, and the Byzantine validator has the lost
+    statements.
     """
 
     validators: int = 3

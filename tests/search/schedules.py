@@ -1,4 +1,4 @@
-"""Draws schedules for the real engines of one height beside a liar, over more rounds than the search can visit."""
+"""Generates schedules for real engines beside a Byzantine validator, over more rounds than the search can visit."""
 
 from collections.abc import Iterable
 from random import Random
@@ -21,7 +21,8 @@ Proof = tuple[int, Block, tuple[SignedStatement, ...]]  # a round, and a block w
 class Schedule:
     """Four validators go through the rounds together. Chance picks who hears what, who restarts, and each lie.
 
-    In three of four schedules, the height is above a recovery point, and the liar has any statement of a lost history.
+    In three of four schedules, the height is above a recovery point, and the Byzantine validator has any statement of a
+    lost history.
     """
 
     def __init__(self, seed: int) -> None:
@@ -63,7 +64,7 @@ class Schedule:
             self._deliver(index, [self._propose(round_)] if is_byzantine_turn and chance.random() < 0.2 else proposals)
         for index in self._some(self._restarts / 2):
             self._restart(index)
-        # Early PREPAREs mostly reach only the liar, which can show them later.
+        # Early PREPAREs mostly reach only the Byzantine validator, which can show them later.
         informed = chance.choice((0.0, 0.0, 0.4) if round_ < self._quiet_rounds else (0.4, 0.8, 1.0))
         for kind, share in ((Kind.PREPARE, informed), (Kind.COMMIT, 0.05)):
             for index in self._some(share):
@@ -113,7 +114,8 @@ class Schedule:
     def _address_of(self, index: int) -> bytes:
         return self._signers.validators[index]
 
-    # -- the liar ------------------------------------------------------------------------------------------------
+    # -- the Byzantine validator
+    # ------------------------------------------------------------------------------------------------
 
     @property
     def _address(self) -> bytes:
@@ -123,7 +125,7 @@ class Schedule:
         return MessageReceived(Message(sign(self._signers, self._byzantine, statement), attached), self._address)
 
     def _proofs(self, below: int) -> list[Proof]:
-        """Each block for which the liar's own PREPARE completes a quorum, in a round below this one."""
+        """Each block for which the Byzantine validator's own PREPARE completes a quorum, in a round below this one."""
         signers, proofs = self._signers, list[Proof]()
         for round_ in range(below):
             prepares = [each.message.signed for each in self._sent(Kind.PREPARE, round_)]
@@ -137,14 +139,14 @@ class Schedule:
         return proofs
 
     def _blocks(self, last_round: int) -> list[Block]:
-        """The blocks that were proposed up to this round, or that the liar could have proposed."""
+        """The blocks that were proposed up to this round, or that the Byzantine validator could have proposed."""
         rounds = range(last_round + 1)
         blocks = [each.message.attachments.block for round_ in rounds for each in self._sent(Kind.PROPOSAL, round_)]
         blocks += [build(self._signers, round_, variant) for round_ in rounds for variant in (0, 1)]
         return list({block.hash: block for block in blocks if block is not None}.values())
 
     def _round_change(self, round_: int, claims: float = 0.1) -> MessageReceived:
-        """A ROUND-CHANGE that claims no block or, with the chance `claims`, any that the liar can prove."""
+        """A ROUND-CHANGE that claims no block or, with the chance `claims`, any that its sender can prove."""
         height, proofs = self._signers.height, self._proofs(round_) if self._chance.random() < claims else []
         if not proofs:
             return self._say(Statement(Kind.ROUND_CHANGE, height, round_, None))

@@ -1,4 +1,4 @@
-"""Drawn schedules of two to ten rounds find no fork and no stall, but they find each bug that breaks the lock."""
+"""Generated schedules of two to ten rounds find no fork and no stall, but they find each bug that breaks the lock."""
 
 import pytest
 

@@ -38,10 +38,10 @@ def plant(monkeypatch: pytest.MonkeyPatch, bug: str) -> None:
         ("a guard that is lost signs on without a floor", "a lost guard", FORK),
         ("the prepared lock is forgotten at a restart", "a restart", FORK),
         ("a COMMIT is counted from anyone, twice", "a restart", UNSEALED),
-        ("no lock", "a liar quotes a lost history, and proposes second", FORK),
-        ("a lost block may be proposed", "a liar quotes a lost history, and proposes second", REVIVED),
-        ("no wait for locks", "a liar quotes a lost history, and proposes second", STALL),
-        ("a lock is never released", "a liar quotes a lost history, and proposes second", STALL),
+        ("no lock", "a Byzantine validator quotes a lost history, and proposes second", FORK),
+        ("a lost block may be proposed", "a Byzantine validator quotes a lost history, and proposes second", REVIVED),
+        ("no wait for locks", "a Byzantine validator quotes a lost history, and proposes second", STALL),
+        ("a lock is never released", "a Byzantine validator quotes a lost history, and proposes second", STALL),
     ],
 )
 def test_the_search_finds_a_planted_bug(monkeypatch: pytest.MonkeyPatch, bug: str, scenario: str, broken: str) -> None:

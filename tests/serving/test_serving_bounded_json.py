@@ -1,4 +1,4 @@
-"""Tests the parser of strangers' JSON against the standard library's."""
+"""Tests the parser of untrusted clients' JSON against the standard library's."""
 
 import json
 from typing import Any

@@ -46,7 +46,7 @@ EVERYBODY = tuple(sorted(KEYS))
 FORGERIES: dict[str, tuple[str, Callable[[World, LogHead], LogHead]]] = {
     "too few seals": ("1 seals", lambda one, head: _resealed(one, head, EVERYBODY[2:3])),
     "a seal twice": ("twice", lambda one, head: _resealed(one, head, (EVERYBODY[2], EVERYBODY[2]))),
-    "a stranger's seal": ("is not a validator", lambda one, head: _resealed(one, head, (EVERYBODY[2], EVERYBODY[7]))),
+    "a non-member's seal": ("is not a validator", lambda one, head: _resealed(one, head, (EVERYBODY[2], EVERYBODY[7]))),
     "those who were validators before": (
         "is not a validator",
         lambda one, head: _resealed(one, head, EVERYBODY[:2]),

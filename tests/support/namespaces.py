@@ -86,9 +86,9 @@ class Namespaces:
     def destroy(self) -> None:
         """Remove everything that `build` has created."""
         cables = [["link", "del", cable(number)] for number in range(1, len(self.addresses) + 1)]
-        rooms = [["netns", "del", space(name)] for name in self._made]
+        spaces = [["netns", "del", space(name)] for name in self._made]
         # Delete the veth pairs explicitly, because deleting a namespace removes its pair only after a delay.
-        for what in (*cables, *rooms, ["link", "del", HUB]):
+        for what in (*cables, *spaces, ["link", "del", HUB]):
             subprocess.run(["ip", *what], capture_output=True, timeout=30, check=False)
 
     def cut(self, sender: str, receiver: str, *, share: float = 1.0) -> None:

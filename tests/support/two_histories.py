@@ -72,7 +72,7 @@ def _served(node: LoneNode) -> Served:
 class TwoHistories:
     """The hosts, their chains, and the readers' files. All are honest until a test enters one in `byzantine_nodes`.
 
-    Hosts 0 to 3 are the validators. A liar with a higher number is a further host that the readers ask.
+    Hosts 0 to 3 are the validators. A Byzantine validator with a higher number is a further host that the readers ask.
     """
 
     def __init__(self, folder: Path) -> None:

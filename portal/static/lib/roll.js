@@ -40,9 +40,9 @@ export function differences(table, entries) {
       return [weight === 0 ? `Somebody else has voided ${slipName(row)}.` : `The roll lacks ${slipName(row)}.`]
     return weight === row.weight ? [] : [`The roll gives ${slipName(row)} the weight ${weight}, not ${row.weight}.`]
   })
-  const strangers = [...weights].filter(([credential]) => !own.has(credential))
+  const unlisted = [...weights].filter(([credential]) => !own.has(credential))
   return [
-    ...strangers.map(
+    ...unlisted.map(
       ([credential, weight]) =>
         `Somebody else has added the voter ${credential.slice(0, 12)}…, ` +
         `${weight ? `with the weight ${weight}` : 'who is void now'}.`,

@@ -51,7 +51,7 @@ export function voterBox(box) {
   file.addEventListener('change', async () => {
     if (!file.files?.length) return
     const text = textOf(new Uint8Array(await file.files[0].arrayBuffer()))
-    file.value = '' // so that the same file can be chosen again, once it is mended
+    file.value = '' // so that the same file can be chosen again, once it is fixed
     if (text === null) return void refuse('This file was not loaded. Save the table as “CSV UTF-8”, or paste it.')
     box.value = text
     box.dispatchEvent(new Event('input', { bubbles: true }))

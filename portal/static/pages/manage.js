@@ -226,7 +226,7 @@ function showTable() {
         )
       : h('p', {}, `✓ The roll agrees with your table. Not voted: ${count(missing().length)}.`),
   )
-  const strangers = [...weights]
+  const unlisted = [...weights]
     .filter(([credential, weight]) => weight && !own.has(credential))
     .map(([credential, weight]) => ({
       number: 0,
@@ -235,7 +235,7 @@ function showTable() {
       credential,
       revoked: false,
     }))
-  const rows = (box('only').checked ? missing() : [...strangers, ...table]).filter(
+  const rows = (box('only').checked ? missing() : [...unlisted, ...table]).filter(
     (row) => String(row.number) === wanted || row.name.toLowerCase().includes(wanted),
   )
   show(

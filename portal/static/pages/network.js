@@ -8,7 +8,7 @@ import { showTrace } from '../lib/trace.js'
 
 const CELL = 14 // the width of one block in a validator's row of recent blocks, in pixels
 const BLOCKS_MAX = 120
-const STANDS_AFTER_MS = 2000 // if records have waited for so long without a block, the chain stands
+const STANDS_AFTER_MS = 2000 // if records have waited for so long without a block, the chain is stalled
 const LOOK_EVERY_MS = 1000
 let movedAt = 0 // when the last block came, or records began to wait
 /** @type {import('../lib/live.js').LiveBlock[]} */
@@ -111,15 +111,15 @@ function onNetwork(news) {
   draw()
 }
 
-function stands() {
+function isStalled() {
   if (!network || network.cause === 'lagging' || network.cause === 'undelivered') return false
   return network.level === 3 || (network.waiting > 0 && performance.now() - movedAt > STANDS_AFTER_MS)
 }
 
-/** Show the height in progress for as long as the chain stands. */
+/** Show the height in progress for as long as the chain is stalled. */
 async function watchStanding() {
-  if (stands() && !document.hidden) await showTrace('pending')
-  byId('standing').hidden = !stands()
+  if (isStalled() && !document.hidden) await showTrace('pending')
+  byId('standing').hidden = !isStalled()
   setTimeout(watchStanding, LOOK_EVERY_MS)
 }
 

@@ -105,7 +105,7 @@ function typedCode() {
   })
   const form = byId('form')
   if (!form.querySelector('[name=code]')) {
-    // after a typing error, the voter mends what is there
+    // after a typing error, the voter fixes what is there
     show(
       'form',
       h('label', { class: 'field' }, h('span', {}, text('code')), box),

@@ -50,7 +50,9 @@ def test_fault_plan_depends_on_its_seed_and_stays_within_bounds(network: Network
     for fault in plan:
         assert 0 <= fault.at_s <= fault.at_s + fault.for_s <= 100.01
         for target in fault.nodes or [one.name for one in network.of_kind("validator")]:
-            assert (fault.kind, network.named(target).kind) in {(draw.kind, draw.of) for draw in GENERATORS.values()}
+            assert (fault.kind, network.named(target).kind) in {
+                (generator.kind, generator.of) for generator in GENERATORS.values()
+            }
             assert held.get(target, 0.0) <= fault.at_s, f"{target} is disturbed twice at {fault}"
             held[target] = fault.at_s + fault.for_s
 

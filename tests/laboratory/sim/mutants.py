@@ -283,7 +283,7 @@ ROLLBACK: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a ru
         Change("node.runtime.fork_detection:PeerChains._prove", "theirs.hash,", "theirs.state_root,"),
     ),
 }
-RESTORED: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a restore beside a liar
+RESTORED: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a restore beside a Byzantine validator
     "one STATUS sets the round of a resumed guard": (Change(FIND_START, "credible + ROUNDS_NEAR", "ROUND_MAX"),),
     "quoted ROUND-CHANGEs of a lost history set the round": (
         Change(f"{AGREEMENT}._receive_proposal", "if self._trusts_quotes():", "if True:"),

@@ -56,11 +56,11 @@ class Rollback:
             machine.storage.replace_guard(None)
         world.injector.resume_guards(restored)
         _start([behind, *restored])
-        yield LATE_US  # the referee allows no other block yet
+        yield LATE_US  # the invariant checker allows no other block yet
 
         _stop(world.machines)
         for machine in late:
-            machine.honest = False  # its chain is no longer the referee's
+            machine.honest = False  # its chain is no longer the invariant checker's
         world.restore.give_up_blocks(height)
         world.injector.resume_guards(restored, above=height)
         _start([behind, *restored])

@@ -144,7 +144,7 @@ def test_the_tour_explains_every_plan_field_kind_and_lie() -> None:
 
 @pytest.mark.parametrize("is_checked", [True, False])
 def test_a_backdated_block_is_final_only_without_the_check(is_checked: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The liar proposes block 2, whose parent is 999 s old."""
+    """The Byzantine validator proposes block 2, whose parent is 999 s old."""
     if not is_checked:
         monkeypatch.setattr("node.runtime.loop.STRICT_TURNS", 0)
     world = World(Plan(duration_s=1, liars={"validator-3": "backdate"}))

@@ -1,4 +1,4 @@
-"""Drawn plans often restore a whole network beside a liar, and the referee notices if the liar gets its way."""
+"""Generated plans often restore a network beside a Byzantine validator. The invariant checker notices any harm."""
 
 from collections import Counter
 from dataclasses import replace

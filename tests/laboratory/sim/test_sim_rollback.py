@@ -1,4 +1,4 @@
-"""After a recovery that gives up blocks, every node names the fork, and the referee notices if one does not."""
+"""After a recovery that gives up blocks, every node names the fork, or the invariant checker notices."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Real nodes and sessions on simulated thin and far links: everything is slower, and nothing stops."""
+"""Real nodes and sessions on simulated slow and distant links: everything is slower, and nothing stops."""
 
 from collections.abc import Callable
 from unittest.mock import patch
@@ -155,9 +155,9 @@ def test_the_invariant_checker_finds_timers_that_do_not_grow() -> None:
 def test_the_lowest_throttle_slows_ballots_while_it_lasts() -> None:
     faults = [Fault("throttle", ("validator-1",), 1, 2, mbit_s=mbit_s) for mbit_s in (100, 0.05)]
     _, record = record_plan(Plan(2, duration_s=4, rate=3, faults=faults))
-    thin, healed = (
+    throttled, healed = (
         [one.ended_s - one.started_s for one in record.requests if 0 < one.started_s - begin_s < 0.8]
         for begin_s in (1, 3.2)
     )
-    assert min(thin) > 0.1 > min(healed)
+    assert min(throttled) > 0.1 > min(healed)
     assert report.make(record)["violations"] == []

@@ -54,7 +54,7 @@ MEANINGS = {
     "stale-guard": Meaning("down", ("gets old guard",)),
     "set-change": Meaning(happens=("joins or leaves",)),
     "quorum-lost": Meaning("down", ("goes for ever",)),
-    LIE: Meaning(happens=("turns liar",)),
+    LIE: Meaning(happens=("turns Byzantine",)),
 }
 # What else a fault may do, as LABORATORY.md has it: (its kind, the other kind) → the field that asks for it, if any.
 PARTS = {
@@ -148,7 +148,7 @@ class WitnessedWorld(World):
                 "loses guard": has_other_guard and machine.storage.guard is None,
                 "gets old guard": has_other_guard and machine.storage.guard is machine.old_guard is not None,
                 "clock jumps": new.skew_s != old.skew_s and not self.faults_ended,
-                "turns liar": new.honest != old.honest,
+                "turns Byzantine": new.honest != old.honest,
                 "goes for ever": new.is_gone != old.is_gone,
                 "joins or leaves": machine.key.address in changed,
             }

@@ -1,4 +1,4 @@
-"""One engine after a restore: what a liar's reports, echoes and quotes cannot do to its guard and its round."""
+"""One engine after a restore: what a Byzantine validator's reports, echoes and quotes cannot do to it."""
 
 from dataclasses import replace
 
@@ -75,7 +75,7 @@ def test_echoes_of_the_lost_history_do_not_accuse_their_signer() -> None:
 
 
 def test_a_validator_that_kept_its_guard_refutes_no_claim() -> None:
-    """FIRST may have prepared a block with our and the liar's PREPAREs, while SECOND was cut off."""
+    """FIRST may have prepared a block with our and the Byzantine validator's PREPAREs, while SECOND was cut off."""
     for has_second_resumed in (False, True):
         engine = resumed(above=None)
         before = PeerStatus(SECOND, 0, may_sign=not has_second_resumed), PeerStatus(BYZANTINE, 0, may_sign=False)

@@ -195,7 +195,7 @@ def test_one_lying_peer_neither_raises_the_credible_height_nor_stalls_the_sync()
     signers = Signers(4)
     follower = Follower(signers, POLICY)
     chain = make_chain(signers, 3)
-    byzantine, honest = sorted(signers.validators[1:3])  # the syncer asks the liar first
+    byzantine, honest = sorted(signers.validators[1:3])  # the syncer asks the Byzantine validator first
     follower.peers = {honest: chain}
     follower.step(PeerStatus(byzantine, 2**62))
     assert follower.syncer.credible_height(signers.validators) == 0
@@ -260,7 +260,10 @@ def test_a_good_block_cancels_one_fault_and_a_forged_block_none(excess: int, goo
 
 
 def test_blocks_of_another_history_that_nobody_asked_for_do_not_crowd_out_the_true_ones() -> None:
-    """The liar pushes them before each answer. It spares the next height, where `fork_detection` would notice it."""
+    """The Byzantine validator pushes them before each answer.
+
+    It spares the next height, where `fork_detection` would notice it.
+    """
     signers, length = Signers(4), 40
     follower, true = Follower(signers, POLICY), make_chain(signers, length)
     byzantine, honest = signers.validators[1:3]

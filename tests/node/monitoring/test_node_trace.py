@@ -49,7 +49,7 @@ async def test_no_non_member_makes_a_trace_grow_and_a_validator_only_its_own_par
     trace = victim.runtime.trace
     before = trace.count
     for height in range(1, 9):
-        await prepare(victim, observer, height, 0)  # the nearest that a stranger gets: connected, with a valid key
+        await prepare(victim, observer, height, 0)  # the nearest that a non-member gets: connected, with a valid key
         await prepare(victim, byzantine, 2 + AHEAD_MAX + height, 0)
         assert trace.view(100 + height) is None
     assert (trace.count, list(trace._heights)) == (before, [1, 2])

@@ -128,7 +128,7 @@ def lie(answer: Respond) -> web.Application:
 
 
 async def test_forged_and_non_member_records_from_a_bootnode_are_ignored(peer_group: PeerGroup) -> None:
-    """The node ignores forged records and strangers' records. It uses only a member's genuine record."""
+    """The node ignores forged records and non-members' records. It uses only a member's genuine record."""
     calls: list[str] = []
 
     async def trap(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -155,7 +155,7 @@ async def test_forged_and_non_member_records_from_a_bootnode_are_ignored(peer_gr
             record_document(replace(genuine, endpoints=(trap_endpoint,), sequence=99)),  # altered after signing
             record_document(replace(record(99, trap_endpoint), address=key_of(3).address)),  # a forged address
             record_document(record(3, trap_endpoint, Domain(1, DOMAIN.genesis_hash))),  # another network
-            record_document(record(99, trap_endpoint)),  # a stranger's genuine record
+            record_document(record(99, trap_endpoint)),  # a non-member's genuine record
             record_document(record(1, trap_endpoint)),  # signed with the key of the node under test
             record_document(genuine),
         ]

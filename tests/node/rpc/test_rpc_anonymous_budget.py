@@ -1,4 +1,4 @@
-"""While a member's transaction waits, strangers share one budget, and the member's own calls do not wait for it."""
+"""While a member's transaction waits, untrusted clients share one budget, from which the member's calls are exempt."""
 
 import asyncio
 
@@ -34,7 +34,7 @@ async def test_only_untrusted_clients_wait_and_only_while_a_member_does(monkeypa
     CLIENT.set("gateway")
     await dispatcher.answer(call("eth_sendRawTransaction", "0x" + node.sign(GATEWAY_KEY, BOB.address).raw.hex()))
     answered = [await is_answered(client) for client in ("stranger", "another", "gateway", "gateway")]
-    assert answered == [False, False, True, True]  # the gateway's first call, still a stranger's, used up the budget
+    assert answered == [False, False, True, True]  # the gateway's first call, still untrusted, used up the budget
     node.mine()
     assert await is_answered("stranger")
 

@@ -1,4 +1,4 @@
-"""A caller on a thin link is served for as long as its bytes move, though that outlasts every limit of the server."""
+"""A caller on a low-bandwidth link is served while its bytes move, though that outlasts every limit of the server."""
 
 import asyncio
 import json

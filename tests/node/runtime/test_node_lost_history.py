@@ -1,4 +1,4 @@
-"""Whole runtimes after a recovery, with a liar that has kept every block and statement of the lost history."""
+"""Whole runtimes after a recovery, with a Byzantine validator that has kept the whole lost history."""
 
 import random
 from collections import defaultdict
@@ -27,7 +27,7 @@ def runtime_of(node: Node) -> Runtime:
 
 
 class Recovery:
-    """Four validators and an observer. One validator will not start again: its key is the liar's."""
+    """Four validators and an observer. One validator will not start again: its key is the Byzantine validator's."""
 
     def __init__(self, seed: int) -> None:
         self.chance, self.net = random.Random(seed), network(4)
@@ -129,7 +129,7 @@ class Recovery:
         for _ in range(300):  # in slices, since time would leap while no node runs
             if await net.run(lies_until_done, within_ms=100):
                 break
-        assert lies_until_done() or min(node.height for node in nodes) > LOST, "the chain stands"
+        assert lies_until_done() or min(node.height for node in nodes) > LOST, "the chain is stalled"
         net.domain = replace(net.domain, recoveries=(self.point,))
         net.check()
         assert [node.forks for node in nodes] == [[]] * len(nodes)
@@ -171,7 +171,7 @@ RULES = {
 @pytest.mark.parametrize("rule", RULES)
 async def test_the_lies_find_a_rule_that_is_taken_out(monkeypatch: pytest.MonkeyPatch, rule: str) -> None:
     RULES[rule].apply_in(monkeypatch)
-    with pytest.raises(AssertionError, match="the chain stands"):
+    with pytest.raises(AssertionError, match="the chain is stalled"):
         await search(range(16))
 
 
