@@ -9,8 +9,8 @@ import contextlib
 import json
 import re
 import time
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from functools import cache
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +19,8 @@ import jsonschema_rs
 import orjson
 from aiohttp import ClientSession, web
 
+from chain.contracts import members
+from chain.contracts.proposals import ProposalKind
 from chain.evm.settings import EvmSettings
 from chain.genesis import domain_of, genesis_document
 from chain.rules import NEWEST
@@ -48,13 +50,16 @@ Tamper = Callable[[str, Any], Any]  # (method, real result) → the result that 
 class ValidatorProxy:
     """A proxy that acts as one validator's JSON-RPC endpoint, and can inject faults."""
 
-    def __init__(self, number: int, behind: str) -> None:
+    def __init__(self, number: int, behind: str, is_down: Callable[[int], bool] = lambda _: False) -> None:
+        """`is_down` says whether the validator with a number is down for everybody; `alive` is about this link."""
+        self._is_down = partial(is_down, number)
         self.address = "0x" + VALIDATOR_KEYS[number].address.hex()
         self.behind = behind
         self._runner: web.AppRunner | None = None
         self._server: asyncio.Server | None = None
         self.port = 0
         self.alive = True
+        self.delay_s = 0.0  # how long each answer is on its way
         self.drops_transactions = False  # accepts transactions, but loses them
         self.hangs = False  # accepts calls, but never answers
         self.tamper: Tamper | None = None
@@ -79,10 +84,20 @@ class ValidatorProxy:
         await self._client.close()
 
     async def _post(self, request: web.Request) -> web.Response:
-        if not self.alive:
-            assert request.transport is not None
+        if self._is_reachable():
+            response = await self._answer(request)
+            if self.delay_s:
+                await asyncio.sleep(self.delay_s)
+            if self._is_reachable():  # a cut also ends the long polls that began before it
+                return response
+        if request.transport is not None:
             request.transport.abort()
-            return web.Response(status=503)
+        return web.Response(status=503)
+
+    def _is_reachable(self) -> bool:
+        return self.alive and not self._is_down()
+
+    async def _answer(self, request: web.Request) -> web.Response:
         document = orjson.loads(await request.read())
         if self.hangs:
             await asyncio.Event().wait()
@@ -191,8 +206,9 @@ class Network:
         evm: EvmSettings | None = None,
         rules: int = NEWEST,
         gateways: Sequence[SigningKey] = (GATEWAY_KEY,),
+        closed: bool = False,
     ) -> None:
-        self.node = LoneNode(evm=evm, rules=rules, gateways=gateways)
+        self.node = LoneNode(evm=evm, rules=rules, gateways=gateways, closed=closed)
         self.node.is_read_today = True
         self.client = client
         self.folder = folder
@@ -201,11 +217,13 @@ class Network:
         self._restored: list[RpcServer] = []
         self._miner: asyncio.Task[None] | None = None
         self.mining = True
+        self.backdating: Iterator[bool] = iter(())  # for each coming block, whether it gets its parent's timestamp
+        self._running_count = 3  # of the validators
 
     async def start(self) -> None:
         host, port = await self._server.start()
         self.rpc_url = f"http://{host}:{port}"
-        self.proxies = [ValidatorProxy(number, self.rpc_url) for number in range(3)]
+        self.proxies = self.new_proxies()
         for proxy in self.proxies:
             await proxy.start()
         self._miner = asyncio.create_task(self._mine())
@@ -218,6 +236,31 @@ class Network:
             await proxy.stop()
         for server in (self._server, *self._restored):
             await server.stop()
+
+    def new_proxies(self) -> list[ValidatorProxy]:
+        """A link to each validator. The caller starts and stops them."""
+        return [ValidatorProxy(number, self.rpc_url, lambda n: n >= self._running_count) for number in range(3)]
+
+    def lose_quorum(self, running_count: int = 1) -> None:
+        """Make no more blocks. So many validators still answer; if several do, they cannot reach each other."""
+        self.mining = False
+        self._running_count = running_count
+
+    def regain_quorum(self) -> None:
+        self.mining = True
+        self._running_count = 3
+
+    def vote_on_gateway(self, address: str, is_member: bool) -> None:
+        """Make a block in which the validators vote the gateway with this address (0x…) in or out."""
+        account = bytes.fromhex(address[2:])
+        kind = ProposalKind.ADD_GATEWAY if is_member else ProposalKind.REMOVE_GATEWAY
+        call = ("Validators", "propose", int(kind), account, bytes(20))
+        votes = [self.node.call_contract(key, *call) for key in VALIDATOR_KEYS[:2]]
+        self.node.include(*votes, timestamp=self._next_timestamp())
+        assert members.is_gateway(self.node.chain.state(), account) == is_member
+
+    def _next_timestamp(self) -> int:
+        return self.node.chain.head.timestamp if next(self.backdating, False) else int(time.time())
 
     async def lose_blocks(self, after: int, validators: Iterable[int] = range(3)) -> None:
         """Replace `node` by one that has only the blocks up to `after`. The other validators keep the old chain."""
@@ -240,7 +283,7 @@ class Network:
             await asyncio.sleep(0.02)
             due_s = self.node.chain.due_s
             if self.mining and (len(self.node.mempool) or (due_s is not None and due_s <= time.time())):
-                self.node.mine(int(time.time()))
+                self.node.mine(self._next_timestamp())
 
     def config(self, name: str, **settings: Any) -> GatewayConfig:
         folder = self.folder / name

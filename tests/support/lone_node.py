@@ -86,8 +86,9 @@ class LoneNode:
         rules: int = NEWEST,
         gateways: Sequence[SigningKey] = (GATEWAY_KEY,),
         keys: Sequence[SigningKey] = VALIDATOR_KEYS,
+        closed: bool = False,
     ) -> None:
-        """`keys` are those of the validators, sorted by address."""
+        """`keys` are those of the validators, sorted by address. On a `closed` network, only members and ALICE send."""
         self._keys, self.address = keys, keys[0].address
         self.database = MemoryDatabase()
         genesis = Genesis(
@@ -98,6 +99,7 @@ class LoneNode:
             gateways=tuple(sorted(key.address for key in gateways)),
             alloc={key.address: 1_000 * ETHER for key in (ALICE, BOB, GATEWAY_KEY, *DEV_KEYS)},
             evm=evm,
+            accounts=(ALICE.address,) if closed else None,
         )
         self.chain = Ledger(self.database, genesis)
         self.mempool = Mempool(MempoolLimits(), chain_id=chain_id, gas_max=genesis.gas_limit, runs_code=evm is not None)
@@ -242,9 +244,9 @@ class LoneNode:
         } | fields
         return sign_transaction(key, **arguments)
 
-    def include(self, *transactions: Transaction) -> Executed:
+    def include(self, *transactions: Transaction, timestamp: int = 0) -> Executed:
         """Make a final block of exactly these transactions."""
-        executed = self._finalise(transactions)
+        executed = self._finalise(transactions, timestamp)
         assert executed.block.transactions == transactions
         return executed
 

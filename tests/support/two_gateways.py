@@ -1,4 +1,4 @@
-"""Two gateways of one network, each with its own account, folder, and links to the validators."""
+"""Two or three gateways of one network, each with its own account, folder, and links to the validators."""
 
 import contextlib
 import shutil
@@ -8,12 +8,14 @@ from typing import Any
 
 import httpx
 
+from chain.rules import NEWEST
 from chain.signing import SigningKey
 from gateway.config import ElectionsConfig
-from tests.support.gateway_network import Network, ValidatorProxy, until, validators_at
+from tests.support.gateway_network import Network, until, validators_at
 from tests.support.lone_node import GATEWAY_KEY
 
 KEYS = (GATEWAY_KEY, SigningKey(bytes([21] * 32)))
+THIRD_KEY = SigningKey(bytes([22] * 32))
 WITHIN_S = 60
 
 
@@ -24,7 +26,7 @@ class Site:
         self._network, self._key = network, key
         self._running = contextlib.AsyncExitStack()
         self.name, self.address = name, "0x" + key.address.hex()
-        self.proxies = [ValidatorProxy(number, network.rpc_url) for number in range(3)]
+        self.proxies = network.new_proxies()
         self.is_up = False
 
     async def start(self, **settings: Any) -> None:
@@ -39,18 +41,15 @@ class Site:
         await self._running.aclose()
 
     async def kill(self) -> None:
-        """Stop, and lose what was verified since the last save: a gateway that is killed does not save it."""
-        state = self._network.config(self.name).state
+        """Stop, and put the folder back as it was before: a gateway that is killed writes nothing more."""
+        folder = self._network.folder / self.name
+        snapshot = folder.with_suffix(".killed")
         reachable = sum(proxy.alive for proxy in self.proxies)
-        self.reach(0)  # so that it tells the chain nothing which the saved state does not know
-        saved = state.with_suffix(".before")
-        saved.unlink(missing_ok=True)
-        if state.exists():
-            shutil.copy(state, saved)
+        self.reach(0)  # so that it tells the chain nothing which the snapshot does not know
+        shutil.copytree(folder, snapshot, copy_function=_copy_unless_gone)
         await self.stop()
-        state.unlink(missing_ok=True)
-        if saved.exists():
-            saved.rename(state)
+        shutil.rmtree(folder)
+        snapshot.rename(folder)
         self.reach(reachable)
 
     async def forget(self) -> None:
@@ -79,18 +78,35 @@ class Site:
         await until(is_done, f"{self.name} has caught up", WITHIN_S)
 
 
+def _copy_unless_gone(source: str, target: str) -> None:
+    with contextlib.suppress(FileNotFoundError):  # a thread of the gateway has just renamed a temporary file
+        shutil.copy(source, target)
+
+
 @contextlib.asynccontextmanager
-async def two_sites(folder: Path) -> AsyncIterator[tuple[Network, Site, Site]]:
-    """A network, and its two gateways, which are not started yet."""
+async def three_sites(
+    folder: Path, *, members: int = 3, rules: int = NEWEST, closed: bool = False
+) -> AsyncIterator[tuple[Network, list[Site]]]:
+    """A network, and three gateways, which are not started yet. Genesis names the first `members` of them."""
+    keys = (*KEYS, THIRD_KEY)
     async with contextlib.AsyncExitStack() as stack:
         client = await stack.enter_async_context(httpx.AsyncClient(trust_env=False, timeout=WITHIN_S, verify=False))
-        network = Network(folder, client, gateways=KEYS)
+        network = Network(folder, client, gateways=keys[:members], rules=rules, closed=closed)
         await network.start()
         stack.push_async_callback(network.stop)
-        first, second = (Site(network, f"gateway-{number}", key) for number, key in enumerate(KEYS, 1))
-        for site in (first, second):
+        sites = [Site(network, f"gateway-{number}", key) for number, key in enumerate(keys, 1)]
+        for site in sites:
             for proxy in site.proxies:
                 await proxy.start()
                 stack.push_async_callback(proxy.stop)
             stack.push_async_callback(site.stop)
-        yield network, first, second
+        yield network, sites
+
+
+@contextlib.asynccontextmanager
+async def two_sites(
+    folder: Path, *, rules: int = NEWEST, closed: bool = False
+) -> AsyncIterator[tuple[Network, Site, Site]]:
+    """A network, and its two gateways, which are not started yet."""
+    async with three_sites(folder, members=2, rules=rules, closed=closed) as (network, sites):
+        yield network, sites[0], sites[1]
