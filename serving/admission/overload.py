@@ -1,7 +1,45 @@
-"""Lets complete requests wait for the CPU where their wait can be seen, and refuses those that have waited too long.
+"""Load shedding: requests wait for the CPU in fair queues, and are refused if they wait too long.
 
-The models are controlled delay and adaptive LIFO (Maurer, "Fail at Scale", ACM Queue 13(8), 2015), and deficit round
-robin (Shreedhar and Varghese, 1995). docs/adr/0015 gives the reasons for the constants.
+**The problem.** If requests arrive faster than a gateway can serve them, they pile up in the kernel and in the event
+loop, and are served oldest first. Soon each one is older than its caller's timeout. The gateway then works at full
+speed for callers who have left, and who retry: it is busy, and answers nobody. This is called congestion collapse.
+
+**Why the obvious solutions fail.** A limit on the rate, or on the length of a queue, would have to be tuned for each
+machine and each mix of requests: a batch costs hundreds of times as much as a vote. It would also refuse a harmless
+burst, and refuse a lone voter as readily as the backend that causes the overload.
+
+**The solution** is to make the queue explicit, and to limit the *time* spent in it. A request queues after its body
+has arrived and before it is parsed. Three standard techniques decide what happens then:
+
+- *Deficit round robin* (Shreedhar and Varghese, 1995). Callers take turns, and each turn admits the same weight of
+  work. So only the requests of a caller who sends more than its share grow old.
+- *Controlled delay*, or CoDel (as adapted by Maurer, "Fail at Scale", ACM Queue 13(8), 2015). The queue timeout is
+  generous at first, so that a burst passes. Once a caller has been refused, it is *being shed*: its timeout is short,
+  until its queue has been empty for a while.
+- *Adaptive LIFO* (same source). A caller who is being shed, or who has hung up on a queued request, gets its newest
+  request served first, since that one can still be answered in time.
+
+`WorkQueue` implements all three. `LoopQueue` is a WorkQueue for the event loop, and `ConcurrencyLimit` is one for work
+that goes on elsewhere, such as in threads. `Overload` holds a process's queues, and runs the timer that measures their
+waits. A `Ticket` stands for one request in all of them.
+
+**Invariants.**
+
+1. Nothing of a refused request has been stored, so its caller may send it again, to any gateway.
+2. Each wait ends exactly once, with a `WaitOutcome`. A queued request whose caller has hung up is never served.
+3. A queue admits work only while the admitted weight is below its capacity. The last request may exceed that, so no
+   request is too heavy ever to be served.
+4. A wait alone does not start the shedding, since the process may just have been paused or starved of CPU time. A
+   caller's first refusal also needs the process to have worked for others meanwhile.
+5. A request that need not wait reads no clock here.
+
+**Example.** A gateway can serve 50 batches a second. Backend A sends 200 a second, and backend B sends 10. They take
+turns, so each of B's batches waits for about one of A's, and none is refused. A gets the other 40 turns a second, and
+its queue grows. When its oldest batch has waited 1 s, that one is answered with 503. From then on, A's newest batches
+are served, and the others are refused after 0.7 s. Each of A's requests is thus answered before A's timeout of 2 s.
+When A has had nothing queued for 1 s, it is treated like any other caller again.
+
+docs/adr/0015 gives the reasons for the constants.
 """
 
 import asyncio
@@ -9,7 +47,7 @@ import enum
 import math
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Container
 from contextlib import asynccontextmanager
 from contextvars import Context, ContextVar
 from functools import partial
@@ -23,22 +61,19 @@ if TYPE_CHECKING:  # BlockchainClient imports this module, and must not load aio
     from serving.http.connections import GuardedConnection
 
 QUEUE_TIMEOUT_S = 1.0  # how long a request may queue, unless its caller asks for longer
-# the same for small and large requests, once their caller has been refused
-SMALL_SHED_S = 0.25
-LARGE_SHED_S = 0.7
-FORGET_S = 1.0  # a caller starts afresh after this long without waiting work
-GRACE_S = 0.5  # this much longer if another caller has over twice as much work waiting
-# A process that the system starves is not overloaded, as long as its callers stay. So a caller's first refusal also
-# needs this much of the process's CPU time to have gone to others.
-CPU_S_MIN = 0.2
+SMALL_SHED_S = 0.25  # the queue timeout of a small request whose caller is being shed
+LARGE_SHED_S = 0.7  # the same for a large request
+FORGET_S = 1.0  # a caller is no longer shed after this long without queued work
+GRACE_S = 0.5  # added to a queue timeout if another caller has over twice as much work queued, which is refused first
+CPU_S_MIN = 0.2  # the CPU time that must have gone to others while a request waited, for a caller's first refusal
 HANG_UP_S = 0.2  # a caller who leaves after queueing this long has given up
 LASTS_S = 3.0  # an overload is over after this long without a refusal
 RETRY_AFTER_S = 1
 
-TICK_S = 0.1
-TICK_S_MAX = 0.25  # a longer gap is a pause, or one long step, and adds only this to a wait, unless it recurs
-PAUSE_S = 0.5
-CATCH_UP_S_MAX = 10.0
+TICK_S = 0.1  # the interval of the timer that measures the waits
+TICK_S_MAX = 0.25  # one late tick adds at most this to a wait; if ticks are late again and again, they count in full
+PAUSE_S = 0.5  # a longer gap between ticks, with hardly any CPU time used, means that the process was paused
+CATCH_UP_S_MAX = 10.0  # after a pause, shedding does not start for twice its length, but for at most this long
 
 # Work on the event loop is weighed in bytes of request bodies.
 SLICE_BYTES = 64 << 10  # some 10 ms of work
@@ -51,9 +86,8 @@ BETWEEN_S = 0.01
 # Work for the worker threads is weighed in places. Threads slow the event loop down, so they get little at once.
 THREAD_PLACES = 400
 THREAD_WEIGHT_MAX = THREAD_PLACES // 2  # so that one long request never makes another one wait
-JOB_WEIGHT = max(
-    1, THREAD_WEIGHT_MAX // (THREADS + 1)
-)  # for a job of some milliseconds: enough of them fill all threads
+# The weight of a job of some milliseconds. One request may have enough of them to keep all threads busy.
+JOB_WEIGHT = max(1, THREAD_WEIGHT_MAX // (THREADS + 1))
 
 
 class Overloaded(Exception):
@@ -72,17 +106,24 @@ class Ticket:
     """One request's place in the queues. Its waits in all of them add up.
 
     Args:
-        caller: whose work it is.
-        queue_timeout_s: how long it may wait in all.
+        caller: whose work it is, such as an API key or an address.
+        connection: where the answer would go; None if that is closed already.
+        queue_timeout_s: how long it may wait in all. A timeout above the default is not shortened by shedding.
+
+    Attributes:
+        flow: the name under which it takes turns. A caller's requests with a long timeout are a flow of their own, or
+            adaptive LIFO would let its other requests overtake them for ever.
+        waited_s: how long it has queued so far.
+        cpu_s: how much CPU time the process has used meanwhile.
     """
 
     __slots__ = (
         "caller",
         "connection",
         "cpu_s",
+        "flow",
         "loop_queue",
         "on_outcome",
-        "owner",
         "queue_timeout_s",
         "waited_s",
         "weight",
@@ -93,9 +134,8 @@ class Ticket:
     def __init__(
         self, caller: str, connection: "GuardedConnection | None", queue_timeout_s: float = QUEUE_TIMEOUT_S
     ) -> None:
-        self.owner = caller
-        # A caller's patient requests have a lane of their own, where its newer ones do not overtake them.
-        self.caller = caller + " patient" if queue_timeout_s > QUEUE_TIMEOUT_S else caller
+        self.caller = caller
+        self.flow = caller + " with a long timeout" if queue_timeout_s > QUEUE_TIMEOUT_S else caller
         self.connection = connection
         self.queue_timeout_s = max(queue_timeout_s, QUEUE_TIMEOUT_S)
         self.waited_s = self.cpu_s = 0.0
@@ -109,7 +149,7 @@ class Ticket:
         return self.connection is None or self.connection.transport is None or self.connection.transport.is_closing()
 
     def end_wait(self, outcome: WaitOutcome) -> None:
-        """Tell the request."""
+        """Tell the request how its wait has ended."""
         on_outcome, self.on_outcome = self.on_outcome, None  # breaks a reference cycle
         if self.connection is not None:
             self.connection.is_queued = False
@@ -131,13 +171,13 @@ class WorkQueue:
         self._places = places
         self._used = 0
         self._shed_timeout_s = shed_timeout_s
-        self._begun: FairQueue[Ticket] = FairQueue()  # those that come back for their next step go first
+        self._begun: FairQueue[Ticket] = FairQueue()  # requests that come back for their next step; they go first
         self._new: FairQueue[Ticket] = FairQueue()
-        # A turn weighs as much as the heaviest request that has queued, up to `places`. A heavier one costs several.
+        # The quantum of deficit round robin: the weight of the heaviest request that has queued, up to `places`.
         self._turn_weight = 0
-        self._served: Counter[str] = Counter()  # for each caller who has work: the weight that no turn has paid for
-        self._shed: dict[str, float] = {}  # the patience of each caller who was refused or gave up
-        self._idle_s: dict[str, float] = {}  # for how long each of these has had no work waiting
+        self._served: Counter[str] = Counter()  # by flow: the admitted weight that no turn has paid for yet
+        self._shed: dict[str, float] = {}  # the flows that are served newest first, each with its queue timeout
+        self._idle_s: dict[str, float] = {}  # for how long each of these has had nothing queued
 
     def take(self, weight: int) -> bool:
         """Admit work at once, if there is room and nobody waits."""
@@ -145,10 +185,6 @@ class WorkQueue:
             return False
         self._used += weight
         return True
-
-    def overdraw(self, weight: int) -> None:
-        """Admit work at once, even without room."""
-        self._used += weight
 
     def put(
         self, ticket: Ticket, weight: int, on_outcome: Callable[[WaitOutcome], None], *, is_begun: bool = False
@@ -159,7 +195,7 @@ class WorkQueue:
         if ticket.connection is not None:
             ticket.connection.is_queued = True
         self._turn_weight = max(self._turn_weight, min(weight, self._places), 1)
-        (self._begun if is_begun else self._new).put(ticket, ticket.caller)
+        (self._begun if is_begun else self._new).put(ticket, ticket.flow)
 
     async def wait(self, ticket: Ticket, weight: int, *, is_begun: bool = False) -> None:
         """Wait until the work is admitted. Raises Overloaded, or ConnectionError if the caller has hung up."""
@@ -195,33 +231,38 @@ class WorkQueue:
                 ticket.end_wait(WaitOutcome.SERVE)
 
     def _next_new(self) -> Ticket:
-        """A caller that is being shed gets its newest request served: the oldest would be answered too late."""
-        while self._served[caller := self._new.next_client()] >= self._turn_weight:
-            self._served[caller] -= self._turn_weight
-            self._new.end_turn(caller)
-        ticket = self._new.take_in_turn(newest=caller in self._shed)
-        self._served[caller] += ticket.weight
-        if caller not in self._new:
-            del self._served[caller]
+        """Choose the next request by deficit round robin.
+
+        A flow is served until it has had one turn's weight, and then goes to the back. What it has had beyond that is
+        carried over, so a flow whose request weighed three turns is passed over in the next two rounds.
+        """
+        while self._served[flow := self._new.next_client()] >= self._turn_weight:
+            self._served[flow] -= self._turn_weight
+            self._new.end_turn(flow)
+        ticket = self._new.take_in_turn(newest=flow in self._shed)
+        self._served[flow] += ticket.weight
+        if flow not in self._new:
+            del self._served[flow]
         return ticket
 
     def _drop(self, ticket: Ticket) -> None:
+        """End the wait of a request whose caller has left. If it gave up, its timeout is shorter than ours."""
         if ticket.waited_s >= HANG_UP_S:
-            self._shed.setdefault(ticket.caller, QUEUE_TIMEOUT_S)
+            self._shed.setdefault(ticket.flow, QUEUE_TIMEOUT_S)
         ticket.end_wait(WaitOutcome.GONE)
 
     def age(self, step_s: float, cpu_s: float, *, is_catching_up: bool) -> int:
-        """Add time to each wait, and end those that are too long, or for nobody. Returns the number of refusals."""
+        """Add one tick to each wait, and end those that have timed out or whose caller has left.
+
+        `step_s` is the tick's length, and `cpu_s` the CPU time that the process used in it. While the process
+        `is_catching_up`, no further caller begins to be shed. Returns the number of refusals.
+        """
         weights: Counter[str] = Counter()
         for ticket in (*self._begun, *self._new):
             ticket.waited_s += step_s
             ticket.cpu_s += cpu_s
-            weights[ticket.caller] += ticket.weight
-        self._served = Counter({caller: weight for caller, weight in self._served.items() if caller in self._new})
-        self._idle_s = {one: self._idle_s.get(one, 0) + step_s for one in self._shed if one not in weights}
-        self._shed = {
-            one: queue_timeout_s for one, queue_timeout_s in self._shed.items() if self._idle_s.get(one, 0) < FORGET_S
-        }
+            weights[ticket.flow] += ticket.weight
+        self._forget_idle_flows(weights, step_s)
         if not weights:
             self._turn_weight = 0
             return 0
@@ -231,29 +272,69 @@ class WorkQueue:
         def is_over(ticket: Ticket) -> bool:
             if ticket.is_gone:
                 return True
-            is_patient = ticket.queue_timeout_s > QUEUE_TIMEOUT_S
-            queue_timeout_s = ticket.queue_timeout_s if is_patient else self._shed.get(ticket.caller, QUEUE_TIMEOUT_S)
-            if ticket.waited_s < queue_timeout_s + GRACE_S * (2 * weights[ticket.caller] < heaviest):
+            timeout_s = self._shed.get(ticket.flow, QUEUE_TIMEOUT_S)
+            if ticket.queue_timeout_s > QUEUE_TIMEOUT_S:
+                timeout_s = ticket.queue_timeout_s
+            if 2 * weights[ticket.flow] < heaviest:
+                timeout_s += GRACE_S
+            if ticket.waited_s < timeout_s:
                 return False
-            return ticket.caller in self._shed or (ticket.cpu_s >= CPU_S_MIN and not is_catching_up)
+            return ticket.flow in self._shed or (ticket.cpu_s >= CPU_S_MIN and not is_catching_up)
 
         for ticket in (*self._begun.remove(is_over), *self._new.remove(is_over)):
             if ticket.is_gone:
                 self._drop(ticket)
             else:
                 refused += 1
-                self._shed[ticket.caller] = self._shed_timeout_s
+                self._shed[ticket.flow] = self._shed_timeout_s
                 ticket.end_wait(WaitOutcome.REFUSE)
         return refused
 
+    def _forget_idle_flows(self, queued: Container[str], step_s: float) -> None:
+        self._served = Counter({flow: weight for flow, weight in self._served.items() if flow in self._new})
+        self._idle_s = {flow: self._idle_s.get(flow, 0) + step_s for flow in self._shed if flow not in queued}
+        self._shed = {flow: timeout_s for flow, timeout_s in self._shed.items() if self._idle_s.get(flow, 0) < FORGET_S}
+
+
+class ConcurrencyLimit(WorkQueue):
+    """A queue for work that holds its places until it is done.
+
+    Taking turns is not enough here: one caller's long requests could hold all places for seconds. So while only one
+    caller has places, a second one is admitted at once, even beyond the limit.
+    """
+
+    def __init__(self, places: int, shed_timeout_s: float) -> None:
+        super().__init__(places, shed_timeout_s)
+        self._holders: list[str] = []  # the caller of each request that has places
+
+    async def acquire(self, ticket: Ticket, weight: int) -> None:
+        """Wait for `weight` places. Raises as `wait`."""
+        if ticket.caller not in self._holders and len(set(self._holders)) == 1:
+            self._used += weight
+        else:
+            await self.wait(ticket, weight)
+        self._holders.append(ticket.caller)
+
+    def release(self, ticket: Ticket, weight: int) -> None:
+        """Free the places that `acquire` has given."""
+        self._holders.remove(ticket.caller)
+        self.give_back(weight)
+
 
 class LoopQueue(WorkQueue):
-    """Admits one slice of work for the event loop, lets the loop make a few passes, and admits the next slice."""
+    """Admits one slice of work for the event loop, lets the loop make a few passes, and admits the next slice.
+
+    A pass is one iteration of the event loop. Work that does not queue here, such as `/health` or the delivery of
+    ballots, needs several passes for each step, and would crawl if each pass had a slice in it.
+
+    Requests do not give their weight back. It adds up until the slice is full and a request has to queue. That starts
+    a countdown of passes, at whose end the whole slice is free again. On an idle loop, this takes microseconds.
+    """
 
     def __init__(self, shed_timeout_s: float) -> None:
         super().__init__(SLICE_BYTES, shed_timeout_s)
         self._is_due = False
-        self._rests_since_s = 0.0
+        self._countdown_began_cpu_s = 0.0
 
     def put(
         self, ticket: Ticket, weight: int, on_outcome: Callable[[WaitOutcome], None], *, is_begun: bool = False
@@ -265,15 +346,18 @@ class LoopQueue(WorkQueue):
             Context().run(call_later, 0, partial(self._count_down, PASSES_BETWEEN))
 
     def age(self, step_s: float, cpu_s: float, *, is_catching_up: bool) -> int:
-        """Work that the next slice takes whole causes no first refusal: it waits only for work that never queues."""
+        """As `WorkQueue.age`. But if the next slice will take all queued work, no further caller begins to be shed.
+
+        The delay then comes from work outside this queue, so refusing these requests would not help.
+        """
         weights = [ticket.weight for ticket in (*self._begun, *self._new)]
         is_short = sum(weights) - min(weights, default=0) < self._places  # the last one may exceed the slice
         return super().age(step_s, cpu_s, is_catching_up=is_catching_up or is_short)
 
     def _count_down(self, passes: int) -> None:
         if passes == PASSES_BETWEEN:
-            self._rests_since_s = time.process_time()
-        elif not passes or time.process_time() - self._rests_since_s > BETWEEN_S:
+            self._countdown_began_cpu_s = time.process_time()
+        elif not passes or time.process_time() - self._countdown_began_cpu_s > BETWEEN_S:
             passes = 0
             self.give_back(self._used)
         self._is_due = bool(self._new or self._begun)
@@ -290,11 +374,10 @@ class Overload:
     def __init__(self, on_tick: Callable[[], None]) -> None:
         self._small = LoopQueue(SMALL_SHED_S)
         self._large = LoopQueue(LARGE_SHED_S)
-        self._threads = {
-            False: WorkQueue(THREAD_PLACES, SMALL_SHED_S),
-            True: WorkQueue(THREAD_PLACES, LARGE_SHED_S),
-        }  # by `is_batch`
-        self._holders: dict[bool, list[str]] = {False: [], True: []}  # the owner of each request that has places there
+        self._threads = {  # by `is_batch`
+            False: ConcurrencyLimit(THREAD_PLACES, SMALL_SHED_S),
+            True: ConcurrencyLimit(THREAD_PLACES, LARGE_SHED_S),
+        }
         self._on_tick = on_tick
         self.is_on = False  # whether a request was refused within LASTS_S
         self.refused_count = 0
@@ -306,7 +389,8 @@ class Overload:
     async def wait_for_loop(self, body_bytes: int, *, is_begun: bool = False) -> None:
         """Wait for the current request's turn on the event loop, if it has a TICKET. Raises as `WorkQueue.wait`.
 
-        All its turns are in one queue. Later turns go first, so those from another queue could shut out all new work.
+        A request passes `is_begun` for its later turns, which go ahead of new requests. It takes them all in the queue
+        of its first turn. Otherwise, a flood admitted by one queue could shut out all new requests of the other.
         """
         if (ticket := TICKET.get()) is not None:
             ticket.loop_queue = ticket.loop_queue or self.on_loop(body_bytes)
@@ -324,17 +408,11 @@ class Overload:
         if ticket is None or not weight:
             yield
             return
-        holders = self._holders[is_batch]
-        if holders and ticket.owner not in holders and len(set(holders)) == 1:
-            queue.overdraw(weight)  # one caller's long requests must not keep out all others
-        else:
-            await queue.wait(ticket, weight)
-        holders.append(ticket.owner)
+        await queue.acquire(ticket, weight)
         try:
             yield
         finally:
-            holders.remove(ticket.owner)
-            queue.give_back(weight)
+            queue.release(ticket, weight)
 
     async def run(self) -> None:
         """Measure the waits, and refuse what has waited too long, until cancelled."""
@@ -347,14 +425,14 @@ class Overload:
             await asyncio.sleep(TICK_S)
             gap_s = time.monotonic() - now_s
             used_s = time.process_time() - cpu_s
-            now_s = now_s + gap_s
-            cpu_s = cpu_s + used_s
+            now_s += gap_s
+            cpu_s += used_s
             if gap_s > PAUSE_S and used_s < gap_s / 10:  # all that was sent during a pause arrives at once
                 caught_up_s = max(caught_up_s, now_s + min(2 * gap_s, CATCH_UP_S_MAX))
             step_s = min(gap_s, step_s_max)
             step_s_max = max(gap_s, TICK_S_MAX)
             used_s = min(used_s, step_s * THREADS)
-            if refused := sum(one.age(step_s, used_s, is_catching_up=now_s < caught_up_s) for one in queues):
+            if refused := sum(queue.age(step_s, used_s, is_catching_up=now_s < caught_up_s) for queue in queues):
                 self.refused_count += refused
                 refused_s = now_s
             self.is_on = now_s - refused_s < LASTS_S
