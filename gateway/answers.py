@@ -11,6 +11,7 @@ from pydantic import Field, with_config
 from typing_extensions import TypeAliasType, TypedDict
 
 from chain.election.result import METHODS
+from light.checking.completeness import DeliveryOutcome
 from light.checking.identifiers import ELECTION_ID_PATTERN, JSON_SAFE_MAX
 
 HASH = "0x3f1c9a1f6d0e4f5b8a7c6d5e4f3a2b1c0d9e8f7a6b5c4d3e2f1a0b9c8d7e6f5a"
@@ -527,6 +528,17 @@ class QuestionTally(MethodFields):
     ]
 
 
+DeliveryOfBallots = Annotated[
+    DeliveryOutcome | None,
+    Field(
+        description="`timed-out`: the election closed before every gateway had said that it had delivered its ballots, "
+        "so votes may be missing; show that beside the result. `complete`: no gateway was awaited any more. "
+        "Null until the election is closed, and if it was cancelled",
+        examples=[None],
+    ),
+]
+
+
 class Results(Answer):
     """The proven tally as of one block. Ballots that are not final yet are counted only in `pending`.
 
@@ -572,6 +584,16 @@ class Results(Answer):
             examples=[[]],
         ),
     ]
+    delivery: DeliveryOfBallots
+    undelivered_gateways: Annotated[
+        list[str] | None,
+        Field(
+            description="if `delivery` is `timed-out`: the registrars with a journal, as of this block, that never "
+            "said that they had delivered; null if no validator can tell. Otherwise empty. It changes when gateways "
+            "are voted in or out, so base a warning on `delivery` alone",
+            examples=[[]],
+        ),
+    ]
     counted: NotRequired[
         Annotated[bool | None, Field(description="whether a secret election's result is decrypted", examples=[True])]
     ]
@@ -608,6 +630,7 @@ class ChainAudit(Answer):
     blocks_checked: Annotated[int, Field(description="the blocks with the election's ballots", examples=[3])]
     progress: Annotated[float, Field(ge=0, le=1, description="the share of the ballots", examples=[1.0])]
     whole_chain: WholeChainCheck
+    delivery: DeliveryOfBallots
     ballots_counted: Annotated[int, Field(examples=[4])]
     results: Annotated[list[int], Field(description="the first question's counts", examples=[[3, 1]])]
     questions: Annotated[list[QuestionTally], Field(description="the recount; a secret election's has no counts")]

@@ -42,6 +42,7 @@ from gateway.problems import Conflict, Forbidden, Invalid, NotFound, Problem, Un
 from gateway.requests import ElectionBody, ExtendBody, RollBody, VoteRequest, read_vote
 from gateway.service import Gateway
 from gateway.views import audit_view, shown_election, validators_view, vote_status
+from light.checking.completeness import DeliveryOutcome
 from light.checking.identifiers import show_election_id
 from light.checking.records import Ballot, CallRecord
 from light.following.pool import DEFAULT_VALIDATORS, NoValidator, ValidatorNode, ValidatorStatus
@@ -112,6 +113,7 @@ class BlockchainState(TypedDict):
     validators_reachable: int
     election_id: int | str
     election_state: str
+    delivery: DeliveryOutcome | None
     total: int
     pending: int
     stale: bool
@@ -525,6 +527,7 @@ class BlockchainClient:
                 "validators_reachable": gateway.pool.reachable_count(),
                 "election_id": results["election_id"],
                 "election_state": results["state"],
+                "delivery": results["delivery"],
                 "total": results["total"],
                 "pending": results["pending"],
                 "stale": results["stale"],

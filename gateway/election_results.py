@@ -38,8 +38,12 @@ async def read_results(gateway: Gateway, id_: int) -> answers.Results:
 
 
 async def _awaited_gateways(gateway: Gateway, found: TallyResult, now_s: float) -> list[bytes] | None:
-    """The gateways for whose ballots a `delivering` election waits at its tally's block; None if unknown."""
-    if max(state_now(found.election, now_s), found.tally.state) is not ElectionState.DELIVERING:
+    """The gateways that have not said `delivered` at the tally's block; None if that cannot be read.
+
+    The list is empty unless the election is `delivering`, or its delivery has timed out.
+    """
+    is_delivering = max(state_now(found.election, now_s), found.tally.state) is ElectionState.DELIVERING
+    if not is_delivering and found.delivery != "timed-out":
         return []
     if not found.fresh:
         return None
@@ -47,7 +51,8 @@ async def _awaited_gateways(gateway: Gateway, found: TallyResult, now_s: float) 
     try:
         if header.hash != found.tally.block_hash:
             header = (await gateway.chain.block(found.tally.block_number)).header
-        return await gateway.chain.read_storage(partial(read_awaited, election=found.election.stored), header)
+        read = partial(gateway.chain.read_storage, partial(read_awaited, election=found.election.stored), header)
+        return await gateway.chain.read_once(("awaited", found.election.id, header.hash), read)
     except NoValidator:
         return None
 

@@ -352,7 +352,7 @@ def results_view(counted: CountedTally, waiting: int, awaited: Sequence[bytes] |
     """Format a tally for callers.
 
     `waiting` is the number of pending ballots, which is shown apart from the tally. `awaited` are the addresses of the
-    gateways that may still deliver ballots; None if that is not known.
+    gateways for which the election waits, or waited in vain; None if that is not known.
     """
     found, result = counted
     election = found.election
@@ -368,6 +368,8 @@ def results_view(counted: CountedTally, waiting: int, awaited: Sequence[bytes] |
         for option in first.results
     ]
     sealed = sums.voters if definition.is_secret else sums.sealed_voters
+    gateways = None if awaited is None else ["0x" + address.hex() for address in awaited]
+    has_timed_out = found.delivery == "timed-out"
     shown: answers.Results = {
         "election_id": show_election_id(election.id),
         "title": definition.title,
@@ -392,7 +394,9 @@ def results_view(counted: CountedTally, waiting: int, awaited: Sequence[bytes] |
         "stale": not found.fresh,
         "verified": found.verified,
         "waiting_for": ["0x" + address.hex() for address in found.waiting_for],
-        "waiting_for_gateways": None if awaited is None else ["0x" + address.hex() for address in awaited],
+        "waiting_for_gateways": [] if has_timed_out else gateways,
+        "delivery": found.delivery,
+        "undelivered_gateways": gateways if has_timed_out else [],
     }
     has_blank = definition.questions[0].blank or not definition.questions[0].is_summed
     if definition.is_secret or has_blank:
@@ -444,6 +448,7 @@ def audit_view(audit: Audit, whole: WholeChain) -> answers.ChainAudit:
         "blocks_checked": audit.blocks,
         "progress": round(min(audit.ballots / audit.log_size, 1), 4) if audit.log_size else 1.0,
         "whole_chain": {"checked_to": whole.walk.head.number, "target": whole.target, "error": whole.fault},
+        "delivery": audit.delivery,
         "ballots_counted": audit.ballots,
         "results": [option["count"] or 0 for question in questions[:1] for option in question["results"]],
         "questions": questions,

@@ -316,7 +316,10 @@ class _Results(TypedDict, total=False):
 
 
 class Results(_Results):
-    """The proven tally as of one block."""
+    """The proven tally as of one block. If `delivery` is "timed-out", votes may be missing.
+
+    A gateway of release 1.3.0 or older sends neither `delivery` nor `undelivered_gateways`.
+    """
 
     election_id: int | str
     title: str
@@ -341,6 +344,8 @@ class Results(_Results):
     verified: bool
     waiting_for: list[str]
     waiting_for_gateways: list[str] | None
+    delivery: Literal["complete", "timed-out"] | None
+    undelivered_gateways: list[str] | None
 
 
 class WholeChainCheck(TypedDict):
@@ -363,6 +368,7 @@ class ChainCheck(TypedDict):
     blocks_checked: int
     progress: float
     whole_chain: WholeChainCheck
+    delivery: Literal["complete", "timed-out"] | None
     ballots_counted: int
     results: list[int]
     questions: list[QuestionTally]

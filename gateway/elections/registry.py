@@ -23,6 +23,7 @@ from gateway.elections.overdue import OverdueTrustees
 from gateway.outbox.outbox import Outbox
 from gateway.problems import Conflict, Invalid, Problem, election_exists, key_mismatch, unknown_election
 from gateway.requests import ElectionBody
+from light.checking.completeness import DeliveryOutcome, delivery_outcome
 from light.checking.records import Ballot, CallRecord, create_call
 from light.following.follower import Follower
 from light.following.pool import NoValidator
@@ -62,6 +63,11 @@ class TallyResult(NamedTuple):
     verified: bool
     fault: str | None = None
     waiting_for: tuple[bytes, ...] = ()
+
+    @property
+    def delivery(self) -> DeliveryOutcome | None:
+        """How the delivery of ballots ended; None unless the election is closed at the tally's block."""
+        return delivery_outcome(self.election.stored, self.election.definition, self.tally.state)
 
 
 class Elections:
@@ -397,12 +403,17 @@ class Elections:
             return None
         try:
             tally = await self._chain.tally(election)
+            # Only the election tells how its delivery ended. So a closed tally is never saved or shown without it.
+            if tally.state is ElectionState.CLOSED and election.state < tally.state:
+                election = await self.get(id_, fresh=True) or election
+                if election.state < tally.state:
+                    raise NoValidator(f"election {id_} has closed, but cannot be read again")
         except NoValidator:
             remembered = self._state.tallies.find(id_)
             if remembered is None:
                 raise
             tally = await self._state.save_tally(id_, remembered)
-            return await self._tally_result(election, tally, fresh=False)
+            return await self._tally_result(self.known(id_) or election, tally, fresh=False)
         tally = await self._state.save_tally(id_, tally)
         if tally.state > election.state:  # no later answer may show an earlier state
             election = await self.get(id_, fresh=True) or election

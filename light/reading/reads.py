@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import logging
 from collections import Counter, OrderedDict
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from hashlib import sha256
@@ -115,7 +115,7 @@ class ChainReader:
         self._follower = follower
         self._blocks: OrderedDict[int, FinalBlock] = OrderedDict()
         self._fetches: dict[int, asyncio.Task[FinalBlock]] = {}  # under way, by height
-        self._tallies: dict[tuple[int, bytes], asyncio.Task[ProvenTally]] = {}  # reads under way, by election and block
+        self._reads: dict[Hashable, asyncio.Future[Any]] = {}  # under way: see `read_once`
         self._rolls: OrderedDict[int, tuple[Voters, asyncio.Lock]] = OrderedDict()  # the one read longest ago is first
         self._roll_entries = 0  # in all of them
         self._trustees: dict[int, tuple[TrusteeGroup, str]] = {}  # by ceremony
@@ -386,11 +386,14 @@ class ChainReader:
     async def tally(self, election: ProvenElection) -> ProvenTally:
         """The sums at the verified head, from storage proofs. Concurrent callers share one read."""
         header = self._follower.head.header
-        key = election.id, header.hash
-        reading = self._tallies.get(key)
+        return await self.read_once(("tally", election.id, header.hash), partial(self._tally, election, header))
+
+    async def read_once(self, key: Hashable, read: Callable[[], Awaitable[T]]) -> T:
+        """Await `read()`, or join the read with the same key that is under way ("single flight")."""
+        reading: asyncio.Future[T] | None = self._reads.get(key)
         if reading is None:
-            reading = self._tallies[key] = asyncio.create_task(self._tally(election, header))
-            reading.add_done_callback(lambda _: self._tallies.pop(key))
+            reading = self._reads[key] = asyncio.ensure_future(read())
+            reading.add_done_callback(lambda _: self._reads.pop(key))
         return await asyncio.shield(reading)
 
     async def _tally(self, election: ProvenElection, header: Header) -> ProvenTally:

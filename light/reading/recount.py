@@ -27,6 +27,7 @@ from chain.secret.ballot import Ciphertext
 from chain.secret.batch import add_weighted
 from chain.secret.group import IDENTITY
 from chain.transaction import Transaction
+from light.checking.completeness import DeliveryOutcome, delivery_outcome
 from light.checking.proofs import FinalBlock, NotProven, check_final
 from light.checking.receipt_check import leaf_data
 from light.checking.records import Ballot
@@ -161,6 +162,7 @@ class Audit:
     ballots: int = 0  # counted so far, replaced ones too
     sums: Sums | None = None  # as counted again; None until the audit is complete
     result: Result | None = None  # of these sums. A secret election's has no counts
+    delivery: DeliveryOutcome | None = None  # no recount can find the ballots that never reached the chain
     block_hash: bytes = b""
     started_at: datetime = field(default_factory=lambda: datetime.now(UTC))
     done: asyncio.Event = field(default_factory=asyncio.Event)
@@ -256,8 +258,10 @@ class Auditor:
 
     async def _run(self, audit: Audit, election: ProvenElection, tally: ProvenTally) -> None:
         try:
-            if election.awaits_key:  # it was read before the tally, and its trustees may have made their key since
+            # It was read before the tally. Since then, it may have closed, or its trustees may have made their key.
+            if election.awaits_key or election.state < tally.state:
                 election = await self._chain.election(election.id, election) or election
+            audit.delivery = delivery_outcome(election.stored, election.definition, tally.state)
             recount = Recount(election.id, election.paper, self._domain)
             encrypted = await self._encrypted(election, tally) if election.stored.is_secret else None
             await self._read(audit, recount, tally)

@@ -25,6 +25,7 @@ from chain.finality import sealers
 from chain.state import State
 from cluster.console import make_console
 from gateway.timestamps import format_time
+from light.checking.completeness import TIMEOUT_WARNING, delivery_outcome
 from light.reading.contents import read_anchored, read_cast
 from node.storage.store import KEY_CLASSES
 from psephos.helpers.integrity import IntegrityReport, verify
@@ -35,7 +36,17 @@ from psephos.helpers.progress import UpdateBar, progress
 
 Document = dict[str, Any]
 
-_ONLY_IN_DETAIL = ("log_root", "registrars", "creator", "voters", "weight", "roll", "quorum_met", "questions")
+_ONLY_IN_DETAIL = (
+    "delivery",
+    "log_root",
+    "registrars",
+    "creator",
+    "voters",
+    "weight",
+    "roll",
+    "quorum_met",
+    "questions",
+)
 EXAMPLES = ("psephos inspect validator-1 --verify", "psephos inspect --block 12 --json")
 
 
@@ -138,6 +149,7 @@ def _election_document(head: Header, state: State, id_: int) -> Document:
         "id": id_,
         "title": found.title,
         "state": election.state_at(head.timestamp).name.lower(),
+        "delivery": delivery_outcome(election, found, election.state_at(head.timestamp)),
         "opens": _time(election.opens_at),
         "closes": _time(election.closes_at),
         "creator": hexes.data(election.creator),
@@ -260,6 +272,9 @@ def _show(document: Document, console: Console) -> None:
             table.add_row(*(_cell(row.get(heading, "")) for heading in headings))
         console.print()
         console.print(table)
+    for election in tables.get("elections", [document]):
+        if election.get("delivery") == "timed-out":
+            console.print(f"Election {election['id']}. {TIMEOUT_WARNING}", style="yellow", soft_wrap=True)
     if integrity is not None:
         console.print()
         if integrity["holds"]:

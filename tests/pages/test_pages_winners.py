@@ -1,6 +1,7 @@
 """Tests what statutes ask of a winner, from the form to the minutes, in a real browser."""
 
 import re
+import time
 from typing import Any
 
 import pytest
@@ -114,3 +115,27 @@ def test_the_sheet_warns_of_an_older_election_with_the_refused_pair(network: Clu
     expect(sheet.get_by_text("Warning: ballots that give “None” no rank")).to_be_visible()
     assert "Warning" in downloaded(sheet, "Save the result").read_text()
     sheet.unroute_all(behavior="ignoreErrors")
+
+
+def test_a_timeout_stands_beside_the_winner_on_every_page_and_in_the_minutes(
+    network: Cluster, open_page: OpenPage
+) -> None:
+    warning = "votes may be missing"
+    questions = [{"title": "Chair", "options": ["Ann", "Bo"]}]
+    held(network, 9_201, questions, [[["Ann"]]])
+    without_grace = Organiser(network, 9_202)
+    body = {"title": "Late", "kinds": "open", "questions": questions, "delivery_grace_s": 0}
+    without_grace.post("/api/elections", election_id=9_202, closes_at=int(time.time()) + 10, **body).raise_for_status()
+    without_grace.vote(voter_id="ann", answers=[["Ann"]]).raise_for_status()
+    sheet = open_page(f"{network.gateway_url}/elections/9202")
+    expect(sheet.locator(".outcome")).to_have_text(f"Elected: Ann. Delivery timed out: {warning}.", timeout=SLOW_MS)
+    sheet.get_by_role("button", name="Count all ballots here").click()
+    expect(sheet.get_by_text("This is the reported result")).to_contain_text(warning)
+    assert warning in downloaded(sheet, "Save the result (CSV)").read_text().splitlines()[1]
+    sheet.emulate_media(media="print")
+    expect(sheet.locator("#sheet").get_by_role("alert")).to_contain_text(warning)
+    expect(open_page(f"{network.gateway_url}/elections/9202/manage").locator("#facts")).to_contain_text(warning)
+    expect(open_page(f"{network.gateway_url}/elections").locator("li", has_text="Late")).to_contain_text(warning)
+    complete = open_page(f"{network.gateway_url}/elections/9201")
+    expect(complete.locator(".outcome")).to_have_text("Elected: Ann.")
+    expect(complete.locator("#sheet")).not_to_contain_text(warning)

@@ -17,6 +17,10 @@ export function stateTag({ state, takes_ballots: isReady }) {
   return h('span', { class: `tag ${tone}` }, words)
 }
 
+/** A warning if delivery has timed out; else nothing. @param {{ delivery: string | null }} results */
+export const deliveryTag = ({ delivery }) =>
+  delivery === 'timed-out' ? h('span', { class: 'tag warn' }, 'votes may be missing') : ''
+
 /**
  * "12 of 50 voters", or "12 ballots".
  * @param {{ roll?: { voters: number } | null }} election

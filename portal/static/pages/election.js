@@ -35,6 +35,8 @@ import { ABSTENTIONS, bars, workingOf } from '../lib/working.js'
 /** @typedef {Results['questions'][number]} QuestionResult */
 
 const DIFFERENCES_SHOWN = 20
+// Nobody knows whether the silent gateway held any vote, so this must not say that votes were lost.
+const TIMEOUT_WARNING = 'Delivery timed out: votes may be missing.'
 const id = decodeURIComponent(location.pathname.split('/')[2]),
   path = pathOf(id)
 const askResults = () => ask(`/api/votes/results?election_id=${encodeURIComponent(id)}`)
@@ -88,6 +90,13 @@ function endingOf({ state, closes_at: end, closed_by_hand: byHand, delivered_aft
   ]
 }
 
+/** Why votes may be missing. The list of gateways can be empty or null, and the warning holds nevertheless.
+ * @param {Results} results */
+function timeoutInWords({ undelivered_gateways: gateways }) {
+  const silent = gateways?.length ? ` No word from ${gateways.join(', ')}.` : ''
+  return `The election closed before every gateway had confirmed that it had delivered its votes.${silent}`
+}
+
 /**
  * What the minutes say of the election as a whole.
  * @param {Election} election
@@ -106,6 +115,7 @@ function factsOf(election, results) {
   const facts = [
     [state === 'scheduled' ? 'Voting begins' : 'Voting began', begin ? fullDate(begin) : ''],
     ...endingOf(election, isOver),
+    ['Delivery', results.delivery === 'timed-out' ? timeoutInWords(results) : ''],
     [
       'Turnout',
       `${turnoutOf(election, results)}${weighted}` +
@@ -166,8 +176,9 @@ function outcomeOf({ type, seats, majority }, { winners, tied, passed, unfilled,
  * @param {QuestionResult} result
  * @param {boolean} isHidden
  * @param {import('../lib/working.js').Standing} standing
+ * @param {string} caveat a warning that must stand beside the outcome, or ''
  */
-function questionPart(question, at, result, isHidden, standing) {
+function questionPart(question, at, result, isHidden, standing, caveat) {
   const { isFinal, lacksQuorum } = standing,
     warning = warningOf(question)
   const markOf = (/** @type {string} */ name) =>
@@ -178,7 +189,7 @@ function questionPart(question, at, result, isHidden, standing) {
     ? { shown: [bars(names.map((name) => ({ name, votes: null })))], rows: [] }
     : workingOf(question, result, markOf, standing)
   const outcome = isFinal ? outcomeOf(question, result, lacksQuorum) : '',
-    said = outcome && h('p', { class: 'outcome' }, outcome)
+    said = outcome && h('p', { class: 'outcome' }, outcome, caveat && h('span', { class: 'warn' }, ` ${caveat}`))
   const file = (/** @type {string} */ format) =>
     h(
       'a',
@@ -202,7 +213,7 @@ function questionPart(question, at, result, isHidden, standing) {
         question.type === 'rank' && [' or ', file('blt')],
       ),
   )
-  const told = `${outcome} ${warning}`.trim()
+  const told = [outcome, caveat, warning].filter(Boolean).join(' ')
   return {
     element,
     rows: rows.map((row) => [question.title, row.name, row.votes ?? '', row.share ?? '', row.mark ?? '', told]),
@@ -296,11 +307,13 @@ function showSheet(election, results, steps) {
     weight: results.total_weight,
     hasSealed: election.kinds !== 'secret' && results.sealed_count > 0,
   }
+  const caveat = results.delivery === 'timed-out' ? TIMEOUT_WARNING : ''
   const parts = paper.definition.questions.map((question, at) =>
-    questionPart(question, at, results.questions[at], isHidden, standing),
+    questionPart(question, at, results.questions[at], isHidden, standing, caveat),
   )
   show(
     'sheet',
+    caveat && h('div', { class: 'notice warn', role: 'alert' }, h('strong', {}, caveat)),
     results.disputed &&
       h(
         'div',
@@ -334,6 +347,7 @@ function showSheet(election, results, steps) {
     ...parts.flatMap((part) => part.rows),
     [],
     ...[['Title', election.title], ['State', results.disputed ? `The count is disputed. ${about}` : about], ...facts],
+    ...(caveat ? [['Warning', caveat]] : []),
   ]
   document.title = `${election.title} · ${turnoutOf(election, results)}`
 }
@@ -418,6 +432,7 @@ async function countAgain(pressed, said) {
       ? `✓ Counted here: ${words}. This is the reported result, and the Merkle root of the ` +
         `${counted(ballots.length, 'ballot')} matches the root that this gateway reports.`
       : `Counted here: ${words}. This is NOT the reported result.${why}`
+    if (reported.delivery === 'timed-out') said.append(h('span', { class: 'warn' }, ` ${TIMEOUT_WARNING}`))
   } catch (error) {
     said.className = 'bad'
     said.textContent = `The recount failed: ${/** @type {Error} */ (error).message}`

@@ -2,7 +2,7 @@
 
 import { ask } from '../lib/api.js'
 import { byId, h, show } from '../lib/dom.js'
-import { stateTag, turnoutOf } from '../lib/turnout.js'
+import { deliveryTag, stateTag, turnoutOf } from '../lib/turnout.js'
 
 const SHOWN_AT_ONCE = 20
 let left = -1 // how many of the oldest elections are not shown yet
@@ -15,6 +15,7 @@ function row(election) {
   ask(`/api/votes/results?election_id=${election.election_id}`).then(
     (results) => {
       turnout.textContent = turnoutOf(election, results)
+      turnout.after(deliveryTag(results))
     },
     () => {
       turnout.textContent = ''

@@ -23,7 +23,7 @@ import { isShuffled, paperOf, pathOf } from '../lib/paper.js'
 import { ballotReader } from '../lib/recount.js'
 import { differences, entriesOf, keepTable, keptTable, readTable, slipName, tableCsv, weightsOf } from '../lib/roll.js'
 import { handOut, listSlips, makeSlips, sent } from '../lib/slips.js'
-import { stateTag, turnoutOf } from '../lib/turnout.js'
+import { deliveryTag, stateTag, turnoutOf } from '../lib/turnout.js'
 import { addressesIn, nameKey, withColumns } from '../lib/voterlist.js'
 
 /** @import { Entry, Row } from '../lib/roll.js' */
@@ -256,7 +256,8 @@ async function read() {
     const isVoting = election.state === 'open' || election.state === 'scheduled'
     end = election.closes_at ?? 0
     say('title', election.title)
-    show('facts', fact('State', stateTag(election)), fact('Have voted', turnoutOf(election, results)))
+    const tags = h('span', {}, stateTag(election), ' ', deliveryTag(results))
+    show('facts', fact('State', tags), fact('Have voted', turnoutOf(election, results)))
     say('end', end ? `Voting ${isVoting ? 'ends' : 'ended'}: ${fullDate(end)}` : '')
     byId('extend').hidden = !isVoting || !end
     byId('close').hidden = election.state !== 'open'

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from chain.election.result import METHODS
+from light.checking.completeness import TIMEOUT_REASON, TIMEOUT_WARNING
 from psephos.commands.election.codes import proven_roll, read_election_id, require_equal
 from psephos.commands.election.times import WHEN, date_text, parse_time
 from psephos.commands.election.votertable import read_table
@@ -167,6 +168,7 @@ def _sheet(election: Answer, result: Answer) -> Iterator[str]:
         yield f"Quorum       {election['quorum']} of the roll's weight: {'met' if result['quorum_met'] else 'NOT met'}"
     if election["roll"]:
         yield f"Changes      {result['roll_changes']:,} to the roll after the opening"
+    yield from _delivery(result)
     if result["state"] == "cancelled":
         yield "The election was cancelled, so it has no result."
     elif result.get("counted") is False:
@@ -183,10 +185,22 @@ def _sheet(election: Answer, result: Answer) -> Iterator[str]:
             beside = rows_beside_options(asked, question, result["total_weight"], has_sealed=has_sealed)
             lines = (*_counts(question, beside, lacks_quorum=result["quorum_met"] is False), *rule_lines(asked))
             yield from (f"   {line}" for line in lines)
+            if result.get("delivery") == "timed-out":
+                yield f"   {TIMEOUT_WARNING}"
     if result.get("disputed"):
         yield "DISPUTED: the trustees' proofs fail the gateway's check. Run `psephos election verify` on the record."
     elif not result["verified"] and result.get("counted") is not False:
         yield "The gateway could not verify these numbers at the newest block: ask again later."
+
+
+def _delivery(result: Answer) -> Iterator[str]:
+    """A warning if votes may be missing. It stays if the gateways that it would name have been voted out."""
+    if result.get("delivery") == "timed-out":
+        yield TIMEOUT_WARNING
+        yield TIMEOUT_REASON
+        yield from (f"No word from gateway {address}" for address in result["undelivered_gateways"] or ())
+    elif "delivery" not in result and result["state"] == "closed":
+        yield "This gateway is too old to tell whether the delivery of votes ended in time."
 
 
 def _counts(question: Answer, beside: dict[str, int], *, lacks_quorum: bool) -> Iterator[str]:

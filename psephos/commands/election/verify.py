@@ -29,6 +29,7 @@ from chain.secret.ballot import UnsupportedElection, derive_credential
 from chain.secret.codes import read_code
 from chain.secret.group import multiply_base
 from cluster.console import make_console
+from light.checking.completeness import TIMEOUT_REASON, TIMEOUT_WARNING, delivery_outcome
 from light.checking.record_check import CheckedRecord, check_record
 from light.following.overrides import load_overrides
 from psephos.commands.election.working import rows_beside_options, rule_lines, seat_lines, working_lines
@@ -176,6 +177,9 @@ def _report_record(checked: CheckedRecord, tracker: str | None, *, is_trusted: b
     )
     _report_ballots(report, box, tracker, is_last=facts.is_closed)
     _report_ending(report, checked)
+    report.about["delivery"] = delivery_outcome(facts.stored, definition, facts.state)
+    if report.about["delivery"] == "timed-out":
+        report.notes.append(f"{TIMEOUT_WARNING} {TIMEOUT_REASON}")
     if missing := _missing_result(checked):
         report.missing.append(missing)
     elif facts.stored.is_shuffled and facts.trustees is not None:
@@ -287,6 +291,7 @@ def _report_archive(audited: AuditResult, tracker: str | None) -> _Findings:
         report.missing.append(
             "Consistent, decryption unproven: the archive has no second proofs, and a trustee can forge Belenios' own."
         )
+    report.notes.append("An archive cannot tell whether the gateways delivered their votes in time. The record can.")
     report.missing.append(
         "A bare archive does not show that its key, voters and ballots are a network's. The election's record does."
     )
@@ -362,6 +367,8 @@ def _print_text(report: _Findings) -> None:
             beside = rows_beside_options(asked, question.document(), result.total_weight, has_sealed=report.has_sealed)
             for line in (*_question_lines(question, beside, is_final=not report.missing), *rule_lines(asked)):
                 say(f"  {line}")
+            if report.about.get("delivery") == "timed-out":
+                say(f"  {TIMEOUT_WARNING}", "yellow bold")
         quorum = {None: "", True: "; the quorum is met", False: "; the quorum is not met, so nobody is elected"}[
             result.quorum_met
         ]
