@@ -26,7 +26,6 @@ from light.following.rpc_client import (
     hex_int,
     hex_list,
 )
-from serving.link_estimate import SLOWEST_BYTES_PER_S
 from serving.tasks import cancel_and_wait, spawn
 
 log = logging.getLogger(__name__)
@@ -36,7 +35,6 @@ JUMP_HEIGHTS = 2_000
 PAUSE_S = 0.2
 CHANGES_MAX = 4_096  # the maximum number of validator set changes in one jump
 CLOCK_SKEW_S_MAX = 10.0  # the local clock is ignored if it differs this much from the validators' time
-TIMELY_BYTES_MAX = SLOWEST_BYTES_PER_S  # a larger block may have been long on its way, so it does not tell the time
 
 Change = tuple[Header, Certificate, tuple[bytes, ...]]  # a block that changes the validator set, and the new set
 
@@ -85,8 +83,6 @@ class Follower:
         self._steps = HedgedRequest[Validator, None]()
         self._aims: dict[Validator, int] = {}  # the height that the last step with each validator was to reach
         self.watchers: list[Callable[[FinalBlock], None]] = []  # called with each new block, maybe without its contents
-        # The validators' Unix time minus time.monotonic(). None until a block has arrived as soon as it was made.
-        self._offset_s: float | None = None
         # The validators that most recently failed, were too slow or were behind. `_choose` prefers the others.
         self._avoided: list[Validator] = []
         pool.note_head(self.head.header.number, self.head.validators)
@@ -111,15 +107,12 @@ class Follower:
     def now_s(self) -> float:
         """The Unix time for deciding whether an election is open.
 
-        This is normally the local time. If the local clock is off by CLOCK_SKEW_S_MAX or more, the time is estimated
-        from the timestamps of blocks that arrived as they were made. The head of an idle chain may be much older.
-        Until such a block has come, the validators' clocks count.
+        This is normally the local time. If that is off by CLOCK_SKEW_S_MAX or more, the clocks of a majority of the
+        validators count instead. Blocks do not tell the time, since a proposer may backdate its block. The head's
+        timestamp is only a lower bound: a quorum has checked that it was not in the future.
         """
         clock_s = time.time()
-        if self._offset_s is None:
-            chain_s = max(self._pool.time_s(clock_s), self.head.header.timestamp)
-        else:
-            chain_s = self._offset_s + time.monotonic()
+        chain_s = max(self._pool.time_s(clock_s), self.head.header.timestamp)
         return clock_s if abs(clock_s - chain_s) < CLOCK_SKEW_S_MAX else chain_s
 
     async def wait_for(self, height: int, timeout_s: float) -> bool:
@@ -304,7 +297,6 @@ class Follower:
         transfer = Transfer(self._poll_s)
         expected = min(best - height, count)
         self._aims[validator] = height + max(expected, 1)
-        is_waiting = validator.reachable and 0 <= best <= height  # the next block is not made yet
         items = await self._poll(validator, height + 1, count, transfer)
         if len(items) < expected or transfer.receiving_s > SECOND_AFTER_S:
             # Else a Byzantine validator could serve one block a second, and always be asked again.
@@ -321,7 +313,6 @@ class Follower:
             check_next(self.head, block, self.domain, contents=wanted)
             if not await self._advance(block, validator, self.sets):
                 continue
-            self._note_time(block.header, is_new=is_waiting and transfer.received_bytes <= TIMELY_BYTES_MAX)
             if wanted:
                 self._on_block(block)
             # A record became pending during `_advance`, and may be in this block, whose contents were not decoded.
@@ -343,15 +334,6 @@ class Follower:
         if was_reachable and not (shares or is_behind or validator.is_forked):
             validator.faults += 1
         return shares
-
-    def _note_time(self, header: Header, *, is_new: bool) -> None:
-        """Learn the validators' time from a block. `is_new`: the follower was already waiting for it."""
-        offset_s = header.timestamp - time.monotonic()
-        if self._offset_s is not None:  # a block that was held up on its way must not set the time back by much
-            set_back_s_max = 1.0 if is_new else 0.0
-            self._offset_s = max(offset_s, self._offset_s - set_back_s_max)
-        elif is_new and header.number >= self._pool.best_height():
-            self._offset_s = offset_s
 
     async def _poll(self, validator: Validator, height: int, count: int, transfer: Transfer) -> list[Any]:
         """Wait for the validator's blocks from `height` on, unchecked. Raises like `blocks`, also BlockWithheld."""

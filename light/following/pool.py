@@ -33,6 +33,7 @@ T = TypeVar("T")
 Ask = Callable[["Validator"], Coroutine[Any, Any, T]]
 
 LAG_S_MAX = 2.0  # a validator counts as behind if it lacks a block that was verified this long ago
+CLOCK_INTERVAL_S = 10.0  # how often each validator's clock is read
 SLOW_MS = 1_000.0
 REVERTED = 3  # the JSON-RPC error code for a reverted contract call
 _PRUNED = "historical state"  # how the error for a deleted state begins, as in geth
@@ -105,7 +106,9 @@ class Validator:
     recoveries: frozenset[RecoveryPoint] = frozenset()
     block_time_s: float = 0.0
     round_trip_s: float = 0.0  # to the other validators, as it reports: their median
-    clock_offset_s: float | None = None  # its Unix time minus time.monotonic(), as of when it became reachable
+    # The least and the most that its Unix time can be ahead of time.monotonic(), by its last answer.
+    clock_offsets_s: tuple[float, float] = (-math.inf, math.inf)
+    clock_read_at: float = -math.inf  # the local Unix time of that answer
     latency_ms: float | None = None
     delays: Delays = field(default_factory=Delays)
     last_error: str | None = None
@@ -159,6 +162,7 @@ class Pool:
         self._summary = ""
         self._members: frozenset[bytes] = frozenset()  # addresses that decide the next height, once they are known
         self._heads: deque[tuple[float, int]] = deque()  # (time, height) of recently verified heads, oldest first
+        self._clock_offsets_s = -math.inf, math.inf  # the bounds that a majority supports: see `_read_clock`
         self._taking_part = 0
         self._all_take_part = False
         self.witness: Witness | None = None
@@ -221,11 +225,8 @@ class Pool:
     def time_s(self, own_s: float) -> float:
         """The Unix time `own_s`, moved only as far as the clocks of more than half of the validators demand."""
         now_s = time.monotonic()
-        told = [
-            own_s if validator.clock_offset_s is None else validator.clock_offset_s + now_s
-            for validator in self.validators
-        ]
-        return min(max(own_s, median_low(told)), median_high(told))
+        least_s, most_s = self._clock_offsets_s
+        return min(max(own_s, now_s + least_s), now_s + most_s)
 
     def note_head(self, height: int, members: Iterable[bytes]) -> None:
         """Record a verified height and the next validator set. Both are used to judge each validator's status."""
@@ -577,7 +578,8 @@ class Pool:
             self._failed(validator, RpcFailure("answered poa_status without its peers"))
             return
         validator.latency_ms = took_s * 1000
-        if not validator.reachable or validator.clock_offset_s is None:
+        # This goes by the wall clock, which also shows that the host was suspended. The monotonic clock does not.
+        if not validator.reachable or abs(time.time() - validator.clock_read_at) >= CLOCK_INTERVAL_S:
             await self._read_clock(validator)
         if validator.last_seen_at is None:
             validator.recent.clear()  # it has only started later than this process
@@ -603,11 +605,20 @@ class Pool:
             link.end(transfer)
 
     async def _read_clock(self, validator: Validator) -> None:
-        """Learn a validator's time from the block that it would make now. Validators of every version show that."""
+        """Learn a validator's time from the block that it would make now. Validators of every version show that.
+
+        The timestamp is rounded down, and was taken at some moment between request and answer. So it gives a range,
+        and a delayed answer only widens that range: time in transit is never mistaken for a wrong clock.
+        """
         with contextlib.suppress(RpcFailure, ValidatorRefusal):
+            asked_s = time.monotonic()
             block = await self._ask_briefly(validator, "eth_getBlockByNumber", "pending", False)
             if isinstance(block, dict):
-                validator.clock_offset_s = hex_int(block.get("timestamp")) - time.monotonic()
+                timestamp = hex_int(block.get("timestamp"))
+                validator.clock_offsets_s = timestamp - time.monotonic(), timestamp + 1 - asked_s
+                validator.clock_read_at = time.time()
+                least_s, most_s = zip(*(listed.clock_offsets_s for listed in self.validators), strict=True)
+                self._clock_offsets_s = median_low(least_s), median_high(most_s)
 
     async def _watch(self, validator: Validator) -> None:
         pause_s = self._probe_interval_s
