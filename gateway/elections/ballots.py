@@ -38,8 +38,8 @@ from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
 from light.reading.reads import ChainReader, ChainRecord
 
-OPENING_S = 15.0  # tolerated clock skew: ballots are retried if their election opens within this time
-DEFERRED_S_MAX = 30.0  # a deferred ballot waits at most this long before it is sent again
+OPENING_S = 15.0  # tolerated clock skew: even early ballots are retried if their election opens within this time
+DEFERRED_S_MAX = 30.0  # a ballot that is ahead of its block waits at most this long before it is sent again
 GAS_MAX = 960_000_000  # gas limit for the ballots of one transaction: more would not fit in a block
 ALIASES_MAX = 50_000
 # Besides "accepted", a settled ballot has one of these outcomes:
@@ -312,7 +312,7 @@ class BallotKind(Kind[Ballot]):
                 steps.append(Later([partial(self._settle_seen, entry, location)]))
             elif code == Outcome.DEFERRED:
                 due_s = (entry.record.cast_at - self._elections.rules.cast_ahead_ms_max) // 1000 + 1
-                steps.append(Enqueue([entry], min(due_s - included.block.header.timestamp, DEFERRED_S_MAX)))
+                steps.append(self._retry_at(due_s, [entry]))
             elif code == Outcome.NULLIFIER_USED and entry.record.kind in (KIND_SECRET, KIND_SIGNED):
                 # The voter's ballot on the chain may be from an earlier attempt, which was made with other randomness.
                 refusal = Refusal.of_outcome(Outcome.NULLIFIER_USED)
@@ -333,23 +333,33 @@ class BallotKind(Kind[Ballot]):
             return [Resend(pending, refusal) if was_cast else Enqueue(entries)]
         if refusal.name == "ElectionNotOpen":
             if refusal.arguments[1] == ElectionState.SCHEDULED:
-                return [await self._wait_for_opening(entries, header.timestamp, refusal)]
+                return await self._wait_for_opening(entries, header.timestamp, refusal)
             # Too late, but an earlier attempt may have arrived in time.
             return [Later([partial(self._settle_or_reject, entry, refusal) for entry in entries])]
         if refusal.name in _BATCHWIDE:
             return [Reject(entries, refusal)]
         return [Split(pending, refusal)]
 
-    async def _wait_for_opening(self, entries: list[Entry[Ballot]], now_s: int, refusal: Refusal) -> Step:
-        """Handle ballots that were refused as too early: retry them if their election opens soon, else reject them.
+    async def _wait_for_opening(self, entries: list[Entry[Ballot]], block_s: int, refusal: Refusal) -> list[Step]:
+        """Retry or reject ballots that a block with the timestamp `block_s` has refused as too early.
 
-        "Soon" means within OPENING_S of `now_s`, which is the validators' time. The local clock is not used, because it
-        may have been adjusted after the ballots arrived.
+        That block may be backdated by any amount. So a ballot that was accepted after the opening is always retried.
+        An earlier one was accepted unchecked, during an outage. It is retried only if the opening is near.
         """
-        left_s = (await self.queries.ask(partial(self._election, entries[0].record))).stored.opens_at - now_s
-        if 0 < left_s <= OPENING_S:
-            return Enqueue(entries, max(left_s - 1, ASK_AGAIN_S))
-        return Reject(entries, refusal)  # far too early: they were accepted unchecked while no validator was reachable
+        opens_at = (await self.queries.ask(partial(self._election, entries[0].record))).stored.opens_at
+        if opens_at <= block_s:  # the time was not the reason: the trustees' key for these ballots was in lost blocks
+            return [Reject(entries, refusal)]
+        from_ms = 0 if opens_at - block_s <= OPENING_S else 1000 * opens_at
+        timely = [entry for entry in entries if entry.record.cast_at >= from_ms]
+        early = [entry for entry in entries if entry.record.cast_at < from_ms]
+        return [self._retry_at(opens_at, timely), Reject(early, refusal)]
+
+    def _retry_at(self, time_s: int, entries: list[Entry[Ballot]]) -> Step:
+        """Send ballots again when an honest proposer's block would have this Unix time.
+
+        The pause does not depend on a block's timestamp. Otherwise backdating could delay them beyond the grace.
+        """
+        return Enqueue(entries, min(max(self._chain.seconds_until(time_s), ASK_AGAIN_S), DEFERRED_S_MAX))
 
     async def _election(self, sent: Ballot) -> ProvenElection:
         """The election of a ballot that was sent. Raises NoValidator."""

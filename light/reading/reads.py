@@ -131,6 +131,15 @@ class ChainReader:
         """The usual time of a round trip between two validators, as they report it, or to them if that is longer."""
         return max(self._pool.round_trip_s, self._pool.own_round_trip_s)
 
+    @property
+    def head(self) -> Header:
+        """The header of the newest verified block."""
+        return self._follower.head.header
+
+    def seconds_until(self, time_s: float) -> float:
+        """The seconds until most validators' clocks reach a Unix time; 0 if they may have, or are unknown."""
+        return max(time_s - self._pool.time_s(time_s), 0.0)
+
     def allow_s(self, quick_s: float) -> float:
         """How long to wait for a few calls or the next block, if `quick_s` is enough on quick links."""
         return quick_s + READ_ROUND_TRIPS * self._pool.own_round_trip_s
