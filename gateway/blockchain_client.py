@@ -34,7 +34,7 @@ from gateway.answers import ChainAudit, ElectionChanged, Results, ShownElection,
 from gateway.casting import answer_for, cast_vote
 from gateway.config import GatewayConfig, LimitsConfig, ValidatorConfig
 from gateway.election_results import read_results
-from gateway.elections.calls import election_of
+from gateway.elections.calls import CHANGES, election_of
 from gateway.embedded.config import CONFIG_VARIABLE, ClientConfig, load_client_config
 from gateway.embedded.thread import LoopEnded, LoopThread
 from gateway.outbox.entry import Entry, wait_until_final
@@ -83,7 +83,7 @@ SUBMIT_WAIT_S = 5.0
 CALL_DEADLINE_S = 30.0
 CLOSE_WAIT_S = 10.0
 IDS_SHOWN_MAX = 20
-_CHANGES = ("create", "changeRoll", "extend", "close", "closeAt", "cancel")
+_CHANGES = ("create", *CHANGES)
 PENDING_MAX = 50_000
 PENDING_BYTES_MAX = 64 << 20
 MEMORY_ONLY = "not final yet, and only in this process's memory"

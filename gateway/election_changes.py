@@ -136,10 +136,10 @@ async def end(
         told = {"final": True} if how == "cancel" else {}  # an earlier `close` may have come before a `cancel`
         raise _refusal(gateway, election, Refusal.of_error("ElectionNotOpen", id_, election.state), **told)
     call = election_call(how, id_)
-    if how == "close" and election.stored.rules.close_ahead_s_max:
+    if how == "close":  # `CallKind` holds it until a final block has reached this second
         call = election_call("closeAt", id_, int(gateway.follower.now_s()))
         pending = (entry.record for entry in gateway.outbox.kind(CallRecord).pending())
-        call = next((call for call in pending if election_of(call, "closeAt") == id_), call)  # a repeat takes no room
+        call = next((call for call in pending if election_of(call, "closeAt") == id_), call)  # a repeat keeps its time
     entry = await _send(gateway, call, wait_s)
     if entry.refusal is None:
         return await _changed(gateway, id_, entry)

@@ -136,7 +136,7 @@ class Gateway:
             in_flight_bytes_max=config.batch.in_flight_bytes_max,
         )
         self.outbox = Outbox(journal, self.sender, self.chain, config.limits)
-        self.outbox.register(CallKind(self.chain))
+        self.outbox.register(CallKind(self.chain, lambda: self.elections.rules))
         self.callbacks = Callbacks(config.callbacks, lambda: not self.pool.verdict.may_confirm())
         self.publications = Publications(config.publications, self.domain)
         self.anchors = AnchorService(
@@ -144,7 +144,7 @@ class Gateway:
         )
         keys = ElectionKeys(secret, self.domain, config.election_keys if journal else None)
         boards = Boards(self.pool, self.follower, self.chain, config.state.with_name("verdicts") if journal else None)
-        self.elections = Elections(
+        self.elections: Elections = Elections(
             self.chain, self.follower, state, keys, self.outbox, config.elections, genesis.ballots_min, boards
         )
         self.counts = Counts(self.pool, self.follower, self.chain)

@@ -1,17 +1,34 @@
-"""Contract calls as a kind of record, such as the calls that create or close an election."""
+"""Contract calls as a kind of record, such as the calls that create or close an election.
+
+A `close` needs care. The contract takes the election's end from the block's timestamp, which a Byzantine proposer can
+backdate. Ballots that gateways had accepted before the request would then be too late, and the grace would be shorter.
+But no block is older than its parent. So a `close` is journaled at once, as `closeAt` with the second of the request,
+and is held until a final block has reached that second. Whichever block then includes it cannot be any earlier.
+
+An idle chain makes few blocks, so a `placeholder` is sent meanwhile. The `close` itself gets a nonce only when it is
+sent, and so delays no ballot. Since the second is part of the record, it survives restarts and rewinds.
+"""
 
 import hashlib
+from collections.abc import Callable, Sequence
 from functools import partial
+from typing import Any
 
 from chain.block import Header
+from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections.storage import Flag, read_election
-from gateway.outbox.entry import Entry
-from gateway.outbox.kind import ENTRY_BYTES, Kind
-from gateway.outbox.sender import PendingTransaction
-from gateway.outbox.steps import Resend, Settle, Step
+from chain.rules import Rules
+from gateway.outbox.entry import FOREVER_S, Entry
+from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue
+from gateway.outbox.queries import ASK_AGAIN_S
+from gateway.outbox.sender import Included, PendingTransaction
+from gateway.outbox.steps import Enqueue, Later, Settle, Step
 from light.checking.records import ELECTIONS_ABI, CallRecord, Location, Refusal, call_gas, election_call
+from light.following.follower import CLOCK_SKEW_S_MAX
 from light.reading.definitions import ProvenSlots
 from light.reading.reads import ChainReader
+
+CHANGES = ("changeRoll", "extend", "close", "closeAt", "cancel")  # an organiser's calls for an existing election
 
 
 class CallKind(Kind[CallRecord]):
@@ -21,9 +38,13 @@ class CallKind(Kind[CallRecord]):
     record_type = CallRecord
     is_barrier = True
 
-    def __init__(self, chain: ChainReader) -> None:
+    def __init__(self, chain: ChainReader, rules: Callable[[], Rules]) -> None:
+        """`rules` returns the newest rules that are known to be in force."""
         super().__init__()
         self._chain = chain
+        self._rules = rules
+        self._closing: dict[int | None, Entry[CallRecord]] = {}  # by election: the `close` that is held or in flight
+        self._targets_s: dict[Entry[CallRecord], int] = {}  # for each of these, the block time that it waits for
         # The calls that were pending at the start, so that an earlier process may have sent them.
         self._recovered: set[Entry[CallRecord]] = set()
 
@@ -44,9 +65,50 @@ class CallKind(Kind[CallRecord]):
     def decode(data: bytes) -> CallRecord:
         return CallRecord(data[:20], data[20:])
 
+    def due(self, in_flight: int) -> Queue[CallRecord] | list[Step]:
+        """Send calls in order. A later change, such as `cancel`, must not overtake the held `close` of its election."""
+        queue = self.queues[None]
+        close = self._closing.get(election_of(queue[0].record, *CHANGES))
+        if close is None or close is queue[0]:
+            return queue
+        if len(queue) == 1:
+            del self.queues[None]
+        return [Later([partial(_queue_after, close, queue.popleft())])]
+
     def pack(self, entries: list[Entry[CallRecord]]) -> PendingTransaction:
-        call = entries[0].record
+        (entry,) = entries
+        call = entry.record
+        if (id_ := election_of(call, "closeAt")) is not None:
+            self._closing[id_] = entry
+            if self._is_held(entry):
+                return placeholder(id_, entries)
+            if not self._rules().close_ahead_s_max:  # version 1 has no `closeAt`, but by now `close` does the same
+                call = election_call("close", id_)
         return PendingTransaction(call.to, call.data, call_gas(call.data), entries)
+
+    def _is_held(self, close: Entry[CallRecord]) -> bool:
+        """Whether no final block has reached the second in which a `closeAt` was requested.
+
+        During an outage, nothing corrects this gateway's clock, so that second may lie years ahead. The request cannot
+        have come later than now. So the wait is cut to the tolerated skew, by the clocks of most validators.
+        """
+        if close not in self._targets_s:
+            self._targets_s[close] = int.from_bytes(close.record.data[36:68], "big")
+        ahead_s = self._chain.seconds_until(self._targets_s[close])
+        self._targets_s[close] -= int(max(ahead_s - CLOCK_SKEW_S_MAX, 0))
+        return self._chain.head.timestamp < self._targets_s[close]
+
+    def settle(self, included: Included) -> list[Step]:
+        (entry,) = included.pending.entries
+        id_ = election_of(entry.record, "closeAt")
+        if id_ is not None and included.pending.data == placeholder(id_, []).data:
+            return [Enqueue([entry], ASK_AGAIN_S if self._is_held(entry) else None)]
+        return super().settle(included)
+
+    def on_ended(self, entries: Sequence[Entry[CallRecord]]) -> None:
+        for entry in entries:
+            if self._targets_s.pop(entry, None) is not None:
+                del self._closing[election_of(entry.record, "closeAt")]
 
     async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> list[Step]:
         """Settle a recovered call as "repeated" if its effect is proven. A rewind would leave out a rejected one.
@@ -55,12 +117,23 @@ class CallKind(Kind[CallRecord]):
         """
         (entry,) = pending.entries
         is_done = partial(self._chain.read_storage, partial(_is_done, entry.record))
-        if refusal.name == "UnknownFunction" and (id_ := election_of(entry.record, "closeAt")) is not None:
-            pending.data = election_call("close", id_).data  # the change of the rules was in lost blocks
-            return [Resend(pending, refusal)]
         if entry in self._recovered and await self.queries.ask(is_done):
             return [Settle([entry], Location(header.number, header.hash, bytes(32)), "repeated")]
         return self.on_refused(entry, refusal)
+
+
+def placeholder(id_: int, entries: list[Entry[Any]]) -> PendingTransaction:
+    """A transaction that causes a block, in the place of an election's `entries` that cannot be sent yet.
+
+    It always fails, and so changes nothing: no election is `delivering` with an end of 0.
+    """
+    calldata = election_call("delivered", id_, 0).data
+    return PendingTransaction(ELECTIONS, calldata, call_gas(calldata), entries)
+
+
+async def _queue_after(close: Entry[CallRecord], later: Entry[CallRecord]) -> list[Step]:
+    await close.final(FOREVER_S)
+    return [Enqueue([later])]
 
 
 def _is_done(call: CallRecord, slots: ProvenSlots) -> bool:

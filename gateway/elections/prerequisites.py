@@ -12,7 +12,7 @@ from chain.contracts import members
 from chain.contracts.elections import storage
 from chain.election.definition import Definition, read_definition
 from chain.rules import NEWEST, rules
-from gateway.elections.calls import document_of, election_of
+from gateway.elections.calls import CHANGES, document_of, election_of
 from gateway.elections.registry import Elections
 from gateway.outbox.entry import Entry
 from gateway.outbox.outbox import Outbox
@@ -44,7 +44,7 @@ class Prerequisites:
         """
         record = entries[0].record
         if isinstance(record, CallRecord):
-            id_ = election_of(record, "changeRoll", "extend", "close", "closeAt", "cancel")
+            id_ = election_of(record, *CHANGES)
         else:
             id_ = record.election if isinstance(record, Ballot) else None
         if id_ is None:

@@ -47,7 +47,7 @@ def make_outbox(
     elections = elections or knowing("both")
     chain = chain or RevertingChain(b"")
     outbox = idle_outbox(chain=chain)
-    outbox.register(CallKind(chain))
+    outbox.register(CallKind(chain, lambda: rules(NEWEST)))
     outbox.register(AnchorKind(chain, AnchorsConfig(), lambda _: None))
     config = BatchConfig(gather_ms=gather_ms, ballots_max=ballots_max)
     return outbox, outbox.register(BallotKind(chain, elections, config))

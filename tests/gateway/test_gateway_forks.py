@@ -16,6 +16,7 @@ from chain.genesis import genesis_document
 from chain.override import Override, override_document
 from gateway import rewind as rewinding
 from gateway.blockchain_client import BlockchainClient, ClientError
+from gateway.elections.calls import placeholder
 from gateway.outbox.disk import InUse
 from gateway.outbox.format import Accepted
 from gateway.outbox.rewinding import StoppedJournal
@@ -76,11 +77,11 @@ async def two_votes(network: Network) -> int:
 
 
 def calls(network: Network, after: int) -> list[str]:
-    """The names of the functions that the gateway has called in the blocks after a height."""
+    """The names of the functions that the gateway has called in the blocks after a height, but no placeholder."""
     chain, names = network.node.chain, {one.id: name for name, one in ELECTIONS_ABI.functions.items()}
     blocks = filter(None, map(chain.block, range(after + 1, chain.head.number + 1)))
     sent = (one for block in blocks for one in block.transactions if one.sender == GATEWAY_KEY.address)
-    return [names.get(one.data[:4], "anchor") for one in sent]
+    return [names.get(one.data[:4], "anchor") for one in sent if one.data != placeholder(2, []).data]
 
 
 def files_of(folder: Path) -> dict[Path, bytes]:
