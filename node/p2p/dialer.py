@@ -81,9 +81,9 @@ class Dialer:
         """Record that the session with a peer has ended, so that the peer can be dialled again."""
         self._plan.closed(peer, now_ms=monotonic_ms(), jitter=random.random())  # nosec B311 # only jitter
 
-    def is_first_attempt(self, peer: bytes) -> bool:
-        """Whether the peer is being dialled, and no attempt has failed yet."""
-        return self._plan.is_first_attempt(peer)
+    def is_first_attempt(self, peer: bytes, *, is_discovering: bool) -> bool:
+        """Whether the first attempt to reach the peer may still succeed: see `DialPlan.is_first_attempt`."""
+        return self._plan.is_first_attempt(peer, is_discovering=is_discovering)
 
     def tick(self) -> None:
         """Begin the attempts that are due, and save a changed address book. Call this a few times a second."""

@@ -62,10 +62,15 @@ class DialPlan:
             target.attempts += 1
         return due
 
-    def is_first_attempt(self, peer: bytes) -> bool:
-        """Whether the peer is being dialled, and no attempt has failed yet."""
+    def is_first_attempt(self, peer: bytes, *, is_discovering: bool) -> bool:
+        """Whether no attempt to reach the peer has failed yet, and one is under way or may be about to begin.
+
+        `is_discovering` says that the first answer of a bootnode, which may name the peer's endpoint, is still awaited.
+        """
         target = self._targets.get(peer)
-        return target is not None and target.busy and not target.failures
+        if target is None:
+            return is_discovering
+        return not target.failures and (target.busy or is_discovering)
 
     def failed(self, peer: bytes, *, now_ms: int, jitter: float) -> None:
         """Record that an attempt to connect has failed, and schedule the next attempt."""

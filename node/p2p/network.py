@@ -153,7 +153,7 @@ class PeerNetwork:
         """The figures of the link to `peer`. Without a session, only whether the first attempt is still under way."""
         if (connection := self._peers.get(peer)) is not None:
             return connection.link()
-        return Link(is_opening=self._dialer.is_first_attempt(peer) or self._discovery.is_first_attempt)
+        return Link(is_opening=self._dialer.is_first_attempt(peer, is_discovering=self._discovery.is_first_attempt))
 
     def peers(self) -> list[PeerInfo]:
         """The open sessions, ordered by address."""
