@@ -124,7 +124,7 @@ class PeerStatus:
 
 @dataclass(frozen=True, slots=True)
 class LinksMeasured:
-    """The figures of the links to the fastest quorum, and the bytes of transactions that wait for a block.
+    """The figures of the links to the fastest quorum, and the bytes of the transactions that could be proposed.
 
     `opening` are the validators whose first messages may still be on their way.
     """

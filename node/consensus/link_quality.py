@@ -1,12 +1,12 @@
 """The figures of a link to a peer, and of those to the fastest quorum. `node.p2p.link_meter` measures them."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from serving.link_estimate import SLOWEST_BYTES_PER_S
 
 SATURATED_MS = 2_000  # a busy process does not hold up transfers for so long without a quick one between them
-LATELY_MS = 60_000
+LATELY_MS = 60_000  # evidence of a slow link or disk expires after this time
 UNLIMITED_BYTES_PER_S = 1 << 40
 PORTION_MS = 500
 PORTION_BYTES_MIN = 256 << 10
@@ -22,6 +22,20 @@ class Link:
     quiet_ms: int | None = None  # the time since a large frame was last under way; None if none ever was
     has_backlog: bool = False  # whether gossip waits to be sent
     is_opening: bool = False  # whether the peer's first messages may still be on their way
+    saturated_ago_ms: int = 0  # the time since the latest transfer that was limited by the link
+    faster_direction: "Link | None" = None  # the figures of the other direction, if that was saturated, too
+
+    def expire(self, height_age_ms: int) -> "Link":
+        """These figures, without a low bandwidth that was out of date when the height began, `height_age_ms` ago.
+
+        Small messages cannot show that a link has become fast again, so a low bandwidth has to expire. But it must not
+        do so during a height: a link can be idle for minutes while the round's block crosses another one.
+        """
+        if not self.saturated_ms or self.saturated_ago_ms - height_age_ms < LATELY_MS:
+            return self
+        if self.faster_direction is not None:
+            return self.faster_direction.expire(height_age_ms)
+        return replace(self, saturated_ms=0)
 
     @property
     def is_low_bandwidth(self) -> bool:
@@ -52,9 +66,11 @@ def slowest_needed(links: Sequence[Link], count: int) -> Link:
         return Link(bytes_per_s=UNLIMITED_BYTES_PER_S)
     if count > len(links):
         return Link()
-    saturated = sorted(links, key=lambda link: (link.saturated_ms > 0, -link.bytes_per_s))[count - 1]
+    # Each figure is ranked on its own. Otherwise a peer could earn its rank by one figure, and then dictate another.
     round_trip_ms = sorted(link.round_trip_ms for link in links)[count - 1]
-    bytes_per_s = (
-        saturated.bytes_per_s if saturated.saturated_ms else sorted(link.bytes_per_s for link in links)[-count]
-    )
-    return Link(round_trip_ms, bytes_per_s, saturated.saturated_ms)
+    saturated_ms = sorted(link.saturated_ms for link in links)[count - 1]
+    if saturated_ms:  # a link that was never saturated may be much faster than its figure, so it ranks first
+        bytes_per_s = sorted(links, key=lambda link: (link.saturated_ms > 0, -link.bytes_per_s))[count - 1].bytes_per_s
+    else:
+        bytes_per_s = sorted(link.bytes_per_s for link in links)[-count]
+    return Link(round_trip_ms, bytes_per_s, saturated_ms)

@@ -146,6 +146,11 @@ class Mempool:
         return sum(self._bytes_counts)
 
     @property
+    def ready_bytes_count(self) -> int:
+        """The size of the transactions that do not wait for a missing nonce."""
+        return self.bytes_count - sum(queued.bytes_count for queued in self._queued)
+
+    @property
     def ready_count(self) -> int:
         """How many transactions can be executed now, as far as this pool knows. The rest wait for a missing nonce."""
         return sum(
@@ -175,7 +180,7 @@ class Mempool:
     def tick(self, now_ms: int) -> None:
         """Forget transactions that have waited too long for an earlier nonce. `now_ms` is monotonic."""
         self._now_ms = now_ms
-        for queued in self._queued:
+        for queued in self._queued[Rank.KNOWN :]:  # those of members never expire
             for transaction_hash in queued.expired(now_ms):
                 self.remove(transaction_hash)
 
@@ -410,8 +415,7 @@ class Mempool:
                 self._senders.pop(address, None)
 
     def _add_queued(self, sender: _Sender, transaction: Transaction) -> None:
-        if sender.rank is not Rank.MEMBER:
-            self._queued[sender.rank].put(transaction.hash, len(transaction.raw), now_ms=self._now_ms)
+        self._queued[sender.rank].put(transaction.hash, len(transaction.raw), now_ms=self._now_ms)
 
     def _check_capacity(self, transaction: Transaction, sender: _Sender, old: _Entry | None) -> None:
         limits = self._limits

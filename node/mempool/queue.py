@@ -18,17 +18,17 @@ class QueuedTransactions:
         self._count_max = count_max
         self._bytes_max = bytes_max
         self._queued: OrderedDict[bytes, tuple[int, int]] = OrderedDict()  # hash -> (arrival time, size in bytes)
-        self._bytes_count = 0
+        self.bytes_count = 0
 
     def put(self, transaction_hash: bytes, size: int, *, now_ms: int) -> None:
         """Add a transaction without checking the limits. If it is new to the mempool, call `make_room` first."""
         self._queued[transaction_hash] = now_ms, size
-        self._bytes_count += size
+        self.bytes_count += size
 
     def pop(self, transaction_hash: bytes) -> None:
         """Remove a transaction that has left the mempool or become executable. Does nothing if it is not queued."""
         if self._queued and (queued := self._queued.pop(transaction_hash, None)) is not None:
-            self._bytes_count -= queued[1]
+            self.bytes_count -= queued[1]
 
     def expired(self, now_ms: int) -> list[bytes]:
         """The hashes of the transactions that have been queued for QUEUED_MS_MAX or longer."""
@@ -45,7 +45,7 @@ class QueuedTransactions:
         Raises InvalidTransaction if too few queued transactions are old enough to be evicted.
         """
         count = len(self._queued) + 1
-        bytes_count = self._bytes_count + size
+        bytes_count = self.bytes_count + size
         leaving: list[bytes] = []
         for transaction_hash, (since_ms, queued_size) in self._queued.items():
             fits = count <= self._count_max and bytes_count <= self._bytes_max
@@ -57,7 +57,7 @@ class QueuedTransactions:
         if count > self._count_max or bytes_count > self._bytes_max:
             raise InvalidTransaction(
                 NotAdmitted.POOL_FULL,
-                f"{len(self._queued)} transactions ({self._bytes_count} bytes in total) are waiting for earlier nonces"
+                f"{len(self._queued)} transactions ({self.bytes_count} bytes in total) are waiting for earlier nonces"
                 " (see transactions_max and bytes_max in [mempool])",
             )
         return leaving

@@ -28,8 +28,9 @@ class _Direction:
         self.rate = Rate()
         self.is_used = False
         self.saturated_ms = 0
+        self.saturated_at_ms = 0
 
-    def note(self, bytes_count: int, took_ms: int, *, was_alone: bool = True) -> None:
+    def note(self, bytes_count: int, took_ms: int, *, now_ms: int, was_alone: bool = True) -> None:
         """Take a transfer. If it was short, or has waited for others, it can only show that the link is faster."""
         self.is_used = True
         expected_ms = 1000 * self.rate.seconds_for(bytes_count)
@@ -38,6 +39,7 @@ class _Direction:
             self.rate.note(bytes_count, took_ms / 1000)
         if is_limited:
             self.saturated_ms += took_ms
+            self.saturated_at_ms = now_ms
         elif took_ms < expected_ms / 2:
             self.saturated_ms = 0
 
@@ -100,11 +102,21 @@ class LinkMeter:
     def link(self, *, now_ms: int) -> Link:
         """The figures so far."""
         used = [direction for direction in (self._out, self._in) if direction.is_used] or [self._out]
-        saturated = [direction for direction in used if direction.saturated_ms]
-        slower = min(saturated, key=_rate_of) if saturated else max(used, key=_rate_of)
+        saturated = sorted((direction for direction in used if direction.saturated_ms), key=_rate_of)
+        faster = self._figures(saturated[1], None, now_ms) if len(saturated) > 1 else None
+        return self._figures(saturated[0] if saturated else max(used, key=_rate_of), faster, now_ms)
+
+    def _figures(self, direction: _Direction, faster: Link | None, now_ms: int) -> Link:
         busy_ms = now_ms if self.sent_bytes - self.delivered_bytes >= LARGE_BYTES else self._busy_ms
         quiet_ms = None if busy_ms is None else now_ms - busy_ms
-        return Link(self.round_trip_ms or 0, _rate_of(slower), slower.saturated_ms, quiet_ms)
+        return Link(
+            self.round_trip_ms or 0,
+            _rate_of(direction),
+            direction.saturated_ms,
+            quiet_ms,
+            saturated_ago_ms=now_ms - direction.saturated_at_ms,
+            faster_direction=faster,
+        )
 
     def unanswered(self, *, now_ms: int) -> tuple[int, int]:
         """How long the oldest unanswered PING has waited, and the bytes that may have held up it or its PONG."""
@@ -146,7 +158,7 @@ class LinkMeter:
             self._piece = bytes_count, now_ms
             is_short_tail = measured_bytes and now_ms - since_ms < LONG_MS
             if since_ms >= self._steady_since_ms and not is_short_tail:
-                self._in.note(bytes_count - measured_bytes, now_ms - since_ms)
+                self._in.note(bytes_count - measured_bytes, now_ms - since_ms, now_ms=now_ms)
         if is_whole:
             self._piece = None
 
@@ -166,7 +178,7 @@ class LinkMeter:
         if transfer is not None:
             size = moment.sent - transfer.sent
             was_alone = self._bytes_ahead(transfer) < size / 2 and bool(self._round_trips_ms)
-            self._out.note(size, now_ms - transfer.at_ms - round_trip_ms, was_alone=was_alone)
+            self._out.note(size, now_ms - transfer.at_ms - round_trip_ms, now_ms=now_ms, was_alone=was_alone)
         if took_ms < round_trip_ms or self._bytes_ahead(moment) < WINDOW_BYTES_MIN:
             self._round_trips_ms.append(took_ms)
             self._idle_timeout.note(took_ms / 1000)

@@ -134,6 +134,7 @@ class Runtime:
         self._peers = peers
         self.quorum_link = Link()  # the figures of the links to the fastest quorum
         self._measure_due_ms = now_ms()
+        self._height_began_ms = now_ms()
         self._proposed: dict[bytes, tuple[Statement, int]] = {}  # each peer's last PROPOSAL, and when it began to come
         self._now_ms = now_ms
         self._wall_clock_s = wall_clock_s
@@ -430,10 +431,11 @@ class Runtime:
         self._measure_due_ms = self._now_ms() + MEASURE_EVERY_MS
         validators = self._ledger.next_validators
         links = {validator: self._peers.link(validator) for validator in validators if validator != self._key.address}
-        connected = [link for validator, link in links.items() if validator in self._greeted]
+        height_age_ms = self._now_ms() - self._height_began_ms
+        connected = [link.expire(height_age_ms) for validator, link in links.items() if validator in self._greeted]
         self.quorum_link = slowest_needed(connected, quorum(len(validators)) - (self._key.address in validators))
         opening = tuple(validator for validator, link in links.items() if link.is_opening)
-        return [consensus.LinksMeasured(self.quorum_link, self.mempool.bytes_count, opening)]
+        return [consensus.LinksMeasured(self.quorum_link, self.mempool.ready_bytes_count, opening)]
 
     def _send(self, send: consensus.Send) -> None:
         """Send a consensus message. A large block in it goes only to those who can use it."""
@@ -566,6 +568,7 @@ class Runtime:
             self._follow_state()
             self._on_final(executed, certificate)
             pending.extend(self._unknown_seals(certificate))
+        self._height_began_ms = self._now_ms()
         head = consensus.HeadAdvanced(self._head())
         self._step_syncer(head)
         pending.extend(self._work_changes())
