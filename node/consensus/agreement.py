@@ -102,7 +102,6 @@ class Agreement:
         self.has_work = False
         self.due_since_ms: int | None = None  # when this node noticed that the block is due
         self.decided = False
-        self._heard = False  # whether another validator's message of this height has arrived
         self._pool = StatementPool(policy.rounds_max)
         self._blocks = CandidateBlocks(policy.blocks_max)
         self._round_changes: dict[bytes, Message] = {}  # each validator's latest justified ROUND-CHANGE
@@ -197,7 +196,7 @@ class Agreement:
         if sender == self._signer.address:
             self._now.keep_own(message)
         else:
-            self._heard = True
+            self._timing.note_message(sender)
         if message.statement.kind is MessageKind.PROPOSAL:
             self._receive_proposal(message, sender, now_ms)
         elif message.statement.kind is MessageKind.ROUND_CHANGE:
@@ -217,6 +216,22 @@ class Agreement:
     def receive_verdict(self, block_hash: bytes, *, valid: bool) -> None:
         """Record the result of executing a block."""
         self._blocks.record_verdict(block_hash, valid=valid)
+
+    def note_success(self, proposer: bytes, now_ms: int) -> None:
+        """Tell `RoundTiming` how long the last round took, now that this proposer's block is final.
+
+        Two kinds of delay are not credible, because an attacker can cause them in an honest proposer's turn. It can
+        start round 0's timer long before the proposer has anything to propose. And once it has lured an honest
+        validator out of the round, the quorum needs the attacker's vote, which it can hold back.
+        """
+        took_ms = self._now.running_ms(now_ms)
+        if self._now.timer_ms is None or self._pool.count_reached(self.round + 1):
+            credible_ms = 0
+        elif self.round > 0:
+            credible_ms = took_ms
+        else:  # the PROPOSAL has restarted the timer
+            credible_ms = 0 if self._now.proposal is None else now_ms - self._now.timer_ms
+        self._timing.note_success(proposer, took_ms, credible_ms, now_ms=now_ms)
 
     def send_own_messages(self, address: bytes, out: Ready) -> None:
         """Send this node's current messages to a validator that may have missed them."""
@@ -335,7 +350,7 @@ class Agreement:
                 seals = tuple(commit.signature for commit in commits)
                 out.decided = Decided(block, Certificate(self.height, round_, block_hash, seals))
                 self.decided = True
-                self._timing.note_success(self.committee.proposer(round_), self._now.running_ms(now_ms))
+                self.note_success(self.committee.proposer(round_), now_ms)
                 return True
         return False
 
@@ -384,7 +399,7 @@ class Agreement:
         if self._now.proposal is None and proposer != self._signer.address:
             if self.round == 0 and not self._peers.is_unresponsive(proposer):
                 self._peers.note_proposal(now_ms - self._now.timer_ms)
-            self._peers.note_missed_turn(proposer)
+            self._peers.note_missed_turn(proposer, self.round)
         out.timed_out += (self.round,)
         self._change_round(self.round + 1, now_ms, out)
         return True
@@ -471,7 +486,7 @@ class Agreement:
             self._pool.reached.get(proposer, -1) > self.round and running_ms > self._policy.proposal_timeout_min_ms
         )
         waited_ms = min(running_ms, self.full_timeout_ms() if gave_up else self._timeout_ms())
-        self._timing.note_failure(proposer, waited_ms, present, len(validators))
+        self._timing.note_failure(proposer, self.round, waited_ms, present, now_ms=now_ms)
 
     def _change_round(self, round_: int, now_ms: int, out: Ready) -> None:
         self._begin_round(round_, now_ms)
@@ -490,7 +505,7 @@ class Agreement:
         for round_ in range(self.round, target)[: len(self.committee.validators)]:
             proposer = self.committee.proposer(round_)
             if proposer != self._signer.address and proposer not in self._pool.reached:
-                self._peers.note_missed_turn(proposer)
+                self._peers.note_missed_turn(proposer, round_)
 
     def _takes_part(self, validator: bytes) -> bool:
         """Whether this validator can be reached, may sign, and is in the current round."""
@@ -556,15 +571,19 @@ class Agreement:
     def _timer_may_start(self, now_ms: int) -> bool:
         """Whether the current round's timer may run from now on.
 
-        In round 0, the timer starts when a block is due, or when another validator's message for this height arrives.
-        A block is due sooner if transactions are pending.
+        In round 0, the timer starts when a block is due, which is sooner if transactions are pending. It also starts
+        when more than f validators are at work on this height, since one of them is honest. And it starts when one
+        validator has left round 0: that one cannot come back, and would otherwise wait alone until a block is due here.
+        An attacker can abuse this, but `RoundTiming` learns little from a failure of round 0.
 
         In a later round, the timer starts once a quorum has reached the round (PBFT, section 4.5.2). A long partition
         can leave validators in different rounds. Without this rule, they could advance at the same pace and never meet.
         """
         if self.round > 0:
             return self._pool.count_reached(self.round) >= self.committee.quorum
-        return self._heard or now_ms >= self._block_due_ms()
+        if now_ms >= self._block_due_ms():
+            return True
+        return len(self._pool.reached) > self.committee.tolerance or any(self._pool.reached.values())
 
     def _timer_deadline_ms(self) -> int | None:
         if self.round >= ROUND_MAX:
@@ -598,7 +617,7 @@ class Agreement:
                     return 0
             elif not self._peers.is_connected(proposer) or self._pool.reached.get(proposer, -1) > self.round:
                 return self._policy.dead_proposer_timeout_ms
-            elif self._peers.is_unresponsive(proposer):
+            elif self._peers.may_skip(proposer, self.round):
                 return max(self._policy.dead_proposer_timeout_ms, self._needed_ms())
             elif self.round == 0:
                 return max(self._peers.proposal_timeout_ms, self._needed_ms())
@@ -616,7 +635,7 @@ class Agreement:
         here = ahead = 0
         for validator in self.committee.validators:
             lead = self._pool.reached.get(validator, 0) - self.round
-            here += validator == self._signer.address or (lead <= 1 and not self._peers.is_unresponsive(validator))
+            here += validator == self._signer.address or (lead <= 1 and not self._peers.may_skip(validator, self.round))
             ahead += 1 < lead <= FUTILE_ROUNDS_MAX and self._peers.is_connected(validator)
         return here < self.committee.quorum <= here + ahead
 

@@ -239,7 +239,7 @@ class Engine:
     def _new_agreement(self, now_ms: int) -> Agreement:
         head = self._head
         committee = Committee(self._domain, head.header, head.validators, self._recover, head.override)
-        self._timing.begin_height()
+        self._timing.begin_height(head.validators)
         agreement = Agreement(
             committee, self._policy, self._signer, self._peers, self._timing, now_ms, head.idle_blocks
         )
@@ -249,6 +249,8 @@ class Engine:
     def _advance_head(self, head: Head, now_ms: int, out: Ready) -> None:
         if head.header.number <= self._head.header.number:
             return
+        if not self._agreement.decided:  # the block was fetched from a peer
+            self._agreement.note_success(head.header.miner, now_ms)
         self._head = head
         self._disputed_ms = None
         grace_ms = self._policy.lagging_grace_ms

@@ -20,7 +20,7 @@ class PeerTable:
         self._policy = policy
         self.proposal_timeout_ms = policy.round_timeout_ms
         self._connected: dict[bytes, None] = {}
-        self._missed: dict[bytes, None] = {}  # validators that missed their turn to propose, and have been silent since
+        self._missed: dict[bytes, int] = {}  # per validator: the highest round of a turn missed since its last message
         self._latest: dict[bytes, Message] = {}  # each validator's newest statement, without attachments
         self._last_block_sent: dict[bytes, tuple[int, int]] = {}  # per peer: the block's height, and when it was sent
         self._behind: dict[bytes, int] = {}  # the highest future height that each peer has mentioned
@@ -61,8 +61,9 @@ class PeerTable:
         """
         return self._latest.get(address)
 
-    def note_missed_turn(self, address: bytes) -> None:
-        self._missed[address] = None
+    def note_missed_turn(self, address: bytes, round_: int) -> None:
+        """Record that this validator was the proposer of `round_`, and that no PROPOSAL came."""
+        self._missed[address] = max(round_, self._missed.get(address, 0))
 
     def note_proposal(self, after_ms: int) -> None:
         """Update `proposal_timeout_ms` after round 0's PROPOSAL took `after_ms`. It rises at once but falls slowly."""
@@ -74,6 +75,16 @@ class PeerTable:
     def is_unresponsive(self, address: bytes) -> bool:
         """Whether a proposer is disconnected, or has sent nothing after missing its turn."""
         return address not in self._connected or address in self._missed
+
+    def may_skip(self, address: bytes, round_: int) -> bool:
+        """Whether `round_` may be cut short because this validator is unresponsive.
+
+        An attacker can make an honest proposer miss round 0. That must not fail a later round as well, since such
+        failures lengthen the timeouts (`node.consensus.timing`). So a later round needs a turn missed in a later round.
+        """
+        if round_ == 0:
+            return self.is_unresponsive(address)
+        return address not in self._connected or self._missed.get(address, 0) > 0
 
     def note_status(self, status: PeerStatus) -> None:
         peer = status.peer

@@ -502,17 +502,18 @@ def test_an_outage_and_a_far_round_lengthen_no_wait() -> None:
 
 def test_one_proposer_lengthens_no_wait_and_quick_rounds_undo_what_two_have_taught() -> None:
     timing, present = RoundTiming(POLICY), {b"liar", b"a", b"b", b"c"}
+    timing.begin_height(present)
     for _ in range(9):
-        timing.note_success(b"liar", 1_999)
-        timing.note_failure(b"liar", 1_000, present, 4)
+        timing.note_success(b"c", 1_999, 1_999, now_ms=0)
+        timing.note_failure(b"c", 1, 1_000, present, now_ms=0)
     assert timing.block_bytes_max() < PORTION_BYTES_MIN
-    timing.begin_height()
+    timing.begin_height(present)
     assert (timing.needed_ms(), timing.block_bytes_max()) == (0, PORTION_BYTES_MIN)
-    timing.note_failure(b"a", 2_000, present, 4)
+    timing.note_failure(b"a", 1, 2_000, present, now_ms=0)
     waits_ms = []
     for took_ms in (3_000, 20, 20, 20, 20):
-        timing.note_success(b"b", took_ms)
-        timing.begin_height()
+        timing.note_success(b"b", took_ms, took_ms, now_ms=0)
+        timing.begin_height(present)
         waits_ms.append(timing.needed_ms())
     assert waits_ms == [4_000, 2_000, 1_000, 500, 0]
 
@@ -523,9 +524,10 @@ def test_byzantine_nodes_that_waste_their_turns_do_not_make_quick_links_count_as
 ) -> None:
     timing, validators = RoundTiming(POLICY), Signers(count).validators
     timing.measured = LinksMeasured(pending_bytes=8 << 20)
-    for proposer in validators[: tolerated + 1]:
+    timing.begin_height(validators)
+    for round_, proposer in enumerate(validators[: tolerated + 1]):
         assert timing.needed_ms(prepared_bytes=8 << 20) == 0
-        timing.note_failure(proposer, 1_000, set(validators), count)
+        timing.note_failure(proposer, round_, 1_000, set(validators), now_ms=0)
     assert timing.needed_ms(prepared_bytes=8 << 20) > 2 * 67_000
 
 
