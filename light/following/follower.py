@@ -19,7 +19,6 @@ from light.following.hedging import SECOND_AFTER_S, HedgedRequest
 from light.following.pool import Pool, Validator
 from light.following.rpc_client import (
     ANSWER_BYTES_MAX,
-    IdleTimeout,
     RpcFailure,
     ValidatorRefusal,
     hex_bytes,
@@ -40,7 +39,10 @@ Change = tuple[Header, Certificate, tuple[bytes, ...]]  # a block that changes t
 
 
 class BlockWithheld(PeerError):
-    """A validator does not serve a block that it claims to have."""
+    """A validator's complete answer lacks a block that it claims to have.
+
+    A call that times out or breaks is no evidence of that, since the link may be at fault.
+    """
 
 
 class Follower:
@@ -323,7 +325,7 @@ class Follower:
         return bool(items)
 
     async def _shares_history(self, validator: Validator) -> bool:
-        """Probe a validator. It is a fault if it shows neither the remembered blocks nor a fork.
+        """Probe a validator. It is a fault if it answers, but shows neither the remembered blocks nor a fork.
 
         Otherwise one that only claims a great height would be asked first, and waited for, again and again.
         """
@@ -331,19 +333,14 @@ class Follower:
         await self._pool.probe(validator)
         shares = validator.reachable and not validator.lacks
         is_behind = self._pool.witness is not None and validator.height < self._pool.witness.newest
-        if was_reachable and not (shares or is_behind or validator.is_forked):
+        if was_reachable and validator.reachable and not (shares or is_behind or validator.is_forked):
             validator.faults += 1
         return shares
 
     async def _poll(self, validator: Validator, height: int, count: int, transfer: Transfer) -> list[Any]:
         """Wait for the validator's blocks from `height` on, unchecked. Raises like `blocks`, also BlockWithheld."""
         claimed = validator.height
-        try:
-            items = await self._get_items(validator, height, count, transfer)
-        except IdleTimeout:
-            if claimed >= height and self.head.header.number < height:
-                raise BlockWithheld(f"holds back block {height}") from None
-            raise
+        items = await self._get_items(validator, height, count, transfer)
         if not items and claimed >= height:
             raise BlockWithheld(f"says that it has block {claimed}, but does not serve block {height}")
         if not items and transfer.took_s < transfer.wait_s / 2:  # a Byzantine validator, or a node with too many polls

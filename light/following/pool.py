@@ -354,7 +354,7 @@ class Pool:
         link = validator.link
         # In an outage, the probes grow patient. Callers need not wait with them.
         is_lost = validator.probed and not validator.reachable
-        idle_timeout_s = IDLE_TIMEOUT_S_MIN + 3 * (link.round_trip_s or 0.0) if is_lost else link.idle_timeout_s
+        idle_timeout_s = link.reconnect_s if is_lost else link.idle_timeout_s
         validator.busy += 1
         link.begin(transfer)
         try:
@@ -545,6 +545,8 @@ class Pool:
         try:
             status = await self._ask_briefly(validator, "poa_status")
             took_s = time.monotonic() - begin
+            if validator.status is ValidatorStatus.UNREACHABLE:
+                validator.link.note_recovery(took_s)
             # An answer that ends an outage may have waited for its end. So only the next one counts (RFC 6298, 3).
             if validator.reachable or validator.link.round_trip_s is None:
                 validator.link.note_round_trip(took_s)

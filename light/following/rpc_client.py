@@ -1,4 +1,4 @@
-"""A JSON-RPC 2.0 client with a pool of connections. Every call has a limit on its silence."""
+"""A JSON-RPC 2.0 client with pools of connections, in which every call has an idle timeout."""
 
 import asyncio
 import itertools
@@ -7,14 +7,15 @@ import re
 import uuid
 from binascii import unhexlify
 from collections.abc import Awaitable, Iterable, Sequence
-from typing import Any
+from typing import Any, cast
 from urllib.parse import urlsplit
+from weakref import WeakKeyDictionary
 
 import aiohttp
 import orjson
 
 from chain.errors import NotAdmitted, describe
-from light.following.call_meter import Transfer
+from light.following.call_meter import UPLOAD_BYTES_MIN, Transfer
 from serving.authorities import HTTPS
 from serving.bounded_json import BadDocument, parse_json
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
@@ -59,8 +60,29 @@ log = logging.getLogger(__name__)
 _QUANTITY = re.compile(r"0x[0-9a-fA-F]{1,64}", re.ASCII)
 
 
+class _Connector(aiohttp.TCPConnector):
+    """A pool of connections that can be invalidated: it never reuses those of an earlier `generation`."""
+
+    def __init__(self, connections_max: int) -> None:
+        super().__init__(limit=connections_max, ssl=HTTPS)
+        self.generation = 0
+        self._generation_of = WeakKeyDictionary[object, int]()
+
+    async def connect(self, *given: Any, **named: Any) -> aiohttp.connector.Connection:
+        while True:
+            connection = await super().connect(*given, **named)
+            if self._generation_of.setdefault(connection.protocol, self.generation) == self.generation:
+                return connection
+            connection.close()
+
+
 class RpcClient:
-    """Posts calls and batches of calls to any URL."""
+    """Posts calls and batches of calls to a few URLs.
+
+    A firewall that has forgotten one connection has usually forgotten all, and each would cost another timeout. So when
+    a connection times out or breaks, the others to that URL are not reused. Uploads have connections of their own: if
+    one took the only idle connection, the next probe would open a new one, and never notice that the old one is lost.
+    """
 
     def __init__(
         self,
@@ -73,22 +95,25 @@ class RpcClient:
     ) -> None:
         """`connections_max` is divided among `hosts`, so that one unresponsive host cannot exhaust the pool.
 
+        Uploads may open a quarter as many in addition.
         Set `user_agent` for public endpoints, which often require one. Validators do not require it.
         `relays` slow the calls during experiments, and are closed with this client.
         """
         self._headers = {} if user_agent is None else {"User-Agent": user_agent}
         self._relays = relays
         self._answer_bytes_max = answer_bytes_max
-        self._connections_max = connections_max
         self._per_host_max = max(connections_max // hosts, 2)
-        self._session: aiohttp.ClientSession | None = None  # created on first use: it needs a running event loop
+        # By URL, and by whether they carry uploads. They are created on first use, since they need a running loop.
+        self._sessions: dict[tuple[str, bool], aiohttp.ClientSession] = {}
+        self._is_closed = False
         self._name = uuid.uuid4().hex[:8]
         self._numbers = itertools.count(1)
 
     async def close(self) -> None:
         """End all connections."""
-        if self._session is not None:
-            await self._session.close()
+        self._is_closed = True
+        for session in self._sessions.values():
+            await session.close()
         if self._relays is not None:
             await self._relays.close()
 
@@ -146,6 +171,7 @@ class RpcClient:
             async with transfer.limit(len(sent), idle_timeout_s):
                 return await self._exchange(url, sent, request_id, transfer)
         except TimeoutError:
+            self._invalidate_connections(url)
             stopped = f"its answer stopped or trickled after {transfer.received_bytes} bytes"
             failure: RpcFailure = IdleTimeout(
                 stopped if transfer.answered_s else f"no answer within {idle_timeout_s:.3g} s"
@@ -156,7 +182,7 @@ class RpcClient:
         raise failure
 
     async def _exchange(self, url: str, body: bytes, request_id: str, transfer: Transfer) -> Any:
-        session = self._session or self._open()
+        session = self._session_for(url, len(body) >= UPLOAD_BYTES_MIN)
         headers = {"Content-Type": "application/json", REQUEST_ID_HEADER: request_id}
         try:
             async with session.post(url, data=body, headers=headers, allow_redirects=False) as answer:
@@ -166,6 +192,7 @@ class RpcClient:
             reason = f"cannot connect: {error.os_error.strerror or error.os_error}"
             raise RpcFailure(_without_address(reason, url)) from None
         except (aiohttp.ClientError, OSError) as error:
+            self._invalidate_connections(url)
             raise RpcFailure(_without_address(describe(error), url)) from None
         if status != 200:
             raise RpcFailure(f"returned status {status}", status)
@@ -174,17 +201,25 @@ class RpcClient:
         except BadDocument as error:
             raise RpcFailure(f"answered with something other than JSON that can be used: {error}") from None
 
-    def _open(self) -> aiohttp.ClientSession:
-        # A call takes 180 µs of CPU with aiohttp, and 1,000 to 1,400 µs with httpx: docs/adr/0005.
-        self._session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=self._connections_max, limit_per_host=self._per_host_max, ssl=HTTPS),
-            headers=self._headers,
-            timeout=aiohttp.ClientTimeout(),  # none: each `Transfer` has its own
-            cookie_jar=aiohttp.DummyCookieJar(),
-            auto_decompress=False,  # guards against decompression bombs; compression is never requested
-            skip_auto_headers=("Accept-Encoding", "User-Agent"),
-        )
-        return self._session
+    def _session_for(self, url: str, is_upload: bool) -> aiohttp.ClientSession:
+        if self._is_closed:
+            raise RpcFailure("was not asked, since this process is stopping")
+        if (url, is_upload) not in self._sessions:
+            # A call takes 180 µs of CPU with aiohttp, and 1,000 to 1,400 µs with httpx: docs/adr/0005.
+            self._sessions[url, is_upload] = aiohttp.ClientSession(
+                connector=_Connector(max(self._per_host_max // 4, 2) if is_upload else self._per_host_max),
+                headers=self._headers,
+                timeout=aiohttp.ClientTimeout(),  # none: each `Transfer` has its own
+                cookie_jar=aiohttp.DummyCookieJar(),
+                auto_decompress=False,  # guards against decompression bombs; compression is never requested
+                skip_auto_headers=("Accept-Encoding", "User-Agent"),
+            )
+        return self._sessions[url, is_upload]
+
+    def _invalidate_connections(self, url: str) -> None:
+        for is_upload in (False, True):
+            if (session := self._sessions.get((url, is_upload))) and not session.closed:
+                cast("_Connector", session.connector).generation += 1
 
 
 def _without_address(text: str, url: str) -> str:
