@@ -52,7 +52,8 @@ class PublicationReader:
             documents = parse_json(content, PAGE_VALUES_MAX)["publications"]
             found = [check_publication(parse_publication(json.dumps(one).encode()), self._domain) for one in documents]
         except (httpx.HTTPError, TimeoutError, InvalidReceipt, ValueError, KeyError, TypeError) as error:
-            log.warning("⚠ cannot read publications from the gateway: %s", describe(error))
+            may_be_ours = isinstance(error, KeyError | TypeError)
+            log.warning("⚠ cannot read publications from the gateway: %s", describe(error), exc_info=may_be_ours)
             return []
         if len(found) >= FULL_PAGE:
             self._after = found[-1].named.height - 1

@@ -50,8 +50,13 @@ class Deliveries:
             try:
                 await self._send_missing(gateway, documents)
             except (httpx.HTTPError, TimeoutError, ValueError, KeyError, TypeError) as error:
-                reason = describe(error)
-                log.warning("⚠ cannot deliver publications to gateway %s: %s", host_of(gateway), reason)
+                may_be_ours = isinstance(error, KeyError | TypeError)
+                log.warning(
+                    "⚠ cannot deliver publications to gateway %s: %s",
+                    host_of(gateway),
+                    describe(error),
+                    exc_info=may_be_ours,
+                )
                 self._latest[gateway] = None
                 self._retry_at_s[gateway] = time.monotonic() + RETRY_AFTER_S
 

@@ -26,7 +26,7 @@ from connectors.publish.state import FinalTransaction, SignedPublication, load_s
 from light.checking.publication import BlockName, Publication, publication_document
 from light.following.pool import NoValidator
 from light.following.publication_files import LOST
-from light.following.rpc_client import ValidatorRefusal, hex_bytes, hex_int
+from light.following.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int
 from merkle.keccak import keccak256
 from serving.files import make_folder, write_atomically
 
@@ -310,7 +310,12 @@ class Publisher:
             except BadEvidence as error:
                 if settled.hash not in self._warned:
                     self._warned.add(settled.hash)
-                    log.warning("⚠ no evidence of the publication of block %d yet: %s", settled.height, error)
+                    log.warning(
+                        "⚠ no evidence of the publication of block %d yet: %s",
+                        settled.height,
+                        error,
+                        exc_info=error.__cause__,
+                    )
                 continue
             folder = self._config.folder / LOST if settled.hash in self.state.lost else self._config.folder
             make_folder(folder)
@@ -343,8 +348,10 @@ async def read_publication(endpoints: Endpoints, url: str, chain_id: int, settle
         return make_publication(chain_id, block, transactions, hex_bytes(settled.hash), settled.gas_used)
     except BadEvidence:
         raise
-    except Exception as error:  # an untrusted endpoint may send anything; the caller then tries the next endpoint
+    except (RpcFailure, ValidatorRefusal) as error:
         raise BadEvidence(f"{type(error).__name__}: {error}") from None
+    except Exception as error:  # an odd block, or our own bug: the traceback tells. The next endpoint is tried anyway
+        raise BadEvidence(f"psephos could not process the block ({type(error).__name__}: {error})") from error
 
 
 async def _raw(endpoints: Endpoints, url: str, block_hash: str, index: int, shown: dict[str, Any]) -> bytes | None:

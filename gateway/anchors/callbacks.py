@@ -310,8 +310,12 @@ class Callbacks:
             return f"no answer within {self._config.timeout_ms} ms (setting `callbacks.timeout_ms`)"
         except httpx.RemoteProtocolError:  # its text quotes the answer, which may repeat the secret headers
             return "the server closed the connection, or its answer is not HTTP"
-        except Exception as error:  # a caller chose the URL, and httpx passes on errors of the libraries below it
+        # A caller chose the URL, and httpx passes on the errors of the libraries that encode its host and connect.
+        except (httpx.HTTPError, httpx.InvalidURL, OSError, UnicodeError) as error:
             return describe(error)
+        except Exception:
+            log.exception("internal error while sending a callback")
+            return "the gateway hit an internal error; see its log"
 
     def _lock(self, batch_id: bytes) -> asyncio.Lock:
         return self._writing[batch_id[0] % WRITERS]

@@ -52,6 +52,8 @@ def check_final(block: FinalBlock, validators: Sequence[bytes], domain: Domain) 
 
 
 def _check_contents(block: FinalBlock) -> None:
+    if not (all(block.transactions) and all(block.receipts)):
+        raise NotProven(f"block {block.header.number} has an empty transaction or receipt")
     if ordered_root(block.transactions) != block.header.transactions_root:
         raise NotProven(f"transactions of block {block.header.number} do not match the root in its header")
     if ordered_root(block.receipts) != block.header.receipts_root:

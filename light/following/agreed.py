@@ -1,4 +1,29 @@
-"""Finds the history that a quorum of validators has now, from block 0 and without any memory. `rewind` accepts it."""
+"""Finds the chain that a quorum of validators has now, without relying on anything that this process remembers.
+
+The problem: a network that is restored from backups can lose final blocks, and make new ones at the same heights. A
+gateway, mirror or publisher that saw the lost blocks then stops. `psephos rewind` must find out which of its blocks
+the network still has, and where to continue.
+
+A light client normally accepts any block with a valid certificate. That fails here, since lost blocks keep their valid
+certificates: one Byzantine validator that has kept them could lead us back onto the lost branch. Taking the longest
+chain fails, too, since the lost branch may be the longer one.
+
+The solution is a *quorum read*. Each validator's head is verified from genesis, through all changes of the validator
+set. A head counts only if a quorum of that set reports the same hash at its height; these are its *holders*. The
+newest such head wins (`find_agreed`). Questions about older blocks go to its holders (`AgreedChain.hash_at`).
+
+Invariants:
+
+- The head has both a valid certificate and a quorum of holders. Hosts that claim the same address count once.
+- An older block's hash needs the word of a quorum minus f, where f is the number of Byzantine validators that the set
+  tolerates. The honest holders alone reach that number, and the Byzantine ones alone do not.
+- Without a quorum, or with two quorums on different branches, we raise NoValidator and never guess.
+
+Example: a gateway has verified block 120. Validators A, B and C were restored to block 100, and have reached a new
+block 105. D still serves the old block 120. Both heads have valid certificates, but D's has one holder, and three are
+needed. So the new block 105 is the head. `AgreedChain.loss` then bisects the blocks that the gateway remembers, and
+finds that those up to 100 are shared, and those from 101 on are lost.
+"""
 
 import contextlib
 from collections.abc import Iterable
@@ -50,10 +75,11 @@ class AgreedChain:
     holders: list[Validator]
 
     async def hash_at(self, height: int) -> bytes:
-        """The hash of a block up to the head. One certificate would not do, since a lost block has one, too.
+        """The hash of a block up to the head, as most holders report it.
 
-        The holders are a quorum, so those of them who do not lie are enough, and are the most. But addresses are only
-        claimed. So if two hashes have enough voices, one that nobody shows as a final block is left out.
+        A certificate alone would not do, since a lost block has one, too. Normally only one hash has enough reports.
+        But a host's address is only its own claim, so impostors may back a second hash. In that case, a hash also needs
+        a valid certificate from one of its backers.
         """
         if height == 0:
             return self.follower.first_header.hash
@@ -63,12 +89,14 @@ class AgreedChain:
             if isinstance(hash_, bytes) and hash_:
                 named.setdefault(hash_, []).append(holder)
         size = len(self.head.validators)
-        backed = [hash_ for hash_, holders in named.items() if _voices(holders) >= quorum(size) - tolerance(size)]
+        backed = [
+            hash_ for hash_, holders in named.items() if _count_addresses(holders) >= quorum(size) - tolerance(size)
+        ]
         if len(backed) > 1:
             backed = [hash_ for hash_ in backed if await self._is_shown_final((height, hash_), named[hash_])]
         if not backed:
             raise NoValidator(f"no quorum of validators names the same block {height}")
-        return max(backed, key=lambda hash_: _voices(named[hash_]))
+        return max(backed, key=lambda hash_: _count_addresses(named[hash_]))
 
     async def _is_shown_final(self, block: BlockId, nodes: Iterable[Validator]) -> bool:
         """Whether one of these nodes serves the block with a valid certificate, and no recovery point rules it out."""
@@ -157,6 +185,7 @@ async def find_agreed(pool: Pool, follower: Follower) -> AgreedChain:
 
 
 async def _agreed_among_reachable(pool: Pool, follower: Follower) -> AgreedChain:
+    """Verify each reachable validator's head, count its holders, and return the newest head that has a quorum."""
     present = [validator for validator in pool.validators if validator.reachable]
     faults = [
         f"{validator.node.node_id}: {validator.last_error}" for validator in pool.validators if not validator.reachable
@@ -172,11 +201,11 @@ async def _agreed_among_reachable(pool: Pool, follower: Follower) -> AgreedChain
         if height > 0:
             told = await pool.each(holders, partial(follower.reported_hash, height=height))
             holders = [validator for validator, hash_ in zip(holders, told, strict=True) if hash_ == head.header.hash]
-        voices = _voices(holders)
+        holder_count = _count_addresses(holders)
         needed = quorum(len(head.validators))
-        if voices >= needed:
+        if holder_count >= needed:
             found.append(AgreedChain(pool, follower, head, sets, holders))
-        faults.append(f"{validator.node.node_id}: {voices} of the {needed} needed have its block {height}")
+        faults.append(f"{validator.node.node_id}: {holder_count} of the {needed} needed have its block {height}")
     if not found:
         raise NoValidator("no quorum of validators answers with one history: " + "; ".join(faults))
     newest = max(found, key=lambda candidate: candidate.head.header.number)
@@ -189,12 +218,13 @@ async def _agreed_among_reachable(pool: Pool, follower: Follower) -> AgreedChain
     return newest
 
 
-def _voices(nodes: Iterable[Validator]) -> int:
+def _count_addresses(nodes: Iterable[Validator]) -> int:
     """How many addresses these nodes claim. Two that claim one count once, and neither replaces the other."""
     return len({node.address for node in nodes})
 
 
 async def _head_of(follower: Follower, validator: Validator) -> tuple[VerifiedHead, ValidatorSets]:
+    """One validator's head, verified from genesis, and the validator sets that lead to it. Raises like `Pool.call`."""
     if validator.height == 0:
         return follower.head, follower.sets
     try:

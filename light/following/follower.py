@@ -238,9 +238,8 @@ class Follower:
             elif validator.faults == 1:
                 log.warning("⚠ %s %s", validator.node.node_id, error)
         except Exception:
-            # Go on after any error: without the follower, no record would be confirmed.
-            validator.faults += 1
-            log.exception("processing the blocks of %s failed", validator.node.node_id)
+            # Our own bug, and no fault of the validator. Go on: without the follower, no record would be confirmed.
+            log.exception("internal error while processing the blocks of %s", validator.node.node_id)
         else:
             if advanced or self.head.header.number >= self._pool.best_height():
                 return

@@ -1,4 +1,29 @@
-"""The validators that the gateway talks to: their status, the order in which to ask them, and the service level."""
+"""The validators that a gateway or reader calls: their health, whom to ask first, and how long to wait for the rest.
+
+The problem: a process needs blocks and proofs from validators, of which some may be down, behind, far away or
+Byzantine. Plain failover, which tries the next one after an error, is not enough. A Byzantine validator need not cause
+any error: it can answer very slowly, deny that a record exists, or claim a height that nobody has.
+
+`Pool` is a client-side load balancer with active health checks. A task *probes* each validator with `poa_status`, and
+a failed call marks a validator as unreachable until its next good probe. There are two ways to ask:
+
+- A *hedged request* (`first`, `first_proof`, `ask`) is for answers that can be verified, so that one is enough. It
+  begins with the healthiest validator, and adds others if that one fails or is late (`light.following.hedging`).
+- *Scatter-gather* (`each`, `ask_all`, `ask_quorum`) is for answers without a proof, such as "not found". It asks all at
+  once. When a quorum has answered, the stragglers get only a limited time.
+
+Invariants, while no more validators are Byzantine than the set tolerates, and the others answer:
+
+- All that a probe reports is an unproven claim. The pool's height, clock and block time are medians or similar ranks
+  of these claims, so Byzantine validators cannot choose them.
+- Byzantine validators can delay `first` and `each`, but only for a bounded time.
+- No answer to a probe or a hedged request can end this process. A malformed one is that validator's failure. Any other
+  exception is our own bug: it is logged with its traceback, and reported as OWN_ERROR.
+
+Example: of four validators, A is Byzantine and claims height 9,000, while B, C and D report 100, 100 and 99.
+`best_height` is the second highest claim, 100. A read asks A first, which sends nothing. After 0.3 s, B is asked, too.
+Its proof is valid, so the call to A is cancelled. For the next 30 s, reads begin with the others.
+"""
 
 import asyncio
 import contextlib
@@ -14,15 +39,27 @@ from statistics import median_high, median_low
 from typing import Any, Protocol, TypeVar
 
 from chain.domain import Domain, RecoveryPoint
-from chain.errors import describe
+from chain.errors import PeerError, describe
 from chain.finality import quorum, tolerance
 from chain.genesis import RECOVERIES_MAX
+from chain.override import OverrideError
 from light.checking.identifiers import JSON_SAFE_MAX
 from light.following.call_meter import IDLE_TIMEOUT_S_MIN, Link, Transfer
 from light.following.delays import Delays, read_delays
-from light.following.hedging import TRUST_S_MAX, HedgedRequest
-from light.following.rpc_client import IdleTimeout, Request, RpcClient, RpcFailure, ValidatorRefusal, hex_bytes, hex_int
+from light.following.hedging import TRUST_S_MAX, Attempt, HedgedRequest
+from light.following.rpc_client import (
+    IdleTimeout,
+    Request,
+    RpcClient,
+    RpcFailure,
+    ValidatorRefusal,
+    as_list,
+    field_of,
+    hex_bytes,
+    hex_int,
+)
 from light.following.verdict import ALL_BLOCKS, FinalityVerdict
+from merkle.errors import InvalidProof
 from serving.link_estimate import SLOWEST_ROUND_TRIP_S
 from serving.settings import BLOCK_TIME_S_MAX
 from serving.tasks import cancel_and_wait, spawn, wait_at_most
@@ -38,6 +75,7 @@ SLOW_MS = 1_000.0
 REVERTED = 3  # the JSON-RPC error code for a reverted contract call
 _PRUNED = "historical state"  # how the error for a deleted state begins, as in geth
 FORKED = "has another history"
+OWN_ERROR = "could not be checked, because of an internal error in this process (see its log)"
 ADDRESS_BYTES = 20
 SLOW_FOR_S = 30.0  # for so long, others are asked before a validator that has kept a reader waiting
 STRAGGLER_S = 8 * SLOWEST_ROUND_TRIP_S  # how long the rest may take after a quorum that does not agree
@@ -85,13 +123,19 @@ class StatePruned(NoValidator):
     """No validator gave a proof, and at least one says that it has deleted the state that the proof needs."""
 
 
+# The exceptions that a validator's answer, or the lack of one, can cause. Any other is a bug or a local failure.
+ANSWER_ERRORS = (RpcFailure, ValidatorRefusal, PeerError, InvalidProof, OverrideError, NoValidator)
+
+
 class AllFailed(NoValidator):
-    """Each validator that was asked has raised one of these `errors`."""
+    """The attempt with each validator that was asked has raised one of these `errors`."""
 
     def __init__(self, errors: dict["Validator", Exception]) -> None:
-        super().__init__(
-            "; ".join(f"{validator.node.node_id}: {describe(error)}" for validator, error in errors.items())
-        )
+        reasons = [
+            f"{validator.node.node_id}: {describe(error) if isinstance(error, ANSWER_ERRORS) else OWN_ERROR}"
+            for validator, error in errors.items()
+        ]
+        super().__init__("; ".join(reasons))
         self.errors = list(errors.values())
 
 
@@ -139,6 +183,23 @@ class Witness(Protocol):
         """Called after each probe and each failed call."""
 
 
+class _StragglerDeadline:
+    """When to stop waiting for the last validators of a request. At first there is no such time."""
+
+    def __init__(self) -> None:
+        self._began_s = time.monotonic()
+        self._end_s = math.inf
+
+    @property
+    def left_s(self) -> float:
+        return self._end_s - time.monotonic()
+
+    def shorten(self, margin_s: float) -> None:
+        """Allow at most the time that the request has taken so far, which grows on slow links, plus `margin_s`."""
+        now_s = time.monotonic()
+        self._end_s = min(self._end_s, now_s + (now_s - self._began_s) + margin_s)
+
+
 class Pool:
     """Tracks the status of every validator by probing it. Sends each call to the healthiest, least busy one first."""
 
@@ -151,7 +212,7 @@ class Pool:
         timeout_s: float,
         probe_interval_s: float,
     ) -> None:
-        """`timeout_s` is how long a call may be silent on a quick link. A slow link adds what it needs."""
+        """`timeout_s` is the idle timeout of a call on a fast link. A slow link adds what it needs."""
         self.validators = [Validator(node) for node in nodes]
         self._rpc = rpc
         self._domain = domain
@@ -208,7 +269,7 @@ class Pool:
 
     @property
     def own_round_trip_s(self) -> float:
-        """The round trip from here to the nearest quorum of those that answer; at most the promised one."""
+        """The round trip to the nearest quorum of those that answer; at most that of the slowest supported link."""
         measured = sorted([validator.link.round_trip_s or 0.0 for validator in self.validators if validator.reachable])
         return min(max(measured[: quorum(self.set_size)], default=0.0), SLOWEST_ROUND_TRIP_S)
 
@@ -277,11 +338,12 @@ class Pool:
         return 1 if self._all_take_part else 2
 
     def best_height(self) -> int:
-        """The height to catch up with, or -1 if no validator answers. No liar can raise it, unless it answers alone.
+        """The height to catch up with, or -1 if no validator answers. It is at least the verified height.
 
-        If the set tolerates f liars, it is the (f+1)-th highest claim, or the lowest of fewer claims; but at least the
-        verified height. A set that tolerates none believes the validators with the fewest faults. Hosts beyond the
-        set's size may lie, too. So a claim more is passed over for each, but never a quorum of claims.
+        If the set tolerates f Byzantine validators, this is the (f+1)-th highest claim, which some honest validator has
+        reached. If there are fewer claims, it is the lowest. A set that tolerates none believes the validators with the
+        fewest faults. If more hosts answer than the set has members, the extra ones may be Byzantine, too. So one more
+        claim is ignored for each, but never a whole quorum of claims.
         """
         asked = [validator for validator in self.validators if validator.reachable and not validator.is_forked]
         if not asked:
@@ -335,8 +397,8 @@ class Pool:
     ) -> Any:
         """Ask one validator. Raises ValidatorRefusal or RpcFailure. A `transfer` shows the call's progress.
 
-        An RpcFailure also marks the validator as unreachable. A liar can trickle an answer for hours, so whoever needs
-        one asks through `first` or `each`.
+        An RpcFailure also marks the validator as unreachable. A Byzantine validator can drag an answer out for hours,
+        so whoever needs one asks through `first` or `each`.
         """
         transfer = transfer or Transfer(is_short=method in SHORT_ANSWERS)
         with self._calling(validator, transfer) as idle_timeout_s:
@@ -350,9 +412,9 @@ class Pool:
 
     @contextlib.contextmanager
     def _calling(self, validator: Validator, transfer: Transfer) -> Iterator[float]:
-        """Keep account of a call. Yields the seconds for which it may be silent."""
+        """Count and measure a call, and note its failure. Yields its idle timeout in seconds."""
         link = validator.link
-        # In an outage, the probes grow patient. Callers need not wait with them.
+        # In an outage, the probes' timeout backs off, to find a link that has become slow. Other calls fail fast.
         is_lost = validator.probed and not validator.reachable
         idle_timeout_s = link.reconnect_s if is_lost else link.idle_timeout_s
         validator.busy += 1
@@ -369,32 +431,33 @@ class Pool:
     async def first(self, validators: Iterable[Validator], ask: Ask[T]) -> T:
         """The first result of `ask`. The next validator is asked when the others fail or are late (`HedgedRequest`).
 
-        Raises AllFailed. Any error counts, since a validator may send anything, and must not end this process.
-        Once a quorum has failed and nobody is left to ask, the rest have as long again, and STRAGGLER_S more. If fewer
-        have failed, the last few may still all be liars, so they have as long as the largest block needs.
+        Raises AllFailed. Even after an exception of our own, the next validator is asked: an odd answer may have
+        triggered the bug, and one validator must not be able to fail every read in that way.
+
+        Once nobody is left to ask, the attempts that still run may all be Byzantine, and never end. If a quorum has
+        failed, they get STRAGGLER_S. If fewer have, one of them may be honestly sending the largest block, so they get
+        TRUST_S_MAX.
         """
         waiting = list(validators)
-        errors = dict[Validator, Exception]()
+        errors: dict[Validator, Exception] = {}
         hedged = HedgedRequest[Validator, T]()
-        began_s = time.monotonic()
-        end_s = math.inf
+        deadline = _StragglerDeadline()
         try:
             while True:
                 following = next(filter(self._is_worth_asking, waiting), None)
-                if following is not None and hedged.is_due(following, self.spare_count + 1):
-                    waiting.remove(following)
-                    hedged.start(following, ask(following))
-                if following is None and len(errors) >= quorum(self.set_size):
-                    end_s = min(end_s, 2 * time.monotonic() - began_s + STRAGGLER_S)
-                elif following is None and errors and len(hedged.attempts) <= self.spare_count:
-                    end_s = min(end_s, 2 * time.monotonic() - began_s + TRUST_S_MAX)
-                if not hedged.attempts or time.monotonic() >= end_s:
+                if following is not None:
+                    if hedged.is_due(following, self.spare_count + 1):
+                        waiting.remove(following)
+                        hedged.start(following, ask(following))
+                elif len(errors) >= quorum(self.set_size):
+                    deadline.shorten(STRAGGLER_S)
+                elif errors and len(hedged.attempts) <= self.spare_count:
+                    deadline.shorten(TRUST_S_MAX)
+                if not hedged.attempts or deadline.left_s <= 0:
                     raise AllFailed(errors | {attempt.validator: RpcFailure(_STRAGGLES) for attempt in hedged.attempts})
                 attempts = hedged.attempts.copy()
                 ended = await hedged.wait()
-                for attempt in attempts:
-                    if attempt.delay_s(0.0) > 0 and attempt.delay_s(self.own_round_trip_s) > 0:
-                        attempt.validator.link.slow_at_s = time.monotonic()
+                self._note_slow(attempts)
                 results = []
                 for attempt in ended:
                     try:
@@ -403,43 +466,52 @@ class Pool:
                         waiting.append(attempt.validator)  # it was no quicker, but the other may still fail
                     except Exception as error:
                         errors[attempt.validator] = error
+                        if not isinstance(error, ANSWER_ERRORS):
+                            log.exception("internal error while reading from %s", attempt.validator.node.node_id)
                 if results:
                     return results[0]
         finally:
             await hedged.stop()
 
+    def _note_slow(self, attempts: Iterable[Attempt[Validator, T]]) -> None:
+        """Remember which validators keep a reader waiting, so that `ordered` puts them last for a while."""
+        for attempt in attempts:
+            if attempt.delay_s(0.0) > 0 and attempt.delay_s(self.own_round_trip_s) > 0:  # the first test is cheaper
+                attempt.validator.link.slow_at_s = time.monotonic()
+
     async def each(self, validators: Sequence[Validator], ask: Ask[T]) -> list[T | RpcFailure | ValidatorRefusal]:
         """Ask all these validators at once. Returns the result of each, or the RpcFailure or ValidatorRefusal.
 
-        Once a quorum has answered, the rest have as long again, and STRAGGLER_S more. If a quorum has even said the
-        same, they have only a second more. Without a quorum, the last few may still all be liars, so they have as long
-        as the largest block needs.
+        Stragglers get a margin that depends on how much they can still matter, and then count as failed:
+
+        - 1 s, if a quorum has given the same answer;
+        - STRAGGLER_S, if a quorum has answered, but not alike;
+        - TRUST_S_MAX, if no quorum has answered, and so few are left that all of them may be Byzantine.
         """
 
-        async def outcome(validator: Validator) -> None:
+        async def ask_one(validator: Validator) -> None:
             try:
                 outcomes[validator] = await ask(validator)
             except (RpcFailure, ValidatorRefusal) as error:
                 outcomes[validator] = error
 
         outcomes: dict[Validator, T | RpcFailure | ValidatorRefusal] = {}
-        began_s = time.monotonic()
-        end_s = math.inf
+        deadline = _StragglerDeadline()
         needed = quorum(self.set_size)
-        pending = {asyncio.create_task(outcome(validator)) for validator in validators}
+        pending = {asyncio.create_task(ask_one(validator)) for validator in validators}
         try:
-            while pending and time.monotonic() < end_s:
+            while pending and deadline.left_s > 0:
                 if len(pending) <= self.spare_count < len(self.validators):
-                    end_s = min(end_s, 2 * time.monotonic() - began_s + TRUST_S_MAX)
-                timeout_s = None if end_s == math.inf else end_s - time.monotonic()
+                    deadline.shorten(TRUST_S_MAX)
+                timeout_s = None if deadline.left_s == math.inf else deadline.left_s
                 done, _ = await asyncio.wait(pending, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
                     task.result()
                 pending -= done
                 said = [_comparable(outcome) for outcome in outcomes.values() if not isinstance(outcome, RpcFailure)]
                 if len(said) >= needed:
-                    more_s = IDLE_TIMEOUT_S_MIN if max(map(said.count, said)) >= needed else STRAGGLER_S
-                    end_s = min(end_s, 2 * time.monotonic() - began_s + more_s)
+                    is_agreed = max(map(said.count, said)) >= needed
+                    deadline.shorten(IDLE_TIMEOUT_S_MIN if is_agreed else STRAGGLER_S)
         finally:
             await cancel_and_wait(*pending)
         return [outcomes.get(validator, RpcFailure(_STRAGGLES)) for validator in validators]
@@ -502,11 +574,8 @@ class Pool:
 
     async def ask_quorum(self, method: str, parameters: Sequence[object]) -> list[Any]:
         """Like `ask_all`, but raises NoValidator if fewer than a quorum answer. A refusal is no answer."""
-        given = [
-            validator
-            for validator in await self.ask_all(method, parameters)
-            if not isinstance(validator, ValidatorRefusal)
-        ]
+        answers = await self.ask_all(method, parameters)
+        given = [answer for answer in answers if not isinstance(answer, ValidatorRefusal)]
         needed = quorum(self.set_size)
         if len(given) < needed:
             raise NoValidator(
@@ -515,13 +584,13 @@ class Pool:
         return given
 
     async def probe_all(self, *, is_hasty: bool = False) -> None:
-        """Probe every validator now. Waits as `each` does for answers that differ, or if `is_hasty`, that agree."""
+        """Probe every validator now. After a quorum, the rest get a margin of STRAGGLER_S, or 1 s if `is_hasty`."""
 
         async def probe(validator: Validator) -> Validator | None:
             await self.probe(validator)
             if not validator.reachable:
                 raise RpcFailure("does not count towards the quorum")
-            return None if is_hasty else validator
+            return None if is_hasty else validator  # `each` waits less after equal results
 
         await self.each(self.validators, probe)
 
@@ -539,62 +608,82 @@ class Pool:
 
     async def probe(self, validator: Validator) -> None:
         """Ask one validator for its status, and update what the pool knows of it."""
-        begin = time.monotonic()
+        # The validator is judged by what we knew when we asked: the chain may grow while its answer travels.
         due = self._required_height()
         newest = self.witness.newest if self.witness else 0
         try:
-            status = await self._ask_briefly(validator, "poa_status")
-            took_s = time.monotonic() - begin
-            if validator.status is ValidatorStatus.UNREACHABLE:
-                validator.link.note_recovery(took_s)
-            # An answer that ends an outage may have waited for its end. So only the next one counts (RFC 6298, 3).
-            if validator.reachable or validator.link.round_trip_s is None:
-                validator.link.note_round_trip(took_s)
-            if not isinstance(status, dict) or "height" not in status:
-                raise RpcFailure("answered poa_status with something other than a status")
-            genesis_hash = hex_bytes(status.get("genesisHash"))
-            if genesis_hash != self._domain.genesis_hash:
-                raise RpcFailure(f"belongs to another network (genesis 0x{genesis_hash.hex()})")
-            height = hex_int(status["height"])
-            address = hex_bytes(status.get("address"))
-            if height > JSON_SAFE_MAX or len(address) != ADDRESS_BYTES:
-                raise RpcFailure("answered poa_status with an impossible height or address")
-            peers = {hex_bytes(peer["address"]): peer for peer in status["peers"]}  # a liar may list one many times
-            connected = {address, *peers}
-            validator.address, validator.recoveries = address, _recoveries(status)
-            validator.block_time_s = min(hex_int(status.get("blockTimeMs", "0x0")), BLOCK_TIME_S_MAX * 1000) / 1000
-            others = [peer for named, peer in peers.items() if named in self._members]
-            validator.delays = read_delays(status, others)
-            trips_ms = [hex_int(told) for peer in others if (told := peer.get("roundTripMs")) is not None]
-            validator.round_trip_s = min(median_low(trips_ms or [0]), SLOWEST_ROUND_TRIP_S * 1000) / 1000
+            status, took_s = await self._fetch_status(validator)
+            height, connected = self._read_status(validator, status)
             if self.witness is not None:
                 await self.witness.compare(validator, (height, hex_bytes(status.get("blockHash"))), due, newest)
-            validator.height = height
         except ValidatorRefusal as error:
             self._failed(validator, RpcFailure(f"refuses poa_status: {error}"))
-            return
         except RpcFailure as failure:
             self._failed(validator, failure)
-            return
-        except Exception:  # a validator may send anything, and must not be able to end this process
-            self._failed(validator, RpcFailure("answered poa_status without its peers"))
-            return
-        validator.latency_ms = took_s * 1000
-        # This goes by the wall clock, which also shows that the host was suspended. The monotonic clock does not.
-        if not validator.reachable or abs(time.time() - validator.clock_read_at) >= CLOCK_INTERVAL_S:
-            await self._read_clock(validator)
+        except ANSWER_ERRORS as error:
+            self._failed(validator, RpcFailure(describe(error)))
+        except Exception:
+            if validator.last_error != OWN_ERROR:  # not at every probe
+                log.exception("internal error while probing %s", validator.node.node_id)
+            validator.last_error = OWN_ERROR
+            validator.reachable = False  # its chain was not compared with ours, so we cannot rely on it
+            self._set(validator, ValidatorStatus.DEGRADED)
+        else:
+            validator.height = height
+            validator.latency_ms = took_s * 1000
+            # This goes by the wall clock, which also shows that the host was suspended. The monotonic clock does not.
+            if not validator.reachable or abs(time.time() - validator.clock_read_at) >= CLOCK_INTERVAL_S:
+                await self._read_clock(validator)
+            reason = FORKED if validator.is_forked else self._explain_inactivity(height, due, connected)
+            self._answered(validator, reason, is_slow=validator.latency_ms > SLOW_MS)
+
+    async def _fetch_status(self, validator: Validator) -> tuple[dict[str, Any], float]:
+        """Call `poa_status`, and measure the link by it. Returns the answer and its seconds. Raises like `call`."""
+        began_s = time.monotonic()
+        status = await self._ask_briefly(validator, "poa_status")
+        took_s = time.monotonic() - began_s
+        if validator.status is ValidatorStatus.UNREACHABLE:
+            validator.link.note_recovery(took_s)
+        # The first answer after an outage may have waited for its end, so it is no sample (as in Karn's algorithm).
+        if validator.reachable or validator.link.round_trip_s is None:
+            validator.link.note_round_trip(took_s)
+        if not isinstance(status, dict) or "height" not in status:
+            raise RpcFailure("answered poa_status with something other than a status")
+        return status, took_s
+
+    def _read_status(self, validator: Validator, status: dict[str, Any]) -> tuple[int, set[bytes]]:
+        """Store a validator's claims. Returns its height, and its own and its peers' addresses. Raises RpcFailure."""
+        genesis_hash = hex_bytes(status.get("genesisHash"))
+        if genesis_hash != self._domain.genesis_hash:
+            raise RpcFailure(f"belongs to another network (genesis 0x{genesis_hash.hex()})")
+        height = hex_int(status["height"])
+        address = hex_bytes(status.get("address"))
+        if height > JSON_SAFE_MAX or len(address) != ADDRESS_BYTES:
+            raise RpcFailure("answered poa_status with an impossible height or address")
+        # By address, since a Byzantine validator may list one peer many times.
+        peers = {hex_bytes(field_of(peer, "address")): peer for peer in as_list(field_of(status, "peers"))}
+        validator.recoveries = _recoveries(status)
+        validator.address = address
+        validator.block_time_s = min(hex_int(status.get("blockTimeMs", "0x0")), BLOCK_TIME_S_MAX * 1000) / 1000
+        members = [peer for peer_address, peer in peers.items() if peer_address in self._members]
+        validator.delays = read_delays(status, members)
+        trips_ms = [hex_int(told) for peer in members if (told := peer.get("roundTripMs")) is not None]
+        validator.round_trip_s = min(median_low(trips_ms or [0]), SLOWEST_ROUND_TRIP_S * 1000) / 1000
+        return height, {address, *peers}
+
+    def _answered(self, validator: Validator, inactive_reason: str | None, *, is_slow: bool) -> None:
+        """Set a validator's status after a good probe."""
         if validator.last_seen_at is None:
             validator.recent.clear()  # it has only started later than this process
         validator.last_seen_at = time.time()
         validator.recent.append(True)
         validator.reachable = True
-        validator.inactive_reason = FORKED if validator.is_forked else self._explain_inactivity(height, due, connected)
-        partly = validator.recent.count(False) * 4 >= PROBE_RESULTS_KEPT
-        slow = validator.latency_ms > SLOW_MS
-        degraded = validator.inactive_reason is not None or partly or slow
-        if validator.inactive_reason is not None or not degraded:
-            validator.last_error = validator.inactive_reason
-        self._set(validator, ValidatorStatus.DEGRADED if degraded else ValidatorStatus.HEALTHY)
+        validator.inactive_reason = inactive_reason
+        fails_often = validator.recent.count(False) * 4 >= PROBE_RESULTS_KEPT
+        is_degraded = inactive_reason is not None or fails_often or is_slow
+        if inactive_reason is not None or not is_degraded:
+            validator.last_error = inactive_reason
+        self._set(validator, ValidatorStatus.DEGRADED if is_degraded else ValidatorStatus.HEALTHY)
 
     async def _ask_briefly(self, validator: Validator, method: str, *parameters: object) -> Any:
         """Make a call that takes no work, and has a short answer. Its failure does not mark the validator."""

@@ -14,7 +14,7 @@ from weakref import WeakKeyDictionary
 import aiohttp
 import orjson
 
-from chain.errors import NotAdmitted, describe
+from chain.errors import NotAdmitted, describe, short_repr
 from light.following.call_meter import UPLOAD_BYTES_MIN, Transfer
 from serving.authorities import HTTPS
 from serving.bounded_json import BadDocument, parse_json
@@ -285,6 +285,20 @@ def hex_bytes(value: object) -> bytes:
     raise RpcFailure(f"{str(value)[:80]!r} is not hex data")
 
 
-def hex_list(values: Iterable[object]) -> tuple[bytes, ...]:
-    """Parse a list of hex strings. Raises RpcFailure for a bad string, and TypeError if `values` is not iterable."""
-    return tuple(map(hex_bytes, values))
+def hex_list(values: object) -> tuple[bytes, ...]:
+    """Parse a list of hex strings. Raises RpcFailure."""
+    return tuple(map(hex_bytes, as_list(values)))
+
+
+def as_list(value: object, length: int | None = None) -> list[Any]:
+    """Check that a part of an answer is a list, of this `length` if one is given. Raises RpcFailure."""
+    if isinstance(value, list) and length in (None, len(value)):
+        return value
+    raise RpcFailure(f"{short_repr(value)} is not a list" + ("" if length is None else f" of {length}"))
+
+
+def field_of(value: object, name: str) -> Any:
+    """A field of an object in an answer. Raises RpcFailure, so that a KeyError or TypeError is always our own bug."""
+    if isinstance(value, dict) and name in value:
+        return value[name]
+    raise RpcFailure(f"answered without the field {name!r}")

@@ -147,7 +147,9 @@ class MergedTrace:
             return None
         lane = self.lanes[address]
         round_ = max((event.round for event in lane if event.validator == address), default=0)
-        events = [event for event in lane if event.round == round_]
+        return self._wait_in_round(address, round_, [event for event in lane if event.round == round_])
+
+    def _wait_in_round(self, address: str, round_: int, events: list[Event]) -> Wait:
         leader = self.proposer(round_)
         proposal = next((event for event in events if event.kind == "proposal" and event.validator == leader), None)
         if proposal is None:
@@ -269,6 +271,12 @@ def explain(trace: MergedTrace) -> list[str]:
         what = f"{MESSAGES[wait.kind]}s: {wait.present} of the {wait.needed} needed, and none from {missing}"
         what = f"the PROPOSAL of {missing}" if wait.kind == "proposal" else what
         lines.append(f"{trace.listed(addresses)} wait{'' if addresses[1:] else 's'} in round {wait.round} for {what}.")
+    return lines + _explain_anomalies(trace)
+
+
+def _explain_anomalies(trace: MergedTrace) -> list[str]:
+    """Sentences about equivocations, forks, missing traces and wrong clocks."""
+    lines = []
     said = {event[1:] for lane in trace.lanes.values() for event in lane}
     if equivocators := [step[2] for step, count in Counter(statement[:3] for statement in said).items() if count > 1]:
         lines.append(

@@ -102,12 +102,7 @@ def judge(
     is_held = evidence.are_enough(having, needed)
 
     lost_fork = _lost_fork(before, evidence, is_held)
-    if evidence.are_enough(lacking, needed):
-        since_s = min(before.lacking_since_s, now_s)
-    elif before.status and not having:
-        since_s = before.lacking_since_s  # silence ends no stop
-    else:
-        since_s = math.inf
+    since_s = _lacking_since_s(before, now_s, evidence, lacking)
 
     if point := _missing_point(evidence):
         doubt = (
@@ -127,6 +122,15 @@ def judge(
         return FinalityVerdict("", NO_BLOCK, "the validators have not answered yet", lacking_since_s=since_s)
     is_growing = evidence.has_grown and bool(having) and not lacking
     return FinalityVerdict(is_backed=is_held or is_growing, lacking_since_s=since_s)
+
+
+def _lacking_since_s(before: FinalityVerdict, now_s: float, evidence: Evidence, lacking: Sequence[Testimony]) -> float:
+    """The time since which a quorum has lacked the remembered blocks; infinite if none does."""
+    if evidence.are_enough(lacking, quorum(len(evidence.members))):
+        return min(before.lacking_since_s, now_s)
+    if before.status and len(lacking) == len(evidence.testimonies):
+        return before.lacking_since_s  # a process that has stopped does not resume just because validators fall silent
+    return math.inf
 
 
 def _lost_fork(before: FinalityVerdict, evidence: Evidence, is_held: bool) -> Fork | None:

@@ -20,7 +20,7 @@ from light.checking.receipt_check import leaf_data, log_contract, log_in_state, 
 from light.checking.records import ELECTIONS_ABI, Ballot
 from light.following.follower import Follower
 from light.following.pool import Pool, StatePruned, Validator
-from light.following.rpc_client import RpcFailure, hex_bytes, hex_int, hex_list
+from light.following.rpc_client import RpcFailure, as_list, field_of, hex_bytes, hex_int, hex_list
 from light.reading.contents import accepted_ballots
 from light.reading.reads import ChainReader, ChainRecord, proof_parameters
 from merkle.log import EMPTY_ROOT, Frontier, leaf_hash, root_from_inclusion_proof, verify_consistency, verify_inclusion
@@ -134,7 +134,7 @@ class Logs:
             answer = await self._ask(validator, "poa_getLogProof", election, index, head.size, height)
             fingerprint = leaf_hash(leaf_data(self._domain, record))
             paper = await self._paper(validator, record, height) if isinstance(record, Ballot) else None
-            receipt = Receipt(head, index, fingerprint, hex_list(answer["proof"]), record, paper)
+            receipt = Receipt(head, index, fingerprint, hex_list(field_of(answer, "proof")), record, paper)
             verify_receipt(receipt, self._domain, checkpoint=checkpoint, overrides=self._follower.sets.overrides)
             return receipt
 
@@ -172,7 +172,12 @@ class Logs:
             wanted = min(count, LEAVES_MAX, state.size - first)
             answer = await self._ask(validator, "poa_getLogLeaves", election, first, wanted, state.height)
             leaves = [
-                Leaf(hex_int(item["index"]), hex_int(item["blockNumber"]), hex_bytes(item["leaf"])) for item in answer
+                Leaf(
+                    hex_int(field_of(item, "index")),
+                    hex_int(field_of(item, "blockNumber")),
+                    hex_bytes(field_of(item, "leaf")),
+                )
+                for item in as_list(answer)
             ]
             indexes = [leaf.index for leaf in leaves]
             if not 0 < len(leaves) <= wanted or indexes != list(range(first, first + len(leaves))):
@@ -205,14 +210,14 @@ class Logs:
         """Fetch up to `count` leaves that follow `before`, prove that the log continues with them, and hash them."""
         log = hex(election)
         page = await self._pool.call(validator, "poa_getLogLeaves", (log, hex(before.size), hex(count), "latest"))
-        leaves = [hex_bytes(item["leaf"]) for item in page]
+        leaves = [hex_bytes(field_of(item, "leaf")) for item in as_list(page)]
         if not 0 < len(leaves) <= count:
             raise NotProven(f"it does not serve the ballots from {before.size} on")
         after = Frontier(before.size, before.peaks)
         hashes = list(map(leaf_hash, leaves))
         after.extend(hashes)
         sizes = (log, hex(after.size), hex(size), "latest")
-        proof = hex_list((await self._pool.call(validator, "poa_getLogConsistency", sizes))["proof"])
+        proof = hex_list(field_of(await self._pool.call(validator, "poa_getLogConsistency", sizes), "proof"))
         verify_consistency(old_size=after.size, new_size=size, proof=proof, old_root=after.root(), new_root=root)
         return leaves, hashes
 
@@ -263,14 +268,14 @@ class Logs:
         answer = await self._pool.call(validator, "eth_getProof", proof_parameters(contract, slots, height))
         return StorageProof(
             contract,
-            hex_int(answer["balance"]),
-            hex_int(answer["nonce"]),
-            hex_bytes(answer["codeHash"]),
-            hex_bytes(answer["storageHash"]),
-            hex_list(answer["accountProof"]),
+            hex_int(field_of(answer, "balance")),
+            hex_int(field_of(answer, "nonce")),
+            hex_bytes(field_of(answer, "codeHash")),
+            hex_bytes(field_of(answer, "storageHash")),
+            hex_list(field_of(answer, "accountProof")),
             tuple(
-                SlotProof(slot, hex_int(proof["value"]), hex_list(proof["proof"]))
-                for slot, proof in zip(slots, answer["storageProof"], strict=True)
+                SlotProof(slot, hex_int(field_of(proof, "value")), hex_list(field_of(proof, "proof")))
+                for slot, proof in zip(slots, as_list(field_of(answer, "storageProof"), len(slots)), strict=True)
             ),
         )
 
@@ -306,8 +311,8 @@ class Logs:
     async def _inclusion(self, validator: Validator, state: _State, index: int, size: int) -> Inclusion:
         """Fetch an inclusion proof, and verify that the root to which it leads is consistent with `state`."""
         answer = await self._ask(validator, "poa_getLogProof", state.election, index, size, state.height)
-        leaf = hex_bytes(answer["leafHash"])
-        proof = hex_list(answer["proof"])
+        leaf = hex_bytes(field_of(answer, "leafHash"))
+        proof = hex_list(field_of(answer, "proof"))
         root = root_from_inclusion_proof(index=index, size=size, leaf_hash=leaf, proof=proof)
         if size == state.size:
             verify_inclusion(index=index, size=size, leaf_hash=leaf, proof=proof, root=state.root)
@@ -327,7 +332,7 @@ class Logs:
     ) -> Consistency:
         """Fetch and verify the consistency proof between two roots."""
         answer = await self._ask(validator, "poa_getLogConsistency", state.election, old_size, new_size, state.height)
-        proof = hex_list(answer["proof"])
+        proof = hex_list(field_of(answer, "proof"))
         verify_consistency(old_size=old_size, new_size=new_size, proof=proof, old_root=old_root, new_root=new_root)
         return Consistency(old_size, new_size, proof, old_root, new_root)
 

@@ -51,7 +51,7 @@ from light.checking.proofs import (
 from light.checking.records import ANCHORS_ABI, ELECTIONS_ABI, Anchor, Ballot, Location
 from light.following.follower import BLOCKS_MAX, Follower
 from light.following.pool import REVERTED, NewerElection, NoValidator, Pool, Validator
-from light.following.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int, hex_list
+from light.following.rpc_client import RpcFailure, ValidatorRefusal, as_list, field_of, hex_bytes, hex_int, hex_list
 from light.following.verdict import FinalityVerdict
 from light.reading.contents import accepted_ballots, read_anchored
 from light.reading.definitions import ProvenElection, ProvenSlots, ProvenTally, read_election, read_tally
@@ -338,7 +338,7 @@ class ChainReader:
                 return None
             if isinstance(answer, ValidatorRefusal):
                 raise NoValidator(f"a validator refuses to look for a transaction: {answer}")
-            block = await self.block(hex_int(answer["blockNumber"]))
+            block = await self.block(hex_int(field_of(answer, "blockNumber")))
             if (position := block.position_of(transaction_hash)) is None:
                 raise NoValidator(f"a validator wrongly claims that the transaction is in block {block.header.number}")
             return block, position
@@ -350,8 +350,11 @@ class ChainReader:
         """Why a transaction failed, as most validators say: the EVM's reason, and the revert data. It is not proven."""
         said: Counter[tuple[str, bytes]] = Counter()
         for answer in await self._pool.ask_all("poa_getFailure", (hexes.data(transaction_hash),)):
-            with contextlib.suppress(RpcFailure, KeyError, TypeError):
-                said[("", b"") if answer is None else (str(answer["reason"]), hex_bytes(answer["revertData"]))] += 1
+            if answer is None:
+                said["", b""] += 1
+                continue
+            with contextlib.suppress(RpcFailure):
+                said[str(field_of(answer, "reason")), hex_bytes(field_of(answer, "revertData"))] += 1
         return max(said, key=said.__getitem__, default=("", b""))
 
     async def reported_filled_heights(self, last: int, count: int) -> list[int]:
@@ -572,7 +575,7 @@ class ChainReader:
                 if (found := await verify(answer)) is not None:
                     return found
                 denials += 1
-            except (NoValidator, RpcFailure, KeyError, TypeError) as fault:
+            except (NoValidator, RpcFailure) as fault:
                 faults.append(str(fault))
         # If a validator pointed to the wrong block, its answer is ignored. The remaining answers may still suffice.
         needed = quorum(self._pool.set_size) if by_quorum else 1
@@ -629,8 +632,8 @@ async def prove_account(
 
     async def ask(validator: Validator) -> tuple[ProvenAccount, list[int]]:
         answer = await pool.call(validator, "eth_getProof", parameters)
-        account = account_from_proof(header.state_root, address, hex_list(answer["accountProof"]))
-        proofs = [hex_list(entry["proof"]) for entry in answer["storageProof"]]
+        account = account_from_proof(header.state_root, address, hex_list(field_of(answer, "accountProof")))
+        proofs = [hex_list(field_of(entry, "proof")) for entry in as_list(field_of(answer, "storageProof"), len(slots))]
         return account, [slot_from_proof(account.storage_root, *proven) for proven in zip(slots, proofs, strict=True)]
 
     return await pool.first_proof("an answer to eth_getProof", ask)

@@ -33,7 +33,7 @@ from light.checking.receipt import head_document
 from light.checking.record_format import Facts
 from light.following.follower import Follower
 from light.following.pool import NoValidator, Pool, Validator
-from light.following.rpc_client import hex_list
+from light.following.rpc_client import as_list, field_of, hex_list
 from light.reading.board import BoardReader
 from light.reading.definitions import ProvenSlots
 from light.reading.logs import Logs
@@ -83,7 +83,10 @@ class RecordWriter:
 
         async def ask(validator: Validator) -> list[int]:
             answer = await self._pool.call(validator, "eth_getProof", proof_parameters(contract, slots, header.number))
-            proofs = [hex_list(answer["accountProof"]), *(hex_list(slot["proof"]) for slot in answer["storageProof"])]
+            proofs = [
+                hex_list(field_of(answer, "accountProof")),
+                *(hex_list(field_of(slot, "proof")) for slot in as_list(field_of(answer, "storageProof"), len(slots))),
+            ]
             root = account_from_proof(header.state_root, contract, proofs[0]).storage_root
             values = [slot_from_proof(root, *proven) for proven in zip(slots, proofs[1:], strict=True)]
             nodes.update(*proofs)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 
 import aiohttp
 import orjson
+from aiohttp.http import HttpProcessingError
 
 from bootnode.records import (
     RECORD_DOCUMENT_BYTES_MAX,
@@ -108,7 +109,10 @@ class Discovery:
         except Exception as error:  # a bootnode may send anything, and must not be able to end this process
             if url not in self._failing:
                 self._failing.add(url)
-                _log.warning("bootnode %s failed (keeping the peers already known): %s", url, describe(error))
+                if isinstance(error, BadBootnode | aiohttp.ClientError | HttpProcessingError | TimeoutError):
+                    _log.warning("bootnode %s failed (keeping the peers already known): %s", url, describe(error))
+                else:
+                    _log.exception("internal error while asking bootnode %s", url)
             return
         if url in self._failing:
             self._failing.discard(url)

@@ -90,8 +90,10 @@ class PeerListener:
                 ssl=self._credentials().server,
                 ssl_handshake_timeout=self._policy.handshake_ms_max / 1000,
             )
-        except Exception as error:  # whatever a non-member does, it must not end this process
+        except OSError as error:  # TLS errors and timeouts are of this type, too
             self.refused(f"no TLS session: {describe(error)}")
+        except Exception:  # an untrusted client that triggers a bug must not end this process
+            _log.exception("internal error while accepting a connection")
 
     def refused(self, reason: str) -> None:
         """Log a refused connection, at most once every ten seconds."""
