@@ -13,6 +13,7 @@ trusts no single validator: it reads the chain through `light/`, and says `confi
   share them. `access` checks API keys and rates.
 
 `config` has the settings, and `timestamps` the format of times. `concerns`, `diagnosis` and `metrics` inform operators.
+`holdings` lists what deleting a gateway's folder would lose.
 `rewind` prepares a stopped gateway to deliver the records of lost blocks again.
 
 Only `server` and `api/` itself may import `api/`. Begin with "The way of a ballot" in docs/ARCHITECTURE.md.

@@ -18,7 +18,7 @@ from serving.tasks import in_thread
 KEPT = 1_024  # size of the cache of derived keys; an evicted key is quick to derive again
 RANDOM_MAX = 10_000
 
-_NAME = re.compile(r"(\d{1,78})\.key", re.ASCII)
+KEY_FILE_NAME = re.compile(r"(\d{1,78})\.key", re.ASCII)
 
 
 class ElectionKeys:
@@ -39,7 +39,7 @@ class ElectionKeys:
         self._making = asyncio.Lock()
         if folder is not None and exists(folder) and folder.is_dir():
             for path in folder.iterdir():
-                if (match := _NAME.fullmatch(path.name)) is not None:
+                if (match := KEY_FILE_NAME.fullmatch(path.name)) is not None:
                     id_ = int(match[1])
                     self._random[id_] = ElectionKey(read_secret(path, "an election's key"), id_)
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from chain.domain import Domain
 from gateway.outbox.disk import Disk
 from gateway.outbox.format import FRAME_OVERHEAD_BYTES, JournalCorrupt, scan
-from gateway.outbox.segments import replay_folder, segment_name, segment_numbers
+from gateway.outbox.segments import Replayed, replay_folder, segment_name, segment_numbers
 
 
 @dataclass(slots=True)
@@ -24,6 +24,7 @@ class JournalCheck:
     torn: list[str] = field(default_factory=list)  # names of segments that end with an unfinished write
     records: Counter[str] = field(default_factory=Counter)
     waiting: int = 0
+    off_chain: list[Replayed] = field(default_factory=list)  # the records that wait, or were refused
     link: bytes = b""
 
 
@@ -60,6 +61,8 @@ def check_journal(folder: Path, domain: Domain | None = None) -> JournalCheck:
         else:
             state = "refused" if replayed.location is None else "final"
         check.records[f"{replayed.accepted.kind} {state}"] += 1
+        if state != "final":
+            check.off_chain.append(replayed)
     return check
 
 

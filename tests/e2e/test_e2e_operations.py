@@ -12,6 +12,7 @@ from typing import Any
 import httpx
 import pytest
 
+from serving.conditions import Code, has_code, read_conditions
 from tests.support.manual import commands
 from tests.support.processes import ENVIRONMENT, command, free_ports, until, until_it_succeeds
 from tests.support.system import needs_loopback_addresses
@@ -61,12 +62,14 @@ class Hosts:
         for address in self.addresses if "0x…" in line else ():
             line = line.replace("0x…", address, 1)
         words = shlex.split(line.removesuffix("&"))
+        if words[:2] == ["scp", "-p"]:
+            return self._copy_files(host, words[2:-1], words[-1])
         if words[0] == "scp":
             return self._copy(words[-2], words[-1])
         if words[0] == "psephos" and words[1] in BACKGROUND:
             return self.start(host, words[1], words[-1])
         if words[0] == "systemctl":
-            return self.stop(host, "node")
+            return self.stop(host, "gateway" if words[-1] == "psephos-gateway" else "node")
         if words[0] == "git":
             return "there is nothing newer"
         if words[0] == "curl":
@@ -101,6 +104,14 @@ class Hosts:
             text = path.read_text()
             text = re.sub(r"127\.0\.0\.1:97\d\d", "127.0.0.1:0", text)  # serve metrics on any free port
             path.write_text(self.with_test_ports(text).replace("0.0.0.0", _address(host)))
+        return ""
+
+    def _copy_files(self, origin: str, names: list[str], target: str) -> str:
+        host, folder = target.split(":")
+        for name in names:
+            copy = Path(shutil.copy2(self.folder_of(origin) / name, self.folder_of(host) / folder))
+            if copy.suffix == ".toml":  # where a real host has 0.0.0.0
+                copy.write_text(copy.read_text().replace(_address(origin), _address(host)))
         return ""
 
     def start(self, host: str, verb: str, config: str) -> str:
@@ -139,17 +150,22 @@ class Hosts:
         body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": list(parameters)}
         return self.http.post(f"http://{_address(host)}:{self.port(8001)}", json=body).json()["result"]
 
-    def post(self, path: str, document: dict[str, object]) -> httpx.Response:
+    def get(self, path: str, host: str = "host-4") -> Any:
+        """A gateway's JSON answer to a request with the backend's API key."""
+        url = f"http://{_address(host)}:{self.port(8000)}{path}"
+        return self.http.get(url, headers={"authorization": f"Bearer {self.key}"}).json()
+
+    def post(self, path: str, document: dict[str, object], host: str = "host-4") -> httpx.Response:
         """Send a request to the gateway, with the backend's API key."""
         headers = {"authorization": f"Bearer {self.key}", "prefer": "wait=20"}
-        url = f"http://127.0.0.4:{self.port(8000)}{path}"
+        url = f"http://{_address(host)}:{self.port(8000)}{path}"
         return self.http.post(url, json=document, headers=headers, timeout=30)
 
-    def vote(self) -> None:
+    def vote(self, host: str = "host-4") -> None:
         """Cast one more voter's ballot, which must become final."""
         self._voters += 1
         ballot = {"election_id": ELECTION, "voter_id": f"voter-{self._voters}", "choice": self._voters % 2}
-        answer = self.post("/api/votes/submit", ballot)
+        answer = self.post("/api/votes/submit", ballot, host)
         assert (answer.status_code, answer.json().get("status")) == (200, "confirmed"), answer.text
 
 
@@ -295,3 +311,40 @@ def says_too_few_sign(hosts: Hosts, host: str, *, is_lost: bool) -> None:
     until(refuses, 60, f"{url} is 503, and says why")
     metrics = re.findall(r"metrics on (\S+)", hosts.log(host))[-1]
     assert f"psephos_guard_lost {int(is_lost)}" in hosts.http.get(metrics).text
+
+
+@needs_loopback_addresses
+def test_a_gateway_is_added_and_retired(hosts: Hosts) -> None:
+    """Both happen in the middle of an election, and the second while a validator is dead."""
+
+    def is_voted_in() -> bool:
+        return not has_code(read_conditions(hosts.get("/ready", "host-5")), Code.NOT_VOTED_IN)
+
+    follow(hosts, "Several hosts")
+    election = {"election_id": ELECTION, "title": "Gateways", "options": ["a", "b"], "kinds": "open"}
+    hosts.post("/api/elections", election).raise_for_status()
+    hosts.vote()
+    for host, line in commands("Adding a gateway"):
+        if "propose" in line:
+            until(lambda: not is_voted_in(), 60, "the new gateway says that it needs the vote")
+        hosts.run(host, line.replace("0xNEW", hosts.addresses[-1]))
+    until(is_voted_in, 60, "the new gateway has seen the vote")
+    hosts.vote("host-5")
+    second_vote = {"election_id": ELECTION, "voter_id": "voter-1", "choice": 0}
+    assert hosts.post("/api/votes/submit", second_vote, "host-5").status_code == 409, "it has the same master secret"
+
+    hosts.stop("host-3", "node", signal.SIGKILL)
+    look, stop, look_again, *votes = commands("Retiring a gateway")
+    hosts.post("/api/elections", election | {"election_id": 13, "voter_key": "random"}, "host-5").raise_for_status()
+    assert "1 random keys, of the elections 13" in hosts.run(*look)
+    hosts.post("/api/elections/13/close", {}).raise_for_status()
+    until(lambda: "holds no pending" in hosts.run(*look), 60, "the gateway has erased the key")
+    hosts.run(*stop)
+    assert "holds no pending" in hosts.run(*look_again)
+    for host, line in votes:
+        assert "gives up those votes" in hosts.run(host, line.replace("0xOLD", hosts.addresses[-1]))
+    hosts.vote()
+    hosts.post(f"/api/elections/{ELECTION}/close", {}).raise_for_status()
+    results = f"/api/votes/results?election_id={ELECTION}"
+    until(lambda: hosts.get(results)["delivery"] == "complete", 60, "the result does not wait for the retired gateway")
+    assert hosts.get(results)["total"] == 3

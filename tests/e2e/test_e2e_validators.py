@@ -181,11 +181,11 @@ def check_gateways(cluster: Cluster) -> None:
     refused = cluster.psephos(*arguments, check=False)
     assert refused.returncode == 1
     assert f"{one} is a member already" in refused.stderr
-    assert "decided" in cluster.verb("gateways", "propose", "replace", one, other)
+    assert "decided" in cluster.verb("gateways", "propose", "replace", one, other, "--yes")
     listed = set(re.findall(r"0x[0-9a-f]{40}", cluster.verb("gateways", "list")))
     assert {gateway, other} <= listed  # the client library's account is listed, too
     assert one not in listed
-    assert "decided" in cluster.verb("gateways", "propose", "remove", other)
+    assert "decided" in cluster.verb("gateways", "propose", "remove", other, "--yes")
 
 
 def test_change_that_would_stop_the_chain_needs_confirmation(cluster: Cluster) -> None:

@@ -1,13 +1,18 @@
 """`psephos journal verify` tells an intact journal from a damaged one."""
 
+import asyncio
 import json
 from pathlib import Path
 
 import pytest
 
+from gateway.anchors import callback_files
+from gateway.anchors.callback_files import Callback, Ended
+from gateway.elections.keys import ElectionKeys
 from gateway.outbox.disk import Disk
 from gateway.outbox.segments import Segments
 from psephos.cli import main
+from tests.support.organiser import in_process
 from tests.support.records import DOMAIN, ballot_event, make_ballot
 
 
@@ -47,3 +52,33 @@ def test_journal_verify_finds_any_changed_byte_before_the_last_frame(tmp_path: P
     for position in range(0, len(data) * 3 // 4, 53):
         path.write_bytes(data[:position] + bytes([data[position] ^ 0x40]) + data[position + 1 :])
         assert main(["journal", "verify", str(tmp_path)]) == 1, position
+
+
+@pytest.mark.parametrize("is_elsewhere", [False, True])
+def test_all_that_a_folder_holds_is_listed_wherever_its_settings_put_it(tmp_path: Path, is_elsewhere: bool) -> None:
+    folder = tmp_path / "gateway"
+    (folder / "journal").mkdir(parents=True)
+    disk = tmp_path / "disk" if is_elsewhere else folder
+    if is_elsewhere:
+        (folder / "gateway.toml").write_text(
+            'spool = "../disk/journal"\nelection_keys = "../disk/election-keys"\n'
+            'publications = "../disk/publications"\ncallbacks.folder = "../disk/callbacks"\n'
+            'validators = [{name = "validator-1", rpc_url = "http://127.0.0.1:1"}]\n'
+        )
+    assert "holds no pending" in in_process(None, "journal", "verify", str(folder))
+    callback_files.write(disk / "callbacks", Callback(bytes(32), "https://example.org"))
+    assert "holds no pending" not in in_process(None, "journal", "verify", str(folder))
+    for ended in (Ended(b"a" * 32, 9, "failed"), Ended(b"b" * 32, 1, "delivered")):
+        callback_files.path_of(disk / "callbacks", ended).touch()
+    asyncio.run(ElectionKeys(bytes(32), DOMAIN, disk / "election-keys").make(42))
+    (disk / "publications").mkdir()
+    (disk / "publications" / "1-000000000007.json").touch()
+    write_journal(disk)
+    assert f"election {make_ballot(0).election}: 15 ballots wait" in in_process(None, "journal", "verify", str(folder))
+    assert json.loads(in_process(None, "journal", "verify", str(folder), "--json"))["holds"] == {
+        "records_waiting": 15,
+        "callbacks_waiting": 1,
+        "callbacks_failed": 1,
+        "election_keys": ["42"],
+        "publications": 1,
+    }
