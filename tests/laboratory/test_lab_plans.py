@@ -27,7 +27,7 @@ KILL = '[[faults]]\nkind = "kill"\nnodes = ["validator-1"]\n'
         ("sim", KILL.replace("kill", "meteor"), "unknown kind 'meteor'; expected one of kill, pause, partition, delay"),
         ("sim", KILL.replace("kill", "restart"), "only `psephos chaos` plays 'restart'; expected one of kill"),
         ("chaos", KILL.replace("kill", "wipe"), "only `psephos sim` plays 'wipe'; expected one of kill"),
-        ("chaos", '[liars]\nvalidator-1 = "twin"', "only `psephos sim` plays `byzantine_nodes`"),
+        ("chaos", '[liars]\nvalidator-1 = "twin"', "only `psephos sim` plays `liars`"),
         ("sim", KILL + KILL + "ms = 5", "fault 2: unknown field 'ms'; expected one of kind, at_s, nodes, for_s"),
         ("sim", KILL.replace("kill", "delay"), "`ms` is missing"),
         ("sim", KILL.replace("kill", "throttle"), "`mbit_s` is missing"),
