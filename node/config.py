@@ -36,6 +36,7 @@ from serving.settings import (
 )
 
 CLOCK_DRIFT_MAX_S = 5
+DISK_RESERVE_BYTES = 1 << 30
 
 
 def override_text(override: Override) -> str:
@@ -139,13 +140,19 @@ class ConsensusConfig(Table):
 
 
 class ChainConfig(Table):
-    """`[chain]`: how much state history is kept."""
+    """`[chain]`: how much state history is kept, and how much of the disk is reserved."""
 
     keep_states: int = Field(
         default=0,
         ge=0,
         description="Keep the state of this many recent blocks (at least 128, or 0 for all). Pruning runs at startup. "
         "Blocks, receipts and event logs are never pruned.",
+    )
+    disk_reserve_bytes: int | None = Field(
+        default=None,
+        ge=0,
+        description="With less free space, outsiders' transactions are refused. 0 turns this off. "
+        "The default is 1 GiB, or 0 on a development network (`dev_accounts`).",
     )
 
     @field_validator("keep_states")
@@ -211,6 +218,13 @@ class NodeConfig(Settings):
     trustee: TrusteeConfig = Field(default_factory=TrusteeConfig)
     log: LogConfig = Field(default_factory=LogConfig)
     metrics: MetricsConfig = Field(default_factory=MetricsConfig)
+
+    @property
+    def disk_reserve_bytes(self) -> int:
+        """The reserve of free space that is in force; 0 for none."""
+        if self.chain.disk_reserve_bytes is not None:
+            return self.chain.disk_reserve_bytes
+        return 0 if self.rpc.dev_accounts else DISK_RESERVE_BYTES
 
     @property
     def faults_file(self) -> Path | None:

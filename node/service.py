@@ -25,6 +25,7 @@ from node.config import NodeConfig, load_config
 from node.consensus import events as consensus
 from node.consensus.evidence import Evidence
 from node.mempool.ballot_checks import BallotChecks
+from node.mempool.disk_reserve import DiskReserve
 from node.mempool.gossip import Gossip
 from node.mempool.intake import Recovery
 from node.monitoring.interfaces import Syncing, Watcher, count_reachable
@@ -62,7 +63,6 @@ from node.storage.recovery_checks import refuse_lost_chain, refuse_lost_guard
 from node.storage.restoring import finish_restore
 from node.trustee.role import AbsentTrustee, Trustee
 from serving import memory
-from serving.admission.pacing import Pace
 from serving.conditions import Code, Condition, ConditionLog, has_code
 from serving.endpoint import Endpoint, parse_bind
 from serving.fallbacks import check_libraries
@@ -74,7 +74,7 @@ from serving.logs import Format, configure, fields
 from serving.metrics import FORK_DETECTED, MetricsServer, Page
 from serving.settings import load_genesis, make_folders, with_sources
 from serving.stopping import StopSignal
-from serving.tasks import BackgroundTasks, call_later, supervise
+from serving.tasks import BackgroundTasks, call_later, cancel_and_wait, in_thread, supervise
 from serving.version import VERSION
 
 log = logging.getLogger(__name__)
@@ -82,6 +82,11 @@ log = logging.getLogger(__name__)
 JWT_FILE_LABEL = "the secret of the operators' tokens"  # how error messages refer to the JWT secret
 FILES_SPARE = 1_536  # file descriptors that JSON-RPC must leave free; LevelDB alone opens up to 1,000 files
 WARNINGS_EVERY_MS = 500  # to look for them at each block and each STATUS would take a tenth of the work for a vote
+QUICK_START_S = 0.25  # a start that takes longer opens the port early, for /health and /ready only
+
+
+class _Stopped(Exception):
+    """A stop signal has arrived during the start."""
 
 
 def run(config_path: Path, log_format: Format | None = None) -> int:
@@ -142,7 +147,6 @@ class Service:
         try:
             self.chain = Ledger(database, genesis, overrides)
             refuse_lost_chain(self.chain, config.data, config.genesis)
-            self.chain.oldest_state = prune(database, self.chain, config.chain.keep_states)
             guard = _open_guard(config.guard, self.chain.domain, key.address) if config.sign else None
         except Exception:
             database.close()
@@ -187,6 +191,7 @@ class Service:
             trace=self.trace,
         )
         self.mempool = self._runtime.mempool
+        self._reserve = DiskReserve(config.data, config.disk_reserve_bytes, self.mempool, self._runtime.intake.state)
         self._advanced = asyncio.Event()
         self._peer_transactions = GossipInbox()
         self._gossip = Gossip(self.mempool, self._is_gateway, self._network.broadcast, call_later)
@@ -237,16 +242,47 @@ class Service:
         server = self._rpc_server()
         metrics = MetricsServer(METRICS, self._fill_metrics)
         try:
+            await self._prepare(server)
+            await self._reserve.measure()
+            self._runtime.restart_timers()
             await self._network.start()
             await server.start()
             async with metrics.running(self._config.metrics.bind, self._config.metrics.url_file):
                 self._report_start(server)
                 await self._work_until(self._stop.over)
+        except _Stopped:
+            log.info("the start was interrupted; the next one completes it")
         finally:
             await server.stop()
             await self._network.stop()
             self._disk.close()
             log.info("stopped at height %d", self.chain.head.number)
+
+    async def _prepare(self, server: RpcServer) -> None:
+        """Do the part of the start that may take minutes in a thread, and answer /health meanwhile."""
+        work = asyncio.create_task(in_thread(self._prepare_database))
+        try:
+            await asyncio.wait((work,), timeout=QUICK_START_S)
+            if not work.done():
+                log.info("preparing the database; until that is done, only /health and /ready are answered")
+                await server.start_probes()
+            await work
+        finally:
+            await cancel_and_wait(work)
+
+    def _prepare_database(self) -> None:
+        """Prune, and rebuild the Bloom filters. Nothing else may use the database meanwhile. Raises _Stopped.
+
+        Without its filters, the index needs milliseconds for each new ballot. A single block could then hold the event
+        loop for minutes, so no block is executed before they are complete.
+        """
+        self.chain.oldest_state = prune(self._database, self.chain, self._config.chain.keep_states, self._check_stop)
+        for _ in self.chain.rebuild_index_filters():
+            self._check_stop()
+
+    def _check_stop(self) -> None:
+        if self._stop is not None and self._stop.over.is_set():
+            raise _Stopped
 
     def _report_start(self, server: RpcServer) -> None:
         """Log where the node listens, and write the URL of the operators' listener to its file."""
@@ -287,7 +323,7 @@ class Service:
         tasks = BackgroundTasks()
         tasks.spawn(self._loop(), forever=True)
         tasks.spawn(self._take_peer_transactions(), forever=True)
-        tasks.spawn(self._rebuild_filters())
+        tasks.spawn(self._reserve.watch())
         tasks.spawn(watch_database(self._database), forever=True)
         tasks.spawn(collect_garbage_on_growth(), forever=True)
         if isinstance(self._trustee, Trustee):
@@ -320,11 +356,6 @@ class Service:
         if (now_ms := monotonic_ms()) >= self._warnings_due_ms:
             self._warnings_due_ms = now_ms + WARNINGS_EVERY_MS
             self.conditions()
-
-    async def _rebuild_filters(self) -> None:
-        pace = Pace()
-        for _ in self.chain.rebuild_index_filters():
-            await pace.yield_to_loop()
 
     async def _take_peer_transactions(self) -> None:
         while True:
@@ -446,6 +477,7 @@ class Service:
         found += map(self._with_names, slow_links)
         if sync_s := self.slow_write_s():
             found.append(Condition(Code.SLOW_DISK, describe_slow_disk(sync_s)))
+        found += self._reserve.conditions()
         self._condition_log.update(found)  # forks, and the trustee's conditions, are logged where they are found
         forks = [Condition(Code.FORK, message) for message in self._describe_forks()]
         return [*forks, *found, *self._trustee.conditions]

@@ -25,6 +25,7 @@ class Code(StrEnum):
     SLOW_DISK = "slow-disk"
     # Nodes
     CLOCK_WRONG = "clock-wrong"
+    DISK_LOW = "disk-low"
     KEY_USED_TWICE = "key-used-twice"
     UPGRADE_NEEDED = "upgrade-needed"
     TOO_FEW_SIGNERS = "too-few-signers"

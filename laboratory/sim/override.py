@@ -22,7 +22,7 @@ Prepares = dict[bytes, dict[bytes, SignedStatement]]  # by block hash, and then 
 class QuorumLoss:
     """Destroys the quorum while a block is being prepared, and then resumes the chain with an override.
 
-    If the fault asks for a `byzantine` and at least four validators survive, one of them claims that the
+    If the fault sets `liar` and at least four validators survive, one of them claims that the
     block was already prepared.
     """
 

@@ -115,6 +115,8 @@ class Mempool:
         self._gas_max = gas_max
         self._runs_code = runs_code
         self.members: Set[bytes] = frozenset()  # addresses of validators and gateways
+        # A further check for the transactions of non-members, which raises InvalidTransaction: see `disk_reserve`.
+        self.check_non_member: Callable[[Transaction], None] | None = None
         self._now_ms = 0
         self._by_hash: dict[bytes, Transaction] = {}
         self._senders: dict[bytes, _Sender] = {}
@@ -215,6 +217,8 @@ class Mempool:
         next_nonce = state.nonce(address)
         if nonce < next_nonce:
             raise InvalidTransaction(NotAdmitted.NONCE_TOO_LOW, f"next nonce {next_nonce}, tx nonce {nonce}")
+        if self.check_non_member is not None and address not in self.members:
+            self.check_non_member(transaction)
         sender = self._senders.get(address)
         if sender is not None and sender.nonce < next_nonce:
             self._advance(address, next_nonce)

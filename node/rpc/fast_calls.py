@@ -6,6 +6,7 @@ time in separate requests, these requests share a task, and the transactions ent
 """
 
 import asyncio
+from collections.abc import Callable
 from typing import Any
 
 from aiohttp import hdrs
@@ -70,7 +71,7 @@ class FastCallHandler(FastHandler):
     aiohttp handles all others.
     """
 
-    __slots__ = ("_body_bytes_max", "_cors", "_dispatcher", "_groups", "_hosts")
+    __slots__ = ("_body_bytes_max", "_cors", "_dispatcher", "_groups", "_hosts", "_is_starting")
 
     def __init__(
         self,
@@ -79,6 +80,7 @@ class FastCallHandler(FastHandler):
         cors: Cors,
         groups: CallGroups,
         body_bytes_max: int,
+        is_starting: Callable[[], bool],
         *arguments: Any,
         **settings: Any,
     ) -> None:
@@ -86,6 +88,7 @@ class FastCallHandler(FastHandler):
         self._hosts = hosts
         self._cors = cors
         self._body_bytes_max = body_bytes_max
+        self._is_starting = is_starting
         self._groups = groups
         self._dispatcher = groups.dispatcher
 
@@ -96,7 +99,7 @@ class FastCallHandler(FastHandler):
         """
         if len(body) > self._body_bytes_max or not self._hosts.allow(message.headers.get(hdrs.HOST)):
             return None
-        if self._cors.allows(message.headers.get(hdrs.ORIGIN)):
+        if self._is_starting() or self._cors.allows(message.headers.get(hdrs.ORIGIN)):
             return None
         call = PendingRequest(self, message)
         client = "" if call.connection is None else call.connection.address

@@ -39,6 +39,7 @@ SHUTDOWN_S = 0.5
 BACKLOG = 1_024
 JSON = "application/json"
 JSON_TYPES = (JSON, "application/json-rpc", "application/jsonrequest")  # those that geth takes
+STARTING = "starting: this node is preparing its database"
 
 _BODY_SETTINGS = {408: "sender_timeout_s", 429: "requests_bytes_max"}
 _STATUS = (  # the calls whose results the status page shows
@@ -75,6 +76,7 @@ class RpcListener:
     ) -> None:
         self._node = node
         self._api = api
+        self.is_starting = False  # while this is set, JSON-RPC is refused
         self._methods = api.methods if secret is None else api.operators
         self._limits = limits
         self._hosts = Hosts(hosts)
@@ -110,7 +112,15 @@ class RpcListener:
         lane = None
         if secret is None:
             groups = CallGroups(self._dispatcher)
-            lane = partial(FastCallHandler, self._guard, self._hosts, self._cors, groups, limits.body_bytes_max)
+            lane = partial(
+                FastCallHandler,
+                self._guard,
+                self._hosts,
+                self._cors,
+                groups,
+                limits.body_bytes_max,
+                lambda: self.is_starting,
+            )
         self.server = HttpServer(self.app, self._guard, backlog=BACKLOG, shutdown_s=SHUTDOWN_S, fast_lane=lane)
 
     @web.middleware
@@ -123,6 +133,8 @@ class RpcListener:
             if not self._hosts.allow(request.headers.get(hdrs.HOST)):
                 shown = request.headers[hdrs.HOST][:200]
                 return refusal(403, f"invalid host specified: the setting 'hosts' of [rpc] does not list {shown!r}")
+            if self.is_starting and request.path == "/":
+                return refusal(503, STARTING)
             if self._cors.is_preflight(request):
                 return self._guard.end_if_stopping(web.Response(status=204))
             if request.method == hdrs.METH_OPTIONS or hdrs.UPGRADE in request.headers:

@@ -13,7 +13,7 @@ from node.monitoring.interfaces import NodePort
 from node.rpc.anonymous_budget import UntrustedClients
 from node.rpc.api import Api
 from node.rpc.limits import Limits
-from node.rpc.listener import JSON, RpcListener
+from node.rpc.listener import JSON, STARTING, RpcListener
 from node.rpc.methods.common.dev_accounts import DevAccounts, dev_accounts
 from node.rpc.snapshot import send_snapshot
 from serving.histogram import Calls
@@ -79,16 +79,23 @@ class RpcServer:
         self.address: tuple[str, int] | None = None  # set by `start`
         self.operators_address: tuple[str, int] | None = None
 
+    async def start_probes(self) -> None:
+        """Listen for /health and /ready, and answer all else with 503 until `start`. Raises OSError like `start`."""
+        self._public.is_starting = True
+        self.address = await self._public.server.start(*self._bind)
+
     async def start(self) -> tuple[str, int]:
         """Start to listen. Returns the host and port of the public listener. Raises OSError if a port is taken."""
-        self.address = address = await self._public.server.start(*self._bind)
+        if self.address is None or not self._public.is_starting:
+            self.address = await self._public.server.start(*self._bind)
+        self._public.is_starting = False
         if self._private is not None and self._operators is not None:
             try:
                 self.operators_address = await self._private.server.start(*self._operators.bind)
             except OSError:
                 await self.stop()
                 raise
-        return address
+        return self.address
 
     async def stop(self) -> None:
         """Stop listening, and end running calls. Does nothing if the server never started."""
@@ -105,8 +112,9 @@ class RpcServer:
 
     async def _ready(self, _request: web.Request) -> web.Response:
         """Whether this node can serve."""
-        ready, reason = self._node.ready()
-        conditions = self._node.conditions()
+        is_starting = self._public.is_starting
+        ready, reason = (False, STARTING) if is_starting else self._node.ready()
+        conditions = [] if is_starting else self._node.conditions()
         answer = {
             "ready": ready,
             "reason": reason,

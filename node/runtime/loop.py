@@ -125,10 +125,16 @@ class Runtime:
         domain = ledger.domain
         address = key.address if guard else None
         self.syncer = Syncer(domain=domain, policy=SyncPolicy(), head=head, recover=self._signers, link=peers.link)
-        self.engine = Engine(
-            domain=domain, address=address, policy=policy, guard=guard, head=head, recover=self._signers,
-            now_ms=now_ms(),
-        )  # fmt: skip
+        self._make_engine = partial(
+            Engine,
+            domain=domain,
+            address=address,
+            policy=policy,
+            guard=guard,
+            head=head,
+            recover=self._signers,
+        )
+        self.engine = self._make_engine(now_ms=now_ms())
         self._key = key
         self._disk = disk
         self._peers = peers
@@ -164,6 +170,14 @@ class Runtime:
         self._status_due_ms = now_ms() + STATUS_EVERY_MS  # when to send the next STATUS to all peers
         self._followed = -1  # the number of member changes at the last `_follow_state`
         self._follow_state()
+
+    def restart_timers(self) -> None:
+        """Count the node's start from now. Call this only before the first event, just before peers can connect.
+
+        A new engine waits a while for its peers to show that the sign guard is out of date. A slow start must not use
+        up that time.
+        """
+        self.engine = self._make_engine(now_ms=self._now_ms())
 
     # -- events --------------------------------------------------------------------------------------------------
 

@@ -162,7 +162,7 @@ class Ledger(Store):
         return run.prepare_writes()
 
     def rebuild_index_filters(self) -> Iterator[None]:
-        """Rebuild the index's Bloom filters, yielding after each small step. Optional: it only speeds up look-ups."""
+        """Rebuild the index's Bloom filters, yielding after each small step. Look-ups are very slow without them."""
         return self._index.rebuild_filters()
 
     def advance(self, executed: Executed) -> None:

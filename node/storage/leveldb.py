@@ -143,9 +143,9 @@ class LevelDB:
                 total += file.stat().st_size
         return total
 
-    def compact(self) -> int:
-        """Rewrite all files without their outdated values, as LevelDB does over time. Returns `files_bytes`."""
-        self._db.compact_range(start=b"", stop=b"\xff" * 64)
+    def compact(self, start: bytes = b"", stop: bytes = b"\xff" * 64) -> int:
+        """Rewrite the files with keys from `start` to `stop` without their outdated values. Returns `files_bytes`."""
+        self._db.compact_range(start=start, stop=stop)
         return self.files_bytes()
 
     def _failed(self, error: Exception) -> DatabaseError:

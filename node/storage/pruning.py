@@ -5,13 +5,16 @@ counting: it marks the trie nodes that are reachable from the kept state roots, 
 receipts, event logs, certificates and the contracts' records are kept, so the node can still serve peers that are
 catching up.
 
+A deletion in LevelDB only adds a marker, so the files grow at first. The sweep therefore ends with a compaction of the
+trie nodes' range of keys, which gives the space back without rewriting all blocks and ballots.
+
 Nothing else may write to the database during pruning. A crash is harmless: the oldest kept height is synced to disk
 before the first deletion, and the node finishes the sweep at its next start.
 """
 
 import logging
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Protocol
 
 from chain import keyspace
@@ -37,6 +40,9 @@ class PrunableDatabase(Database, Protocol):
     def delete(self, keys: Iterable[bytes]) -> None:
         """Delete keys in one batch."""
 
+    def compact(self, start: bytes, stop: bytes) -> object:
+        """Free the space of the deleted keys from `start` to `stop`."""
+
 
 def oldest_state(database: Reader) -> int:
     """The first height whose state is kept; 0 if the database was never pruned."""
@@ -48,28 +54,32 @@ def kept_nodes(database: Reader, chain: Store) -> int:
     return len(_reachable_nodes(database, _roots(chain, oldest_state(database))))
 
 
-def prune(database: PrunableDatabase, chain: Store, keep_states: int) -> int:
+def prune(
+    database: PrunableDatabase, chain: Store, keep_states: int, on_tick: Callable[[], None] = lambda: None
+) -> int:
     """Keep only the states of the newest `keep_states` blocks. If `keep_states` is 0, keep all remaining states.
 
-    Returns the lowest height that still has a state.
+    Returns the lowest height that still has a state. `on_tick` is called often, and may raise to interrupt the work.
     Raises LedgerError, and deletes nothing, when a state that must be kept is incomplete.
     """
     before = oldest_state(database)
     oldest = max(before, chain.head_height() + 1 - keep_states) if keep_states else before
     if oldest == before and not database.get(_SWEEPING):
         return before
-    kept = _reachable_nodes(database, _roots(chain, oldest))
+    kept = _reachable_nodes(database, _roots(chain, oldest, on_tick))
     database.write({_OLDEST: oldest.to_bytes(8, "big"), _SWEEPING: b"\1"})
-    deleted = _sweep(database, kept)
+    deleted = _sweep(database, kept, on_tick)
+    database.compact(*_NODES)
     database.write({_SWEEPING: b""})
     log.info("pruned states below height %d: %d trie nodes deleted, %d kept", oldest, deleted, len(kept))
     return oldest
 
 
-def _roots(chain: Store, oldest: int) -> Iterator[bytes]:
+def _roots(chain: Store, oldest: int, on_tick: Callable[[], None] = lambda: None) -> Iterator[bytes]:
     head = chain.head_height()
     logged_s = time.monotonic()
     for height in range(oldest, head + 1):
+        on_tick()
         header = chain.header(height)
         if header is None:
             raise LedgerError(f"the database lacks block {height}, which lies below its head")
@@ -111,7 +121,7 @@ def _walk(database: Reader, root: bytes, reached: set[bytes]) -> list[bytes]:
     return values
 
 
-def _sweep(database: PrunableDatabase, kept: set[bytes]) -> int:
+def _sweep(database: PrunableDatabase, kept: set[bytes], on_tick: Callable[[], None]) -> int:
     deleted = 0
     logged_s = time.monotonic()
     doomed: list[bytes] = []
@@ -122,6 +132,7 @@ def _sweep(database: PrunableDatabase, kept: set[bytes]) -> int:
             database.delete(doomed)
             deleted += len(doomed)
             doomed = []
+            on_tick()
             if time.monotonic() - logged_s > LOG_EVERY_S:
                 logged_s = time.monotonic()
                 log.info("pruning: %d trie nodes deleted", deleted)

@@ -11,8 +11,8 @@ restart, the in-memory ids are reloaded from the logs, using the ranges stored f
 
 Each run has a Bloom filter, and so does each group of RUNS_PER_GROUP runs. With them, 999 in 1,000 new ids are
 recognised as new without searching any run. The filters use Python's hash, which has a secret seed in each process, so
-nobody can choose ids that collide. The filters are not stored. After a restart, look-ups search a run directly until
-its filter has been rebuilt.
+nobody can choose ids that collide. The filters are not stored. Without its filter, a run is searched directly, which is
+correct but a thousand times slower. So a node rebuilds all filters at its start, before it executes a block.
 """
 
 from bisect import bisect

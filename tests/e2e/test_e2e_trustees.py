@@ -37,7 +37,13 @@ def start(tmp_path: Path) -> Iterator[Callable[[Path], Process]]:
 def test_two_external_trustees_take_over_from_the_validators(
     cluster: Cluster, tmp_path: Path, start: Callable[[Path], Process]
 ) -> None:
+    """The validators' disks are below the reserve all along. That keeps outsiders out, but not these trustees."""
+    cluster.environment = ENVIRONMENT | {"PSEPHOS_NODE_CHAIN__DISK_RESERVE_BYTES": str(1 << 62)}
     cluster.up()
+    assert "disk-low" in cluster.http.get(cluster.rpc_url(1) + "/ready").text
+    account = cluster.call(1, "eth_accounts")[0]
+    with pytest.raises(AssertionError, match="disk is nearly full"):
+        cluster.call(1, "eth_sendTransaction", {"from": account, "to": account})
     genesis, bootnode = cluster.data_dir / "genesis.json", f"http://127.0.0.1:{cluster.first_port + 15}"
     folders, addresses, computers = [tmp_path / "ada", tmp_path / "bob"], [], []
     for number, folder in enumerate(folders):

@@ -68,6 +68,9 @@ class MemoryDatabase:
         for key in keys:
             del self._values[key]
 
+    def compact(self, start: bytes, stop: bytes) -> None:
+        """Do nothing, since a deleted key takes no space here."""
+
     def scan(self, start: bytes, stop: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         keys = sorted((key for key in self._values if start <= key < stop), reverse=reverse)
         return iter([(key, self._values[key]) for key in keys])

@@ -134,6 +134,9 @@ class FailingDatabase:
         self._live()
         self._database.write(puts)
 
+    def compact(self, start: bytes, stop: bytes) -> None:
+        self._live()
+
     def delete(self, keys: Iterable[bytes]) -> None:
         for key in keys:  # may fail between keys, which is harsher than a real crash: real batches are atomic
             self._live()
@@ -258,3 +261,15 @@ def test_references_are_found_in_embedded_trie_nodes_too() -> None:
     branch = rlp.encode([rlp.decode(inside), bytes(range(32)), *[b""] * 14, b"value"])
     assert references(branch) == ([bytes(range(32))], [b"value", b"ab"])
     assert EMPTY_ROOT not in {key[1:] for key in database}
+
+
+def test_pruning_gives_the_space_back(tmp_path: Path) -> None:
+    node = LoneNode()
+    grow(node, [3] * 100)
+    with contextlib.closing(LevelDB(tmp_path)) as database:
+        database.write(dict(node.database.scan(b"", b"\xff")))
+    with contextlib.closing(LevelDB(tmp_path)) as database:
+        before = database.files_bytes()
+        prune(database, Ledger(database, node.chain.genesis), 2)
+        deleted = nodes_of(node.database) - nodes_of(database)
+        assert before - database.files_bytes() >= sum(len(node.database.get(key) or b"") for key in deleted) > 0
