@@ -96,7 +96,7 @@ def cast_at_once(gateway: Gateway, vote: VoteRequest, admit: Admit = _admit_all)
     if election is None or not _is_open(election, gateway.follower.now_s()):
         return None
     definition = election.definition
-    if definition.has_credentials or definition.revote or not (gateway.is_gateway or definition.registrars):
+    if definition.has_credentials or definition.revote or not (gateway.membership.is_gateway or definition.registrars):
         return None
     if definition.roll and gateway.elections.known_voters(election) is None:
         return None
@@ -136,8 +136,8 @@ async def _election(gateway: Gateway, id_: int, doubt_roll: bool) -> ProvenElect
     may_grow = doubt_roll and election.definition.roll and not election.is_frozen
     if (is_refusing or may_grow) and election.state <= ElectionState.OPEN:
         election = await elections.catch_up(election)
-    if not election.definition.registrars:
-        await gateway.check_gateway()
+    await gateway.membership.await_proof(election.definition.registrars)
+    gateway.membership.require(election.definition.registrars)
     if election.definition.roll:
         await elections.read_voters(election, READ_S if gateway.pool.level() == 3 else ROLL_S)
     return election
@@ -216,8 +216,19 @@ class _BallotBox:
                 ballots.alias(ballot.record_id, original)  # a copy is free, so it must take no room
                 return Cast(original, transaction_id, is_retry=True)
             require_room(ballot, known, has_own_rate=gateway.config.rates.voter_per_minute > 0)
+        if not gateway.membership.is_gateway:  # it may have seen its removal while this vote waited
+            _require_right_to_cast(gateway, election)
         gateway.touched.add(self._id)
         return Cast(gateway.outbox.add(ballot), transaction_id, is_retry=False)
+
+
+def _require_right_to_cast(gateway: Gateway, election: ProvenElection | None) -> None:
+    """Raise Problem if this gateway is not voted in, unless the election is known not to need that."""
+    if election is not None:
+        gateway.membership.require(election.definition.registrars)
+    elif not gateway.membership.allows():
+        detail = "This gateway is not voted in, and cannot read whether the election names it as a registrar."
+        raise Unavailable("no-validator", detail)
 
 
 def _check_election(gateway: Gateway, election: ProvenElection) -> None:

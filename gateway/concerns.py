@@ -1,12 +1,11 @@
 """Finds faults in a gateway's set-up that its operator should fix, although the gateway can serve requests."""
 
 import asyncio
-import contextlib
 from collections import Counter
 
+from gateway.membership import Membership
 from light.following.follower import Follower
-from light.following.pool import NoValidator, Pool
-from light.reading.reads import ChainReader
+from light.following.pool import Pool
 from serving.admission.overload import Overload
 from serving.conditions import Code, Condition, ConditionLog
 
@@ -19,23 +18,21 @@ OVERLOADED = Condition(
 
 
 class Concerns:
-    """The `conditions` of `/ready`, for the gateway whose account is `address`."""
+    """The `conditions` of `/ready`."""
 
-    def __init__(self, pool: Pool, follower: Follower, chain: ChainReader, address: bytes, overload: Overload) -> None:
+    def __init__(self, pool: Pool, follower: Follower, membership: Membership, overload: Overload) -> None:
         self._overload = overload
         self._pool = pool
         self._follower = follower
-        self._chain = chain
-        self._address = address
-        self._is_voted_in = True  # until a proof shows the opposite
+        self._membership = membership
 
     def conditions(self) -> list[Condition]:
         """The conditions that hold now. This asks no validator."""
         found = [OVERLOADED] if self._overload.is_on else []
-        if not self._is_voted_in:
+        if not self._membership.allows():
             message = (
                 "this gateway is not voted in, so it cannot anchor, and casts ballots only where it is a registrar: "
-                f"let the validators run `psephos gateways propose add 0x{self._address.hex()}`"
+                f"let the validators run `psephos gateways propose add 0x{self._membership.address.hex()}`"
             )
             found.append(Condition(Code.NOT_VOTED_IN, message))
         listed = [validator.address for validator in self._pool.validators]
@@ -59,15 +56,8 @@ class Concerns:
         return found
 
     async def run(self) -> None:
-        """Keep track of this gateway's membership, and log the conditions, until cancelled."""
-        read_at = -1
+        """Log the conditions, until cancelled."""
         condition_log = ConditionLog()
         while True:
-            height = self._follower.head.header.number
-            is_current = self._follower.caught_up or 0 <= self._pool.best_height() <= height
-            if is_current and height != read_at:
-                with contextlib.suppress(NoValidator):
-                    self._is_voted_in = await self._chain.is_gateway(self._address)
-                    read_at = height
             condition_log.update(self.conditions())
-            await asyncio.sleep(INTERVAL_S if read_at >= 0 else INTERVAL_S / 10)
+            await asyncio.sleep(INTERVAL_S)

@@ -53,6 +53,7 @@ async def create(
     """
     elections = gateway.elections
     id_ = body.election_id
+    await gateway.membership.await_proof()
     if elections.rules.version < NEWEST:
         with contextlib.suppress(NoValidator):
             await elections.get(id_, fresh=True)  # also learns whether newer rules are in force by now
@@ -71,7 +72,10 @@ async def create(
     is_repeat = elections.known(id_) is not None or (earlier is not None and earlier.refusal is None)
     if not is_repeat:
         require_sound(definition)
-    entry = await _send(gateway, call, wait_s)
+    if not gateway.may_create:
+        raise refused(Refusal.of_error("NotAllowedToCreate", gateway.address), election_id=show_election_id(id_))
+    entry = gateway.outbox.add(call)
+    await entry.final(wait_s)
     if entry.refusal is None:
         return await _changed(gateway, id_, entry, is_repeat=is_repeat), entry.outcome != "repeated"
     if entry.refusal.name == "ElectionExists":
@@ -140,7 +144,7 @@ async def end(
         call = election_call("closeAt", id_, int(gateway.follower.now_s()))
         pending = (entry.record for entry in gateway.outbox.kind(CallRecord).pending())
         call = next((call for call in pending if election_of(call, "closeAt") == id_), call)  # a repeat keeps its time
-    entry = await _send(gateway, call, wait_s)
+    entry = await _send(gateway, election, call, wait_s)
     if entry.refusal is None:
         return await _changed(gateway, id_, entry)
     election = await gateway.elections.require(id_)
@@ -158,7 +162,7 @@ async def extend(
         raise _refusal(gateway, election, Refusal.of_error("ElectionNotOpen", id_, election.state))
     if not 0 < election.stored.closes_at <= closes_at:
         raise _refusal(gateway, election, Refusal.of_error("EndNotLater", id_, election.stored.closes_at))
-    entry = await _send(gateway, election_call("extend", id_, closes_at), wait_s)
+    entry = await _send(gateway, election, election_call("extend", id_, closes_at), wait_s)
     if entry.refusal is not None:
         raise _refusal(gateway, await gateway.elections.require(id_), entry.refusal)
     return await _changed(gateway, id_, entry)
@@ -188,7 +192,7 @@ async def change_roll(
         keys = await compute(lambda: [voter_key(key, election.paper, name) for name in names])
     weights = [voter.weight for voter in body.add]
     call = roll_call(id_, zip(keys, weights + [0] * len(body.revoke), strict=True), freeze=body.freeze)
-    entry = await _send(gateway, call, wait_s)
+    entry = await _send(gateway, election, call, wait_s)
     if (refusal := entry.refusal) is not None:
         place = refusal.arguments[0] if refusal.name in _OF_AN_ENTRY and refusal.arguments else None
         named = {"field": fields[place]} if isinstance(place, int) and place < len(fields) else {}
@@ -227,12 +231,15 @@ async def _own(gateway: Gateway, id_: int, caller: ApiKeyConfig | None, otherwis
     """An election that this gateway and the caller may change, by its definition. Raises Problem or NoValidator."""
     election = await gateway.elections.require(id_)
     require_organiser(caller, election.definition.organiser, otherwise)
+    await gateway.membership.await_proof(election.definition.registrars)
     if election.definition.registrars and gateway.address not in election.definition.registrars:
         raise _refusal(gateway, election, Refusal.of_error("NotRegistrar", gateway.address))
     return election
 
 
-async def _send(gateway: Gateway, call: CallRecord, wait_s: float) -> Entry[CallRecord]:
+async def _send(gateway: Gateway, election: ProvenElection, call: CallRecord, wait_s: float) -> Entry[CallRecord]:
+    if not gateway.membership.allows(election.definition.registrars):
+        raise _refusal(gateway, election, Refusal.of_error("NotRegistrar", gateway.address))
     entry = gateway.outbox.add(call)
     await entry.final(wait_s)
     return entry

@@ -26,15 +26,15 @@ from gateway.elections.endings import Endings, mark_account
 from gateway.elections.keys import ElectionKeys
 from gateway.elections.prerequisites import Prerequisites
 from gateway.elections.registry import Elections
+from gateway.membership import Membership
 from gateway.outbox.disk import FileLock, shut_out_first_release
 from gateway.outbox.entry import end_short_waits
 from gateway.outbox.journal import Journal, Storage
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import Sender
 from gateway.outbox.shared_key import warn_of_shared_key
-from gateway.problems import refused
 from light.checking.proofs import FinalBlock
-from light.checking.records import Anchor, Refusal, anchor_call
+from light.checking.records import Anchor, anchor_call
 from light.following.follower import BLOCKS_MAX, JUMP_HEIGHTS, Follower
 from light.following.loss_watch import LossWatch
 from light.following.overrides import load_overrides
@@ -51,7 +51,7 @@ from serving.logs import fields
 from serving.relays import Relays
 from serving.stopping import StopSignal
 from serving.switch import Switch
-from serving.tasks import BackgroundTasks, cancel_and_wait, in_thread, wait_at_most
+from serving.tasks import BackgroundTasks, in_thread, wait_at_most
 
 log = logging.getLogger(__name__)
 
@@ -59,9 +59,6 @@ NEW_NETWORK_S = 45.0
 FIRST_PROBE_S = 1.0
 FIRST_HEAD_S = 5.0  # how long a start without a journal waits for the newest block
 FIRST_JUMP_HEIGHTS = 4  # a few blocks are read in fewer calls than a jump takes
-CHECK_S = 0.1  # how long a request waits for the chain lookup in `check_gateway`
-RECHECK_S = 5.0  # the same, if the last lookup has shown that this account is no gateway
-CHECK_AGAIN_S = 30.0
 CONNECTIONS_MAX = 256
 LATE_LOOKUPS_MAX = 16  # limit on concurrent lookups of ballots that arrive after their election has ended
 SAVE_INTERVAL_S = 2.0
@@ -135,6 +132,7 @@ class Gateway:
             in_flight_max=config.batch.in_flight_max,
             in_flight_bytes_max=config.batch.in_flight_bytes_max,
         )
+        self.membership = Membership(self.pool, self.follower, self.chain, state, self.sender)
         self.outbox = Outbox(journal, self.sender, self.chain, config.limits)
         self.outbox.register(CallKind(self.chain, lambda: self.elections.rules))
         self.callbacks = Callbacks(config.callbacks, lambda: not self.pool.verdict.may_confirm())
@@ -151,7 +149,7 @@ class Gateway:
         self.ballots = self.outbox.register(BallotKind(self.chain, self.elections, config.batch))
         self.overload = Overload(self._decide_on_hurry)
         self.is_hurried = False  # whether callers without `Prefer: wait` get their answer once a record is durable
-        self.concerns = Concerns(self.pool, self.follower, self.chain, self.address, self.overload)
+        self.concerns = Concerns(self.pool, self.follower, self.membership, self.overload)
         self.diagnosis = Diagnosis(self.pool, self.follower, self.sender, journal)
         self.gatekeeper = Gatekeeper(config.api_keys, config.rates)
         self.long_work = Budget(LONG_WORK_SHARE)
@@ -161,9 +159,6 @@ class Gateway:
         self.late_lookup_slots = asyncio.Semaphore(LATE_LOOKUPS_MAX)
         self._locks: list[FileLock] = []
         self._tasks = BackgroundTasks()
-        self._gateway_until_s = 0.0
-        self._was_no_gateway = False  # at the last check
-        self._membership_check: asyncio.Task[bool | None] | None = None
 
     @cached_property
     def genesis_json(self) -> bytes:
@@ -214,6 +209,7 @@ class Gateway:
             self._tasks.spawn(endings.run(), forever=True)
         else:
             await self.follower.wait_for(self.pool.best_height(), self.chain.allow_s(FIRST_HEAD_S))
+        self._tasks.spawn(self.membership.run(), forever=True)
         self.outbox.delivery.start()
         self._tasks.spawn(warn_of_shared_key(self.pool, self.sender))
         self._tasks.spawn(
@@ -247,7 +243,6 @@ class Gateway:
         await self.counts.stop()
         await self.elections.stop()
         await self.follower.stop()
-        await cancel_and_wait(self._membership_check)
         await self.pool.stop()
         if self.journal is not None:
             await self.journal.stop()
@@ -308,35 +303,10 @@ class Gateway:
         return max(limits.wait_s, min(limits.wait_s + 2 * self.pool.block_time_s, limits.wait_s_max))
 
     @property
-    def is_gateway(self) -> bool:
-        """Whether a recent check has proven that this account is one of the network's gateways."""
-        return time.monotonic() < self._gateway_until_s
-
-    async def check_gateway(self) -> None:
-        """Raise Forbidden if this account is not a registered gateway. If no validator answers, the check passes.
-
-        Without this check, records would be acknowledged first, and refused later by the chain.
-        """
-        if self.is_gateway or self.pool.level() >= 3:
-            return
-        check = self._membership_check
-        if check is None or check.done():  # concurrent requests share one check, which outlives their timeout
-            check = self._membership_check = asyncio.create_task(self._read_membership())
-        # On a slow link, no check ends in time. So after one that has failed, callers wait for the next.
-        await asyncio.wait((check,), timeout=self.chain.allow_s(RECHECK_S) if self._was_no_gateway else CHECK_S)
-        if check.done() and check.result() is False:
-            raise refused(Refusal.of_error("NotGateway", self.address))
-
-    async def _read_membership(self) -> bool | None:
-        """Whether the chain lists this account as a gateway; None if no validator answers. Caches a positive answer."""
-        try:
-            is_listed = await self.chain.is_gateway(self.address)
-        except NoValidator:
-            return None
-        self._was_no_gateway = not is_listed
-        if is_listed:
-            self._gateway_until_s = time.monotonic() + CHECK_AGAIN_S
-        return is_listed
+    def may_create(self) -> bool:
+        """False if the chain is certain to refuse a new election from this gateway's account."""
+        is_entitled = self._genesis.anyone_creates_elections or self.address in self.follower.head.validators
+        return self.membership.allows() or (is_entitled and self.membership.may_send)
 
     async def _watch_level(self) -> None:
         """Log each change of the degradation level (see LEVELS) and of its cause, and each delay."""

@@ -79,8 +79,10 @@ async def look_up(gateway: Gateway, batch_ids: Sequence[bytes]) -> set[bytes]:
 
     If no validator answers in time, the result is empty. This is safe: the chain refuses a batch's second anchor.
     """
-    await gateway.check_gateway()
-    return await gateway.anchors.lookups.find_anchored(batch_ids, LOOK_UP_S)
+    await gateway.membership.await_proof()
+    reported = await gateway.anchors.lookups.find_anchored(batch_ids, LOOK_UP_S)
+    gateway.membership.require()
+    return reported
 
 
 async def store(

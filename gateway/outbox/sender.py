@@ -237,6 +237,7 @@ class Sender:
         self._queues = {validator: SendQueue(resend_s) for validator in pool.validators}
         self._tasks: list[asyncio.Task[None]] = []
         self.capacity_freed = asyncio.Event()  # set when a transaction is no longer in flight
+        self.exclusion: Refusal | None = None  # why a closed network takes no transaction of this account, if proven
         self.foreign_nonce = -1  # the highest nonce that surely went to a transaction which this process did not sign
         self.foreign_nonce_rose = asyncio.Event()
         self._unseen_below = 0  # our transactions with lower nonces may be in skipped blocks
@@ -352,6 +353,10 @@ class Sender:
         if self._resync_at_next_block:
             self._resync_at_next_block = False
             self._resync.set()
+
+    def set_exclusion(self, exclusion: Refusal | None) -> None:
+        """Note the proof that a closed network excludes this account, or with None that it does not."""
+        self.exclusion = exclusion
 
     def on_jump(self) -> None:
         """Re-check the in-flight transactions after the follower skipped blocks, which may contain some of them."""

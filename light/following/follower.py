@@ -84,6 +84,7 @@ class Follower:
         self.first_header = first_header  # the header of block 0
         self._steps = HedgedRequest[Validator, None]()
         self._aims: dict[Validator, int] = {}  # the height that the last step with each validator was to reach
+        self._bloom = 0  # of the event logs between the previous head and this one
         self.watchers: list[Callable[[FinalBlock], None]] = []  # called with each new block, maybe without its contents
         # The validators that most recently failed, were too slow or were behind. `_choose` prefers the others.
         self._avoided: list[Validator] = []
@@ -105,6 +106,13 @@ class Follower:
         """Whether an answer with new blocks is arriving."""
         calls = [step.transfers[-1] for step in self._steps.attempts if step.transfers]
         return any(call.received_bytes and call.ended_s is None for call in calls)
+
+    def may_have_logged(self, bits: int) -> bool:
+        """For `watchers`: whether the new block's bloom filter has these `bloom_bits`, or blocks were skipped.
+
+        False is certain. True is only a reason to look: a bloom filter has false positives, which anybody can cause.
+        """
+        return self._bloom & bits == bits
 
     def now_s(self) -> float:
         """The Unix time for deciding whether an election is open.
@@ -386,6 +394,8 @@ class Follower:
         if block.header.number <= self.head.header.number:
             return False
         self.sets = sets
+        is_next = block.header.number == self.head.header.number + 1
+        self._bloom = int.from_bytes(block.header.logs_bloom, "big") if is_next else ~0
         self.head = VerifiedHead(block.header, self.sets.latest)
         self._pool.note_head(block.header.number, self.sets.latest)
         self._advanced.set()

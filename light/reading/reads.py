@@ -12,7 +12,6 @@ from typing import Any, NamedTuple, TypeVar
 
 from chain import hexes
 from chain.block import Header
-from chain.contracts import members
 from chain.contracts.addresses import ANCHORS, ELECTIONS, VALIDATORS
 from chain.contracts.anchors import SIZE_SLOT
 from chain.contracts.contract import Abi
@@ -390,10 +389,6 @@ class ChainReader:
             return max(await self._pool.ask("eth_blockNumber", (), read=hex_int), self._pool.best_height())
         except ValidatorRefusal as error:
             raise NoValidator(f"a validator refuses to tell its height: {error}") from None
-
-    async def is_gateway(self, address: bytes) -> bool:
-        """Whether an address is one of the network's gateways at the verified head, checked with a storage proof."""
-        return await self.read_storage(lambda slots: members.is_gateway(slots, address))
 
     async def tally(self, election: ProvenElection) -> ProvenTally:
         """The sums at the verified head, from storage proofs. Concurrent callers share one read."""

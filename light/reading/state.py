@@ -121,6 +121,7 @@ class VerifiedState:
         self.sets = sets
         self.rules = rules  # the highest rules version that is known to have been in force
         self.watch: Watch | None = None
+        self.is_gateway: bool | None = None  # whether this process's account is voted in; None until that is proven
         self._documents: Table[str] = Table("definition", str, str)  # apart, since they are large and never change
         self.elections = Table("election", _election_item, lambda item: _election(item, self._documents))
         self.tallies: Table[ProvenTally] = Table("tally", asdict, _tally)
@@ -187,7 +188,8 @@ class VerifiedState:
         values = {"network": self._domain.genesis_hash, "head": (header.encoded, sets, self.rules)}
         for table in self._tables:
             values |= table.take_changes()
-        for name, value in (values | {"watch": self.watch, "checked": self.checked.encoded}).items():
+        last = {"is_gateway": self.is_gateway, "watch": self.watch, "checked": self.checked.encoded}
+        for name, value in (values | last).items():
             self._change(name, value)
         if self._unsaved:
             try:
@@ -240,6 +242,7 @@ class VerifiedState:
         if override_after(head.header, overrides) is None:
             check_validators(head.header, head.validators)
         checked = decode_header(bytes.fromhex(_value(lines["checked"]))) if "checked" in lines else self.checked
+        self.is_gateway = _value(lines["is_gateway"]) if "is_gateway" in lines else None
         self.watch = Watch(*_value(lines["watch"])) if "watch" in lines else None
         self.head = head
         self.sets = sets

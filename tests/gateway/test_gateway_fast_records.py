@@ -335,25 +335,3 @@ async def test_votes_stay_in_the_lane_while_their_election_is_refreshed(network:
             await until(partial(lambda since_s: read_at[1] >= since_s, now_s), "the election is read again")
         assert fast_lane == ["due"]
         writer.close()
-
-
-@pytest.mark.slow
-async def test_concurrent_requests_share_one_slow_check_of_the_gateways_membership(
-    network: Network, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    asked, may_answer = [], asyncio.Event()
-
-    async def is_gateway(address: bytes) -> bool:
-        asked.append(address)
-        return await may_answer.wait()
-
-    monkeypatch.setattr("gateway.concerns.Concerns.run", lambda _: asyncio.Event().wait())  # it asks the same
-    async with network.gateway() as (gateway, api):
-        await api.vote("first")
-        await until(lambda: gateway.is_gateway, "the first check has ended")
-        gateway._gateway_until_s = 0.0
-        monkeypatch.setattr(gateway.chain, "is_gateway", is_gateway)
-        await asyncio.gather(*(gateway.check_gateway() for _ in range(50)))
-        assert len(asked) == 1
-        may_answer.set()
-        await until(lambda: gateway.is_gateway, "the late answer is cached")

@@ -128,7 +128,9 @@ async def test_gateway_without_permission_refuses_votes_and_anchors_at_once(netw
         listed = await api.vote("ann", election_id=2, wait=0)
         assert (listed.status_code, listed.json()["code"]) == (403, "not-registrar")
     async with network.gateway("stranger", key=NON_MEMBER) as (gateway, api):
-        await gateway._read_membership()  # no caller waits long for the first check
+        await until(
+            lambda: gateway.membership.is_gateway is False, "the proof"
+        )  # no caller waits long for the first check
         for refused in (await api.vote("ann", wait=0), await api.post("/v1/anchor", anchor)):
             assert (refused.status_code, refused.json()["code"]) == (403, "not-gateway")
             assert "is not a gateway of this network" in refused.json()["detail"]

@@ -264,10 +264,11 @@ def test_a_distant_gateway_that_is_not_voted_in_comes_to_say_so() -> None:
         gateway = Gateway(world.config(), world.genesis, ALICE, SECRET, None)
         await gateway.start()
         try:
-            await gateway.check_gateway()  # the caller does not wait for the first check
+            await gateway.membership.await_proof()  # the caller does not wait for the first check
+            gateway.membership.require()
             await asyncio.sleep(20)
             with pytest.raises(Forbidden):
-                await gateway.check_gateway()
+                gateway.membership.require()
         finally:
             await gateway.stop()
 
