@@ -77,9 +77,13 @@ class Membership:
         if self._is_current.is_set() or self._pool.level() >= 3:
             return
         if not self.allows(registrars):
-            await wait_at_most(self._chain.allow_s(RECHECK_S), self._is_current.wait())
+            await self.await_refresh()
         elif self.is_gateway is None and not registrars:
             await wait_at_most(CHECK_S, self._is_current.wait())
+
+    async def await_refresh(self) -> None:
+        """Wait until the answers take all verified blocks into account, but at most RECHECK_S on quick links."""
+        await wait_at_most(self._chain.allow_s(RECHECK_S), self._is_current.wait())
 
     def _note_block(self, _: FinalBlock) -> None:
         if self._follower.may_have_logged(DECIDED_BITS):

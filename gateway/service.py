@@ -138,7 +138,14 @@ class Gateway:
         self.callbacks = Callbacks(config.callbacks, lambda: not self.pool.verdict.may_confirm())
         self.publications = Publications(config.publications, self.domain)
         self.anchors = AnchorService(
-            self.outbox, self.pool, self.chain, self.domain, config.anchors, self.callbacks, self.publications
+            self.outbox,
+            self.pool,
+            self.chain,
+            self.membership,
+            self.domain,
+            config.anchors,
+            self.callbacks,
+            self.publications,
         )
         keys = ElectionKeys(secret, self.domain, config.election_keys if journal else None)
         boards = Boards(self.pool, self.follower, self.chain, config.state.with_name("verdicts") if journal else None)
@@ -146,7 +153,7 @@ class Gateway:
             self.chain, self.follower, state, keys, self.outbox, config.elections, genesis.ballots_min, boards
         )
         self.counts = Counts(self.pool, self.follower, self.chain)
-        self.ballots = self.outbox.register(BallotKind(self.chain, self.elections, config.batch))
+        self.ballots = self.outbox.register(BallotKind(self.chain, self.elections, self.membership, config.batch))
         self.overload = Overload(self._decide_on_hurry)
         self.is_hurried = False  # whether callers without `Prefer: wait` get their answer once a record is durable
         self.concerns = Concerns(self.pool, self.follower, self.membership, self.overload)

@@ -1,5 +1,6 @@
 """Anchors as a kind of record: each has a transaction of its own, and is retried if validators refuse it."""
 
+import asyncio
 import logging
 import struct
 import time
@@ -9,11 +10,13 @@ from functools import partial
 from chain.block import Header
 from chain.contracts.addresses import ANCHORS
 from gateway.config import AnchorsConfig
+from gateway.membership import Membership
 from gateway.outbox.delivery import WORDS_CHARS_MAX
 from gateway.outbox.entry import Entry
-from gateway.outbox.kind import ENTRY_BYTES, Kind
+from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue
+from gateway.outbox.queries import ASK_AGAIN_S
 from gateway.outbox.sender import Included, PendingTransaction
-from gateway.outbox.steps import Enqueue, FindRefusal, Reject, Settle, Step
+from gateway.outbox.steps import Enqueue, FindRefusal, Hold, Reject, Settle, Step
 from light.checking.records import Anchor, Refusal, anchor_call, anchor_difference, anchored_index, call_gas
 from light.reading.reads import ChainReader, ChainRecord
 
@@ -28,9 +31,16 @@ class AnchorKind(Kind[Anchor]):
     name = "anchor"
     record_type = Anchor
 
-    def __init__(self, chain: ChainReader, config: AnchorsConfig, on_outcome: Callable[[Entry[Anchor]], None]) -> None:
+    def __init__(
+        self,
+        chain: ChainReader,
+        membership: Membership,
+        config: AnchorsConfig,
+        on_outcome: Callable[[Entry[Anchor]], None],
+    ) -> None:
         super().__init__()
         self._chain = chain
+        self._membership = membership
         self._config = config
         self._on_outcome = on_outcome
         self._off_chain: dict[bytes, Entry[Anchor]] = {}  # by batch id
@@ -67,6 +77,17 @@ class AnchorKind(Kind[Anchor]):
         batch_id, root, count = _FIELDS.unpack_from(data)
         return Anchor(batch_id, root, count, data[_FIELDS.size :].decode())
 
+    def due(self, in_flight: int) -> Queue[Anchor] | list[Step]:
+        """While this gateway is not voted in, its anchors wait, and use up no attempts."""
+        return self.queues[None] if self._membership.allows() else [Hold(self.queues.pop(None), self._await_membership)]
+
+    async def _await_membership(self) -> None:
+        while not self._membership.allows():  # noqa: ASYNC110 - one task for all anchors, and only after a removal
+            await asyncio.sleep(ASK_AGAIN_S)
+
+    def on_sender_refused(self, entries: list[Entry[Anchor]], refusal: Refusal) -> list[Step]:
+        return [Enqueue(entries)]
+
     def pack(self, entries: list[Entry[Anchor]]) -> PendingTransaction:
         data = anchor_call(entries[0].record)
         return PendingTransaction(ANCHORS, data, call_gas(data), entries)
@@ -81,6 +102,9 @@ class AnchorKind(Kind[Anchor]):
     async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> list[Step]:
         """Check a validator's claim that a batch is anchored already; then settle, reject or retry the anchor."""
         (entry,) = pending.entries
+        if refusal.name == "NotGateway":
+            await self._membership.await_refresh()
+            return [Enqueue([entry], ASK_AGAIN_S)]
         if refusal.name != "AnchorExists":
             return self.on_refused(entry, refusal)
         on_chain = await self.queries.ask(partial(self._chain.anchor, entry.key, by_quorum=True))

@@ -17,6 +17,7 @@ from gateway.anchors.lookups import LOOKUPS_MAX, AnchorLookups
 from gateway.anchors.publications import Publications
 from gateway.answers import AnchorAnswer, AnchorStats, AnchorStatus, CallbackAnswer, RefusedAnchor
 from gateway.config import AnchorsConfig
+from gateway.membership import Membership
 from gateway.outbox.entry import Entry
 from gateway.outbox.outbox import Outbox
 from gateway.problems import Invalid, anchor_exists, refused
@@ -98,6 +99,7 @@ class AnchorService:
         outbox: Outbox,
         pool: Pool,
         chain: ChainReader,
+        membership: Membership,
         domain: Domain,
         config: AnchorsConfig,
         callbacks: Callbacks,
@@ -118,7 +120,7 @@ class AnchorService:
         self.lookups = AnchorLookups(pool)
         # Anybody may read. In the same queue, readers would use up the time in which a new anchor hears of a conflict.
         self.reader_lookups = AnchorLookups(pool)
-        self.kind = outbox.register(AnchorKind(chain, config, self._on_outcome))
+        self.kind = outbox.register(AnchorKind(chain, membership, config, self._on_outcome))
 
     async def start(self) -> None:
         for batch_id in (*self._callbacks.undelivered(), *(entry.key for entry in self.kind.off_chain())):

@@ -18,12 +18,13 @@ from gateway.elections.calls import placeholder
 from gateway.elections.contents import KIND_CHOICE, completed
 from gateway.elections.registry import Elections
 from gateway.elections.secret_pace import SecretPace
+from gateway.membership import Membership
 from gateway.outbox.entry import Entry
 from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue
 from gateway.outbox.linger import Linger
 from gateway.outbox.queries import ASK_AGAIN_S
 from gateway.outbox.sender import Included, PendingTransaction
-from gateway.outbox.steps import Amend, Enqueue, FindRefusal, Later, Reject, Resend, Settle, Split, Step
+from gateway.outbox.steps import Amend, Enqueue, FindRefusal, Hold, Later, Reject, Resend, Settle, Split, Step
 from light.checking.records import (
     Ballot,
     Location,
@@ -47,8 +48,6 @@ ALIASES_MAX = 50_000
 #   replayed    its signed content was seen under another record id, and has been replaced since
 REPEATS = ("repeated", "replayed")
 UNLOGGED = ("superseded", "replayed")
-# Refusals that concern the whole election or this account, not one ballot in the batch.
-_BATCHWIDE = ("NotRegistrar", "NotGateway")
 _ACCEPTED = int(Outcome.ACCEPTED)
 _SECRET_STANDS = Refusal(
     Outcome.NULLIFIER_USED.name, "a ballot of this voter stands under another transaction_id, and may have this choice"
@@ -67,10 +66,11 @@ class BallotKind(Kind[Ballot]):
     record_type = Ballot
     version = 2
 
-    def __init__(self, chain: ChainReader, elections: Elections, config: BatchConfig) -> None:
+    def __init__(self, chain: ChainReader, elections: Elections, membership: Membership, config: BatchConfig) -> None:
         super().__init__()
         self._chain = chain
         self._elections = elections
+        self._membership = membership
         self._ballots_max = config.ballots_max
         self._bytes_max = config.bytes_max
         self._linger = Linger(config.gather_ms / 1000)
@@ -193,17 +193,50 @@ class BallotKind(Kind[Ballot]):
         return wait_s
 
     def _prepare(self, queue: Queue[Ballot]) -> list[Step]:
-        """The steps that a due queue needs first: a lookup of its election, or fitting its ballots to that."""
+        """The steps that a due queue needs first: a lookup of its election, fitting its ballots to that, or a hold."""
         first = queue[0].record
         election = self._elections.known(first.election)
         if election is None:
+            if first.election in self._missing and not self._membership.may_send:  # so `pack` cannot cause a block
+                self._missing.discard(first.election)
+                return [Reject(self.queues.pop(queue.group), Refusal.of_error("UnknownElection", first.election))]
             if first.election in self._missing or first.election in self._lookups:
                 return []
             self._lookups.add(first.election)
             return [Later([partial(self._look_up_election, first.election)])]
         if first.kind in self._sendable(election, queue[0]):
-            return []
+            is_allowed = self._membership.allows(election.definition.registrars)
+            return [] if is_allowed else [self._hold_or_end(election, self.queues.pop(queue.group))]
         return [step for entry in self.queues.pop(queue.group) for step in self._complete(election, entry)]
+
+    def _hold_or_end(self, election: ProvenElection, entries: Queue[Ballot]) -> Step:
+        """Handle ballots that cannot be sent, because this gateway was voted out.
+
+        That says nothing about the ballots. They stay pending as long as they could still count if it were voted in
+        again. Once their election is over, they are rejected, unless a copy has reached the chain in another way.
+        """
+        if self._excludes_this_gateway(election):
+            return Reject(entries, Refusal.of_error("NotRegistrar", self._membership.address))
+        if self._is_over(election):
+            refusal = Refusal.of_error("ElectionNotOpen", election.id, election.state)
+            return Later([partial(self._settle_or_reject, entry, refusal) for entry in entries])
+        return Hold(entries, partial(self._await_membership_or_end, election))
+
+    def _excludes_this_gateway(self, election: ProvenElection) -> bool:
+        """Whether the election names only other registrars. No vote of the validators can change that."""
+        registrars = election.definition.registrars
+        return bool(registrars) and self._membership.address not in registrars
+
+    def _is_over(self, election: ProvenElection) -> bool:
+        return election.state >= ElectionState.CLOSED and self._chain.verdict.may_confirm()
+
+    async def _await_membership_or_end(self, election: ProvenElection) -> None:
+        while not (self._membership.allows(election.definition.registrars) or self._is_over(election)):
+            await asyncio.sleep(ASK_AGAIN_S)
+            election = await self.queries.ask(partial(self._elections.get, election.id)) or election
+
+    def on_sender_refused(self, entries: list[Entry[Ballot]], refusal: Refusal) -> list[Step]:
+        return [Enqueue(entries)]
 
     def _sendable(self, election: ProvenElection | None, first: Entry[Ballot]) -> tuple[int, ...]:
         """The kinds of ballots that may go to the chain, in a batch that begins with `first`.
@@ -334,8 +367,11 @@ class BallotKind(Kind[Ballot]):
                 return await self._wait_for_opening(entries, header.timestamp, refusal)
             # Too late, but an earlier attempt may have arrived in time.
             return [Later([partial(self._settle_or_reject, entry, refusal) for entry in entries])]
-        if refusal.name in _BATCHWIDE:
-            return [Reject(entries, refusal)]
+        if refusal.name == "NotRegistrar":
+            if self._excludes_this_gateway(await self.queries.ask(partial(self._election, entries[0].record))):
+                return [Reject(entries, refusal)]
+            await self._membership.await_refresh()
+            return [Enqueue(entries, ASK_AGAIN_S)]  # `due` holds them, unless the gateway is voted in again by then
         return [Split(pending, refusal)]
 
     async def _wait_for_opening(self, entries: list[Entry[Ballot]], block_s: int, refusal: Refusal) -> list[Step]:
@@ -385,7 +421,7 @@ class BallotKind(Kind[Ballot]):
 
     async def _settle_or_reject(self, entry: Entry[Ballot], refusal: Refusal) -> list[Step]:
         """Settle a refused ballot if the chain already has an identical ballot. Otherwise, reject it."""
-        ballot = entry.record
+        ballot = self.as_sent(entry.record)
         election = await self.queries.ask(partial(self._election, ballot))
         on_chain = await self.queries.ask(partial(self.recorded, election, ballot))
         revote = election.definition.revote

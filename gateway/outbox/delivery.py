@@ -16,7 +16,7 @@ from gateway.outbox.journal import Journal
 from gateway.outbox.kind import Kind, Queue
 from gateway.outbox.queries import ASK_AGAIN_S, Queries
 from gateway.outbox.sender import Included, PendingTransaction, Sender
-from gateway.outbox.steps import Amend, Enqueue, FindRefusal, Later, Reject, Resend, Settle, Split, Step
+from gateway.outbox.steps import Amend, Enqueue, FindRefusal, Hold, Later, Reject, Resend, Settle, Split, Step
 from light.checking.records import Location, Refusal
 from light.following.pool import NoValidator
 from light.reading.reads import ChainReader
@@ -95,7 +95,7 @@ class Delivery:
             kind = self._kind_of(entries[0])
             follows_barrier = bool(sent) and self._kind_of(sent[-1]).is_barrier
             if kind.is_barrier or follows_barrier:
-                await _drain(sent)
+                await self._drain(sent)
             refusal = None if prepare is None else await self._queries.ask(partial(prepare, entries))
             if refusal is not None:
                 self._take([Reject(entries, refusal)])
@@ -105,14 +105,22 @@ class Delivery:
             sent += entries
             while kind.queues:  # noqa: ASYNC110 - an event would cost every ordinary record something
                 await asyncio.sleep(REPLAY_POLL_S)
-        await _drain(sent)
-        refused = sum(entry.location is None for entry in rewound)
-        log.info(
-            "of the records of lost blocks, %d are final again and %d are refused", len(rewound) - refused, refused
-        )
+        await self._drain(sent)
+        final = sum(entry.location is not None for entry in rewound)
+        refused = sum(entry.refusal is not None or entry.failed is not None for entry in rewound)
+        log.info("of the records of lost blocks, %d are final again and %d are refused", final, refused)
         newer = self.newer or []
         self.newer = None
         self.enqueue(newer)
+
+    async def _drain(self, entries: deque[Entry[Any]]) -> None:
+        """Remove each entry once it is final, is refused, has failed, or is held."""
+        while entries:
+            entry = entries[0]
+            if entry.pending and entry.failed is None and entry.group not in self._kind_of(entry).held:
+                await entry.final(ASK_AGAIN_S)
+            else:
+                entries.popleft()
 
     def _run_key(self, entry: Entry[Any]) -> object:
         """Neighbours with equal keys are replayed together. A barrier has no equal."""
@@ -134,6 +142,8 @@ class Delivery:
                         self.enqueue(waiting)
                     else:
                         self.tasks.spawn(self._enqueue_after(pause_s, waiting))
+                case Hold():
+                    self._hold(step)
                 case Resend(pending, refusal):
                     self._resend(pending, refusal)
                 case Split(pending, refusal):
@@ -167,6 +177,21 @@ class Delivery:
     async def _enqueue_after(self, pause_s: float, entries: Sequence[Entry[Any]]) -> None:
         await asyncio.sleep(pause_s)
         self.enqueue(entries)
+
+    def _hold(self, hold: Hold) -> None:
+        held = self._kind_of(hold.entries[0]).held
+        group = hold.entries[0].group
+
+        async def release() -> None:
+            await hold.until()
+            self.enqueue(held.pop(group))
+
+        if group not in held:
+            held[group] = []
+            self.tasks.spawn(release())
+        held[group] += hold.entries
+        for entry in hold.entries:
+            entry.queued = False
 
     def settle(
         self, entries: list[Entry[Any]], location: Location, outcome: str = "accepted", first_index: int | None = None
@@ -229,6 +254,12 @@ class Delivery:
         self._wake.set()
         self._split(pending, refusal)
 
+    def on_sender_refused(self, pending: PendingTransaction, refusal: Refusal) -> None:
+        """Take back a transaction of an account that may send none. Its kind decides whether the records wait."""
+        kind = self._kind_of(pending.entries[0])
+        kind.on_returned(pending)
+        self._take(kind.on_sender_refused(pending.entries, refusal))
+
     async def _run(self) -> None:
         sender = self._sender
         while True:
@@ -238,11 +269,13 @@ class Delivery:
                 continue
             self._wake.clear()
             due = self._next_transaction(sender.in_flight_count)
-            if isinstance(due, PendingTransaction):
+            if not isinstance(due, PendingTransaction):
+                await wait_at_most(None if due == math.inf else due, self._wake.wait())
+            elif sender.exclusion is None:
                 sender.submit(due)
                 self._kind_of(due.entries[0]).on_sent(due)
             else:
-                await wait_at_most(None if due == math.inf else due, self._wake.wait())
+                self._take(self._kind_of(due.entries[0]).on_sender_refused(due.entries, sender.exclusion))
 
     def _next_transaction(self, in_flight: int = 0) -> PendingTransaction | float:
         """Return a transaction that is ready to send, or else the seconds to wait."""
@@ -330,12 +363,3 @@ class Delivery:
         else:
             kind = self._kind_of(pending.entries[0])
             self._take(await kind.on_reverted(pending, Refusal.of_revert(data), header))
-
-
-async def _drain(entries: deque[Entry[Any]]) -> None:
-    """Remove each entry once it is final, is refused, or has failed."""
-    while entries:
-        if entries[0].pending and entries[0].failed is None:
-            await entries[0].final(ASK_AGAIN_S)
-        else:
-            entries.popleft()

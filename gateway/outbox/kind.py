@@ -45,6 +45,7 @@ class Kind(ABC, Generic[R]):
     def __init__(self) -> None:
         self.entries: dict[bytes, Entry[R]] = {}  # by key: all that are pending, and the most recent others
         self.queues: dict[Hashable, Queue[R]] = {}  # by group; none is empty
+        self.held: dict[Hashable, list[Entry[R]]] = {}  # by group: see `steps.Hold`
         self.pending_counts: defaultdict[Hashable, int] = defaultdict(int)  # by group
         self.charged_bytes: defaultdict[Hashable, int] = defaultdict(int)  # by group
 
@@ -104,6 +105,13 @@ class Kind(ABC, Generic[R]):
     def on_refused(self, entry: Entry[R], refusal: Refusal) -> list[Step]:
         """Handle an entry that was refused although it was alone in its transaction."""
         return [Reject([entry], refusal)]
+
+    def on_sender_refused(self, entries: list[Entry[R]], refusal: Refusal) -> list[Step]:
+        """Handle entries that cannot be sent, because a closed network excludes this gateway's account.
+
+        A kind that queues them again must `Hold` them in `due` for as long as the exclusion lasts.
+        """
+        return [Reject(entries, refusal)]
 
     def on_sent(self, pending: PendingTransaction) -> None:
         """Called when a transaction is passed to the sender."""

@@ -45,6 +45,8 @@ BROADCAST_DELAY_S = 0.1
 STALLED_S = 5.0
 STALLED_ROUND_TRIPS = 4
 _TRANSIENT_CODES = (-32603, -32005, -32029)  # -32603: internal error; the others: a limit was exceeded
+# How a closed network refuses a sender. That says nothing about the transaction: `set_exclusion` acts on the proof.
+_NOT_AUTHORIZED = "sender account not authorized"
 _NONCE = attrgetter("transaction.nonce")
 
 
@@ -195,6 +197,8 @@ class Listener(Protocol):
     def on_included(self, included: Included) -> None: ...
 
     def on_refused(self, pending: PendingTransaction, refusal: Refusal) -> None: ...
+
+    def on_sender_refused(self, pending: PendingTransaction, refusal: Refusal) -> None: ...
 
 
 class Sender:
@@ -355,8 +359,20 @@ class Sender:
             self._resync.set()
 
     def set_exclusion(self, exclusion: Refusal | None) -> None:
-        """Note the proof that a closed network excludes this account, or with None that it does not."""
+        """Note the proof that a closed network excludes this account, or with None that it does not.
+
+        While it is excluded, no block can include its transactions, whatever a mempool says of them. So all are handed
+        back to the listener, and their nonces are free again.
+        """
         self.exclusion = exclusion
+        if exclusion is None:
+            return
+        self._unseen_below = self._next_nonce or 0  # a mempool may keep some until the account is voted in again
+        for sent in list(self._in_flight.values()):
+            self._forget(sent)
+            heappush(self._holes, sent.transaction.nonce)
+            if sent.pending.entries:
+                self._listener.on_sender_refused(sent.pending, exclusion)
 
     def on_jump(self) -> None:
         """Re-check the in-flight transactions after the follower skipped blocks, which may contain some of them."""
@@ -493,7 +509,7 @@ class Sender:
             self._resync_at_next_block = True
         elif refusal.code in _TRANSIENT_CODES or reason in (NotAdmitted.POOL_FULL, NotAdmitted.NONCE_TOO_HIGH):
             pause_s = BUSY_PAUSE_S
-        else:
+        elif not refusal.message.startswith(_NOT_AUTHORIZED):
             sent.refused[validator] = refusal.message
             if len(sent.refused) >= quorum(self._pool.set_size):
                 self._refuse(sent, refusal.message)

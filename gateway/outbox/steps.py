@@ -40,6 +40,17 @@ class Enqueue(NamedTuple):
     pause_s: float | None = None
 
 
+class Hold(NamedTuple):
+    """Set the queue of a group aside until `until` returns, and then queue its entries again.
+
+    They stay pending, take no nonce, and block no other record. While a group is held, its further entries join the
+    same wait, and their `until` is not called.
+    """
+
+    entries: Sequence[Entry[Any]]
+    until: Callable[[], Awaitable[None]]
+
+
 class Resend(NamedTuple):
     """Send a failed transaction again, before all others. If it fails too often, it is split."""
 
@@ -69,4 +80,4 @@ class Later(NamedTuple):
     jobs: Sequence[Callable[[], Awaitable["list[Step]"]]]
 
 
-Step: TypeAlias = Settle | Reject | Amend | Enqueue | Resend | Split | FindRefusal | Later
+Step: TypeAlias = Settle | Reject | Amend | Enqueue | Hold | Resend | Split | FindRefusal | Later

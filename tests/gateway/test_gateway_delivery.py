@@ -46,11 +46,12 @@ def make_outbox(
     """An outbox with all three kinds of records. By default, every election is known and takes open ballots."""
     elections = elections or knowing("both")
     chain = chain or RevertingChain(b"")
+    member: Any = SimpleNamespace(allows=lambda *_: True)
     outbox = idle_outbox(chain=chain)
     outbox.register(CallKind(chain, lambda: rules(NEWEST)))
-    outbox.register(AnchorKind(chain, AnchorsConfig(), lambda _: None))
+    outbox.register(AnchorKind(chain, member, AnchorsConfig(), lambda _: None))
     config = BatchConfig(gather_ms=gather_ms, ballots_max=ballots_max)
-    return outbox, outbox.register(BallotKind(chain, elections, config))
+    return outbox, outbox.register(BallotKind(chain, elections, member, config))
 
 
 def due(outbox: Outbox, in_flight: int = 0) -> PendingTransaction | None:

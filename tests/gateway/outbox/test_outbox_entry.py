@@ -70,7 +70,7 @@ async def test_outbox_keeps_a_bounded_number_of_finished_records_and_their_repla
 ) -> None:
     monkeypatch.setattr("gateway.outbox.outbox.RECENT_MAX", 2)
     outbox = idle_outbox()
-    ballots = outbox.register(BallotKind(NOTHING, NOTHING, BatchConfig()))
+    ballots = outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, BatchConfig()))
     outbox.delivery.reject(outbox.add(make_ballot(0)), Refusal.unnamed("no"))
     again, *others = (outbox.add(make_ballot(n)) for n in range(4))
     assert outbox.add(make_ballot(0, content=b"other")) is again, "a pending record is never replaced"
