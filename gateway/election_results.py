@@ -31,6 +31,8 @@ async def read_results(gateway: Gateway, id_: int) -> answers.Results:
     result = await gateway.elections.result(id_)
     if result is None:
         raise unknown_election(id_)
+    if result.election.state is ElectionState.DELIVERING and gateway.journal is not None:
+        gateway.endings.watch(result.election.stored)
     counted = await gateway.counts.result(result)
     now_s = gateway.follower.now_s()
     awaited = await _awaited_gateways(gateway, counted.found, now_s)

@@ -152,6 +152,7 @@ class Gateway:
         self.elections: Elections = Elections(
             self.chain, self.follower, state, keys, self.outbox, config.elections, genesis.ballots_min, boards
         )
+        self.endings = Endings(self.chain, self.follower, state, self.elections, self.outbox, self.address)
         self.counts = Counts(self.pool, self.follower, self.chain)
         self.ballots = self.outbox.register(BallotKind(self.chain, self.elections, self.membership, config.batch))
         self.overload = Overload(self._decide_on_hurry)
@@ -194,6 +195,7 @@ class Gateway:
     async def start(self) -> None:
         """Recover the journal's records, and start, even if no validator answers. Raises JournalCorrupt."""
         if self.journal is not None:
+            self.follower.watchers.append(self.endings.note_block)
             self.publications.load()
             self.loss_watch.forks.remind()
             self.loss_watch.remember(*self.journal.confirmed_histories(), *self.publications.confirmed_histories())
@@ -212,8 +214,7 @@ class Gateway:
             self._tasks.spawn(self.overload.run(), forever=True)
             if self._genesis.rules == 1:
                 self._tasks.spawn(self._await_later_rules())
-            endings = Endings(self.chain, self.follower, self._state, self.elections, self.outbox, self.address)
-            self._tasks.spawn(endings.run(), forever=True)
+            self._tasks.spawn(self.endings.run(), forever=True)
         else:
             await self.follower.wait_for(self.pool.best_height(), self.chain.allow_s(FIRST_HEAD_S))
         self._tasks.spawn(self.membership.run(), forever=True)

@@ -7,13 +7,15 @@ import logging
 from collections import OrderedDict
 from functools import partial
 from itertools import islice
+from typing import NamedTuple
 
 from chain.contracts import layout, members
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections import storage
 from chain.election.state import ElectionState
 from chain.receipt import bloom_bits, decode_receipt
-from gateway.elections.registry import Elections
+from gateway.elections.registry import CANCELLED_BITS, CLOSED_BITS, Elections, election_bits
+from gateway.membership import DECIDED_BITS
 from gateway.outbox.entry import Entry
 from gateway.outbox.outbox import Outbox
 from gateway.problems import Problem
@@ -32,7 +34,15 @@ AT_ONCE = 64  # this many elections, and blocks, are read in one interval
 ASK_AGAIN_S = 2.0
 CATCH_UP_S = 60.0
 _CLOSED = storage.ABI.events["ElectionClosed"].id
-_CLOSED_BITS = bloom_bits(_CLOSED)
+_DELIVERED_BITS = bloom_bits(storage.ABI.events["Delivered"].id)
+
+
+class Awaited(NamedTuple):
+    """An election that was `delivering` at the block `height`, and the addresses of the gateways that it waited for."""
+
+    election: storage.Election
+    gateways: list[bytes]
+    height: int
 
 
 async def mark_account(
@@ -67,6 +77,10 @@ class Endings:
 
     Each election's end is read once, and again when it has come. A closing by hand shows in its block's bloom filter. A
     gateway that is new, or has missed many blocks, reads the ends of all elections, the newest first.
+
+    An election is then watched until it is closed, even after this gateway's `delivered`. The contract asks whether
+    anybody is still awaited only during that call. So if the last awaited gateway is voted out, or is marked as a
+    client, another registrar must repeat the call. And a gateway that is voted in meanwhile is awaited, too.
     """
 
     def __init__(
@@ -88,10 +102,10 @@ class Endings:
         self._coming = sorted((end, id_) for id_ in list(state.ends) if (end := state.ends.find(id_)))  # a heap
         self._due: OrderedDict[int, Entry[CallRecord] | None] = OrderedDict()  # each with its call of `delivered`
         self._listed_at = -1  # the height at which all elections were seen
+        self.awaited: OrderedDict[int, Awaited] = OrderedDict()  # by election; the one read longest ago is first
 
     async def run(self) -> None:
-        """Watch until cancelled."""
-        self._follower.watchers.append(self._note)
+        """Watch until cancelled. `note_block` must be one of the follower's watchers."""
         while True:
             await asyncio.sleep(INTERVAL_S)
             for step in (self._read_news, self._report_due):
@@ -100,9 +114,21 @@ class Endings:
                 except (NoValidator, Problem, OSError) as error:
                     log.debug("the ends of elections will be checked again: %s", error)
 
-    def _note(self, block: FinalBlock) -> None:
-        if int.from_bytes(block.header.logs_bloom, "big") & _CLOSED_BITS != _CLOSED_BITS:
+    def note_block(self, block: FinalBlock) -> None:
+        """Note what a new head may have changed. This asks no validator."""
+        may_have_logged = self._follower.may_have_logged
+        if not may_have_logged(CLOSED_BITS):
             self._quiet.add(block.header.number)
+        has_new_members = may_have_logged(DECIDED_BITS)
+        if has_new_members or may_have_logged(_DELIVERED_BITS) or may_have_logged(CANCELLED_BITS):
+            for id_ in self.awaited:
+                if has_new_members or may_have_logged(election_bits(id_)):
+                    self._due.setdefault(id_)
+
+    def watch(self, election: storage.Election) -> None:
+        """Make sure that a `delivering` election is watched. Releases up to 1.3.0 forgot it after their `delivered`."""
+        if election.id not in self._state.ends:
+            self._expect(election.id, election.closes_at)
 
     async def _read_news(self) -> None:
         state = self._state
@@ -163,6 +189,7 @@ class Endings:
             end, id_ = heapq.heappop(self._coming)
             if self._state.ends.find(id_) == end:
                 self._due.setdefault(id_)
+        self._review_awaited()
         for id_, call in list(islice(self._due.items(), AT_ONCE)):
             self._due.move_to_end(id_)
             if not self._elections.pending_ballots(id_) and not (call is not None and call.pending):
@@ -171,21 +198,51 @@ class Endings:
                 except NewerElection:
                     del self._due[id_]  # `state.ends` keeps it for the upgraded program
 
+    def _review_awaited(self) -> None:
+        """Look for the changes that have no event: the end of a grace, and an account that was marked as a client.
+
+        For the latter, one election is read again in each interval, however many are waiting.
+        """
+        header = self._follower.head.header
+        for id_, awaited in list(self.awaited.items()):
+            if awaited.election.state_at(header.timestamp) is ElectionState.CLOSED:
+                del self.awaited[id_]
+                self._due.setdefault(id_)
+        idle = (id_ for id_, awaited in self.awaited.items() if awaited.height < header.number and id_ not in self._due)
+        if (oldest := next(idle, None)) is not None:
+            self._due[oldest] = None
+
     async def _report(self, id_: int) -> None:
         election = await self._elections.get(id_, fresh=True)
         if election is None:
             return
-        stored = election.stored
-        me = self._address
-
-        def is_awaited(slots: ProvenSlots) -> bool:
-            return storage.is_registrar(slots, stored, me) and not storage.has_delivered(slots, stored, me)
-
-        if election.state > ElectionState.DELIVERING or not await self._chain.read_storage(is_awaited):
+        if election.state > ElectionState.DELIVERING:
             del self._due[id_], self._state.ends[id_]
+            self.awaited.pop(id_, None)
         elif election.state is ElectionState.DELIVERING:
+            await self._report_delivery(election.stored)
+        elif election.stored.closes_at > max(self._now_s(), self._state.ends[id_]):  # it was extended
+            self._expect(id_, election.stored.closes_at)
+
+    async def _report_delivery(self, election: storage.Election) -> None:
+        """Say `delivered` if the election waits for this gateway, or for nobody."""
+        id_ = election.id
+        me = self._address
+        header = self._follower.head.header
+
+        def reading(slots: ProvenSlots) -> tuple[bool, bool, list[bytes]]:
+            is_over = storage.read_awaited_end(slots, id_, header.timestamp) is None
+            may_report = storage.is_registrar(slots, election, me) and members.may_send(slots, me)
+            return is_over, may_report, read_awaited(slots, election)
+
+        is_over, may_report, gateways = await self._chain.read_storage(reading, header)
+        self.awaited.pop(id_, None)
+        if is_over:  # since `election` was read
+            return
+        self.awaited[id_] = Awaited(election, gateways, header.number)
+        if may_report and (me in gateways or not gateways):
             await self._state.save()
             if not self._elections.pending_ballots(id_):
-                self._due[id_] = self._outbox.add(election_call("delivered", id_, stored.closes_at))
-        elif stored.closes_at > max(self._now_s(), self._state.ends[id_]):  # it was extended
-            self._expect(id_, stored.closes_at)
+                self._due[id_] = self._outbox.add(election_call("delivered", id_, election.closes_at))
+        else:
+            del self._due[id_]

@@ -6,10 +6,13 @@ import logging
 import math
 import time
 from dataclasses import replace
+from functools import lru_cache
 from typing import NamedTuple, get_args
 
+from chain.contracts.elections import storage
 from chain.election.definition import Definition, InvalidDefinition, uuid_of, write_definition
 from chain.election.state import ElectionState
+from chain.receipt import bloom_bits
 from chain.rules import NEWEST, Rules, rules
 from chain.secret.trustees import InvalidDecryption
 from gateway.answers import ElectionStateName, VoterKey
@@ -30,7 +33,7 @@ from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection, ProvenTally
 from light.reading.reads import ChainReader
 from light.reading.rolls import Voters
-from light.reading.state import VerifiedState
+from light.reading.state import ELECTIONS_KEPT, VerifiedState
 from serving.batcher import Batcher
 from serving.tasks import cancel_and_wait, wait_at_most
 
@@ -44,6 +47,8 @@ ROLL_ENTRIES_SAVED = 100_000  # a larger roll is only in memory
 # A random key whose election was never created is erased this long after it was last requested.
 UNUSED_S = 3_600.0
 CREATE_WAIT_S = 10.0
+CLOSED_BITS = bloom_bits(storage.ABI.events["ElectionClosed"].id)
+CANCELLED_BITS = bloom_bits(storage.ABI.events["ElectionCancelled"].id)
 _STATE_NAMES: dict[ElectionState, ElectionStateName] = {
     ElectionState[name.upper()]: name for name in get_args(ElectionStateName)
 }
@@ -446,6 +451,12 @@ class Elections:
             self._faults[id_] = str(error)
         else:
             self._faults[id_] = None
+
+
+@lru_cache(maxsize=ELECTIONS_KEPT)
+def election_bits(id_: int) -> int:
+    """The bits that each event of this election sets in its block's bloom filter."""
+    return bloom_bits(id_.to_bytes(32, "big"))
 
 
 def _saves_roll(election: ProvenElection) -> bool:

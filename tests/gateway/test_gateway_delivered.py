@@ -140,4 +140,4 @@ async def test_open_elections_cost_nothing_for_each_block_or_at_a_restart(
         await until(lambda: has_delivered(network, gateway), "it has noticed the closing")
         await catch_up(gateway)
         await until(lambda: set(gateway._state.ends) == set(range(3, 31, 2)), "it waits for the others only")
-    assert not read
+    assert set(read) == {1}, "only the one that has ended"
