@@ -33,7 +33,7 @@ INTERVAL_S = 0.5
 AT_ONCE = 64  # this many elections, and blocks, are read in one interval
 ASK_AGAIN_S = 2.0
 CATCH_UP_S = 60.0
-_CLOSED = storage.ABI.events["ElectionClosed"].id
+_ENDINGS = [storage.ABI.events[name].id for name in ("ElectionClosed", "ElectionCancelled")]
 _DELIVERED_BITS = bloom_bits(storage.ABI.events["Delivered"].id)
 
 
@@ -98,7 +98,7 @@ class Endings:
         self._elections = elections
         self._outbox = outbox
         self._address = address
-        self._quiet: set[int] = set()  # heights after `state.watch` at which no election was closed by hand
+        self._quiet: set[int] = set()  # heights after `state.watch` at which no election was ended by hand
         self._coming = sorted((end, id_) for id_ in list(state.ends) if (end := state.ends.find(id_)))  # a heap
         self._due: OrderedDict[int, Entry[CallRecord] | None] = OrderedDict()  # each with its call of `delivered`
         self._listed_at = -1  # the height at which all elections were seen
@@ -117,10 +117,10 @@ class Endings:
     def note_block(self, block: FinalBlock) -> None:
         """Note what a new head may have changed. This asks no validator."""
         may_have_logged = self._follower.may_have_logged
-        if not may_have_logged(CLOSED_BITS):
+        if not (may_have_logged(CLOSED_BITS) or may_have_logged(CANCELLED_BITS)):
             self._quiet.add(block.header.number)
         has_new_members = may_have_logged(DECIDED_BITS)
-        if has_new_members or may_have_logged(_DELIVERED_BITS) or may_have_logged(CANCELLED_BITS):
+        if has_new_members or may_have_logged(_DELIVERED_BITS):
             for id_ in self.awaited:
                 if has_new_members or may_have_logged(election_bits(id_)):
                     self._due.setdefault(id_)
@@ -148,7 +148,7 @@ class Endings:
             self._listed_at = height if state.watch[1:] == (0, total) else -1
 
     async def _read_closings(self, seen: int, last: int) -> int:
-        """Find the elections that were closed by hand after block `seen`. Returns the last height that was seen now."""
+        """Find the elections that were closed or cancelled after block `seen`. Returns the last height seen now."""
         wanted = list(
             islice(
                 (quiet_height for quiet_height in range(seen + 1, last + 1) if quiet_height not in self._quiet), AT_ONCE
@@ -157,8 +157,8 @@ class Endings:
         for height in wanted:
             block = await self._chain.block(height)
             for receipt in block.receipts:
-                for event in decode_receipt(receipt).event_logs if _CLOSED in receipt else ():
-                    if event.address == ELECTIONS and event.topics[:1] == (_CLOSED,):
+                for event in decode_receipt(receipt).event_logs if any(topic in receipt for topic in _ENDINGS) else ():
+                    if event.address == ELECTIONS and event.topics[0] in _ENDINGS:
                         self._expect(int.from_bytes(event.topics[1], "big"), block.header.timestamp)
         last = max(seen, wanted[-1] if len(wanted) == AT_ONCE else last)
         self._quiet = {quiet_height for quiet_height in self._quiet if quiet_height > last}

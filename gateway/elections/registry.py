@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import heapq
 import logging
 import math
 import time
@@ -27,6 +28,7 @@ from gateway.outbox.outbox import Outbox
 from gateway.problems import Conflict, Invalid, Problem, election_exists, key_mismatch, unknown_election
 from gateway.requests import ElectionBody
 from light.checking.completeness import DeliveryOutcome, delivery_outcome
+from light.checking.proofs import FinalBlock
 from light.checking.records import Ballot, CallRecord, create_call
 from light.following.follower import Follower
 from light.following.pool import NoValidator
@@ -42,6 +44,7 @@ log = logging.getLogger(__name__)
 FRESH_S = 2.0  # a definition older than this is refreshed in the background
 STALE_S = 5.0  # if a definition is older than this, callers wait up to READ_S for a refresh before using it
 READ_S = 0.5
+REFRESHED_AT_ONCE = 16
 ERASED_AT_ONCE = 16
 ROLL_ENTRIES_SAVED = 100_000  # a larger roll is only in memory
 # A random key whose election was never created is erased this long after it was last requested.
@@ -111,9 +114,14 @@ class Elections:
         self._reading: dict[int, asyncio.Task[ProvenElection | None]] = {}
         self._reading_rolls: dict[tuple[int, int], asyncio.Task[None]] = {}  # by election and number of entries
         self._making: dict[int, asyncio.Task[bool]] = {}
+        self._rereading: set[asyncio.Task[None]] = set()  # see `_note_block`
+        follower.watchers.append(self._note_block)
 
     async def stop(self) -> None:
         """Cancel the reads that are under way."""
+        if self._note_block in self._follower.watchers:
+            self._follower.watchers.remove(self._note_block)
+        await cancel_and_wait(*self._rereading)
         await self._heads.stop()
         await self._boards.stop()
         await cancel_and_wait(*self._making.values(), *self._reading.values(), *self._reading_rolls.values())
@@ -195,6 +203,26 @@ class Elections:
             reading = self._reading[id_] = asyncio.create_task(self._read(id_))
             reading.add_done_callback(lambda _: self._reading.pop(id_, None))
         return reading
+
+    def _note_block(self, _: FinalBlock) -> None:
+        """Refresh at once the cached elections that a new block may have closed or cancelled.
+
+        Until that ends, votes are judged by the last proven state. Anybody can fill a bloom filter, so the number of
+        these reads is limited, and the elections in use come first. `Endings` and FRESH_S take care of the rest.
+        """
+        may_have_logged = self._follower.may_have_logged
+        if not (may_have_logged(CLOSED_BITS) or may_have_logged(CANCELLED_BITS)):
+            return
+        ids = [id_ for id_ in self._read_at.keys() | self._reading.keys() if may_have_logged(election_bits(id_))]
+        room = REFRESHED_AT_ONCE - len(self._rereading)
+        for id_ in heapq.nlargest(room, ids, key=lambda id_: self._read_at.get(id_, math.inf)):
+            task = asyncio.create_task(self._reread(id_))
+            self._rereading.add(task)
+            task.add_done_callback(self._rereading.discard)
+
+    async def _reread(self, id_: int) -> None:
+        with contextlib.suppress(NoValidator):
+            await self.get(id_, fresh=True)
 
     async def get(self, id_: int, *, fresh: bool = False) -> ProvenElection | None:
         """An election's definition, or None if the election does not exist.
