@@ -570,7 +570,7 @@ class Results(Answer):
     block_hash: BlockHash
     source: Annotated[Source, Field(examples=["poa"])]
     stale: Annotated[
-        bool, Field(description="true if no validator answered and a cached tally is shown", examples=[False])
+        bool, Field(description="true if no validator answered, or the gateway is still catching up", examples=[False])
     ]
     verified: Annotated[bool, Field(description="whether this gateway has checked the proofs", examples=[True])]
     waiting_for: Annotated[

@@ -17,7 +17,7 @@ from gateway.elections.voter_limits import require_room
 from gateway.outbox.entry import Entry, wait_until_final
 from gateway.problems import Conflict, Invalid, Problem, Unavailable, key_mismatch, refused, unknown_election
 from gateway.requests import VoteRequest
-from gateway.service import Gateway
+from gateway.service import CATCHING_UP, Gateway
 from gateway.timestamps import format_time
 from gateway.views import is_superseded, standing_view, vote_answer
 from light.checking.identifiers import show_election_id
@@ -116,6 +116,10 @@ async def _election(gateway: Gateway, id_: int, doubt_roll: bool) -> ProvenElect
     Returns None if no validator can provide it now. Ballots are then journaled without a check against the definition.
     """
     elections = gateway.elections
+    if gateway.is_catching_up:
+        if not elections.pending_ballots(id_):
+            _require_caught_up(gateway)
+        return elections.known(id_)  # enough to recognise the retry of a pending vote; `store` refuses all others
     try:
         election = await elections.get(id_)
         if election is None and gateway.outbox.delivery.newer is not None and elections.pending_ballots(id_):
@@ -185,6 +189,7 @@ class _BallotBox:
             assert self._election is not None
             if len(self._voters) < self._election.roll.entries:
                 raise Unavailable("no-validator", "No validator can provide the election's roll now: try again.")
+            _require_caught_up(self._gateway)
             raise NotListed(vote, is_revoked=self._voters.is_revoked(key))
         self._admit(key, signature)
 
@@ -203,6 +208,7 @@ class _BallotBox:
         revote = election is not None and election.definition.revote
         if (earlier := _earlier_attempt(gateway, ballot, revote)) is not None:
             return Cast(earlier, transaction_id, is_retry=True)
+        _require_caught_up(gateway)
         if election is not None and not _is_open(election, cast_at / 1000):
             raise ElectionOver(election, state_name(election, cast_at / 1000), ballot, transaction_id)
         other = ballots.by_record_id.get(ballot.record_id)
@@ -220,6 +226,11 @@ class _BallotBox:
             _require_right_to_cast(gateway, election)
         gateway.touched.add(self._id)
         return Cast(gateway.outbox.add(ballot), transaction_id, is_retry=False)
+
+
+def _require_caught_up(gateway: Gateway) -> None:
+    if gateway.is_catching_up:
+        raise Unavailable("no-validator", f"The vote was not accepted: {CATCHING_UP}. Try again, or another gateway.")
 
 
 def _require_right_to_cast(gateway: Gateway, election: ProvenElection | None) -> None:

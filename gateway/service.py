@@ -35,7 +35,7 @@ from gateway.outbox.sender import Sender
 from gateway.outbox.shared_key import warn_of_shared_key
 from light.checking.proofs import FinalBlock
 from light.checking.records import Anchor, anchor_call
-from light.following.follower import BLOCKS_MAX, JUMP_HEIGHTS, Follower
+from light.following.follower import BLOCKS_MAX, JUMP_HEIGHTS, PAUSE_S, Follower
 from light.following.loss_watch import LossWatch
 from light.following.overrides import load_overrides
 from light.following.pool import NoValidator, Pool, ValidatorNode
@@ -59,6 +59,8 @@ NEW_NETWORK_S = 45.0
 FIRST_PROBE_S = 1.0
 FIRST_HEAD_S = 5.0  # how long a start without a journal waits for the newest block
 FIRST_JUMP_HEIGHTS = 4  # a few blocks are read in fewer calls than a jump takes
+FAR_HEIGHTS = 16  # a gateway that starts more blocks behind a quorum than this is not ready until it has caught up,
+CATCH_UP_S = 30.0  # but at most for so long
 CONNECTIONS_MAX = 256
 LATE_LOOKUPS_MAX = 16  # limit on concurrent lookups of ballots that arrive after their election has ended
 SAVE_INTERVAL_S = 2.0
@@ -81,6 +83,7 @@ STOPPED = {
     "forked": "the validators have another history: records wait until `psephos rewind` has accepted it",
     "ahead": "the validators lack blocks that were final: records wait until they have them, or for `psephos rewind`",
 }
+CATCHING_UP = "this gateway has just started, and is still catching up with the chain"
 NEEDS_GENESIS = "the validators name a recovery point: records wait until this gateway has the new genesis.json"
 AT_A_FORK = "To accept the history of a quorum of validators, stop this gateway and run `psephos rewind FOLDER`"
 AT_A_FORK_IN_MEMORY = "If the other history stands, close this client and send its votes again, the confirmed ones too"
@@ -156,6 +159,7 @@ class Gateway:
         self.counts = Counts(self.pool, self.follower, self.chain)
         self.ballots = self.outbox.register(BallotKind(self.chain, self.elections, self.membership, config.batch))
         self.overload = Overload(self._decide_on_hurry)
+        self.is_catching_up = False  # see `_catch_up`
         self.is_hurried = False  # whether callers without `Prefer: wait` get their answer once a record is durable
         self.concerns = Concerns(self.pool, self.follower, self.membership, self.overload)
         self.diagnosis = Diagnosis(self.pool, self.follower, self.sender, journal)
@@ -203,6 +207,8 @@ class Gateway:
         self.outbox.recover(Prerequisites(self.chain, self.elections, self.outbox, self.address).wait)
         self.follower.watchers.append(self._note_head)
         await self.pool.start()
+        if self.journal is not None:
+            self._tasks.spawn(self._catch_up())
         # Probe first: otherwise the first callers would be told that there is no quorum. On slow links, only a client
         # waits for that, since it has no head of its own to answer from.
         await asyncio.wait([self._tasks.spawn(self._join())], timeout=FIRST_PROBE_S if self.journal else None)
@@ -234,6 +240,32 @@ class Gateway:
     async def _join(self) -> None:
         await self.loss_watch.meet()
         await self.follower.start()
+        if self.journal is not None:  # a short way is over before the first caller comes
+            await self.follower.wait_for(self.pool.quorum_height(), FIRST_PROBE_S)
+
+    async def _catch_up(self) -> None:
+        """Set `is_catching_up` while this gateway, after its start, is known to be far behind.
+
+        Its proofs are then about old blocks, in which an election that has long been closed may be open. Only a quorum
+        is believed, and only for CATCH_UP_S: neither false heights nor a slow link may keep votes out for long. Without
+        a quorum, the gateway accepts votes as in any outage. Once it has caught up, it never returns to this state.
+        """
+        end_s = time.monotonic() + CATCH_UP_S
+        was_far = False
+        while time.monotonic() < end_s:
+            claimed = self.pool.quorum_height()
+            behind = claimed - self.follower.head.header.number
+            if claimed >= 0 and behind <= 0 and self.follower.caught_up:
+                break
+            was_far = was_far or behind > FAR_HEIGHTS
+            self.is_catching_up = was_far and behind > 0
+            if behind > 0:
+                await self.follower.wait_for(claimed, PAUSE_S)
+            else:
+                await wait_at_most(PAUSE_S, self.pool.changed())
+            if self.is_catching_up:
+                self.elections.expire()
+        self.is_catching_up = False
 
     async def _warm_up(self) -> None:
         """Create the codecs and the connection that would otherwise delay the first anchor."""

@@ -5,13 +5,15 @@ from aiohttp import web
 from gateway import answers
 from gateway.api.common import GATEWAY, Json, answer, number_of
 from gateway.api.operations import Reply, number, operation
-from gateway.service import LEVELS
+from gateway.service import CATCHING_UP, LEVELS
 
 _LEVEL = number("max_level", (1, 4), 4, "the highest level of degradation that counts as ready")
 _NOT_READY = {"ready": False, "status": "not_ready", "level": 5, "meaning": LEVELS[5], "journal_depth": 12}
 _REPLIES = {
     200: Reply(answers.ReadyAnswer, "The gateway accepts records."),
-    503: Reply(answers.ReadyAnswer, "The gateway is stopping, or its level is above `max_level`.", _NOT_READY),
+    503: Reply(
+        answers.ReadyAnswer, "The gateway is stopping or catching up, or its level is above `max_level`.", _NOT_READY
+    ),
 }
 
 
@@ -28,7 +30,8 @@ async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
     """Answer 200 if the degradation level is at most `max_level` (default: 4), and 503 otherwise.
 
     By default, the gateway is ready even without a quorum, because it can still accept records. After a stop signal,
-    the answer is 503, although the gateway keeps serving requests for `drain_s` seconds.
+    the answer is 503, although the gateway keeps serving requests for `drain_s` seconds. It is also 503 for up to 30 s
+    after a start far behind a quorum of validators, until the gateway has caught up.
 
     `status` is `forked` if the validators have another history than the gateway, and `ahead` if they lack its blocks.
     """
@@ -36,14 +39,15 @@ async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
     level = gateway.level()
     level_max = number_of(request, _LEVEL, 4)
     stopping = gateway.stop_signal is not None and gateway.stop_signal.requested
-    is_ready = level <= level_max and not stopping
+    is_ready = level <= level_max and not stopping and not gateway.is_catching_up
+    meaning = CATCHING_UP if gateway.is_catching_up else gateway.meaning(level)
     head = gateway.follower.head.header
     conditions = [*gateway.loss_watch.conditions(), *gateway.concerns.conditions(), *gateway.diagnosis.delays()]
     shown: answers.ReadyAnswer = {
         "ready": is_ready,
         "status": gateway.pool.verdict.status or ("ready" if is_ready else "not_ready"),
         "level": level,
-        "meaning": "stopping" if stopping else gateway.meaning(level),
+        "meaning": "stopping" if stopping else meaning,
         "cause": gateway.diagnosis.cause(),
         "validators": gateway.pool.taking_part(),
         "height": head.number,

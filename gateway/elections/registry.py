@@ -204,6 +204,10 @@ class Elections:
             reading.add_done_callback(lambda _: self._reading.pop(id_, None))
         return reading
 
+    def expire(self) -> None:
+        """Treat all cached elections as older than STALE_S, because they were read at old blocks. They are kept."""
+        self._read_at.clear()
+
     def _note_block(self, _: FinalBlock) -> None:
         """Refresh at once the cached elections that a new block may have closed or cancelled.
 

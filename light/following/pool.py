@@ -359,6 +359,12 @@ class Pool:
         verified = self._heads[-1][1] if self._heads else 0
         return max(highest[-1], verified)
 
+    def quorum_height(self) -> int:
+        """The greatest height that a quorum of validators claims to have reached, or -1 if no quorum answers."""
+        claims = [validator.height for validator in self.validators if validator.reachable and not validator.is_forked]
+        needed = quorum(self.set_size)
+        return sorted(claims)[-needed] if len(claims) >= needed else -1
+
     def ordered(self) -> list[Validator]:
         """The validators in the order in which to ask them: by status, faults, last delay, and calls under way.
 
