@@ -233,7 +233,8 @@ class BallotKind(Kind[Ballot]):
     async def _await_membership_or_end(self, election: ProvenElection) -> None:
         while not (self._membership.allows(election.definition.registrars) or self._is_over(election)):
             await asyncio.sleep(ASK_AGAIN_S)
-            election = await self.queries.ask(partial(self._elections.get, election.id)) or election
+            latest = await self.queries.ask(partial(self._elections.get, election.id))
+            election = latest or election
 
     def on_sender_refused(self, entries: list[Entry[Ballot]], refusal: Refusal) -> list[Step]:
         return [Enqueue(entries)]
