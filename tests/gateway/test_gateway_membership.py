@@ -25,7 +25,7 @@ ELECTION = {"election_id": 1, "title": "Board", "options": ["Ada", "Bo"]}
 
 async def start(*sites: Site) -> None:
     for site in sites:
-        await site.start(rpc=ValidatorCallsConfig())
+        await site.start(rpc=ValidatorCallsConfig(probe_interval_ms=2_000))
 
 
 async def create(site: Site, **fields: object) -> None:

@@ -218,7 +218,10 @@ class LoneNode:
     def _finalise(self, transactions: Sequence[Transaction], timestamp: int = 0) -> Executed:
         height = self.chain.head.number + 1
         miner = proposer(self.chain.next_validators, height, 0)
-        executed = self.chain.build(transactions, miner=miner, timestamp=max(timestamp, self._earliest_s)).executed
+        built = self.chain.build(transactions, miner=miner, timestamp=max(timestamp, self._earliest_s))
+        for transaction, _ in built.dropped:
+            self.mempool.remove(transaction.hash)
+        executed = built.executed
         digest = seal_digest(self.chain.domain, height, 0, executed.block.hash)
         seals = tuple(key.sign(digest) for key in self._keys[: quorum(len(self._keys))])
         certificate = Certificate(height, 0, executed.block.hash, seals)
