@@ -7,7 +7,7 @@ trusts no single validator: it reads the chain through `light/`, and says `confi
 - `casting` accepts a vote, `election_changes` creates and changes elections, and `election_results` gives results.
   They use the whole `Gateway`, for HTTP and the client alike. `embedded/` has the client's other parts.
 - `elections/` and `anchors/` turn requests into records, and read results.
-- `outbox/` keeps each record durable until it is final.
+- `outbox/` keeps each record durable until it is final. `membership` knows whether this gateway is voted in.
 - `service` wires these to the validators, as one `Gateway` object. The journal is a parameter: the client has none.
 - `requests` and `bodies` validate requests, `views` formats answers, and `problems` has the errors. HTTP and the client
   share them. `access` checks API keys and rates.

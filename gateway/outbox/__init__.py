@@ -19,7 +19,7 @@ A record passes these modules in order:
 
 The outbox knows nothing of ballots, anchors or HTTP. A kind of record (`kind.Kind`) brings its own key, bytes, packing
 and settling. To add one, subclass `Kind` and register it in `gateway.service`; nothing here changes.
-`gateway.elections.calls` is the smallest example.
+`gateway.anchors.kind` is a small example.
 
 Begin with `kind`, then read `outbox` and `delivery`.
 """

@@ -402,6 +402,21 @@ async def test_ballots_go_to_no_other_election_with_their_id(
     assert network.node.chain.ballots_count == counted
 
 
+async def test_rewound_ballots_of_a_gateway_that_is_voted_out_block_no_newer_records(network: Network) -> None:
+    address = "0x" + GATEWAY_KEY.address.hex()
+    async with network.gateway() as (_, api):
+        await create(api, 2, registrars=[address])
+    await network.lose_blocks(await two_votes(network))
+    network.vote_on_gateway(address, False)
+    await rewind(network)
+    async with network.gateway() as (gateway, api):
+        assert (await vote(api, "new", 2))["status"] == "confirmed"
+        assert gateway.outbox.pending_count == 1
+        network.vote_on_gateway(address, True)
+        await delivers(gateway)
+    assert network.node.chain.ballots_count == 3
+
+
 async def test_close_of_newer_rules_holds_under_the_older_ones(network: Network, tmp_path: Path) -> None:
     older = Network(tmp_path / "older", network.client, rules=1)
     await older.start()
