@@ -16,7 +16,7 @@ from cluster.fault_injection import LinkFault
 from cluster.network import NODES, NetworkLayout, Process
 from cluster.processes import POLL_S, ProcessTable
 from serving.authorities import HTTPS
-from serving.conditions import Condition, read_conditions
+from serving.conditions import Code, Condition, has_code, read_conditions
 from serving.link_faults import delay_ms
 
 TIMEOUT_S = 1.0
@@ -37,6 +37,11 @@ class Health:
     anchors: int | None = None
     level: int | None = None
     conditions: tuple[Condition, ...] = ()  # `detail` includes their messages
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether the process serves, ready or not. A gateway is healthy earlier, while it reads its journal."""
+        return self.healthy and not has_code(self.conditions, Code.STARTING)
 
 
 def _number(value: object) -> int | None:

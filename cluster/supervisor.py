@@ -262,7 +262,7 @@ class Supervisor:
         validators = self.network.of_kind("validator")
         running = sum(self._states[process.name] == "running" for process in validators)
         if not answer.healthy or running < quorum(len(validators)):
-            return answer.healthy
+            return answer.is_serving
         return _is_ready(answer)
 
     def _create_demos(self, interrupts: Interrupts) -> None:

@@ -218,7 +218,7 @@ class _BallotBox:
             raise EarlierBallot(other, "record-id-taken", "This transaction_id belongs to another voter's ballot.")
         if is_keyless:
             known = [entry for entry in ballots.all_of(self._id, nullifier) if entry.refusal is None]
-            if (original := next((entry for entry in known if entry.record.content == content), None)) is not None:
+            if (original := next((entry for entry in known if entry.record.has_content(content)), None)) is not None:
                 ballots.alias(ballot.record_id, original)  # a copy is free, so it must take no room
                 return Cast(original, transaction_id, is_retry=True)
             require_room(ballot, known, has_own_rate=gateway.config.rates.voter_per_minute > 0)

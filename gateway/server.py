@@ -1,5 +1,6 @@
 """Runs one gateway: reads its configuration and serves its HTTP API until it is told to stop."""
 
+import asyncio
 import logging
 import re
 import sys
@@ -41,7 +42,7 @@ from gateway.metrics import METRICS, fill
 from gateway.outbox.disk import FileLock, InUse
 from gateway.outbox.format import JournalCorrupt
 from gateway.outbox.journal import open_journal
-from gateway.outbox.outbox import RECENT_MAX
+from gateway.outbox.replay import RECENT_MAX
 from gateway.service import Gateway
 from light.reading.logs import Logs
 from serving.endpoint import parse_bind
@@ -57,12 +58,13 @@ from serving.logs import Format, configure
 from serving.metrics import MetricsServer
 from serving.settings import ConfigError, load_genesis, make_folders, with_sources
 from serving.stopping import StopSignal
-from serving.tasks import cancel_and_wait, spawn, supervise
+from serving.tasks import cancel_and_wait, spawn, supervise, wait_at_most
 
 log = logging.getLogger(__name__)
 
 BACKLOG = 4096
 SHUTDOWN_S = 3.0
+SILENT_REPLAY_S = 1.0
 FILES_SPARE = 256  # file descriptors for everything but callers' connections
 
 OPERATIONS = operations_of(
@@ -159,15 +161,14 @@ async def serve(config: GatewayConfig, mount: Mount) -> None:
     limits = config.limits.model_copy(update={"connections_max": connections_max})
     gateway = open_gateway(config.model_copy(update={"limits": limits}))
     gateway.stop_signal = StopSignal(config.drain_s)
-    await gateway.start()
     app = make_app(gateway, mount)
     server = make_server(app)
     metrics = MetricsServer(METRICS, partial(fill, gateway=gateway, calls=app[CALLS], guard=app[GUARD]))
     async with AsyncExitStack() as running:  # calls the callbacks in reverse order
         running.push_async_callback(gateway.stop)
         running.push_async_callback(server.stop)
+        await _start_and_listen(gateway, server)
         running.push_async_callback(cancel_and_wait, spawn(collect_garbage_on_growth(), forever=True))
-        await server.start(*parse_bind(config.bind))
         await running.enter_async_context(metrics.running(config.metrics.bind, config.metrics.url_file))
         log.info("%s serves http://%s, account 0x%s", config.name, config.bind, gateway.address.hex())
         if not config.api_keys:
@@ -175,6 +176,25 @@ async def serve(config: GatewayConfig, mount: Mount) -> None:
         if gateway.gatekeeper.has_rate_limits:
             log.info("rate limits are set, so the fast lane is off and requests are served in a slower way")
         await gateway.stop_signal.over.wait()
+
+
+async def _start_and_listen(gateway: Gateway, server: HttpServer) -> None:
+    """Start the gateway and its server. Raises what either start raises.
+
+    Usually the port opens last, so that the first caller is served. But a long journal must not look like a dead
+    process. So if its replay takes more than SILENT_REPLAY_S, the port opens then. Until the start is over, `/health`
+    answers 200, and all other routes answer 503.
+    """
+    starting = asyncio.create_task(gateway.start())
+    try:
+        if await wait_at_most(SILENT_REPLAY_S, gateway.has_recovered.wait()) or starting.done():
+            await starting
+        else:
+            log.info("reading a long journal; until that is done, only /health answers 200")
+        await server.start(*parse_bind(gateway.config.bind))
+        await starting
+    finally:
+        await cancel_and_wait(starting)
 
 
 def run(config_path: Path, log_format: Format | None, load_pages: Callable[[], Mount]) -> int:

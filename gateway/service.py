@@ -169,6 +169,8 @@ class Gateway:
         # Ballots that arrive after their election has ended are looked up on the chain. Without this limit, these
         # lookups could use up all connections, and validators would seem unreachable.
         self.late_lookup_slots = asyncio.Semaphore(LATE_LOOKUPS_MAX)
+        self.has_recovered = asyncio.Event()  # set once the outbox has the journal's records
+        self.is_starting = True  # until `start` has got far enough to serve callers
         self._locks: list[FileLock] = []
         self._tasks = BackgroundTasks()
 
@@ -200,11 +202,13 @@ class Gateway:
         """Recover the journal's records, and start, even if no validator answers. Raises JournalCorrupt."""
         if self.journal is not None:
             self.follower.watchers.append(self.endings.note_block)
+            await in_thread(self.journal.load)
             self.publications.load()
             self.loss_watch.forks.remind()
             self.loss_watch.remember(*self.journal.confirmed_histories(), *self.publications.confirmed_histories())
             self.journal.delete_only_if(lambda: self.pool.verdict.is_backed and self.outbox.delivery.newer is None)
-        self.outbox.recover(Prerequisites(self.chain, self.elections, self.outbox, self.address).wait)
+        await self.outbox.recover(Prerequisites(self.chain, self.elections, self.outbox, self.address).wait)
+        self.has_recovered.set()
         self.follower.watchers.append(self._note_head)
         await self.pool.start()
         if self.journal is not None:
@@ -232,6 +236,7 @@ class Gateway:
         self._tasks.spawn(self._watch_level(), forever=True)
         if self.journal is not None:
             await self._warm_up()
+        self.is_starting = False
         if self.config.elections.demos:
             # A new network is healthy only with its elections. Later, the gateway never waits for validators.
             left_s = min(NEW_NETWORK_S, self._genesis.timestamp + NEW_NETWORK_S - time.time())
@@ -287,7 +292,8 @@ class Gateway:
         if self.journal is not None:
             await self.journal.stop()
             with contextlib.suppress(OSError):
-                await self._save()
+                if self.has_recovered.is_set():  # a start that has refused the journal changes no file
+                    await self._save()
         await self._rpc.close()
         for lock in self._locks:
             lock.release()

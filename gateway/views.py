@@ -73,7 +73,7 @@ def _tracker(gateway: Gateway, ballot: Ballot) -> str | None:
         return ballot.tracker(None)
     election = gateway.elections.known(ballot.election)
     ballot = gateway.ballots.as_sent(ballot)
-    return None if election is None or ballot.kind == KIND_CHOICE else ballot.tracker(election.paper.form)
+    return None if election is None or ballot.kind == KIND_CHOICE else ballot.tracker(election.paper.form) or None
 
 
 async def is_superseded(gateway: Gateway, known: Entry[Ballot] | ChainRecord, *, ask_chain: bool = True) -> bool:

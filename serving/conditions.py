@@ -34,6 +34,7 @@ class Code(StrEnum):
     SHARE_MISSING = "share-missing"
     DECRYPTION_REFUSED = "decryption-refused"
     # Gateways
+    STARTING = "starting"
     OVERLOADED = "overloaded"
     NOT_VOTED_IN = "not-voted-in"
     VALIDATOR_NOT_LISTED = "validator-not-listed"

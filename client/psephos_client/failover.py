@@ -18,7 +18,15 @@ POLL_WAIT_S = 5  # longer would save requests, but a gateway that hangs would be
 BATCH_VOTES_MAX = 1_000
 BATCH_BYTES_MAX = 130_000  # every gateway takes this much, and it passes 1 Mbit/s in a second
 # After another error of a server, the record may be there. Even `not-durable`: a failed sync may have reached the disk.
-_KEPT_NOTHING = ("overloaded", "journal-full", "no-validator", "rewinding", "too-many-keys", "too-many-requests")
+_KEPT_NOTHING = (
+    "overloaded",
+    "journal-full",
+    "no-validator",
+    "rewinding",
+    "starting",
+    "too-many-keys",
+    "too-many-requests",
+)
 # These refuse a gateway, not the request.
 _WRONG_GATEWAY = ("key-mismatch", "not-gateway", "not-registrar", "host-not-listed", "http-")
 

@@ -266,6 +266,8 @@ async def _run_handler(request: web.Request, handler: Handler, request_id: str) 
     CLIENT.set(address_of(request.remote or "", request.headers, request.app[GATEWAY].config.trusted_proxies))
     try:
         _admit(request)
+        if request.app[GATEWAY].is_starting and request.path not in ("/health", "/ready"):
+            raise Unavailable("starting", "The gateway is still reading its journal: try again, or ask another.")
         if request.method == hdrs.METH_POST and request.body_exists:
             await _refuse_needless_body(request)
         response = web.Response(status=204) if request.app[CORS].is_preflight(request) else await handler(request)

@@ -75,7 +75,7 @@ class FastRecords:
         """Whether a request with these headers may use the fast lane."""
         keeper = self.gateway.gatekeeper
         # Rate limits disable the fast lane, because a request that falls back to `submit` would be counted twice.
-        if keeper.has_rate_limits or is_from_web_page(headers):
+        if keeper.has_rate_limits or self.gateway.is_starting or is_from_web_page(headers):
             return False
         if keeper.requires_keys:
             try:

@@ -6,13 +6,16 @@ from gateway import answers
 from gateway.api.common import GATEWAY, Json, answer, number_of
 from gateway.api.operations import Reply, number, operation
 from gateway.service import CATCHING_UP, LEVELS
+from serving.conditions import Code, Condition
 
 _LEVEL = number("max_level", (1, 4), 4, "the highest level of degradation that counts as ready")
 _NOT_READY = {"ready": False, "status": "not_ready", "level": 5, "meaning": LEVELS[5], "journal_depth": 12}
 _REPLIES = {
     200: Reply(answers.ReadyAnswer, "The gateway accepts records."),
     503: Reply(
-        answers.ReadyAnswer, "The gateway is stopping or catching up, or its level is above `max_level`.", _NOT_READY
+        answers.ReadyAnswer,
+        "The gateway is starting, stopping or catching up, or its level is above `max_level`.",
+        _NOT_READY,
     ),
 }
 
@@ -39,10 +42,13 @@ async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
     level = gateway.level()
     level_max = number_of(request, _LEVEL, 4)
     stopping = gateway.stop_signal is not None and gateway.stop_signal.requested
-    is_ready = level <= level_max and not stopping and not gateway.is_catching_up
+    is_ready = level <= level_max and not (stopping or gateway.is_starting or gateway.is_catching_up)
     meaning = CATCHING_UP if gateway.is_catching_up else gateway.meaning(level)
     head = gateway.follower.head.header
     conditions = [*gateway.loss_watch.conditions(), *gateway.concerns.conditions(), *gateway.diagnosis.delays()]
+    if gateway.is_starting:
+        meaning = "the gateway is still reading its journal"
+        conditions = [Condition(Code.STARTING, meaning)]
     shown: answers.ReadyAnswer = {
         "ready": is_ready,
         "status": gateway.pool.verdict.status or ("ready" if is_ready else "not_ready"),

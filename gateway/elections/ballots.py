@@ -9,7 +9,7 @@ from chain.block import Header
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections.ballots import batch_gas_max
 from chain.contracts.elections.records import CAST_BATCH, RECORD_HEAD_BYTES, Outcome, read_cast_event
-from chain.election.content import KIND_OPEN, KIND_SECRET, KIND_SIGNED, kinds_taken
+from chain.election.content import KIND_OPEN, KIND_SEALED, KIND_SECRET, KIND_SIGNED, kinds_taken
 from chain.election.state import ElectionState
 from chain.rules import NEWEST, rules
 from chain.transaction import TRANSACTION_BYTES_MAX
@@ -164,6 +164,12 @@ class BallotKind(Kind[Ballot]):
     def describe(self, record: Ballot) -> tuple[bytes, int, int]:
         key = b"%b%x:%x" % (record.nullifier, record.cast_at, record.election)
         return key, record.election, ENTRY_BYTES + len(record.content)
+
+    def shrink(self, record: Ballot) -> Ballot:
+        if record.kind not in (KIND_SEALED, KIND_SECRET):  # the rules allow an open ballot only MARKS_MAX marks
+            return record
+        election = self._elections.known(record.election) if record.kind == KIND_SECRET else None
+        return record.with_digest(None if election is None else election.paper.form)
 
     def encode(self, record: Ballot) -> bytes:
         return record.election.to_bytes(32, "big") + record.packed()

@@ -58,6 +58,10 @@ class CallKind(Kind[CallRecord]):
     def describe(self, record: CallRecord) -> tuple[bytes, None, int]:
         return hashlib.sha256(self.encode(record)).digest(), None, ENTRY_BYTES + len(record.data)
 
+    def shrink(self, record: CallRecord) -> CallRecord:
+        """Keep what `election_of` reads. A repeated call is recognised by the entry's key."""
+        return CallRecord(record.to, record.data[:36])
+
     def encode(self, record: CallRecord) -> bytes:
         return record.to + record.data
 

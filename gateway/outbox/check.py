@@ -7,7 +7,7 @@ from pathlib import Path
 from chain.domain import Domain
 from gateway.outbox.disk import Disk
 from gateway.outbox.format import FRAME_OVERHEAD_BYTES, JournalCorrupt, scan
-from gateway.outbox.segments import Replayed, replay_folder, segment_name, segment_numbers
+from gateway.outbox.replay import Replayed, replay_folder, segment_name, segment_numbers
 
 
 @dataclass(slots=True)

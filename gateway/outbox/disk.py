@@ -17,8 +17,10 @@ class Disk:
         make_folder(folder)
         return os.listdir(folder)
 
-    def read(self, path: Path) -> bytes:
-        return path.read_bytes()
+    def read(self, path: Path, size: int | None = None) -> bytes:
+        """A file's content, or its first `size` bytes."""
+        with path.open("rb") as file:
+            return file.read(size)
 
     def create(self, path: Path) -> int:
         """Create a file, and return a descriptor to append to it. Raises FileExistsError if the file exists."""

@@ -18,6 +18,7 @@ raise the number in `chain.formats`, so that an older journal is refused, not mi
 import hashlib
 import re
 import struct
+import sys
 import zlib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -75,7 +76,7 @@ class Start:
     link: bytes
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # not frozen, which would double the time to decode one
 class Accepted:
     """One record that the gateway has accepted. `received_at_ms` is in Unix milliseconds."""
 
@@ -151,7 +152,7 @@ def frame(events: Iterable[bytes], link: bytes, salt: int) -> tuple[bytes, bytes
     return _FRAME.pack(MAGIC, len(body), zlib.crc32(body, salt)) + body + after, after
 
 
-def next_link(link: bytes, body: bytes) -> bytes:
+def next_link(link: bytes, body: bytes | memoryview) -> bytes:
     digest = hashlib.sha256(link)
     digest.update(body)
     return digest.digest()
@@ -162,7 +163,7 @@ class Scan:
     """A parsed journal segment. `frames` has a (body, link) pair for each frame, beginning with the START frame."""
 
     start: Start
-    frames: tuple[tuple[bytes, bytes], ...]
+    frames: tuple[tuple[memoryview, bytes], ...]
 
 
 def check_segment_format(start: bytes, name: str) -> None:
@@ -185,7 +186,7 @@ def scan(data: bytes, name: str) -> Scan | None:
         if len(data) > START_FRAME_BYTES:
             raise JournalCorrupt(f"journal segment {name} is damaged: its START frame is invalid; restore the file")
         return None
-    start = next(decode_body(first[0], 0, name), None)
+    start = next(decode_body(bytes(first[0]), 0, name), None)
     if not isinstance(start, Start):
         raise JournalCorrupt(f"journal segment {name} does not begin with a START event")
     frames = [first]
@@ -212,7 +213,7 @@ def scan(data: bytes, name: str) -> Scan | None:
     return Scan(start, tuple(frames))
 
 
-def _frame_at(data: bytes, offset: int, salt: int) -> tuple[bytes, bytes] | None:
+def _frame_at(data: bytes, offset: int, salt: int) -> tuple[memoryview, bytes] | None:
     """Return (body, link) of the frame at `offset`, or None if no valid frame begins there."""
     if len(data) - offset < FRAME_OVERHEAD_BYTES:
         return None
@@ -220,7 +221,7 @@ def _frame_at(data: bytes, offset: int, salt: int) -> tuple[bytes, bytes] | None
     begin = offset + _FRAME.size
     if magic != MAGIC or not 0 < length <= FRAME_BODY_BYTES_MAX or begin + length + 32 > len(data):
         return None
-    body = data[begin : begin + length]
+    body = memoryview(data)[begin : begin + length]
     if zlib.crc32(body, salt) != checksum:
         return None
     return body, data[begin + length : begin + length + 32]
@@ -237,24 +238,34 @@ def decode_body(body: bytes, sequence: int, name: str) -> Iterator[Event]:
             if len(payload) != length:
                 raise ValueError(f"an event is truncated: expected {length} bytes, found {len(payload)}")
             offset += length
-            event = _decode_event(EventType(kind), payload, sequence)
-            if isinstance(event, Accepted):
+            if kind == _ACCEPTED_TYPE:
+                yield _decode_accepted(payload, sequence)
                 sequence += 1
-            yield event
+            else:
+                yield _decode_event(EventType(kind), payload)
     except (ValueError, struct.error) as error:
         raise JournalCorrupt(
             f"journal segment {name} holds a frame with a correct checksum but invalid content: {error}"
         ) from None
 
 
-def _decode_event(kind: EventType, payload: bytes, sequence: int) -> Event:
+def _decode_accepted(payload: bytes, sequence: int) -> Accepted:
+    """A start spends most of its time here, so this does without `_split`."""
+    received_at_ms, version, name_bytes, key_bytes, note_bytes = _ACCEPTED.unpack_from(payload)
+    key_at = _ACCEPTED.size + name_bytes
+    note_at = key_at + key_bytes
+    data_at = note_at + note_bytes
+    if data_at > len(payload):
+        raise ValueError(f"an event has {len(payload)} bytes, but its fields need {data_at}")
+    name = sys.intern(payload[_ACCEPTED.size : key_at].decode())
+    key = payload[key_at:note_at]
+    return Accepted(sequence, name, version, key, received_at_ms, payload[data_at:], payload[note_at:data_at])
+
+
+def _decode_event(kind: EventType, payload: bytes) -> Event:
     if kind is EventType.START:
         chain_id, genesis_hash, segment, first_sequence, salt, link = _START.unpack(payload)
         return Start(Domain(chain_id, genesis_hash), segment, first_sequence, salt, link)
-    if kind is EventType.ACCEPTED:
-        received_at_ms, version, *lengths = _ACCEPTED.unpack_from(payload)
-        name, key, note, data = _split(payload, _ACCEPTED.size, *lengths)
-        return Accepted(sequence, name.decode(), version, key, received_at_ms, data, note)
     if kind is EventType.SETTLED:
         *location, length = _SETTLED.unpack_from(payload)
         outcome, positions = _split(payload, _SETTLED.size, length)

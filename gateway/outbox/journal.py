@@ -27,7 +27,8 @@ from gateway.outbox.format import (
     encode_settled,
 )
 from gateway.outbox.kind import Kind
-from gateway.outbox.segments import Replay, Replayed, Segments, segment_name
+from gateway.outbox.replay import Replay, Replayed, Selection, segment_name
+from gateway.outbox.segments import Segments
 from light.following.loss_watch import ConfirmedBlocks
 from serving.batcher import Batcher, BatchFailed
 from serving.tasks import call_later
@@ -75,6 +76,7 @@ class Journal:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="journal")
         self._commits: Batcher[Entry[Any], str | None] = Batcher(self._commit)
         self._changes = _Changes()
+        self._selection = Selection()  # from `load` until `recover`
         self._unsettled: dict[Entry[Any], None] = {}  # durable entries that are neither final nor refused, in order
         self._retry_at = 0.0
         self._retry_is_scheduled = False
@@ -90,6 +92,17 @@ class Journal:
         oldest = next((entry for entry in self._unsettled if not (skip_failed and entry.failed)), None)
         return None if oldest is None else oldest.received_at_ms
 
+    def may_write(self, entry: Entry[Any]) -> bool:
+        """Whether a durable entry's record may be written again, because its outcome is not durable yet."""
+        return entry in self._unsettled
+
+    def load(self) -> None:
+        """Read both folders, and change neither. Call this first. It blocks. Raises JournalCorrupt, OSError."""
+        for segments in (self._main, self._spool):
+            self._selection.add_folder(segments.events())
+        for segments in (self._main, self._spool):  # one selection for both, since a record may be in both
+            segments.load(self._selection)
+
     def confirmed_histories(self) -> list[ConfirmedBlocks]:
         """The blocks in which the records of both folders were settled. Call this before `recover`."""
         return self._main.replay.confirmed_histories() + self._spool.replay.confirmed_histories()
@@ -99,21 +112,26 @@ class Journal:
         self._main.may_delete = self._spool.may_delete = may_delete
 
     def recover(self, kinds: Mapping[str, Kind[Any]]) -> list[Entry[Any]]:
-        """Return the entries found in both folders, in order. Call once, before `start`.
+        """Return the pending and the recent entries of both folders, in order. Call once, before `start`. It blocks.
 
         `kinds` are keyed by name. Raises JournalCorrupt if none of them can read a record.
         """
         merged = self._main.replay.records
-        spooled = self._spool.replay.records
+        spooled = bool(self._spool.replay.records)
         merged |= newer_in_spool(self._main.replay, self._spool.replay)
-        entries = [_entry_of(replayed, kinds) for replayed in merged.values()]
+        self._main.replay = Replay()
+        self._spool.replay = Replay()
+        entries = []
+        while merged:  # an entry copies its record's bytes, so each record is freed at once
+            key, replayed = merged.popitem()
+            if key in self._selection.records:
+                entries.append(_entry_of(replayed, kinds))
+        entries.reverse()
+        self._selection = Selection()
         self._unsettled = {entry: None for entry in entries if entry.pending}
         is_synced = all([self._main.sync_replayed(), self._spool.sync_replayed()])
         if spooled or not is_synced:
             self.storage = Storage.NONE  # the first commit chooses a storage, and rewrites the pending records there
-        merged.clear()  # the entries hold the records now
-        spooled.clear()
-        self._main.replay.settlings.clear()
         return entries
 
     def start(self, on_durable: Callable[[Entries], None], on_lost: Callable[[Entries], None]) -> None:
@@ -258,8 +276,7 @@ class Journal:
         """Delete the spool, whose pending records are in the journal by now. Its settled ones may be needed again."""
         self._spool.close()
         waiting = {(entry.kind.name, entry.key) for entry in self._unsettled}
-        records = self._spool.read().records
-        self._main.write_settled([record for key, record in records.items() if record.location and key not in waiting])
+        self._main.copy_settled(self._spool, skip=waiting)
         self._spool.clear()
 
     def _write(self, accepted: Entries, changes: _Changes) -> None:
@@ -289,7 +306,7 @@ class Journal:
 
 
 def open_journal(folder: Path, spool: Path, domain: Domain, disk: Disk | None = None) -> Journal:
-    """Lock and read the journal's folder and the spool, and change neither. Raises InUse, JournalCorrupt, OSError."""
+    """Lock the journal's folder and the spool, which `Journal.load` then reads. Raises InUse, OSError."""
     with contextlib.ExitStack() as undo:
         locks = []
         for path in (folder, spool):

@@ -122,6 +122,13 @@ class Kind(ABC, Generic[R]):
     def on_ended(self, entries: Sequence[Entry[R]]) -> None:
         """Called when entries have been settled or rejected."""
 
+    def shrink(self, record: R) -> R:
+        """A small stand-in for a large record that has ended. It must serve to answer callers, but is never sent.
+
+        A kind whose records can take more than a few hundred bytes must override this.
+        """
+        return record
+
     def on_added(self, entry: Entry[R]) -> None:
         """Called when an entry is new, or was read from the journal. A kind can keep further indexes here."""
 

@@ -1,5 +1,6 @@
 """The outbox's entrance. It holds all pending entries in memory, and a limited number that are final or refused."""
 
+import asyncio
 import logging
 import time
 from collections import defaultdict, deque
@@ -11,17 +12,22 @@ from gateway.config import LimitsConfig
 from gateway.outbox.delivery import Delivery, Prepare
 from gateway.outbox.entry import Entry
 from gateway.outbox.journal import Journal
-from gateway.outbox.kind import Kind
+from gateway.outbox.kind import ENTRY_BYTES, Kind
+from gateway.outbox.replay import RECENT_MAX
 from gateway.outbox.sender import Sender
 from gateway.problems import Unavailable
 from light.reading.reads import ChainReader
+from serving.tasks import in_thread
 
 log = logging.getLogger(__name__)
 
 R = TypeVar("R")
 K = TypeVar("K", bound=Kind[Any])
 
-RECENT_MAX = 50_000
+# Of the records that have ended, only the latest large ones stay whole. Older ones are shrunk: see `Kind.shrink`.
+LARGE_BYTES = ENTRY_BYTES + 256
+WHOLE_BYTES_MAX = 16 << 20
+INSERTED_AT_ONCE = 100  # at a start, between two passes of the event loop
 # A group (such as an election's ballots) exceeds its quota once it takes more than GROUP_SHARE times the capacity that
 # is still free. So a single group can fill about 4/5 of the total capacity, and the rest remains for other groups.
 GROUP_SHARE = 4
@@ -44,6 +50,8 @@ class Outbox:
         self._kinds: dict[type, Kind[Any]] = {}
         self._by_caller: defaultdict[str, int] = defaultdict(int)  # charged bytes
         self._recent: deque[Entry[Any]] = deque()  # final or refused entries, oldest first; some may be dropped already
+        self._whole: deque[Entry[Any]] = deque()  # the large ones that are not shrunk yet, oldest first
+        self._whole_bytes = 0
         self.charged_bytes = 0
         self.pending_bytes = 0
         self.pending_count = 0
@@ -60,22 +68,24 @@ class Outbox:
         """The kind that holds the records of this type."""
         return self._kinds[record_type]
 
-    def recover(self, prepare: Prepare | None = None) -> None:
-        """Read the journal's records. Call this once, before `add`. Raises JournalCorrupt.
+    async def recover(self, prepare: Prepare | None = None) -> None:
+        """Take over the records that the journal has loaded. Call this once, before `add`. Raises JournalCorrupt.
 
         `prepare` is asked before records of lost blocks are sent again.
         """
         if self._journal is None:
             return
-        entries = self._journal.recover({kind.name: kind for kind in self._kinds.values()})
-        for entry in entries:
+        entries = await in_thread(self._journal.recover, {kind.name: kind for kind in self._kinds.values()})
+        for count, entry in enumerate(entries, 1):
             self._insert(entry)
+            if count % INSERTED_AT_ONCE == 0:
+                await asyncio.sleep(0)
         if waiting := [entry for entry in entries if entry.pending]:
             log.info("the journal holds %d records that are not final yet", len(waiting))
             if rewound := [entry for entry in waiting if entry.is_rewound]:
                 self.delivery.replay(rewound, prepare)
             self.delivery.enqueue([entry for entry in waiting if not entry.is_rewound])
-        self._journal.start(self.delivery.enqueue, self._on_lost)
+        self._journal.start(self._on_durable, self._on_lost)
 
     def add(self, record: R) -> Entry[R]:
         """Start to store and deliver a record. Await the entry's `durable` or `final` before acknowledging it.
@@ -135,6 +145,10 @@ class Outbox:
         else:
             self._remember((entry,))
 
+    def _on_durable(self, entries: Sequence[Entry[Any]]) -> None:
+        self.delivery.enqueue(entries)
+        self._shrink_oldest()
+
     def _on_lost(self, entries: Sequence[Entry[Any]]) -> None:
         """Forget entries that never became durable, and tell their callers."""
         for entry in entries:
@@ -170,6 +184,24 @@ class Outbox:
         self._recent.extend(entries)
         while len(self._recent) > RECENT_MAX:
             self._drop(self._recent.popleft())
+        for entry in entries:
+            if entry.size > LARGE_BYTES:
+                self._whole.append(entry)
+                self._whole_bytes += entry.size
+        self._shrink_oldest()
+
+    def _shrink_oldest(self) -> None:
+        """Shrink ended records until the whole ones fit into WHOLE_BYTES_MAX.
+
+        The journal must never get a shrunk record, since a rewind would send it to the chain. So a record stays whole
+        until its outcome is durable, which the next commit brings about.
+        """
+        while self._whole_bytes > WHOLE_BYTES_MAX:
+            if self._journal is not None and self._journal.may_write(self._whole[0]):
+                return
+            entry = self._whole.popleft()
+            self._whole_bytes -= entry.size
+            entry.record = self._kinds[type(entry.record)].shrink(entry.record)
 
     def _drop(self, entry: Entry[Any]) -> None:
         kind = self._kinds[type(entry.record)]

@@ -13,7 +13,8 @@ from chain.domain import Domain
 from gateway.outbox.disk import Disk
 from gateway.outbox.format import Accepted, Start, encode_start, frame
 from gateway.outbox.journal import newer_in_spool
-from gateway.outbox.segments import Replayed, Segments, copy_events, segment_name
+from gateway.outbox.replay import Replayed, segment_name
+from gateway.outbox.segments import Segments, copy_events
 from light.checking.records import Refusal
 from light.following.loss_watch import BlockId, ConfirmedBlocks
 from serving.files import write_atomically
@@ -26,7 +27,7 @@ class StoppedJournal:
 
     def __init__(self, folder: Path, spool: Path, domain: Domain) -> None:
         self._domain = domain
-        self._main, self._spool = (Segments(path, domain, disk=Disk()) for path in (folder, spool))
+        self._main, self._spool = (Segments(path, domain, disk=Disk()).load() for path in (folder, spool))
         self._spooled = newer_in_spool(self._main.replay, self._spool.replay)
         self._records = list((self._main.replay.records | self._spooled).values())
         self.first = self._main.replay.first  # the oldest record that is kept
@@ -39,11 +40,7 @@ class StoppedJournal:
     def all_confirmed_histories(self) -> list[ConfirmedBlocks]:
         """All blocks that the journal names, also for records that were replaced, deleted or rewound since."""
         replays = self._main.replay, self._spool.replay
-        return [
-            confirmed
-            for replay in replays
-            for confirmed in replay.confirmed_histories(set(range(len(replay.settlings))))
-        ]
+        return [confirmed for replay in replays for confirmed in replay.confirmed_histories(replay.settlings)]
 
     def lost(self, blocks: Collection[BlockId]) -> list[Accepted]:
         """The records of these blocks, in the chain's order; then those that an earlier rewind has left pending."""

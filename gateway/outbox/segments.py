@@ -1,124 +1,40 @@
-"""Manages the journal's files (segments): replays them at startup, appends and syncs events, and deletes old files."""
+"""Manages the journal's files (segments): appends and syncs events, and deletes old files."""
 
-import re
 import secrets
-from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from pathlib import Path
+from typing import Self
 
 from chain.domain import Domain
 from gateway.outbox.disk import Disk
 from gateway.outbox.format import (
-    FIRST_LINK,
     Accepted,
     JournalCorrupt,
     Rejected,
-    Scan,
     Settled,
     Start,
-    decode_body,
     encode_accepted,
     encode_rejected,
     encode_settled,
     encode_start,
     frame,
-    scan,
 )
-from light.checking.records import Location, Refusal
-from light.following.follower import JUMP_HEIGHTS
-from light.following.loss_watch import BlockId, ConfirmedBlocks
+from gateway.outbox.replay import (
+    EventStream,
+    RecordKey,
+    Replay,
+    Replayed,
+    Selection,
+    follow_records,
+    replay_folder,
+    segment_name,
+    segment_numbers,
+)
 
 SEGMENT_BYTES = 32 << 20
 SEGMENTS_KEPT = 2
 SMALL_SEGMENTS_KEPT = 16  # each start begins a segment, and a few restarts must not delete what a rewind needs
 COPY_BYTES_MAX = 8 << 20
-
-_NAME = re.compile(r"^(\d{12})\.journal$")
-
-
-@dataclass(slots=True)
-class Replayed:
-    """One record found in the journal, with the number of its segment and its outcome, if any.
-
-    `settling` is the position of its SETTLED event in `Replay.settlings`. `earlier` is the settled record with the same
-    key that it has replaced, such as the first of two equal calls. For `is_rewound`, see `gateway.outbox.rewinding`.
-    """
-
-    accepted: Accepted
-    segment: int
-    location: Location | None = None
-    outcome: str = ""
-    index: int = 0
-    refusal: Refusal | None = None
-    settling: int = -1
-    earlier: "Replayed | None" = None
-    is_rewound: bool = False
-
-    def follow(self, before: "Replayed") -> None:
-        """Take the place of the last record with this key. That was another record only if it was received earlier."""
-        received_at_ms = self.accepted.received_at_ms
-        self.earlier = before
-        while (earlier := self.earlier) and (
-            earlier.location is None or earlier.accepted.received_at_ms >= received_at_ms
-        ):
-            if earlier.accepted.received_at_ms == received_at_ms:
-                self.is_rewound = earlier.is_rewound or earlier.location is not None
-            self.earlier = earlier.earlier
-
-    def settled(self) -> Iterator[tuple["Replayed", BlockId]]:
-        """This record if it is settled, and then the earlier ones, each with its block."""
-        record: Replayed | None = self
-        while record is not None:
-            if record.location is not None:
-                yield record, record.location[:2]
-            record = record.earlier
-
-    @property
-    def pending(self) -> bool:
-        return self.location is None and self.refusal is None
-
-
-@dataclass(slots=True)
-class Replay:
-    """All records of the kept segments, by kind and key, in the order in which they were accepted.
-
-    `settlings` has the segment and the block of each SETTLED event. `orphans` are the positions of those among them
-    that name a record of a deleted segment. `first` is the oldest ACCEPTED event that is kept. `sizes` has the
-    bytes of each segment's events.
-    """
-
-    records: dict[tuple[str, bytes], Replayed] = field(default_factory=dict)
-    next_segment: int = 0
-    next_sequence: int = 0
-    link: bytes = FIRST_LINK
-    settlings: list[tuple[int, BlockId]] = field(default_factory=list)
-    orphans: set[int] = field(default_factory=set)
-    first: Accepted | None = None
-    sizes: dict[int, int] = field(default_factory=dict)
-
-    def confirmed_histories(self, settlings: set[int] | None = None) -> list[ConfirmedBlocks]:
-        """The blocks of these SETTLED events; by default, those from which the gateway would answer.
-
-        Release 1.0.0 may have changed to another history at each start and each jump. So a new list of confirmed blocks
-        begins there.
-        """
-        if settlings is None:
-            newest = (record if record.location else record.earlier for record in self.records.values())
-            settlings = {record.settling for record in newest if record is not None}
-        histories: defaultdict[int, set[BlockId]] = defaultdict(set)
-        begin = 0
-        last_segment = -1
-        top = 0
-        for position, (segment, block) in enumerate(self.settlings):
-            if segment != last_segment or block[0] > top + JUMP_HEIGHTS:
-                begin = position
-                last_segment = segment
-                top = 0
-            top = max(top, block[0])
-            if position in settlings:
-                histories[begin].add(block)
-        return [sorted(blocks) for blocks in histories.values()]
 
 
 class Segments:
@@ -138,7 +54,7 @@ class Segments:
         segments_kept: int = SEGMENTS_KEPT,
         salt: Callable[[], int] = lambda: secrets.randbits(32),
     ) -> None:
-        """Replay the segments in `folder` without changing them. Raises JournalCorrupt, OSError."""
+        """Nothing is read yet: call `load` before any write."""
         self.folder = folder
         self._domain = domain
         self._disk = disk
@@ -146,32 +62,49 @@ class Segments:
         self._segments_kept = segments_kept
         self._salt = salt
         self.may_delete: Callable[[], bool] = lambda: True
-        self.replay = replay_folder(folder, domain, disk)
-        self._segment = self.replay.next_segment  # the number of the next file to be made
+        self.replay = Replay()
+        self._segment = 0  # the number of the next file to be made
         self._link = self.replay.link
-        self.next_sequence = self.replay.next_sequence
+        self.next_sequence = 0
         self._descriptor: int | None = None
         self._salted = 0  # the open file's salt
         self._written = 0
-        self._sizes = dict(self.replay.sizes)  # about the bytes of each closed segment
-        # Maps each kept segment, oldest first, to its number of pending records.
-        self._unsettled = dict.fromkeys(segment_numbers(folder, disk), 0)
+        self._sizes: dict[int, int] = {}  # about the bytes of each closed segment
+        self._unsettled: dict[int, int] = {}  # maps each kept segment, oldest first, to its number of pending records
         self._segment_of: dict[int, int] = {}  # pending records: sequence number → segment
+
+    def events(self) -> EventStream:
+        """The folder's events as they are now."""
+        return EventStream(self.folder, self._domain, self._disk)
+
+    def load(self, selection: Selection | None = None) -> Self:
+        """Replay the selected records (by default, all) without changing a file. Raises JournalCorrupt, OSError."""
+        self.replay = replay_folder(self.folder, self._domain, self._disk, selection)
+        self._segment = self.replay.next_segment
+        self._link = self.replay.link
+        self.next_sequence = self.replay.next_sequence
+        self._sizes = self.replay.sizes
+        self._unsettled = dict.fromkeys(segment_numbers(self.folder, self._disk), 0)
         for replayed in self.replay.records.values():
             if replayed.pending:
                 self._note_accepted((replayed.accepted.sequence,), replayed.segment)
+        return self
 
-    def read(self) -> Replay:
-        """Replay the folder as it is now. Raises OSError, also if it is damaged."""
+    def copy_settled(self, source: "Segments", *, skip: Container[RecordKey]) -> None:
+        """Append the settled records of `source`, in the order of settling. Raises OSError, also if it is damaged."""
+        wanted = (
+            event for event in source.events() if not (isinstance(event, Accepted) and (event.kind, event.key) in skip)
+        )
+        settled = (
+            Replayed(record, 0, ending.location, ending.outcome, index)
+            for record, ending, index in follow_records(wanted)
+            if isinstance(ending, Settled)
+        )
         try:
-            return replay_folder(self.folder, self._domain, self._disk)
+            for events, count in copy_events(settled, self.next_sequence):
+                self.write(events, accepted=count, settled=range(self.next_sequence, self.next_sequence + count))
         except JournalCorrupt as error:
             raise OSError(str(error)) from None
-
-    def write_settled(self, records: Sequence[Replayed]) -> None:
-        """Append copies of another folder's settled records. Raises OSError."""
-        for events, count in copy_events(sorted(records, key=lambda record: record.settling), self.next_sequence):
-            self.write(events, accepted=count, settled=range(self.next_sequence, self.next_sequence + count))
 
     def sync_replayed(self) -> bool:
         """Make the replayed segments durable. Returns False if that fails.
@@ -293,7 +226,7 @@ class Segments:
         self._disk.sync_folder(self.folder)
 
 
-def copy_events(records: Sequence[Replayed], first: int) -> Iterator[tuple[list[bytes], int]]:
+def copy_events(records: Iterable[Replayed], first: int) -> Iterator[tuple[list[bytes], int]]:
     """Encode records with their outcomes, numbered from `first` on. Yields each frame's events and count of records."""
     events: list[bytes] = []
     count = size = 0
@@ -307,86 +240,10 @@ def copy_events(records: Sequence[Replayed], first: int) -> Iterator[tuple[list[
         events.append(event)
         count = count + 1
         size = size + len(event)
-        if size >= COPY_BYTES_MAX or record is records[-1]:
+        if size >= COPY_BYTES_MAX:
             yield events, count
             events = []
             count = 0
             size = 0
-
-
-def segment_name(number: int) -> str:
-    return f"{number:012d}.journal"
-
-
-def segment_numbers(folder: Path, disk: Disk) -> list[int]:
-    """The numbers of a folder's segments, in ascending order."""
-    return sorted(int(match[1]) for name in disk.names(folder) if (match := _NAME.match(name)))
-
-
-def replay_folder(folder: Path, domain: Domain, disk: Disk) -> Replay:
-    """Read the segments of a folder. Raises JournalCorrupt on damage, gaps, or another network's journal."""
-    replay = Replay()
-    numbers = segment_numbers(folder, disk)
-    if not numbers:
-        return replay
-    by_sequence: dict[int, Replayed] = {}
-    replay.next_segment = numbers[-1] + 1
-    scans = [(number, scan(disk.read(folder / segment_name(number)), segment_name(number))) for number in numbers]
-    # Ignore files whose START event is incomplete: no record was ever synced to them.
-    sound = [(number, found) for number, found in scans if found is not None]
-    for position, (number, found) in enumerate(sound):
-        name = segment_name(number)
-        start = found.start
-        if start.domain != domain:
-            raise JournalCorrupt(
-                f"journal segment {folder / name} belongs to another network: chain {start.domain.chain_id}"
-            )
-        if start.segment != number:
-            raise JournalCorrupt(f"journal segment {folder / name} says that it is number {start.segment}")
-        follower = sound[position + 1][1].start.link if position + 1 < len(sound) else None
-        _replay_segment(replay, by_sequence, found, follower, name)
-    return replay
-
-
-def _replay_segment(
-    replay: Replay, by_sequence: dict[int, Replayed], found: Scan, follower: bytes | None, name: str
-) -> None:
-    """Replay one segment's frames.
-
-    `follower` is the hash (link) of this segment's last committed frame, as recorded at the start of the next segment.
-    Replay stops after that frame. For the last segment, `follower` is None.
-    """
-    start = found.start
-    frames = found.frames
-    if follower is not None:
-        links = [start.link, *(link for _, link in frames)]
-        if follower not in links:
-            raise JournalCorrupt(f"journal segment {name} lacks the frame that the next segment links to")
-        frames = frames[: links.index(follower)]
-    replay.next_sequence = start.first_sequence
-    replay.link = start.link
-    replay.sizes[start.segment] = sum(len(body) for body, _ in frames)
-    for body, link in frames:
-        for event in decode_body(body, replay.next_sequence, name):
-            if isinstance(event, Accepted):
-                replayed = Replayed(event, start.segment)
-                # A record is written again after a failed sync, or when it is amended. The last event wins.
-                if (before := replay.records.pop((event.kind, event.key), None)) is not None:
-                    replayed.follow(before)
-                replay.first = replay.first or event
-                replay.records[event.kind, event.key] = replayed
-                by_sequence[event.sequence] = replayed
-                replay.next_sequence = event.sequence + 1
-            elif isinstance(event, Settled):
-                for sequence, index in event.records:
-                    if (settled := by_sequence.get(sequence)) is not None:
-                        settled.location = event.location
-                        settled.outcome = event.outcome
-                        settled.index = index
-                        settled.settling = len(replay.settlings)
-                    else:
-                        replay.orphans.add(len(replay.settlings))
-                replay.settlings.append((start.segment, event.location[:2]))
-            elif isinstance(event, Rejected) and (rejected := by_sequence.get(event.sequence)) is not None:
-                rejected.refusal = event.refusal
-        replay.link = link
+    if events:
+        yield events, count

@@ -11,10 +11,10 @@ from chain.contracts.elections import lifecycle, records, roll, storage
 from chain.contracts.elections.ballots import batch_gas_max
 from chain.contracts.elections.records import CAST_BATCH, RECORD_HEAD, RECORD_HEAD_BYTES, Outcome
 from chain.contracts.refusals import describe_error
-from chain.election.content import KIND_SECRET, KIND_SIGNED, open_marks, tracker
+from chain.election.content import KIND_SEALED, KIND_SECRET, KIND_SIGNED, open_marks, tracker
 from chain.election.definition import Definition, write_definition
 from chain.rules import Rules
-from chain.secret.ballot import BallotForm
+from chain.secret.ballot import BallotForm, InvalidBallot
 from chain.transaction import OTHER_BYTE_GAS, TRANSACTION_GAS
 
 
@@ -31,6 +31,12 @@ UNSPECIFIED = "unspecified"  # an anchor's algorithm if its owner names none
 
 class MalformedRecord(ValueError):
     """The packed ballots are truncated: the data ends in the middle of a ballot."""
+
+
+class ContentDigest(bytes):
+    """Stands for a content that is too large to keep: a hash of it, a space, and the ballot's tracker."""
+
+    __slots__ = ()
 
 
 class Ballot(NamedTuple):
@@ -54,7 +60,31 @@ class Ballot(NamedTuple):
 
     def tracker(self, form: BallotForm | None) -> str:
         """The ballot's tracker. `form` is the election's `Paper.form`. Raises InvalidBallot if it is malformed."""
+        if isinstance(self.content, ContentDigest):
+            return self.content.partition(b" ")[2].decode()
         return tracker(form, self.nullifier, self.record_id, self.kind, self.content)
+
+    def with_digest(self, form: BallotForm | None) -> "Ballot":
+        """This sealed or secret ballot, with a `ContentDigest` for its content. It must not be sent or stored.
+
+        `tracker` and `has_content` answer as before. Only a secret ballot that does not fit `form` has the tracker "".
+        """
+        digest = self._hash(self.content)
+        try:
+            shown = digest if self.kind == KIND_SEALED else self.tracker(form)
+        except (InvalidBallot, ValueError):
+            shown = ""
+        return self._replace(content=ContentDigest(f"{digest} {shown}".encode()))
+
+    def has_content(self, content: bytes) -> bool:
+        """Whether these bytes are the ballot's content, even if only its digest is kept."""
+        if isinstance(self.content, ContentDigest):
+            return self.content.startswith(self._hash(content).encode())
+        return self.content == content
+
+    def _hash(self, content: bytes) -> str:
+        """A SHA-256 that doubles as the tracker of a sealed ballot, whose content is then hashed only once."""
+        return tracker(None, self.nullifier, self.record_id, KIND_SEALED, content)
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +121,7 @@ def same_ballot(record: Record, ballot: Ballot, *, revote: bool = False) -> bool
     if not isinstance(record, Ballot):
         return False
     same_id = record.record_id == ballot.record_id
-    same_content = record[3:5] == ballot[3:5]
+    same_content = record.kind == ballot.kind and record.has_content(ballot.content)
     if record.kind == ballot.kind and ballot.kind in (KIND_SECRET, KIND_SIGNED):
         may_be_equal = open_marks(record.kind, record.content) == open_marks(ballot.kind, ballot.content)
         return same_content or (same_id and (revote or may_be_equal))

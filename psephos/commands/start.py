@@ -32,7 +32,7 @@ def run(options: argparse.Namespace) -> int:
 
     def answers(health: Health) -> bool:
         # A node that still prepares its database is healthy, but refuses the call that asks for its height.
-        return health.height is not None if process.kind in NODES else health.healthy
+        return health.height is not None if process.kind in NODES else health.is_serving
 
     wait_for_start(table, [process], answers, START_TIMEOUT_S)
     print(f"{process.name} runs (pid {identity.pid}) and answers at {process.url}")

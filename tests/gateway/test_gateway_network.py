@@ -9,7 +9,7 @@ import pytest
 from chain.contracts.elections import storage
 from chain.election.result import Sums
 from gateway.outbox.disk import Disk
-from gateway.outbox.segments import replay_folder
+from gateway.outbox.replay import replay_folder
 from tests.support.gateway_network import Network, until
 from tests.support.lone_node import ABIS, ADDRESSES, GATEWAY_KEY
 

@@ -17,7 +17,7 @@ from tests.support.records import DOMAIN, ballot_event, make_ballot
 
 
 def write_journal(folder: Path) -> Path:
-    journal = Segments(folder / "journal", DOMAIN, disk=Disk())
+    journal = Segments(folder / "journal", DOMAIN, disk=Disk()).load()
     for group in range(5):
         journal.write([ballot_event(make_ballot(group * 3 + n), 1) for n in range(3)], accepted=3, settled=())
     journal.close()

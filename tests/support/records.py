@@ -62,9 +62,9 @@ class FragileDisk(Disk):
     def names(self, folder: Path) -> list[str]:
         return [path.name for path in self.files if path.parent == folder]
 
-    def read(self, path: Path) -> bytes:
+    def read(self, path: Path, size: int | None = None) -> bytes:
         file = self.files[path]
-        return file.synced + file.written
+        return (file.synced + file.written)[:size]
 
     def create(self, path: Path) -> int:
         self._step("create", path)
@@ -148,7 +148,9 @@ def journal_on(disk: Disk, segment_bytes: int = 1 << 20) -> Journal:
         Segments(folder, DOMAIN, disk=disk, segment_bytes=segment_bytes, segments_kept=0, salt=lambda: 1)
         for folder in (JOURNAL, SPOOL)
     )
-    return Journal(main, spool)
+    journal = Journal(main, spool)
+    journal.load()
+    return journal
 
 
 def idle_outbox(journal: Journal | None = None, chain: Any = None, **limits: Any) -> Outbox:

@@ -45,23 +45,23 @@ async def test_restart_remembers_which_duplicate_is_on_the_chain(network: Networ
             assert (other.status_code, other.json()["standing"]["record_id"]) == (409, first["record_id"])
 
 
-def open_on(disk: FragileDisk) -> tuple[Journal, Outbox, BallotKind]:
+async def open_on(disk: FragileDisk) -> tuple[Journal, Outbox, BallotKind]:
     journal = journal_on(disk)
     outbox = idle_outbox(journal)
     ballots = outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, BatchConfig()))
-    outbox.recover()
+    await outbox.recover()
     return journal, outbox, ballots
 
 
 async def recovered(disk: FragileDisk) -> BallotKind:
-    journal, _, ballots = open_on(disk)
+    journal, _, ballots = await open_on(disk)
     await journal.stop()
     return ballots
 
 
 async def settle_as_standing(disk: FragileDisk, once_durable: Callable[[], None] = lambda: None) -> Journal:
     """Accept the ballot OWN, then settle it as a duplicate of STANDING, which has a different record id."""
-    journal, outbox, ballots = open_on(disk)
+    journal, outbox, ballots = await open_on(disk)
     entry = outbox.add(OWN)
     await entry.durable()
     once_durable()

@@ -68,9 +68,9 @@ async def test_new_kind_survives_restarts_and_is_delivered_beside_ballots(
 ) -> None:
     recover = Outbox.recover
 
-    def register_and_recover(outbox: Outbox, prepare: Any) -> None:
+    async def register_and_recover(outbox: Outbox, prepare: Any) -> None:
         outbox.register(MemoKind())
-        recover(outbox, prepare)
+        await recover(outbox, prepare)
 
     monkeypatch.setattr(Outbox, "recover", register_and_recover)
     memos = [Memo(text) for text in ("first", "early", "rude", "last")]
@@ -105,7 +105,7 @@ async def test_journal_with_an_unknown_kind_or_version_is_refused_untouched(name
     disk = FragileDisk()
     outbox = idle_outbox(journal := journal_on(disk))
     outbox.register(MemoKind())
-    outbox.recover()
+    await outbox.recover()
     await outbox.add(Memo("kept")).durable()
     await journal.stop()
     operations = disk.count
@@ -113,7 +113,7 @@ async def test_journal_with_an_unknown_kind_or_version_is_refused_untouched(name
     later.name, later.version = name, version
     outbox.register(later)
     with pytest.raises(JournalCorrupt, match="a record of the kind 'memo', version 1"):
-        outbox.recover()
+        await outbox.recover()
     await journal.stop()
     assert disk.count == operations
 

@@ -29,7 +29,8 @@ from gateway.outbox.format import (
     frame,
     scan,
 )
-from gateway.outbox.segments import Segments, replay_folder, segment_name
+from gateway.outbox.replay import replay_folder, segment_name
+from gateway.outbox.segments import Segments
 from light.checking.records import Anchor, Ballot, CallRecord, Location, Refusal
 from tests.support.records import BALLOTS, DOMAIN, NOTHING, FragileDisk, PowerLoss, ballot_event, make_ballot
 
@@ -74,14 +75,14 @@ def test_records_survive_encoding(ballot: Ballot, anchor: Anchor, call: CallReco
 @pytest.mark.parametrize("length", [START_FRAME_BYTES, None])
 def test_journal_of_another_format_is_refused_untouched(tmp_path: Path, length: int | None) -> None:
     """Even a short file must not be taken for a torn one: the gateway would start, and later delete the old files."""
-    journal = Segments(tmp_path, DOMAIN, disk=Disk())
+    journal = Segments(tmp_path, DOMAIN, disk=Disk()).load()
     write_ballots(journal, range(3))
     journal.close()
     path = tmp_path / segment_name(0)
     older = path.read_bytes().replace(MAGIC, b"PSJ1")[:length]
     path.write_bytes(older)
     with pytest.raises(FormatError, match="has an older format"):
-        Segments(tmp_path, DOMAIN, disk=Disk())
+        Segments(tmp_path, DOMAIN, disk=Disk()).load()
     assert [one.read_bytes() for one in tmp_path.iterdir()] == [older]
 
 
@@ -115,7 +116,9 @@ def test_synced_records_are_replayed_after_power_loss_at_any_operation(
     tried: set[int] = set()
     settled: set[int] = set()  # ballots whose outcome was passed to the journal, but may not be synced
     try:
-        journal = Segments(FOLDER, DOMAIN, disk=disk, segment_bytes=segment_bytes, segments_kept=0, salt=lambda: 5)
+        journal = Segments(
+            FOLDER, DOMAIN, disk=disk, segment_bytes=segment_bytes, segments_kept=0, salt=lambda: 5
+        ).load()
         number = 0
         for size in groups:
             numbers = range(number, number + size)
@@ -143,14 +146,14 @@ def test_synced_records_are_replayed_after_power_loss_at_any_operation(
     assert set(pending) <= tried
     assert len(set(pending)) == len(pending)
     # The journal stays usable after a restart: a replay finds both the old records and newly written ones.
-    second = Segments(FOLDER, DOMAIN, disk=survivor, salt=lambda: 6)
+    second = Segments(FOLDER, DOMAIN, disk=survivor, salt=lambda: 6).load()
     assert second.next_sequence == replayed.next_sequence
     write_ballots(second, range(1000, 1003))
     assert pending_numbers(survivor) == [*pending, 1000, 1001, 1002]
 
 
 def test_rotation_deletes_only_what_is_settled(tmp_path: Path) -> None:
-    journal = Segments(tmp_path, DOMAIN, disk=Disk(), segment_bytes=1, segments_kept=1)
+    journal = Segments(tmp_path, DOMAIN, disk=Disk(), segment_bytes=1, segments_kept=1).load()
     sequences = [write_ballots(journal, range(n, n + 1))[0] for n in range(5)]
     assert sorted(path.name for path in tmp_path.iterdir()) == [segment_name(n) for n in range(5)]
 
@@ -164,7 +167,7 @@ def test_rotation_deletes_only_what_is_settled(tmp_path: Path) -> None:
     settle(0)
     assert sorted(path.name for path in tmp_path.iterdir())[0] == segment_name(2)
     journal.close()
-    again = Segments(tmp_path, DOMAIN, disk=Disk())
+    again = Segments(tmp_path, DOMAIN, disk=Disk()).load()
     assert [item.accepted.received_at_ms for item in again.replay.records.values() if item.pending] == [2, 3, 4]
     assert again.next_sequence == 5
 
@@ -173,7 +176,7 @@ def test_rotation_deletes_only_what_is_settled(tmp_path: Path) -> None:
 def test_restarts_keep_small_segments(segment_bytes: int, kept: int) -> None:
     disk = FragileDisk()
     for n in range(20):
-        journal = Segments(FOLDER, DOMAIN, disk=disk, segment_bytes=segment_bytes)
+        journal = Segments(FOLDER, DOMAIN, disk=disk, segment_bytes=segment_bytes).load()
         (sequence,) = write_ballots(journal, range(n, n + 1))
         journal.write([encode_settled(Settled(LOCATION, "accepted", ((sequence, n),)))], accepted=0, settled=[sequence])
         journal.close()
@@ -181,7 +184,7 @@ def test_restarts_keep_small_segments(segment_bytes: int, kept: int) -> None:
 
 
 def segments(tmp_path: Path, count: int = 3) -> list[Path]:
-    journal = Segments(tmp_path, DOMAIN, disk=Disk(), segment_bytes=1, salt=lambda: 5)
+    journal = Segments(tmp_path, DOMAIN, disk=Disk(), segment_bytes=1, salt=lambda: 5).load()
     for n in range(count):
         write_ballots(journal, range(2 * n, 2 * n + 2))
         write_ballots(journal, range(100 + n, 101 + n))
@@ -210,7 +213,7 @@ def test_a_changed_byte_in_a_closed_segment_is_refused_unless_it_looks_like_a_to
 
 
 def test_a_cut_tail_of_the_last_segment_loses_only_its_last_group(tmp_path: Path) -> None:
-    journal = Segments(tmp_path, DOMAIN, disk=Disk())
+    journal = Segments(tmp_path, DOMAIN, disk=Disk()).load()
     write_ballots(journal, range(3))
     whole = (tmp_path / segment_name(0)).read_bytes()
     write_ballots(journal, range(3, 5))
@@ -224,7 +227,7 @@ def test_a_cut_tail_of_the_last_segment_loses_only_its_last_group(tmp_path: Path
 
 
 def test_damage_before_a_valid_frame_is_reported_as_corruption(tmp_path: Path) -> None:
-    journal = Segments(tmp_path, DOMAIN, disk=Disk())
+    journal = Segments(tmp_path, DOMAIN, disk=Disk()).load()
     write_ballots(journal, range(3))
     begin = (tmp_path / segment_name(0)).stat().st_size
     write_ballots(journal, range(3, 5))
@@ -241,7 +244,7 @@ def test_a_ballot_that_looks_like_a_frame_cannot_stop_the_gateway(tmp_path: Path
     """Checksums of frames depend on a salt that voters do not know. Without the salt, a torn write of this ballot
     would look like damage in the middle of the file, and the gateway would refuse to start."""
     bait, _ = frame([ballot_event(make_ballot(1), 1)], bytes(32), 0)
-    journal = Segments(tmp_path, DOMAIN, disk=Disk(), salt=lambda: 0xABCDEF01)
+    journal = Segments(tmp_path, DOMAIN, disk=Disk(), salt=lambda: 0xABCDEF01).load()
     write_ballots(journal, range(2))
     journal.write([ballot_event(make_ballot(9, kind=1, content=bait * 3), 9)], accepted=1, settled=())
     journal.close()
@@ -298,7 +301,7 @@ def test_random_bytes_are_reported_as_torn_or_corrupt_without_a_crash(noise: byt
 
 
 def test_a_refused_record_may_come_again_and_the_later_one_counts(tmp_path: Path) -> None:
-    journal = Segments(tmp_path, DOMAIN, disk=Disk())
+    journal = Segments(tmp_path, DOMAIN, disk=Disk()).load()
     (sequence,) = write_ballots(journal, range(7, 8))
     journal.write([encode_rejected(Rejected(sequence, Refusal.unnamed("closed")))], accepted=0, settled=[sequence])
     assert replay_folder(tmp_path, DOMAIN, Disk()).records.popitem()[1].refusal == Refusal.unnamed("closed")
