@@ -90,6 +90,9 @@ class LimitsConfig(Table):
     pending_bytes_max: int = Field(
         default=256 << 20, ge=1 << 20, description="maximum bytes of pending records in memory"
     )
+    recount_bytes_max: int = Field(
+        default=256 << 20, ge=1 << 20, description="memory that all running recounts and other large counts share"
+    )
     records_bytes_max: int = Field(
         default=2 << 30, ge=0, description="disk space for elections' records, in the folder `records` beside `state`"
     )

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+import sys
 import time
 from functools import cached_property
 
@@ -43,7 +44,7 @@ from light.following.rpc_client import RpcClient
 from light.reading.reads import ChainReader
 from light.reading.recount import Auditor
 from light.reading.state import VerifiedState, genesis_state, load_state
-from serving.admission.fairness import Budget
+from serving.admission.fairness import Allowance, Budget
 from serving.admission.overload import Overload
 from serving.conditions import ConditionLog
 from serving.forks import Forks
@@ -125,7 +126,9 @@ class Gateway:
         forks = Forks(config.state.parent, AT_A_FORK) if journal else Forks(None, AT_A_FORK_IN_MEMORY)
         self.loss_watch = LossWatch(self.pool, self.follower, forks)
         self.chain = ChainReader(self.pool, self.follower)
-        self.auditor = Auditor(self.pool, self.follower, self.domain, state.checked)
+        # The client library has no such setting: it counts only when its own program asks.
+        self.count_memory = Allowance(config.limits.recount_bytes_max if journal else sys.maxsize)
+        self.auditor = Auditor(self.pool, self.follower, self.chain, self.count_memory, state.checked)
         self.sender: Sender = Sender(
             key,
             self.domain,
@@ -156,7 +159,7 @@ class Gateway:
             self.chain, self.follower, state, keys, self.outbox, config.elections, genesis.ballots_min, boards
         )
         self.endings = Endings(self.chain, self.follower, state, self.elections, self.outbox, self.address)
-        self.counts = Counts(self.pool, self.follower, self.chain)
+        self.counts = Counts(self.pool, self.follower, self.chain, self.count_memory)
         self.ballots = self.outbox.register(BallotKind(self.chain, self.elections, self.membership, config.batch))
         self.overload = Overload(self._decide_on_hurry)
         self.is_catching_up = False  # see `_catch_up`

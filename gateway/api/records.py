@@ -30,7 +30,7 @@ def install(app: web.Application, gateway: Gateway) -> None:
     writer = RecordWriter(gateway.pool, gateway.follower, gateway.chain)
     folder = gateway.config.state.with_name("records")
     bytes_max = gateway.config.limits.records_bytes_max
-    app[RECORDS] = RecordFiles(folder, bytes_max, writer)
+    app[RECORDS] = RecordFiles(folder, bytes_max, writer, gateway.count_memory)
     app.on_cleanup.append(lambda _: app[RECORDS].stop())
 
 

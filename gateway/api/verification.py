@@ -29,7 +29,7 @@ from gateway.views import audit_view, confirmations
 from light.checking.identifiers import HASH_PATTERN, show_election_id
 from light.checking.proofs import receipt_at
 from light.checking.publication import Published, network_name
-from light.reading.recount import Audit, Busy
+from light.reading.recount import Audit, Busy, TooLarge
 from serving.tasks import wait_at_most
 
 _JOB = Parameter(
@@ -84,6 +84,10 @@ async def verify_chain(request: web.Request) -> Json[answers.ChainCheck]:
     tally = await gateway.chain.tally(election)
     try:
         audit = gateway.auditor.start(election, tally)
+    except TooLarge as error:
+        detail = f"{error}, but the setting `limits.recount_bytes_max` allows {gateway.count_memory.total}."
+        advice = "Raise it, or download the election's record and run `psephos election verify` on it."
+        raise Problem(422, "recount-too-large", f"{detail} {advice}") from None
     except Busy as busy:
         raise Problem(503, "busy", f"{busy}; try again later.") from None
     if not await wait_at_most(wait_s(request.headers, gateway), audit.done.wait()):

@@ -6,6 +6,7 @@ this rests between its steps, and small elections have a lane of their own, so t
 """
 
 import asyncio
+import sys
 import time
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable
@@ -24,8 +25,9 @@ from light.following.pool import NoValidator, Pool
 from light.reading.definitions import ProvenTally
 from light.reading.logs import Logs
 from light.reading.reads import ChainReader
+from light.reading.recount import ROW_BYTES, VOTER_BYTES, rows_bytes
 from merkle.log import Frontier
-from serving.admission.fairness import CLIENT, Budget, FairSlots
+from serving.admission.fairness import CLIENT, Allowance, Budget, FairSlots
 from serving.tasks import cancel_and_wait
 
 WAIT_S = 8.0  # for a count. It goes on if it takes longer
@@ -33,8 +35,8 @@ SMALL_BALLOTS_MAX = 20_000
 LANE_SHARE = 0.3  # of a core
 LANE_BURST_S = 3.0
 COUNTS_AT_ONCE = 64
-# By a rough estimate, for all elections. None counts for more than a third, so a huge one can stay, too.
-KEPT_BYTES_MAX = 300 << 20
+KEPT_BYTES_MAX = 128 << 20  # between counts, for all elections. The latest count stays even if it is larger
+SMALL_COUNTS_BYTES_MAX = 32 << 20  # for the running counts of small elections. The others share that of the recounts
 
 
 class CountedTally(NamedTuple):
@@ -51,6 +53,10 @@ class _OpenBallots:
         self.weights: Counter[bytes] = Counter()
         self._last: dict[bytes, bytes | None] | None = {} if revote else None  # by voter; None for a sealed ballot
 
+    def bytes_count(self, marks_count: int) -> int:
+        """About the memory that this takes, if a ballot has so many marks."""
+        return (len(self.weights) + len(self._last or ())) * _item_bytes(marks_count)
+
     def add(self, records: Iterable[bytes], weight_of: Callable[[bytes], int]) -> None:
         """Add the next packed records of the log. `weight_of` gives a voter's weight, which never changes."""
         for voter, _, _, kind, content in map(unpack_record, records):
@@ -64,6 +70,11 @@ class _OpenBallots:
                     if not self.weights[before]:
                         del self.weights[before]
                 self._last[voter] = marks
+
+
+def _item_bytes(marks_count: int) -> int:
+    """About the memory of one item in a dictionary of `_OpenBallots`."""
+    return VOTER_BYTES + sys.getsizeof(bytes(marks_count))
 
 
 @dataclass(slots=True, eq=False)
@@ -81,7 +92,9 @@ class _Kept:
 class Counts:
     """The results of elections. A secret election's rows must come with its tally; an open one's are read here."""
 
-    def __init__(self, pool: Pool, follower: Follower, chain: ChainReader) -> None:
+    def __init__(self, pool: Pool, follower: Follower, chain: ChainReader, memory: Allowance) -> None:
+        """Counts of large elections borrow their bytes from `memory`."""
+        self._memories = Allowance(SMALL_COUNTS_BYTES_MAX), memory
         self._logs = Logs(pool, follower, chain, follower.domain)
         self._chain = chain
         self._kept: OrderedDict[int, _Kept] = OrderedDict()  # the one that was used longest ago comes first
@@ -142,15 +155,25 @@ class Counts:
         self._kept.move_to_end(id_)
         if found.tally.block_number >= kept.newest.tally.block_number:
             kept.newest = found
-        ballot_bytes = 384 + 2 * found.election.stored.marks_count
-        size = min((100 + kept.newest.tally.log_size) * ballot_bytes, KEPT_BYTES_MAX // 3)
-        self._size = self._size + size - kept.size
+        if not kept.size:
+            self._make_room_for(kept)
+        return kept
+
+    def _make_room_for(self, kept: _Kept) -> None:
+        """Measure what is kept of an election, and forget the least recently used others until all fit."""
+        rows = () if kept.counted is None else kept.counted.found.tally.sums.rows
+        election = kept.newest.election
+        size = (100 + sum(len(question.weights) for question in rows)) * ROW_BYTES  # 100 stand for the result
+        size += kept.ballots.bytes_count(election.stored.marks_count)
+        if self._kept.get(election.id) is not kept:  # it was forgotten while its caller waited
+            return
+        self._size += size - kept.size
         kept.size = size
         while self._size > KEPT_BYTES_MAX:  # a count that is under way stays, or a second one could begin beside it
-            if (oldest := next((key for key, kept in self._kept.items() if kept.task is None), id_)) == id_:
+            idle = (id_ for id_, other in self._kept.items() if other.task is None and other is not kept)
+            if (oldest := next(idle, None)) is None:
                 break
             self._size -= self._kept.pop(oldest).size
-        return kept
 
     def _start(self, kept: _Kept) -> asyncio.Task[None] | None:
         """Start a count, unless the caller has started too many."""
@@ -164,13 +187,24 @@ class Counts:
             if not task.cancelled():
                 task.exception()  # its callers get it, or have left
 
-        task = kept.task = asyncio.create_task(self._count(kept))
+        task = kept.task = asyncio.create_task(self._count_within_budget(kept))
         task.add_done_callback(forget)
         self._tasks.add(task)
         return task
 
-    async def _count(self, kept: _Kept) -> None:
+    async def _count_within_budget(self, kept: _Kept) -> None:
+        """Wait for the memory that the new ballots may need. A result is never refused: a huge count runs alone."""
         found = kept.newest
+        added = max(found.tally.log_size - kept.log.size, 0)
+        needed = rows_bytes(found.election.definition, added) + added * _item_bytes(found.election.stored.marks_count)
+        memory = self._memories[found.tally.log_size > SMALL_BALLOTS_MAX]
+        async with memory.borrow(min(needed, memory.total), None):  # callers have a deadline of their own
+            try:
+                await self._count(kept, found)
+            finally:
+                self._make_room_for(kept)
+
+    async def _count(self, kept: _Kept, found: TallyResult) -> None:
         definition = found.election.definition
         tally = found.tally
         lane = self.lane(found.tally)

@@ -15,12 +15,14 @@ from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 
+from chain.contracts.elections.roll import ENTRY
 from chain.contracts.elections.storage import Election
 from chain.election.state import ElectionState
 from chain.secret.archive import BLOCK_BYTES, InvalidArchive, read_entry
 from light.checking.record_format import END, FORMAT
 from light.reading.definitions import ProvenElection, ProvenTally
 from light.reading.record_writer import RecordWriter, Snapshot, content_hash
+from serving.admission.fairness import Allowance
 from serving.files import sync_file
 from serving.tasks import cancel_and_wait, in_thread
 
@@ -28,6 +30,7 @@ SMALL_BYTES_MAX = 4 << 20  # of the ballots and the roll of a record in the lane
 PART_BYTES = 1 << 18
 _FILE_BYTES_MIN = 1 << 14  # what a file counts at least, so that the number of files is bounded, too
 _SHUFFLED_ANSWER_BYTES = 4_096  # verifying the board takes as long, for each answer, as writing so much
+_VOTER_BYTES = 500  # of memory, while Belenios' list of credentials is made
 _ENDING = ".record"
 _UNFINISHED = ".partial"
 
@@ -74,7 +77,9 @@ class RecordFiles:
     Besides, each of the two lanes may be writing one. The folder can be emptied at any time.
     """
 
-    def __init__(self, folder: Path, bytes_max: int, writer: RecordWriter) -> None:
+    def __init__(self, folder: Path, bytes_max: int, writer: RecordWriter, memory: Allowance) -> None:
+        """Writing a large record borrows its bytes from `memory`."""
+        self._memory = memory
         self._folder = folder
         self._bytes_max = bytes_max
         self._writer = writer
@@ -98,7 +103,9 @@ class RecordFiles:
         if file is None:
             size = tally.log_size * (election.paper.signed_bytes or 128) + tally.roll.entries * 128
             size += tally.sums.voters * election.stored.shuffled * _SHUFFLED_ANSWER_BYTES
-            file = await asyncio.shield(self._queue(election.id, size > SMALL_BYTES_MAX))
+            voters = max(tally.roll.entries, tally.sums.voters) if election.stored.is_secret else 0
+            needed = min(voters * _VOTER_BYTES + tally.roll.entries * 2 * ENTRY.size, self._memory.total)
+            file = await asyncio.shield(self._queue(election.id, size > SMALL_BYTES_MAX, needed))
         if file.version in files:
             files[file.version] = files.pop(file.version)
         file.readers += 1
@@ -107,10 +114,10 @@ class RecordFiles:
         finally:
             file.readers -= 1
 
-    def _queue(self, id_: int, is_large: bool) -> asyncio.Task[RecordFile]:
+    def _queue(self, id_: int, is_large: bool, memory_bytes: int) -> asyncio.Task[RecordFile]:
         """The task that will write an election's record next. It has not read the election's state yet."""
         if id_ not in self._waiting:
-            task = self._waiting[id_] = asyncio.create_task(self._take_turn(id_, is_large))
+            task = self._waiting[id_] = asyncio.create_task(self._take_turn(id_, is_large, memory_bytes))
             self._tasks.add(task)
             task.add_done_callback(self._forget)
         return self._waiting[id_]
@@ -120,8 +127,9 @@ class RecordFiles:
         if not task.cancelled():
             task.exception()  # its callers have got it, or have left
 
-    async def _take_turn(self, id_: int, lane: bool) -> RecordFile:
-        async with self._lanes[lane]:
+    async def _take_turn(self, id_: int, lane: bool, memory_bytes: int) -> RecordFile:
+        memory = self._memory.borrow(memory_bytes, None) if lane and memory_bytes else contextlib.nullcontext()
+        async with self._lanes[lane], memory:
             await asyncio.sleep(self._rest_until_s[lane] - time.monotonic())
             del self._waiting[id_]
             began_s = time.monotonic()

@@ -156,9 +156,17 @@ class Elections:
         """
         id_ = election.id
         voters = await self._chain.voters(election.id, election.roll)
-        if _saves_roll(election) and id_ in self._state.elections:
+        if self._saves_roll(election) and id_ in self._state.elections:
             self._state.rolls[id_] = voters
+        elif id_ in self._state.rolls and not self._state.has_room_for_roll(id_, len(voters)):  # it has grown
+            del self._state.rolls[id_]
         return voters
+
+    def _saves_roll(self, election: ProvenElection) -> bool:
+        if not election.definition.has_codes or election.state > ElectionState.OPEN:
+            return False
+        entries = election.roll.entries
+        return entries <= ROLL_ENTRIES_SAVED and self._state.has_room_for_roll(election.id, entries)
 
     async def read_voters(self, election: ProvenElection, wait_s: float) -> None:
         """Read the roll for `known_voters`. Callers share one read, which goes on if it takes longer than `wait_s`."""
@@ -167,7 +175,7 @@ class Elections:
             with contextlib.suppress(NoValidator):
                 await self.voters(election)
 
-        if self.known_voters(election) is None or (_saves_roll(election) and election.id not in self._state.rolls):
+        if self.known_voters(election) is None or (election.id not in self._state.rolls and self._saves_roll(election)):
             key = election.id, election.roll.entries
             if key not in self._reading_rolls:
                 self._reading_rolls[key] = asyncio.create_task(read())
@@ -298,8 +306,8 @@ class Elections:
                 return known
             raise
         if election is not None:
-            if (forgotten := self._state.keep(election)) is not None:
-                for kept in (self._read_at, self._heights, self._plain):
+            for forgotten in self._state.keep(election):
+                for kept in (self._read_at, self._heights, self._plain, self._faults):
                     kept.pop(forgotten, None)
             self._read_at[id_] = asyncio.get_running_loop().time()
             self._heights[id_] = height
@@ -489,11 +497,6 @@ class Elections:
 def election_bits(id_: int) -> int:
     """The bits that each event of this election sets in its block's bloom filter."""
     return bloom_bits(id_.to_bytes(32, "big"))
-
-
-def _saves_roll(election: ProvenElection) -> bool:
-    is_small = election.roll.entries <= ROLL_ENTRIES_SAVED
-    return election.definition.has_codes and election.state <= ElectionState.OPEN and is_small
 
 
 def state_now(election: ProvenElection, now_s: float) -> ElectionState:

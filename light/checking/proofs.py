@@ -32,6 +32,11 @@ class FinalBlock:
     receipts: tuple[bytes, ...]
     certificate: Certificate
 
+    @property
+    def bytes_count(self) -> int:
+        """The size of the transactions and the receipts."""
+        return sum(map(len, self.transactions)) + sum(map(len, self.receipts))
+
     def position_of(self, transaction_hash: bytes) -> int | None:
         """The position of the transaction with this hash, or None if the block does not have it."""
         return next((at for at, raw in enumerate(self.transactions) if keccak256(raw) == transaction_hash), None)

@@ -64,6 +64,7 @@ T = TypeVar("T")
 _Find = Callable[[Any], Awaitable["ChainRecord"]]  # reads a record from the block that a view's answer names
 
 BLOCKS_KEPT = 16
+BLOCK_BYTES_KEPT = 40 << 20  # of all of them together: BLOCKS_AT_ONCE full blocks fit
 BLOCKS_AT_ONCE = 4
 PROOF_SLOTS_MAX = 64
 ROLL_ENTRIES_KEPT = 2_000_000  # of all rolls together, at about 200 bytes each
@@ -614,8 +615,9 @@ class ChainReader:
     async def _fetch(self, height: int) -> FinalBlock:
         block = await self._follower.fetch(height)
         self._blocks[height] = block
-        while len(self._blocks) > BLOCKS_KEPT:
-            self._blocks.popitem(last=False)
+        size = sum(kept.bytes_count for kept in self._blocks.values())
+        while len(self._blocks) > BLOCKS_KEPT or size > BLOCK_BYTES_KEPT:
+            size -= self._blocks.popitem(last=False)[1].bytes_count
         return block
 
 

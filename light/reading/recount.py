@@ -3,10 +3,12 @@
 import asyncio
 import contextlib
 import logging
+import operator
+import struct
 import time
 import uuid
-from collections import OrderedDict, defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
@@ -14,14 +16,17 @@ from itertools import groupby
 from typing import Literal, TypeVar
 
 from chain.block import Header
-from chain.contracts.elections.roll import next_hash, pack_entries, unpack_entries
+from chain.contracts.elections.roll import ENTRY, next_hash, pack_entries, unpack_entries
 from chain.contracts.elections.storage import Roll, read_encrypted
+from chain.contracts.elections.views import ROLL_PAGE_MAX
 from chain.domain import Domain
 from chain.election.box import Counted, LastBallots, NotCounted
 from chain.election.content import Paper
+from chain.election.definition import Definition
 from chain.election.question import marks_count
-from chain.election.result import Result, Sums, result_of
+from chain.election.result import Result, Rows, Sums, result_of
 from chain.election.state import ElectionState
+from chain.genesis import BLOCK_BYTES_MAX
 from chain.receipt import TransactionReceipt
 from chain.secret.ballot import Ciphertext
 from chain.secret.batch import add_weighted
@@ -39,6 +44,7 @@ from light.reading.contents import accepted_ballots, read_cast, read_roll_change
 from light.reading.definitions import ProvenElection, ProvenTally
 from light.reading.reads import ChainReader
 from merkle.log import Frontier, leaf_hash
+from serving.admission.fairness import Allowance
 from serving.tasks import BackgroundTasks
 
 log = logging.getLogger(__name__)
@@ -51,16 +57,47 @@ PAUSE_S = 0.2
 LEAVES_AT_ONCE = 32  # this many entries of a log name the next blocks to read
 REST = 3  # the check of the whole chain rests this many times as long as it works
 FAILURES_MAX = 20  # an audit is abandoned after this many consecutive failures
+PARTITIONS = 64
+VOTER_BYTES = 130  # of memory, for a voter's key in a dictionary
+ROW_BYTES = 350  # of memory, for each different ranking or scoring while a method counts it
+
+_HELD = struct.Struct(">32sQH")  # a voter's key, `cast_at`, and the length of the marks that follow
 
 
 class Busy(RuntimeError):
-    """The maximum number of audits is running already."""
+    """Other audits take all places, or the memory that this one needs."""
+
+
+class TooLarge(RuntimeError):
+    """An audit needs more memory than all audits together may have."""
+
+
+def rows_bytes(definition: Definition, ballots: int) -> int:
+    """About the most memory that the rankings and scores of so many open ballots take: that is, if all differ."""
+    rows = 0
+    for question in definition.questions:
+        if not question.is_summed:
+            highest_mark = question.max if question.type == "score" else len(question.options)
+            rows += min(ballots, (highest_mark + 1) ** question.marks_count)
+    return rows * ROW_BYTES
+
+
+def recount_bytes(definition: Definition, ballots: int, roll_entries: int) -> int:
+    """About the most memory that a `Recount` of so many ballots, replaced ones too, takes."""
+    marks_bytes = marks_count(definition.questions) * (64 if definition.is_secret else 1)  # a ciphertext is two points
+    held = ballots * (_HELD.size + marks_bytes) * 13 // 10  # with the buffers' spare space, and one unpacked partition
+    return held + roll_entries * VOTER_BYTES + (0 if definition.is_secret else rows_bytes(definition, ballots))
 
 
 class Recount:
     """An election's roll and ballots, counted again from the transactions of checked blocks. Not shared by threads.
 
-    `faults` counts the ballots and roll entries that the chain accepted against the election's rules.
+    To find a voter's second ballot, a recount must keep something of every ballot. As Python objects, that would take
+    300 bytes each. So ballots are packed into buffers, partitioned by a hash of the voter. All ballots of one voter are
+    in one partition, in the log's order. The partitions can therefore be unpacked and counted one at a time.
+
+    `has_faults` says whether the chain accepted a ballot or a roll entry against the election's rules. A forbidden
+    second ballot is found only by `sums`.
     """
 
     def __init__(self, id_: int, paper: Paper, domain: Domain) -> None:
@@ -69,9 +106,9 @@ class Recount:
         self.paper = paper  # of a secret election, it must have the key before the first ballot is added
         self.log = Frontier()
         self.roll_hash = bytes(32)
-        self.faults = 0
+        self.has_faults = False
         self._weights: dict[bytes, int] = {}
-        self._last = LastBallots()
+        self._partitions: defaultdict[int, bytearray] = defaultdict(bytearray)
 
     def add_transaction(self, transaction: Transaction, receipt: TransactionReceipt, timestamp: int) -> None:
         """Apply one transaction of a block with this time. Raises LedgerError if its event does not fit it."""
@@ -83,8 +120,8 @@ class Recount:
     def add_roll(self, entries: Sequence[tuple[bytes, int]]) -> None:
         """Apply entries of the roll: each is a key and its weight, or 0 to revoke it."""
         for key, weight in entries:
-            if key in self._last or (weight and key in self._weights):
-                self.faults += 1
+            if key in self._weights and (weight or self._has_voted(key)):
+                self.has_faults = True
             self._weights[key] = weight
         self.roll_hash = next_hash(self.roll_hash, pack_entries(entries))
 
@@ -92,19 +129,36 @@ class Recount:
         """Count accepted ballots, each with its index in the log."""
         for index, ballot in accepted:
             if index != self.log.size:
-                self.faults += 1
+                self.has_faults = True
             self._count(ballot)
 
     def _count(self, ballot: Ballot) -> None:
         self.log.append(leaf_hash(leaf_data(self._domain, ballot)))
         marks = self.paper.marks(ballot.kind, ballot.content)
         if marks is None or not self._weight(ballot.nullifier):
-            self.faults += 1
+            self.has_faults = True
             return
-        try:
-            self._last.put(ballot.nullifier, Counted(marks, ballot.cast_at), revote=self.paper.definition.revote)
-        except NotCounted:
-            self.faults += 1
+        voter = ballot.nullifier
+        self._partition_of(voter).extend(_HELD.pack(voter, ballot.cast_at, len(marks)) + marks)
+
+    def _partition_of(self, voter: bytes) -> bytearray:
+        return self._partitions[hash(voter) % PARTITIONS]  # Python's hash has a secret seed, so nobody can skew this
+
+    def _has_voted(self, voter: bytes) -> bool:
+        partition = self._partition_of(voter)
+        return voter in partition and any(key == voter for key, _ in _unpack(partition))  # the first test is quick
+
+    def _last_ballots(self) -> Iterator[LastBallots]:
+        """Yield the ballots that count, one partition at a time."""
+        revote = self.paper.definition.revote
+        for partition in self._partitions.values():
+            last = LastBallots()
+            for voter, ballot in _unpack(partition):
+                try:
+                    last.put(voter, ballot, revote=revote)
+                except NotCounted:
+                    self.has_faults = True
+            yield last
 
     def _weight(self, voter: bytes) -> int:
         return self._weights.get(voter, 0) if self.paper.definition.roll else 1
@@ -116,7 +170,21 @@ class Recount:
 
     def sums(self) -> Sums:
         """The sums of each voter's last ballot. They have no marks if the election is secret: see `encrypted`."""
-        return self._last.sums(self.paper.definition, self._weight)
+        definition = self.paper.definition
+        total = LastBallots().sums(definition, self._weight)
+        rows = [Counter[bytes]() for _ in total.rows]
+        for last in self._last_ballots():
+            part = last.sums(definition, self._weight)
+            total = Sums(
+                total.marks and part.marks and tuple(map(operator.add, total.marks, part.marks)),
+                total.voters + part.voters,
+                total.weight + part.weight,
+                total.sealed_voters + part.sealed_voters,
+                total.sealed_weight + part.sealed_weight,
+            )
+            for weights, more in zip(rows, part.rows, strict=True):
+                weights.update(more.weights)
+        return total._replace(rows=tuple(map(Rows, rows)))
 
     def encrypted(self) -> list[Ciphertext]:
         """The encrypted sums of each voter's last ballot in a secret election. The ballots' proofs are not checked.
@@ -125,22 +193,32 @@ class Recount:
         """
         if self.paper.definition.is_shuffled:
             return []
-        by_weight = defaultdict(list)
-        for voter, ballot in self._last.items():
-            by_weight[self._weight(voter)].append(ballot.marks)
-        return list(
-            add_weighted([Ciphertext(IDENTITY, IDENTITY)] * marks_count(self.paper.definition.questions), by_weight)
-        )
+        sums = [Ciphertext(IDENTITY, IDENTITY)] * marks_count(self.paper.definition.questions)
+        for last in self._last_ballots():
+            by_weight = defaultdict(list)
+            for voter, ballot in last.items():
+                by_weight[self._weight(voter)].append(ballot.marks)
+            sums = add_weighted(sums, by_weight)
+        return sums
 
     def checks(self, sums: Sums, encrypted: list[Ciphertext] | None, roll: Roll, log_root: bytes) -> dict[str, bool]:
         """Compare with what the chain's state says. `encrypted` are the sums of a secret election, else None."""
         sums = sums if encrypted is None else sums._replace(marks=None)
         is_equal = self.sums()._replace(rows=()) == sums._replace(rows=())  # the state has no rows
-        is_equal = is_equal and not self.faults and (encrypted is None or self.encrypted() == encrypted)
+        is_equal = is_equal and not self.has_faults and (encrypted is None or self.encrypted() == encrypted)
         checks = {"tally": is_equal, "log_root": self.log.root() == log_root}
         if self.paper.definition.roll:
             checks["roll"] = (self.roll_hash, self.roll_weight) == (roll.hash, roll.weight)
         return checks
+
+
+def _unpack(partition: bytearray) -> Iterator[tuple[bytes, Counted]]:
+    """Yield the voter and the ballot of each item in a partition of `Recount`."""
+    end = 0
+    while end < len(partition):
+        voter, cast_at, length = _HELD.unpack_from(partition, end)
+        end += _HELD.size + length
+        yield voter, Counted(bytes(partition[end - length : end]), cast_at)
 
 
 @dataclass(eq=False, slots=True)
@@ -160,7 +238,7 @@ class Audit:
     validators: list[str] = field(default_factory=list)  # validators whose blocks were checked
     distrusted: dict[str, str] = field(default_factory=dict)  # validators whose blocks failed a check, and why
     ballots: int = 0  # counted so far, replaced ones too
-    sums: Sums | None = None  # as counted again; None until the audit is complete
+    sums: Sums | None = None  # as counted again, without the rows; None until the audit is complete
     result: Result | None = None  # of these sums. A secret election's has no counts
     delivery: DeliveryOutcome | None = None  # no recount can find the ballots that never reached the chain
     block_hash: bytes = b""
@@ -221,12 +299,18 @@ class WholeChain:
 class Auditor:
     """Runs up to JOBS_MAX audits at a time, and keeps the most recent results."""
 
-    def __init__(self, pool: Pool, follower: Follower, domain: Domain, checked: Header | None = None) -> None:
-        """The check of the whole chain continues after the block `checked`; by default, after block 0."""
+    def __init__(
+        self, pool: Pool, follower: Follower, chain: ChainReader, memory: Allowance, checked: Header | None = None
+    ) -> None:
+        """Each audit borrows its bytes from `memory`.
+
+        The check of the whole chain continues after the block `checked`; by default, after block 0.
+        """
         self._pool = pool
         self._follower = follower
-        self._domain = domain
-        self._chain = ChainReader(pool, follower)
+        self._domain = follower.domain
+        self._chain = chain
+        self._memory = memory
         self._audits: OrderedDict[str, Audit] = OrderedDict()
         self._tasks = BackgroundTasks()
         self.whole_chain = WholeChain(pool, follower, checked or follower.first_header)
@@ -241,22 +325,27 @@ class Auditor:
     def start(self, election: ProvenElection, tally: ProvenTally) -> Audit:
         """Start an audit up to the block of `tally`. If the election is already being audited, return that audit.
 
-        Raises Busy.
+        Raises TooLarge or Busy.
         """
         for audit in self._audits.values():
             if audit.election == election.id and audit.status == "running":
                 return audit
+        needed = recount_bytes(election.definition, tally.log_size, tally.roll.entries)
+        if needed > self._memory.total:
+            raise TooLarge(f"A recount of {tally.log_size} ballots may need {needed} bytes of memory")
         if len(self._tasks) >= JOBS_MAX:
             raise Busy(f"{JOBS_MAX} audits are already running")
+        if not self._memory.take(needed):
+            raise Busy("Other counts are using the memory that this one needs")
         audit = Audit(str(uuid.uuid4()), election.id, tally.log_size)
         self._audits[audit.id] = audit
         while len(self._audits) > JOBS_KEPT:
             self._audits.popitem(last=False)
-        self._tasks.spawn(self._run(audit, election, tally))
+        self._tasks.spawn(self._run(audit, election, tally, needed))
         self.whole_chain.continue_to(tally.block_number)
         return audit
 
-    async def _run(self, audit: Audit, election: ProvenElection, tally: ProvenTally) -> None:
+    async def _run(self, audit: Audit, election: ProvenElection, tally: ProvenTally, borrowed: int) -> None:
         try:
             # It was read before the tally. Since then, it may have closed, or its trustees may have made their key.
             if election.awaits_key or election.state < tally.state:
@@ -269,11 +358,12 @@ class Auditor:
             if audit.blocks:
                 audit.checks |= {"certificates": True, "roots": True}
             audit.checks |= await asyncio.to_thread(recount.checks, tally.sums, encrypted, tally.roll, tally.log_root)
-            audit.sums = await asyncio.to_thread(recount.sums)
+            sums = await asyncio.to_thread(recount.sums)
+            audit.sums = sums._replace(rows=())  # audits are kept, and rows can be as many as ballots
             audit.ballots = recount.log.size
             cancelled = tally.state is ElectionState.CANCELLED
             audit.result = await asyncio.to_thread(
-                result_of, election.definition, audit.sums, recount.roll_weight, cancelled=cancelled
+                result_of, election.definition, sums, recount.roll_weight, cancelled=cancelled
             )
             audit.status = "complete"
             failed = [name for name, holds in audit.checks.items() if not holds]
@@ -291,6 +381,7 @@ class Auditor:
             audit.status = "failed"
             audit.fault = "the audit hit an internal error; see the gateway's log"
         finally:
+            self._memory.give_back(borrowed)
             audit.done.set()
 
     async def _encrypted(self, election: ProvenElection, tally: ProvenTally) -> list[Ciphertext]:
@@ -303,8 +394,7 @@ class Auditor:
 
         The roll can come first: a weight never changes, and nobody is revoked after voting.
         """
-        roll = (await self._chain.voters(audit.election, tally.roll)).packed(tally.roll.entries)
-        await asyncio.to_thread(lambda: recount.add_roll(list(unpack_entries(roll))))
+        await self._read_roll(audit.election, recount, tally.roll)
         rotation = Rotation(self._pool)
         audit.distrusted = rotation.distrusted
         while (first := recount.log.size) < tally.log_size:
@@ -314,6 +404,12 @@ class Auditor:
             await asyncio.to_thread(recount.add_ballots, ballots)
             audit.ballots = recount.log.size
             audit.validators = list(rotation.served)
+
+    async def _read_roll(self, id_: int, recount: Recount, roll: Roll) -> None:
+        packed = (await self._chain.voters(id_, roll)).packed(roll.entries)
+        page_bytes = ROLL_PAGE_MAX * ENTRY.size
+        for at in range(0, len(packed), page_bytes):
+            await asyncio.to_thread(recount.add_roll, list(unpack_entries(packed[at : at + page_bytes])))
 
     async def _fetch(
         self, id_: int, tally: ProvenTally, first: int, validator: Validator
@@ -330,6 +426,8 @@ class Auditor:
             wanted = [height for _, height in run]
             blocks += (served := await self._follower.blocks(validator, wanted[0], len(wanted)))
             if len(served) < len(wanted):  # an answer's size is limited
+                break
+            if sum(block.bytes_count for block in blocks) >= BLOCK_BYTES_MAX:
                 break
         if not blocks:
             raise RpcFailure("serves no blocks")

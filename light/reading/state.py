@@ -8,6 +8,7 @@ ignored. When the file has grown to twice the size of the lines that count, it i
 import json
 import logging
 import os
+import sys
 import zlib
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, MutableMapping
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from chain.block import decode_header
+from chain.contracts.elections.roll import ENTRY
 from chain.contracts.elections.storage import Election, Flag, Roll, parse_paper
 from chain.domain import Domain
 from chain.election.definition import write_definition
@@ -36,6 +38,9 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 ELECTIONS_KEPT = 10_000
+# Both count bytes in the file. With their decoded forms, they take about three times as much memory.
+DEFINITION_BYTES_KEPT = 24 << 20
+ROLL_BYTES_KEPT = 32 << 20
 SLACK_BYTES = 1 << 20  # a small file is not replaced before it has this many outdated bytes
 _CHECKED_FROM = len('["01234567",')
 
@@ -52,12 +57,20 @@ class Watch(NamedTuple):
 
 
 class Table(MutableMapping[int, T]):
-    """Values by election id, in the order in which they were added. A saved value is decoded at its first use."""
+    """Values by election id, in the order in which they were added. A saved value is decoded at its first use.
 
-    def __init__(self, name: str, encode: Callable[[T], Any], decode: Callable[[Any], T]) -> None:
+    `sizes` has about the bytes of each value in the file, and `bytes_count` is their sum. `size` estimates them.
+    """
+
+    def __init__(
+        self, name: str, encode: Callable[[T], Any], decode: Callable[[Any], T], size: Callable[[T], int] = lambda _: 0
+    ) -> None:
         self.name = name
         self._encode = encode
         self._decode = decode
+        self._size = size
+        self.sizes: dict[int, int] = {}
+        self.bytes_count = 0
         self._values: OrderedDict[int, T | None] = OrderedDict()
         self._undecoded: dict[int, bytes] = {}
         self.changed: dict[int, None] = {}  # an ordered set: the ids that `take_changes` has not returned yet
@@ -66,6 +79,12 @@ class Table(MutableMapping[int, T]):
         """Add a value by its line in the file."""
         self._values[id_] = None
         self._undecoded[id_] = line
+        self._resize(id_, len(line))
+
+    def _resize(self, id_: int, size: int) -> None:
+        self.bytes_count += size - self.sizes.pop(id_, 0)
+        if size:
+            self.sizes[id_] = size
 
     def find(self, id_: int) -> T | None:
         """The value, or None if there is none. A line that cannot be decoded is dropped."""
@@ -90,11 +109,13 @@ class Table(MutableMapping[int, T]):
 
     def __setitem__(self, id_: int, value: T) -> None:
         self._values[id_] = value
+        self._resize(id_, self._size(value))
         self.changed[id_] = None
         self._undecoded.pop(id_, None)
 
     def __delitem__(self, id_: int) -> None:
         del self._values[id_]
+        self._resize(id_, 0)
         self.changed[id_] = None
         self._undecoded.pop(id_, None)
 
@@ -122,10 +143,12 @@ class VerifiedState:
         self.rules = rules  # the highest rules version that is known to have been in force
         self.watch: Watch | None = None
         self.is_gateway: bool | None = None  # whether this process's account is voted in; None until that is proven
-        self._documents: Table[str] = Table("definition", str, str)  # apart, since they are large and never change
+        self._documents: Table[str] = Table("definition", str, str, sys.getsizeof)  # apart: large, and never changed
         self.elections = Table("election", _election_item, lambda item: _election(item, self._documents))
         self.tallies: Table[ProvenTally] = Table("tally", asdict, _tally)
-        self.rolls = Table("roll", lambda roll: (roll.packed(len(roll)), roll.hash), _voters)
+        self.rolls = Table(
+            "roll", lambda roll: (roll.packed(len(roll)), roll.hash), _voters, lambda roll: _roll_bytes(len(roll))
+        )
         self.ends: Table[int] = Table("end", int, int)  # of the elections that may still wait for this gateway
         self._tables: list[Table[Any]] = [self._documents, self.elections, self.tallies, self.rolls, self.ends]
         self._lines: dict[str, bytes] = {}  # the lines that count, by name
@@ -134,8 +157,8 @@ class VerifiedState:
         self._file_bytes = 0
         self._saves: Batcher[None, OSError | None] = Batcher(self._save)
 
-    def keep(self, election: ProvenElection) -> int | None:
-        """Remember an election. Returns the id of the election that was forgotten to make room for it, if any."""
+    def keep(self, election: ProvenElection) -> list[int]:
+        """Remember an election. Returns the ids of the elections that were forgotten to make room for it."""
         id_ = election.id
         if (known := self.elections.find(id_)) is None:
             self._documents[id_] = write_definition(election.definition).decode()
@@ -143,13 +166,20 @@ class VerifiedState:
             self.elections[id_] = election
         if election.state > ElectionState.OPEN and id_ in self.rolls:
             del self.rolls[id_]
-        if len(self.elections) <= ELECTIONS_KEPT:
-            return None
-        oldest = next(iter(self.elections))
-        for table in (self._documents, self.elections, self.tallies, self.rolls):
-            if oldest in table:
-                del table[oldest]
-        return oldest
+        forgotten = []
+        while len(self.elections) > ELECTIONS_KEPT or self._documents.bytes_count > DEFINITION_BYTES_KEPT:
+            oldest = next((other for other in self.elections if other != id_), None)
+            if oldest is None:
+                break
+            forgotten.append(oldest)
+            for table in (self._documents, self.elections, self.tallies, self.rolls):
+                if oldest in table:
+                    del table[oldest]
+        return forgotten
+
+    def has_room_for_roll(self, id_: int, entries: int) -> bool:
+        """Whether an election's roll of this size fits into `rolls`. No other roll is given up for it."""
+        return self.rolls.bytes_count - self.rolls.sizes.get(id_, 0) + _roll_bytes(entries) <= ROLL_BYTES_KEPT
 
     async def save_tally(self, id_: int, tally: ProvenTally) -> ProvenTally:
         """Save a tally to disk, and return the tally to show: this one, or a newer one that was shown earlier.
@@ -326,6 +356,10 @@ def _tally(item: dict[str, Any]) -> ProvenTally:
     sums = Sums(None if marks is None else tuple(marks), *turnout)
     parsed = {"sums": sums, "roll": _roll(item["roll"]), "state": ElectionState(item["state"])}
     return ProvenTally(**item | parsed | _from_hex(item, "block_hash", "log_root"))
+
+
+def _roll_bytes(entries: int) -> int:
+    return 2 * ENTRY.size * entries  # in hex
 
 
 def _voters(item: list[str]) -> Voters:

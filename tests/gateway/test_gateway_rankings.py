@@ -244,7 +244,7 @@ async def test_ballots_are_read_and_counted_once_however_many_ask(
 
 @pytest.mark.slow
 async def test_a_full_cache_forgets_the_oldest_count(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(counts, "KEPT_BYTES_MAX", 3_000)
+    monkeypatch.setattr(counts, "KEPT_BYTES_MAX", 120_000)
     async with network.gateway() as (gateway, api):
         for id_ in (1, 2, 3, 4):
             await create(api, election_id=id_, questions=QUESTIONS)

@@ -2,12 +2,20 @@
 
 import asyncio
 import threading
+from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import pytest
 
+from chain.genesis import domain_of
 from gateway.api import documentation
-from tests.support.gateway_network import Network, openapi_checker, until
+from gateway.outbox.disk import Disk
+from gateway.outbox.journal import open_journal
+from gateway.server import _start_and_listen, make_app, make_server
+from gateway.service import Gateway
+from tests.support.gateway_network import SECRET, Caller, Network, openapi_checker, until
+from tests.support.lone_node import GATEWAY_KEY
 
 
 async def test_the_document_is_built_once_at_first_use_while_votes_go_on(
@@ -33,3 +41,38 @@ async def test_the_document_is_built_once_at_first_use_while_votes_go_on(
         may_end.set()
         assert all("/api/votes/submit" in answer.text for answer in await asking)
         assert len(builds) == 1
+
+
+@pytest.mark.slow
+async def test_only_health_answers_200_while_a_long_journal_is_read(network: Network) -> None:
+    may_read = threading.Event()
+
+    class SlowDisk(Disk):
+        def names(self, folder: Path) -> list[str]:
+            assert may_read.wait(60)
+            return super().names(folder)
+
+    config = network.config("gateway", bind="127.0.0.1:0")
+    genesis = network.node.chain.genesis
+    journal = open_journal(config.journal, config.spool, domain_of(genesis), SlowDisk())
+    gateway = Gateway(config, genesis, GATEWAY_KEY, SECRET, journal)
+    server = make_server(make_app(gateway))
+    starting = asyncio.create_task(_start_and_listen(gateway, server))
+    try:
+        await until(lambda: server._server, "the port opens")
+        assert server._server is not None
+        api = Caller(network.client, f"http://127.0.0.1:{server._server.sockets[0].getsockname()[1]}")
+        assert (await api.get("/health")).status_code == 200
+        ready = await api.get("/ready")
+        assert (ready.status_code, ready.json()["conditions"][0]["code"]) == (503, "starting")
+        anchor = {"batch_id": str(uuid4()), "merkle_root": "ab" * 32, "product_count": 1}
+        for refusal in (await api.vote("ann"), await api.post("/v1/anchor", anchor)):
+            assert (refusal.status_code, refusal.json()["code"]) == (503, "starting")
+        may_read.set()
+        await starting
+        assert (await api.vote("ann")).is_success
+    finally:
+        may_read.set()
+        await starting
+        await server.stop()
+        await gateway.stop()

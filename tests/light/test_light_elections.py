@@ -20,6 +20,7 @@ from light.reading.reads import ChainReader
 from light.reading.recount import Auditor
 from light.reading.state import load_state
 from psephos.cli import main
+from serving.admission.fairness import Allowance
 from tests.support.chain import word
 from tests.support.elections import definition
 from tests.support.held_meeting import KINDS, ROLL_WEIGHT, SUMS, Meeting, served
@@ -55,7 +56,7 @@ async def test_sums_roll_and_last_ballots_are_proven_and_recounted(kind: str) ->
         counting = [await chain.current_ballot(election, ballot.nullifier) for ballot in log]
         assert [one and one.index for one in counting] == [3, 1, 3, 3, 4]
 
-        auditor = Auditor(source.pool, source.follower, source.domain)
+        auditor = Auditor(source.pool, source.follower, chain, Allowance(1 << 20))
         lies = {
             None: tally,
             "tally": replace(tally, sums=sums._replace(weight=14)),
