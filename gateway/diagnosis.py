@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from chain.finality import quorum
 from gateway.answers import Cause
+from gateway.outbox.delivery import Delivery
 from gateway.outbox.journal import Journal
 from gateway.outbox.sender import Sender
 from light.following.follower import Follower
@@ -30,10 +31,13 @@ OVERDUE_IF_STALLED_S = 2.0
 class Diagnosis:
     """Call `look` about once a second. `journal` is None for a gateway without files."""
 
-    def __init__(self, pool: Pool, follower: Follower, sender: Sender, journal: Journal | None) -> None:
+    def __init__(
+        self, pool: Pool, follower: Follower, sender: Sender, delivery: Delivery, journal: Journal | None
+    ) -> None:
         self._pool = pool
         self._follower = follower
         self._sender = sender
+        self._delivery = delivery
         self._journal = journal
         self._heights: deque[tuple[float, int]] = deque()  # the validators' height, at monotonic times within LAG_S
         self._due_height = -1  # their height LAG_S ago
@@ -65,7 +69,7 @@ class Diagnosis:
         limit_s, unknown_s = (OVERDUE_IF_STALLED_S, math.inf) if is_stalled else (OVERDUE_S, 0)
         if self._overdue_s(unknown_s) >= limit_s + pool.block_s:
             return "undecided"
-        return "undelivered" if is_stalled else None
+        return "undelivered" if is_stalled or self._delivery.held_groups else None
 
     def delays(self) -> list[Condition]:
         """A condition with a figure for each thing that is late or slow. It names no host."""

@@ -165,7 +165,7 @@ class Gateway:
         self.is_catching_up = False  # see `_catch_up`
         self.is_hurried = False  # whether callers without `Prefer: wait` get their answer once a record is durable
         self.concerns = Concerns(self.pool, self.follower, self.membership, self.overload)
-        self.diagnosis = Diagnosis(self.pool, self.follower, self.sender, journal)
+        self.diagnosis = Diagnosis(self.pool, self.follower, self.sender, self.outbox.delivery, journal)
         self.gatekeeper = Gatekeeper(config.api_keys, config.rates)
         self.long_work = Budget(LONG_WORK_SHARE)
         self.touched: set[int] = set()  # elections with new ballots since their tallies were last read
@@ -302,7 +302,15 @@ class Gateway:
             lock.release()
 
     def level(self) -> int:
-        """The level of degradation, from 1 to 5: see LEVELS."""
+        """The level of degradation, from 1 to 5: see LEVELS.
+
+        A gateway that is voted out and holds records is at level 3, so that clients send them to another gateway.
+        """
+        level = self.level_for_new_records()
+        return max(level, 3) if self.outbox.delivery.held_groups else level
+
+    def level_for_new_records(self) -> int:
+        """The level without regard to held records, which delay no others."""
         if self.journal is not None and self.journal.storage is not Storage.JOURNAL:
             return 4 if self.journal.storage is Storage.SPOOL else 5
         # A stalled sender also means level 3. Validators that cannot reach each other still answer this gateway's
@@ -329,7 +337,7 @@ class Gateway:
 
         This is 0 at degradation level 3 and above (no quorum, or a failing disk), and while the gateway `is_hurried`.
         """
-        return 0.0 if self.is_hurried or self.level() > 2 else self._usual_wait_s()
+        return 0.0 if self.is_hurried or self.level_for_new_records() > 2 else self._usual_wait_s()
 
     def _decide_on_hurry(self) -> None:
         """Hurry under overload, and while a backlog would keep a new record from becoming final within the usual wait.

@@ -92,7 +92,7 @@ async def is_superseded(gateway: Gateway, known: Entry[Ballot] | ChainRecord, *,
             return True
         if last.outcome == "accepted" and (known.location is None or last.index > known.index):
             return last.record.cast_at > ballot.cast_at or known.location is not None
-    if ask_chain and known.location is not None and gateway.level() != 3:
+    if ask_chain and known.location is not None and gateway.level_for_new_records() != 3:
         with contextlib.suppress(NoValidator):
             async with gateway.late_lookup_slots:
                 current = await gateway.chain.current_ballot(election, ballot.nullifier)

@@ -58,6 +58,7 @@ class Delivery:
         self._ended: deque[Entry[Any]] = deque()  # entries with an outcome, whose callers are still to be notified
         self._has_ended = asyncio.Event()
         self.newer: list[Entry[Any]] | None = None  # during `replay`: the entries that wait for its end
+        self.held_groups = 0  # how many groups of all kinds are held: see `Hold`
         self._wake = asyncio.Event()  # set to have `Kind.due` asked again
         self.tasks = BackgroundTasks()
         self.ends: Counter[tuple[str, str]] = Counter()  # counts final and refused records by (kind, outcome)
@@ -184,10 +185,12 @@ class Delivery:
 
         async def release() -> None:
             await hold.until()
+            self.held_groups -= 1
             self.enqueue(held.pop(group))
 
         if group not in held:
             held[group] = []
+            self.held_groups += 1
             self.tasks.spawn(release())
         held[group] += hold.entries
         for entry in hold.entries:

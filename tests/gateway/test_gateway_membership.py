@@ -96,9 +96,11 @@ async def test_accepted_records_wait_until_their_gateway_is_back(tmp_path: Path,
         sent = len(network.node.submissions)
         await asyncio.sleep(40)
         assert len(network.node.submissions) == sent, "nothing is sent again"
-        assert (site.gateway.outbox.pending_count, site.gateway.level()) == (3, 1), "only the close is rejected"
+        ready = (await site.api.get("/ready")).json()
+        assert (ready["level"], ready["cause"]) == (3, "undelivered")
+        assert ready["journal_depth"] == 3, "only the close is rejected"
         assert (await site.api.get(f"/v1/anchor/{BATCH}")).json()["status"] == "pending"
-        assert closed or await vote(site, "cy", 2, wait=2) == 200, "held records block no others"
+        assert closed or await vote(site, "cy", 2, site.gateway.default_wait_s()) == 200, "held records block no others"
         network.vote_on_gateway(site.address, True)
         await site.catch_up()
         await results(site.api, total=2, state="open")
