@@ -15,7 +15,7 @@ from uuid import UUID
 
 from celery import Celery
 
-from psephos_client import Client, OutcomeUnknown
+from psephos_client import Client, NotFound, OutcomeUnknown
 
 ALGORITHM = "rfc6962-sha256"
 RECEIPTS = Path(os.environ["RECEIPTS"])
@@ -25,9 +25,14 @@ psephos = Client(os.environ["GATEWAYS"].split(","), api_key=os.environ.get("API_
 
 
 # The broker keeps the task until it has ended, even if its worker is killed. Running it twice anchors once.
-# `Refused` is not retried: it fails the task, as when the batch is anchored with another root.
+# It is retried for about a day, also after `NotFound`: behind a load balancer, the next gateway may be a block behind.
+# Any other `Refused` fails the task, as when the batch is anchored with another root.
 @app.task(
-    acks_late=True, reject_on_worker_lost=True, autoretry_for=[OutcomeUnknown], retry_backoff=True, max_retries=None
+    acks_late=True,
+    reject_on_worker_lost=True,
+    autoretry_for=[OutcomeUnknown, NotFound],
+    retry_backoff=True,
+    max_retries=300,
 )
 def anchor_batch(batch_id: str, merkle_root: str, product_count: int) -> None:
     """Anchor a batch, and keep its receipt."""

@@ -1,12 +1,15 @@
 """A voting service in front of Psephos, with FastAPI. From a checkout:
 
     pip install ./client fastapi uvicorn
+    export ID_SECRET=$(openssl rand -hex 32)
     GATEWAYS=http://127.0.0.1:8000 uvicorn --app-dir examples voting_service:app --port 9000 --workers 4
     curl -H 'X-Voter: ada' --json '{"choice": 0, "vote_id": "1"}' http://127.0.0.1:9000/elections/1/votes
 
 GATEWAYS has URLs with commas between them. If they ask for a key, API_KEY needs the scopes `vote` and `read`.
+Make ID_SECRET once, and give the same to all workers: with another, a retry would look like a second vote.
 """
 
+import hmac
 import os
 from typing import Annotated, Any
 
@@ -14,7 +17,9 @@ from fastapi import FastAPI, Header, Request
 from fastapi.responses import JSONResponse
 from pydantic import BaseModel
 
-from psephos_client import AsyncClient, OutcomeUnknown, Refused
+from psephos_client import AsyncClient, NotFound, OutcomeUnknown, Refused
+
+ID_SECRET = os.environ["ID_SECRET"].encode()
 
 psephos = AsyncClient(os.environ["GATEWAYS"].split(","), api_key=os.environ.get("API_KEY"), timeout_s=25)
 app = FastAPI()
@@ -46,8 +51,17 @@ async def results(election_id: int) -> Any:
 
 
 def transaction_id(voter: str, vote_id: str) -> str:
-    """An id that no other voter can take: a header has no line break."""
-    return f"{voter}\n{vote_id}"
+    """The vote's idempotency key. It appears in URLs, and so in traces and proxies' logs: it must not name the voter.
+
+    A plain hash would not do, since names can be guessed. No two voters share a key, as a header has no line break.
+    """
+    return hmac.new(ID_SECRET, f"{voter}\n{vote_id}".encode(errors="surrogatepass"), "sha256").hexdigest()[:32]
+
+
+@app.exception_handler(NotFound)
+async def not_found(_: Request, error: NotFound) -> JSONResponse:
+    """This is no refusal: the vote may be pending at a gateway that is down."""
+    return JSONResponse({"code": error.code, "detail": "Not found. If you have voted, ask again later."}, 404)
 
 
 @app.exception_handler(Refused)

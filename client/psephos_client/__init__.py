@@ -3,12 +3,22 @@
     with Client(["http://gateway-1:8000", "http://gateway-2:8000"], api_key=key) as psephos:
         vote = psephos.submit_choice("voter-17", 42, "Ada", "vote-17")
 
-`clients` has all I/O. It runs the generators of `calls`, one for each method. These use `failover`, which says what an
-answer means and where a request goes next, and `pool`, which knows the gateways' health and the time limits.
+`clients` has all I/O. It runs the generators of `calls`, one for each method. These use `failover`, which repeats a
+request until it has an outcome. `delivery` says what an answer means and where the request goes next, `preference`
+avoids gateways that cannot deliver, `batching` sizes batches, and `pool` knows the gateways' health and the timeouts.
 """
 
 from psephos_client.callbacks import verify_callback
 from psephos_client.clients import AsyncClient, Client
-from psephos_client.errors import InvalidCallback, OutcomeUnknown, PsephosError, Refused
+from psephos_client.errors import InvalidCallback, NotFound, OutcomeUnknown, PsephosError, Refused
 
-__all__ = ["AsyncClient", "Client", "InvalidCallback", "OutcomeUnknown", "PsephosError", "Refused", "verify_callback"]
+__all__ = [
+    "AsyncClient",
+    "Client",
+    "InvalidCallback",
+    "NotFound",
+    "OutcomeUnknown",
+    "PsephosError",
+    "Refused",
+    "verify_callback",
+]

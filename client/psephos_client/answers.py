@@ -467,6 +467,54 @@ class NotAnchored(TypedDict):
     reason: str
 
 
+class AnchorRetried(TypedDict):
+    """Confirms that a failed anchor or callback will be tried again."""
+
+    message: str
+    anchor_id: str
+    job_id: str
+
+
+class TreeStep(TypedDict):
+    """One step of a Merkle proof: the sibling's hash, and its side."""
+
+    hash: str
+    position: Literal["left", "right"]
+
+
+class _TreeAlgorithm(TypedDict):
+    algorithm: str
+    safe: bool
+    warning: str | None
+
+
+class BuiltTree(_TreeAlgorithm):
+    """A batch's Merkle root, and a proof for each leaf."""
+
+    merkle_root: str
+    product_count: int
+    matches: bool | None
+    leaf_hashes: list[str]
+    proofs: list[list[TreeStep]] | None
+
+
+class _ProofVerdict(_TreeAlgorithm, total=False):
+    block_number: int
+    transaction_id: str
+
+
+class ProofVerdict(_ProofVerdict):
+    """Whether a leaf is in a tree; if not, why."""
+
+    valid: bool
+    reason: str | None
+    product_id: str | None
+    root: str | None
+    leaf_hash: str | None
+    computed_root: str | None
+    checked: list[str]
+
+
 ElectionChanged = ChangedElection | ElectionChange
 BatchVerification = AnchorVerification | NotAnchored
 Receipt = dict[str, Any]  # to be stored as it is: docs/RECEIPTS.md has its format

@@ -13,21 +13,11 @@ from typing import Any, cast
 from uuid import UUID
 
 from psephos_client import answers, shapes
-from psephos_client.errors import OutcomeUnknown, Refused
-from psephos_client.failover import (
-    Delivery,
-    VoteName,
-    deliver,
-    deliver_votes,
-    election_path,
-    path_part,
-    query,
-    status_query,
-)
+from psephos_client.bodies import AddedVoter, Answers, ElectionBody, ElectionId, ProofBody, RevokedVoter, VoteBody
+from psephos_client.delivery import POLL_WAIT_S, Delivery, VoteName, election_path, path_part, query, status_query
+from psephos_client.errors import NotFound, OutcomeUnknown, Refused
+from psephos_client.failover import deliver, deliver_votes
 from psephos_client.pool import GATEWAY_WAIT_S, Answer, Call, Gateway, Pause, Pool, Request, Steps, check_seconds
-
-ElectionId = int | str | UUID
-Answers = Sequence[Sequence[int | str] | Mapping[str, int]]
 
 RECOUNT_FAILURES_MAX = 3  # a recount is lost if its gateway fails this often in a row
 ID_CHARS_MAX = 256  # a gateway refuses a longer id, and normalising one can take quadratic time
@@ -113,7 +103,7 @@ def submit_choice(
 ) -> Steps[answers.VoteAnswer]:
     """Cast a ballot for an option, by its name or its number from 0; or for a list of them, where [] is blank.
 
-    `transaction_id` is your own id of this vote, the same each time that you send it. The answer's `status` is
+    `transaction_id` is this vote's idempotency key: the same each time that you send it. The answer's `status` is
     `confirmed`, or without `wait` perhaps `pending`. Raises Refused or OutcomeUnknown.
     """
     chosen = {"choice": choice} if isinstance(choice, int | str) else {"choices": list(choice)}
@@ -140,7 +130,7 @@ def submit_answers(
 
 
 def submit_votes(
-    pool: Pool, votes: Iterable[Mapping[str, Any]], *, wait: bool = False, timeout_s: float | None = None
+    pool: Pool, votes: Iterable[VoteBody], *, wait: bool = False, timeout_s: float | None = None
 ) -> Steps[answers.VoteBatch]:
     """Cast one or more votes, each like the body of `POST /api/votes/submit`, in as many batches as they need.
 
@@ -198,7 +188,7 @@ def get_vote_confirmation_status(
 
 def _vote_status(call: Call, request: Request) -> Steps[Any]:
     first = Delivery(request)
-    found = [(yield from deliver(call, first))]
+    found = [(yield from deliver(call, first, reconsiders=False))]
     for gateway in call.others(first.home):
         if gateway not in first.not_before_s:  # else it was asked just now
             result = yield from call.attempt(gateway, request)
@@ -252,9 +242,9 @@ def _poll(lookup: Steps[Any]) -> Steps[Any]:
     """Look for a record that may be on its way. A refusal of the lookup must not pass for one of the record."""
     try:
         return (yield from lookup)
+    except NotFound:
+        return {"status": "unknown"}
     except Refused as error:
-        if error.problem.get("status") == 404:
-            return {"status": "unknown"}
         raise OutcomeUnknown(f"The record cannot be looked up: {error}", error.code, error.problem) from None
 
 
@@ -278,7 +268,8 @@ def get_vote_receipt(
     """Get the receipt of the ballot with this transaction id or record id (docs/RECEIPTS.md).
 
     It shows an open ballot's content only if you give its `choice` or `answers`. `checkpoint` is the hash of a block
-    that its reader trusts, or "published". This waits while the ballot is pending. Raises Refused if there is none.
+    that its reader trusts, or "published". This waits while the ballot is pending. Raises NotFound if no gateway
+    that answers knows it; it may then still be pending at one that is down.
     """
     given = {"choice": choice, "answers": None if answers is None else _json(answers), "checkpoint": checkpoint}
     request = query(
@@ -299,12 +290,10 @@ def _find(call: Call, request: Request) -> Steps[Any]:
     first = Delivery(request)
     try:
         return (yield from deliver(call, first))
-    except Refused as error:
-        for gateway in call.others(None) if error.problem.get("status") == 404 else ():
-            if gateway not in first.not_before_s:
-                result = yield from call.attempt(gateway, request)
-                if isinstance(result, Answer) and result.status < 300:
-                    return result.document
+    except NotFound:
+        unasked = [gateway for gateway in call.others(None) if gateway not in first.not_before_s]
+        if document := (yield from call.ask_once(unasked, request)):
+            return document
         raise
 
 
@@ -312,35 +301,42 @@ def _find(call: Call, request: Request) -> Steps[Any]:
 
 
 def create_election(
-    pool: Pool, election: Mapping[str, Any], *, wait: bool = False, timeout_s: float | None = None
+    pool: Pool, election: ElectionBody, *, wait: bool = False, timeout_s: float | None = None
 ) -> Steps[answers.ElectionChanged]:
     """Create an election from the body of `POST /api/elections`. Creating the same one again changes nothing.
 
     With `"voter_key": "random"`, each gateway would make another key. So this client repeats the request only at the
     gateway that may have it, also in a later call. For other processes, OutcomeUnknown names that gateway.
     """
-    delivery = Delivery(_post("/api/elections", shapes.taken, election), writes=True, wait=wait)
+    delivery = _election_change("/api/elections", election, wait)
+    name = _election_name(election.get("election_id"))
     if election.get("voter_key") == "random":
-        delivery.key_of = _election_name(election.get("election_id"))
+        delivery.key_of = name
     try:
         created: answers.ElectionChanged = yield from deliver(Call(pool, timeout_s), delivery)
     finally:
         is_created = delivery.answer is not None and delivery.answer["status"] == "confirmed"
         if is_created or (isinstance(delivery.error, Refused) and delivery.problem.get("final")):
             pool.key_claims.difference_update(pool.claims_of(delivery.key_of))
+    pool.note_election(name, created)
     return created
 
 
+def _election_change(path: str, body: object, wait: bool) -> Delivery:
+    """A gateway that cannot read the election just then says `confirmed` without it. `wait` waits for it, too."""
+    return Delivery(_post(path, shapes.taken, body), writes=True, wait=wait, final_field="state")
+
+
 def _change(pool: Pool, path: str, body: object, wait: bool, timeout_s: float | None) -> Steps[answers.ElectionChanged]:
-    return deliver(Call(pool, timeout_s), Delivery(_post(path, shapes.taken, body), writes=True, wait=wait))
+    return deliver(Call(pool, timeout_s), _election_change(path, body, wait))
 
 
 def change_roll(
     pool: Pool,
     election_id: ElectionId,
     *,
-    add: Iterable[Mapping[str, Any]] = (),
-    revoke: Iterable[Mapping[str, Any]] = (),
+    add: Iterable[AddedVoter] = (),
+    revoke: Iterable[RevokedVoter] = (),
     freeze: bool = False,
     wait: bool = False,
     timeout_s: float | None = None,
@@ -374,15 +370,35 @@ def cancel_election(
 def get_election(
     pool: Pool, election_id: ElectionId, *, timeout_s: float | None = None
 ) -> Steps[answers.ShownElection]:
-    """Get an election's definition and state. Raises Refused (`unknown-election`) if there is none."""
-    return _find(Call(pool, timeout_s), query(election_path(election_id), shapes.election))
+    """Get an election's definition and state. Raises NotFound (`unknown-election`) if there is none."""
+    request = query(election_path(election_id), shapes.election)
+    election: answers.ShownElection = yield from _find(Call(pool, timeout_s), request)
+    pool.note_election(_election_name(election_id), election)
+    return election
 
 
 def get_election_results(
-    pool: Pool, election_id: ElectionId, *, timeout_s: float | None = None
+    pool: Pool, election_id: ElectionId, *, final: bool = False, timeout_s: float | None = None
 ) -> Steps[answers.Results]:
-    """Get the tally. It may change while it is `preliminary`, and is `stale` if the gateway reaches no validator."""
-    return _find(Call(pool, timeout_s), query("/api/votes/results", shapes.election, election_id=election_id))
+    """Get the tally. It may change while it is `preliminary`, and is `stale` if no gateway reaches a validator.
+
+    With `final`, wait until it cannot change: it is final and `verified`, or the election is cancelled, has too few
+    ballots (`reason`), or is `disputed`. Raises OutcomeUnknown if that takes longer than `timeout_s`, and NotFound.
+    """
+    call = Call(pool, timeout_s)
+    request = query("/api/votes/results", shapes.election, election_id=election_id, final=final or None)
+    repeats = count()
+    while True:
+        results: answers.Results = yield from _find(call, request._replace(wait_s=POLL_WAIT_S if final else 0))
+        if not final or _is_settled(results):
+            return results
+        yield from _pause(call, next(repeats), "The results are not final")
+
+
+def _is_settled(results: Mapping[str, Any]) -> bool:
+    if results.get("state") == "cancelled" or results.get("reason") or results.get("disputed"):
+        return True
+    return results.get("verified") is True and not results.get("preliminary")
 
 
 def verify_blockchain_integrity(
@@ -446,7 +462,7 @@ def anchor(
 
 
 def get_anchor(pool: Pool, batch_id: str | UUID, *, timeout_s: float | None = None) -> Steps[answers.AnchorAnswer]:
-    """Get a batch's anchor, whoever has sent it. Raises Refused (`unknown-anchor`) if there is none."""
+    """Get a batch's anchor, whoever has sent it. Raises NotFound (`unknown-anchor`) if there is none."""
     return _find(Call(pool, timeout_s), query(_batch_path("/v1/anchor/{}", batch_id), shapes.anchor))
 
 
@@ -498,3 +514,52 @@ def get_anchor_receipt(
     """Get the receipt of a batch's anchor, whoever has sent it. See `get_vote_receipt`."""
     request = query(_batch_path("/v1/anchor/{}/receipt", batch_id), shapes.receipt, checkpoint=checkpoint)
     return _receipt(Call(pool, timeout_s), request)
+
+
+def retry_anchor(pool: Pool, batch_id: str | UUID, *, timeout_s: float | None = None) -> Steps[answers.AnchorRetried]:
+    """Retry a `failed` anchor, or its failed callback, now. Only the gateway that has it can, so each is asked in turn.
+
+    Raises Refused if all say `not-failed` or `unknown-anchor`.
+    """
+    request = Request("POST", _batch_path("/v1/anchor/{}/retry", batch_id), shapes.anchor_retried)
+    delivery = Delivery(request, writes=True)
+    delivery.wrong_gateway += ("not-failed", "unknown-anchor")
+    return deliver(Call(pool, timeout_s), delivery)
+
+
+def build_tree(
+    pool: Pool,
+    leaves: Sequence[object] | None = None,
+    *,
+    leaf_hashes: Sequence[str] | None = None,
+    algorithm: str = "rfc6962-sha256",
+    expected_root: str | None = None,
+    proofs: bool = True,
+    timeout_s: float | None = None,
+) -> Steps[answers.BuiltTree]:
+    """Let a gateway compute the Merkle root of `leaves` (texts or JSON values), or of `leaf_hashes` (hex).
+
+    The answer has `proofs` for up to 1,000 leaves, and `matches` if you give an `expected_root`. Nothing is stored.
+    """
+    body = {"leaves": leaves, "leaf_hashes": leaf_hashes, "algorithm": algorithm, "expected_root": expected_root}
+    return _read(pool, Request("POST", "/v1/merkle/build", shapes.tree, _json({**body, "proofs": proofs})), timeout_s)
+
+
+def verify_proof(pool: Pool, proof: ProofBody, *, timeout_s: float | None = None) -> Steps[answers.ProofVerdict]:
+    """Let a gateway check a Merkle proof like `{"batch_id": …, "product_id": …, "proof": …}`: see `valid`, `reason`."""
+    return _find(Call(pool, timeout_s), Request("POST", "/v1/verify/proof", shapes.proof_verdict, _json(proof)))
+
+
+# -- any other route
+
+
+def get(pool: Pool, /, path: str, *, timeout_s: float | None = None, **parameters: object) -> Steps[Any]:
+    """Read any route with failover, like `get("/v1/anchors", status="failed")`. Parameters that are None are left out.
+
+    Returns its JSON object, or the bytes of a file such as an election's record. Raises NotFound after a gateway's 404.
+    """
+    if not (path.startswith("/") and path.isprintable()) or "?" in path or "#" in path:
+        raise ValueError("path: expected one like /v1/anchors, and the query as keyword arguments")
+    request = query(path, shapes.anything, **parameters)._replace(takes_file=True)
+    document = yield from _find(Call(pool, timeout_s), request)
+    return document["file"] if isinstance(document.get("file"), bytes) else document

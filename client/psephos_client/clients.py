@@ -5,30 +5,39 @@ Each attempt borrows a transport for itself, since httpx may close a connection 
 
 import asyncio
 import contextlib
+import logging
 import os
 import random
 import re
 import ssl
 import time
+import warnings
 from collections import defaultdict
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from email.utils import parsedate_to_datetime
 from functools import partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 
 import httpx
 
-from psephos_client import calls
+from psephos_client import calls, overloads
+from psephos_client.answers import ChangedElection, ElectionChanged
 from psephos_client.pool import Gateway, NoAnswer, Pause, Pool, Response, Send, Steps, check_seconds
 
 Arguments = ParamSpec("Arguments")
 T = TypeVar("T")
+_FinalChange = Coroutine[Any, Any, ChangedElection]
+_AnyChange = Coroutine[Any, Any, ElectionChanged]
+
+log = logging.getLogger("psephos_client")
+log.addHandler(logging.NullHandler())
 
 CONNECTIONS_MAX = 256  # of one event loop to one gateway; further attempts wait
 # Four times the largest receipt that a verifier reads. The largest results, 32 STV counts that repeat 128 KiB of
 # escaped names twice in each of 30 rounds, stay below half of it.
 ANSWER_BYTES_MAX = 64 << 20
 _LIMITS = httpx.Limits(keepalive_expiry=30)  # a gateway closes an idle connection after 75 s
+_OWN_HEADERS = ("accept-encoding", "content-length", "content-type", "prefer", "transfer-encoding")
 _FAILURES = (httpx.RequestError, OSError, asyncio.TimeoutError)
 
 
@@ -41,16 +50,25 @@ class _Base:
         api_key: str | None = None,
         *,
         timeout_s: float = 60.0,
-        verify: ssl.SSLContext | None = None,
+        verify: ssl.SSLContext | bool | None = None,
+        headers: Mapping[str, str] | None = None,
+        proxy: str | None = None,
     ) -> None:
         """Make a client. It connects at its first call. Raises ValueError.
 
         Args:
-            gateways: one or more URLs, like "http://gateway-1:8000". A call goes to the first that does not rest.
+            gateways: one or more URLs, like "http://gateway-1:8000". A call goes to the first that is healthy.
             api_key: a key that all of them know, if they ask for one.
             timeout_s: the deadline of each call, with all its attempts.
-            verify: the TLS settings; by default httpx's, which obey SSL_CERT_FILE.
+            verify: the TLS settings; by default httpx's, which obey SSL_CERT_FILE. False only causes a warning:
+                certificates are always verified.
+            headers: sent with every request. `api_key` replaces an `Authorization` among them.
+            proxy: the URL of an HTTP proxy, like "http://user:password@proxy:3128". The environment's is never used.
         """
+        if verify is False:
+            advice = "For your own authority, set SSL_CERT_FILE or pass an ssl.SSLContext"
+            warnings.warn(f"verify=False is ignored: certificates are still verified. {advice}", stacklevel=2)
+        self._proxy = None if proxy is None else _check_proxy(proxy)
         given = [gateways] if isinstance(gateways, str) else gateways
         urls = dict.fromkeys(_check_url(index, url) for index, url in enumerate(given))
         if not urls:
@@ -59,20 +77,21 @@ class _Base:
         self._pool = Pool(list(map(Gateway, urls)), check_seconds("timeout_s", timeout_s), time.monotonic, chance)
         self._headers = httpx.Headers({"Content-Type": "application/json", "User-Agent": "psephos-client"})
         self._headers["Accept-Encoding"] = "identity"  # answers are read raw: a few packed bytes could fill the memory
+        self._headers.update(_check_headers(headers or {}))
         if api_key:
             if not re.fullmatch(r"[!-~]+", api_key.strip()):
                 raise ValueError("api_key: has spaces or unusual characters, expected what `psephos api-key` prints")
             self._headers["Authorization"] = f"Bearer {api_key.strip()}"
         needs_authorities = any(url.startswith("https:") for url in urls)  # loading them takes longer than a vote
-        self._tls = verify or (
+        self._tls = (None if isinstance(verify, bool) else verify) or (
             httpx.create_ssl_context() if needs_authorities else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         )
         # Connections belong to a process, or to an event loop in it. A forked child leaves its parent's alone.
         self._connections: dict[Any, Any] = {}
 
     def _request(self, step: Send) -> httpx.Request:
-        method, path, _, body, _ = step.request
-        request = httpx.Request(method, step.gateway.url + path, headers=self._headers, content=body)
+        url = step.gateway.url + step.request.path
+        request = httpx.Request(step.request.method, url, headers=self._headers, content=step.request.body)
         request.headers.update(step.headers)
         request.extensions = {"timeout": httpx.Timeout(step.idle_timeout_s).as_dict()}
         return request
@@ -85,6 +104,36 @@ def _check_url(index: int, text: str) -> str:
         if url.scheme in ("http", "https") and url.host and not (url.userinfo or url.query or url.fragment):
             return str(url).rstrip("/")
     raise ValueError(f"gateways[{index}]: expected a URL like http://gateway-1:8000. A key belongs in `api_key`")
+
+
+def _check_proxy(text: str) -> httpx.Proxy:
+    """The error does not quote the URL, which may hold a password."""
+    with contextlib.suppress(httpx.InvalidURL):
+        url = httpx.URL(text)
+        if url.scheme in ("http", "https") and url.host:
+            return httpx.Proxy(url)
+    raise ValueError("proxy: expected a URL like http://proxy:3128")
+
+
+def _check_headers(headers: Mapping[str, str]) -> Mapping[str, str]:
+    """A malformed header would fail each attempt, and look like an outage. The error quotes no value."""
+    for name, value in headers.items():
+        if name.lower() in _OWN_HEADERS:
+            raise ValueError(f"headers[{name!r}]: expected none of the client's own ({', '.join(_OWN_HEADERS)})")
+        is_text = isinstance(value, str) and re.fullmatch(r"[ -~]*", value) and value == value.strip()
+        if not (is_text and re.fullmatch(r"[\w!#$%&'*+.^`|~-]+", name, re.ASCII)):
+            raise ValueError(f"headers[{name!r}]: expected a header's name, and printable ASCII without outer spaces")
+    return headers
+
+
+def _log_step(method: str, step: Send | Pause) -> None:
+    """Log a retry or a failover. The line names the method and not the path, which may hold ids and a choice."""
+    if isinstance(step, Send) and step.after is not None:
+        gateway, what = step.after
+        if gateway is step.gateway:
+            log.info("%s: %s %s; retrying", method, gateway.url, what)
+        else:
+            log.warning("%s: %s %s; failing over to %s", method, gateway.url, what, step.gateway.url)
 
 
 class AnswerTooLarge(OSError):
@@ -103,7 +152,8 @@ def _response(response: httpx.Response, content: bytes) -> Response:
     seconds = 0.0
     with contextlib.suppress(ValueError, OverflowError):
         seconds = float(text) if text[:1].isdigit() else parsedate_to_datetime(text).timestamp() - time.time()
-    return Response(response.status_code, content, max(seconds, 0))
+    media_type = response.headers.get("Content-Type", "").partition(";")[0]
+    return Response(response.status_code, content, max(seconds, 0), media_type)
 
 
 def _no_answer(error: Exception) -> NoAnswer:
@@ -124,6 +174,7 @@ def _blocking(call: Callable[Concatenate[Pool, Arguments], Steps[T]]) -> Callabl
                     step = steps.send(result)
                 except StopIteration as end:
                     return cast("T", end.value)
+                _log_step(call.__name__, step)
                 result = self._take(step)
 
     return method
@@ -142,6 +193,7 @@ def _awaitable(
                     step = steps.send(result)
                 except StopIteration as end:
                     return cast("T", end.value)
+                _log_step(call.__name__, step)
                 result = await self._take(step)
 
     return method
@@ -159,7 +211,7 @@ class _Transport(httpx.HTTPTransport):
         def keep_deadline(event: str, info: dict[str, Any]) -> None:
             """Shorten the limits before each phase, and those of a new connection before each of its reads."""
             limits.update({name: min(one, max(end_s - time.monotonic(), 0.001)) for name, one in limits.items()})
-            if event in ("connection.connect_tcp.complete", "connection.start_tls.complete"):
+            if event.endswith((".connect_tcp.complete", ".start_tls.complete")):
                 stream = info["return_value"]
                 stream.read = partial(self._read, stream.read)
 
@@ -188,11 +240,11 @@ class Client(_Base):
     get_transaction_receipt = _blocking(calls.get_transaction_receipt)
     wait_for_confirmation = _blocking(calls.wait_for_confirmation)
     get_vote_receipt = _blocking(calls.get_vote_receipt)
-    create_election = _blocking(calls.create_election)
-    change_roll = _blocking(calls.change_roll)
-    extend_election = _blocking(calls.extend_election)
-    close_election = _blocking(calls.close_election)
-    cancel_election = _blocking(calls.cancel_election)
+    create_election = cast(overloads.Create[ChangedElection, ElectionChanged], _blocking(calls.create_election))
+    change_roll = cast(overloads.ChangeRoll[ChangedElection, ElectionChanged], _blocking(calls.change_roll))
+    extend_election = cast(overloads.Extend[ChangedElection, ElectionChanged], _blocking(calls.extend_election))
+    close_election = cast(overloads.End[ChangedElection, ElectionChanged], _blocking(calls.close_election))
+    cancel_election = cast(overloads.End[ChangedElection, ElectionChanged], _blocking(calls.cancel_election))
     get_election = _blocking(calls.get_election)
     get_election_results = _blocking(calls.get_election_results)
     verify_blockchain_integrity = _blocking(calls.verify_blockchain_integrity)
@@ -202,6 +254,10 @@ class Client(_Base):
     verify_anchor = _blocking(calls.verify_anchor)
     wait_for_anchor = _blocking(calls.wait_for_anchor)
     get_anchor_receipt = _blocking(calls.get_anchor_receipt)
+    retry_anchor = _blocking(calls.retry_anchor)
+    build_tree = _blocking(calls.build_tree)
+    verify_proof = _blocking(calls.verify_proof)
+    get = _blocking(calls.get)
 
     def __enter__(self) -> "Client":
         return self
@@ -226,7 +282,7 @@ class Client(_Base):
         try:
             transport = self._idle().pop()
         except IndexError:
-            transport = _Transport(verify=self._tls, limits=_LIMITS)
+            transport = _Transport(verify=self._tls, limits=_LIMITS, proxy=self._proxy)
         try:
             return self._exchange(transport, step)
         except _FAILURES as error:
@@ -261,11 +317,11 @@ class AsyncClient(_Base):
     get_transaction_receipt = _awaitable(calls.get_transaction_receipt)
     wait_for_confirmation = _awaitable(calls.wait_for_confirmation)
     get_vote_receipt = _awaitable(calls.get_vote_receipt)
-    create_election = _awaitable(calls.create_election)
-    change_roll = _awaitable(calls.change_roll)
-    extend_election = _awaitable(calls.extend_election)
-    close_election = _awaitable(calls.close_election)
-    cancel_election = _awaitable(calls.cancel_election)
+    create_election = cast(overloads.Create[_FinalChange, _AnyChange], _awaitable(calls.create_election))
+    change_roll = cast(overloads.ChangeRoll[_FinalChange, _AnyChange], _awaitable(calls.change_roll))
+    extend_election = cast(overloads.Extend[_FinalChange, _AnyChange], _awaitable(calls.extend_election))
+    close_election = cast(overloads.End[_FinalChange, _AnyChange], _awaitable(calls.close_election))
+    cancel_election = cast(overloads.End[_FinalChange, _AnyChange], _awaitable(calls.cancel_election))
     get_election = _awaitable(calls.get_election)
     get_election_results = _awaitable(calls.get_election_results)
     verify_blockchain_integrity = _awaitable(calls.verify_blockchain_integrity)
@@ -275,6 +331,10 @@ class AsyncClient(_Base):
     verify_anchor = _awaitable(calls.verify_anchor)
     wait_for_anchor = _awaitable(calls.wait_for_anchor)
     get_anchor_receipt = _awaitable(calls.get_anchor_receipt)
+    retry_anchor = _awaitable(calls.retry_anchor)
+    build_tree = _awaitable(calls.build_tree)
+    verify_proof = _awaitable(calls.verify_proof)
+    get = _awaitable(calls.get)
 
     async def __aenter__(self) -> "AsyncClient":
         return self
@@ -313,7 +373,9 @@ class AsyncClient(_Base):
             if step.gateway.failures > failures:
                 return NoAnswer("it failed while this attempt waited for a connection", was_sent=False)
             idle = connections.idle
-            transport = idle.pop() if idle else httpx.AsyncHTTPTransport(verify=self._tls, limits=_LIMITS)
+            transport = (
+                idle.pop() if idle else httpx.AsyncHTTPTransport(verify=self._tls, limits=_LIMITS, proxy=self._proxy)
+            )
             try:
                 async with contextlib.aclosing(await transport.handle_async_request(self._request(step))) as response:
                     content = bytearray()

@@ -11,6 +11,7 @@ class PsephosError(Exception):
 
     Attributes:
         code: the `code` of the last problem that a gateway has named, like "already-cast"; None if there was none.
+            For an error response that is not a gateway's, it is like "http-403".
         problem: that problem's fields (RFC 9457), such as `status`, `standing` and `request_id`; {} if there was none.
     """
 
@@ -26,6 +27,13 @@ class PsephosError(Exception):
 
 class Refused(PsephosError):
     """No attempt of this call counts, or ever will. `code` says why."""
+
+
+class NotFound(Refused):
+    """A lookup has found nothing at the gateways that answer. Calls that write never raise this.
+
+    It is no verdict on a record, which may be pending at a gateway that is down, and may still count.
+    """
 
 
 class OutcomeUnknown(PsephosError):

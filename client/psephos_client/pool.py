@@ -1,4 +1,4 @@
-"""Knows which gateways have failed, and how long an attempt may take.
+"""Knows which gateways have failed or cannot deliver, and how long an attempt may take.
 
 Nothing here does I/O. A call is a generator (`Steps`): it yields `Send` or `Pause`, and a client carries that out.
 Threads share a pool without a lock, which a fork could leave held. A lost update costs at most one needless attempt.
@@ -6,8 +6,9 @@ Threads share a pool without a lock, which a fork could leave held. A lost updat
 
 import json
 import math
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import IntEnum
 from itertools import accumulate
 from typing import Any, NamedTuple, TypeVar
 
@@ -23,8 +24,19 @@ BACKOFF_S_MIN = 1.0
 BACKOFF_S_MAX = 300.0
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 2.0
+ABILITY_S = 5.0  # what a gateway has said of its level is believed for this long
+ELECTIONS_MAX = 4_096  # that a client remembers
+FILE_TYPES = ("application/x-tar", "application/octet-stream", "text/csv", "text/plain")  # of a gateway's downloads
 DEPTH_MAX = 64  # of the arrays and objects in an answer
 _NO_MARKS = bytes(set(range(256)) - set(b'"[]{}'))
+
+
+class Ability(IntEnum):
+    """Whether a gateway can get records into blocks. A greater value is better."""
+
+    CANNOT_DELIVER = 0
+    UNSURE = 1  # level 4 says that its journal's disk has failed, and hides whether it reaches a quorum
+    DELIVERS = 2
 
 
 @dataclass(eq=False)
@@ -35,19 +47,42 @@ class Gateway:
     failures: int = 0
     backoff_until_s: float = -math.inf
     idle_timeout_s: float = IDLE_TIMEOUT_S_MIN  # how long it may be silent, besides an agreed wait
+    ability: Ability = Ability.DELIVERS
+    ability_at_s: float = -math.inf  # when that was last learnt
+
+    def note_answer(self, now_s: float, answer: "Answer") -> None:
+        """It has answered. Back off only after a server error."""
+        self.failures = 0
+        self._note_ability(now_s, answer.document)
+        # A back-off diverts all votes, so being cut off must cause none: see `preference`.
+        if answer.status >= 500 and answer.document["code"] != "no-validator":
+            self.backoff_until_s = now_s + min(max(answer.retry_after_s, BACKOFF_S_MIN), BACKOFF_S_MAX)
+        else:
+            self.backoff_until_s = -math.inf
+
+    def _note_ability(self, now_s: float, document: Mapping[str, Any]) -> None:
+        """Learn from any of its responses whether it can deliver."""
+        level = document.get("level")
+        if level in (3, 5) or document.get("stale") is True or document.get("code") == "no-validator":
+            self.ability = Ability.CANNOT_DELIVER
+        elif level in (1, 2, 4):
+            self.ability = Ability.UNSURE if level == 4 else Ability.DELIVERS
+        else:
+            return
+        self.ability_at_s = now_s
 
     def is_down(self, now_s: float) -> bool:
-        """Whether it rests because it gave no answer."""
+        """Whether the client is backing off from it, because it gave no answer."""
         return self.failures > 0 and now_s < self.backoff_until_s
 
     def note_failure(self, now_s: float, lost_s: float) -> None:
-        """Let it rest: the longer, the more time the attempt has cost, and the more often it has failed."""
+        """Back off: the longer, the more time the attempt has cost, and the more often it has failed."""
         backoff_s = max(4 * lost_s, BACKOFF_S_MIN) * 2 ** min(self.failures, 3)
         self.failures += 1
         self.backoff_until_s = now_s + min(backoff_s, BACKOFF_S_MAX)
 
     def note_delay(self, delay_s: float) -> None:
-        """Allow twice this silence from now on. The limit rises at once, and falls slowly."""
+        """Set the idle timeout to twice this delay. It rises at once, and falls slowly."""
         self.idle_timeout_s = min(max(2 * delay_s, 0.9 * self.idle_timeout_s, IDLE_TIMEOUT_S_MIN), IDLE_TIMEOUT_S_MAX)
 
 
@@ -68,6 +103,14 @@ class Pool:
     clock: Callable[[], float]
     chance: Callable[[], float]
     key_claims: set[KeyClaim] = field(default_factory=set)  # of creations that the chain is not known to have decided
+    movable: dict[str, bool] = field(default_factory=dict)  # by election: it has neither `revote` nor a random key
+
+    def note_election(self, election_id: str, election: Mapping[str, Any]) -> None:
+        """Remember whether an election's votes may follow the preference, if this answer shows its definition."""
+        if "revote" in election and "voter_key" in election:
+            if len(self.movable) >= ELECTIONS_MAX:
+                self.movable.clear()
+            self.movable[election_id] = election["revote"] is False and election["voter_key"] in ("shared", "none")
 
     def claims_of(self, election_id: str | None) -> list[KeyClaim]:
         """The claims on an election's key. Other threads may change them meanwhile."""
@@ -77,7 +120,8 @@ class Pool:
 class Request(NamedTuple):
     """A request for any gateway. `path` has the query, and `wait_s` is how long the gateway may wait for finality.
 
-    A success counts only if its JSON has the `shape`.
+    A success counts only if its JSON has the `shape`, or if it is a file and the request `takes_file`.
+    `work_s` is how long the gateway is expected to compute, which does not count as idle time.
     """
 
     method: str
@@ -85,6 +129,15 @@ class Request(NamedTuple):
     shape: shapes.Shape
     body: bytes = b""
     wait_s: int = 0
+    work_s: float = 0.0
+    takes_file: bool = False
+
+
+class Setback(NamedTuple):
+    """Why an attempt has not ended its call. This is logged, so `what` never quotes a request or a problem's detail."""
+
+    gateway: Gateway
+    what: str
 
 
 class Send(NamedTuple):
@@ -95,6 +148,7 @@ class Send(NamedTuple):
     headers: dict[str, str]
     idle_timeout_s: float
     end_s: float
+    after: Setback | None = None  # set for a retry or a failover
 
 
 class Pause(NamedTuple):
@@ -109,6 +163,7 @@ class Response(NamedTuple):
     status: int
     content: bytes
     retry_after_s: float = 0.0
+    media_type: str = ""
 
 
 class NoAnswer(NamedTuple):
@@ -119,14 +174,20 @@ class NoAnswer(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """A gateway's JSON. From status 300 on it is a problem, and has `code` and `detail`."""
+    """A gateway's JSON. From status 300 on it is a problem, and has `code` and `detail`. A file is in `file`."""
 
     status: int
     document: dict[str, Any]
     retry_after_s: float = 0.0
 
+    @property
+    def is_foreign(self) -> bool:
+        """Whether this stands for an error response that is not a gateway's."""
+        return str(self.document.get("code")).startswith("http-")
+
 
 Steps = Generator[Send | Pause, Any, T]
+_READY = Request("GET", "/ready", shapes.readiness)
 
 
 def check_seconds(name: str, seconds: float) -> float:
@@ -150,7 +211,7 @@ class Call:
 
     def others(self, gateway: Gateway | None) -> list[Gateway]:
         """The other gateways that are not down."""
-        return [one for one in self.pool.gateways if one is not gateway and not one.is_down(self.pool.clock())]
+        return [other for other in self.pool.gateways if other is not gateway and not other.is_down(self.pool.clock())]
 
     def backoff_s(self, repeats: int) -> float:
         """The pause before a repeat: it doubles, with jitter, so that callers do not come back together."""
@@ -160,7 +221,7 @@ class Call:
         """Wait between two polls, but not beyond the deadline."""
         yield Pause(max(min(self.backoff_s(repeats), self.left_s), 0))
 
-    def attempt(self, gateway: Gateway, request: Request) -> Steps[Answer | NoAnswer]:
+    def attempt(self, gateway: Gateway, request: Request, after: Setback | None = None) -> Steps[Answer | NoAnswer]:
         """Send a request once, and note what that shows of the gateway's health."""
         began_s = self.pool.clock()
         failures = gateway.failures
@@ -170,22 +231,39 @@ class Call:
         wait_s = min(request.wait_s, int(share_s / 2))
         # A gateway that is not asked to wait answers at once under overload, and without a quorum.
         is_usual = not request.wait_s or request.wait_s == wait_s == GATEWAY_WAIT_S
-        idle_timeout_s = min(wait_s + gateway.idle_timeout_s + len(request.body) / UPLOAD_BYTES_PER_S, share_s)
+        headers = {} if is_usual else {"Prefer": f"wait={wait_s}"}
+        excused_s = wait_s + request.work_s
+        idle_timeout_s = min(excused_s + gateway.idle_timeout_s + len(request.body) / UPLOAD_BYTES_PER_S, share_s)
         if failures:  # one call finds out whether it is back, while the others stay away
             gateway.backoff_until_s = max(gateway.backoff_until_s, began_s + idle_timeout_s)
-        result = yield Send(
-            gateway, request, {} if is_usual else {"Prefer": f"wait={wait_s}"}, idle_timeout_s, self.end_s
-        )
-        answer: Answer | NoAnswer = _read(result, request.shape) if isinstance(result, Response) else result
+        result = yield Send(gateway, request, headers, idle_timeout_s, self.end_s, after)
+        answer: Answer | NoAnswer = _read(result, request) if isinstance(result, Response) else result
         now_s = self.pool.clock()
-        gateway.note_delay(now_s - began_s - wait_s)
-        if isinstance(answer, Answer) and not answer.document.get("code", "").startswith("http-"):
-            gateway.failures = 0
-            backoff_s = min(max(answer.retry_after_s, BACKOFF_S_MIN), BACKOFF_S_MAX)
-            gateway.backoff_until_s = now_s + backoff_s if answer.status >= 500 else -math.inf
+        gateway.note_delay(now_s - began_s - excused_s)
+        if isinstance(answer, Answer) and not answer.is_foreign:
+            gateway.note_answer(now_s, answer)
+        elif request is _READY and isinstance(result, Response):
+            # A gateway that is not ready says 503. Anything else is from a proxy that does not pass this route on.
+            gateway.ability = Ability.CANNOT_DELIVER if result.status == 503 else Ability.DELIVERS
         elif gateway.failures == failures:  # attempts that fail together count once
             gateway.note_failure(now_s, now_s - began_s)
         return answer
+
+    def check_ability(self, gateway: Gateway) -> Steps[None]:
+        """Ask a gateway for its level, unless it has told that lately."""
+        if self.pool.clock() - gateway.ability_at_s >= ABILITY_S:
+            if gateway.ability < Ability.DELIVERS:  # one call finds out whether it is back, while the others go on
+                gateway.ability_at_s = self.pool.clock()
+            yield from self.attempt(gateway, _READY)
+            gateway.ability_at_s = self.pool.clock()
+
+    def ask_once(self, gateways: Sequence[Gateway], request: Request) -> Steps[dict[str, Any]]:
+        """The first successful answer, with one attempt at each of these gateways; {} if there is none."""
+        for gateway in gateways:
+            result = yield from self.attempt(gateway, request)
+            if isinstance(result, Answer) and result.status < 300:
+                return result.document
+        return {}
 
 
 def _parse(content: bytes) -> Any:
@@ -203,14 +281,16 @@ def _parse(content: bytes) -> Any:
         return None
 
 
-def _read(response: Response, shape: shapes.Shape) -> Answer | NoAnswer:
+def _read(response: Response, request: Request) -> Answer | NoAnswer:
     """Parse a response. An error that is no gateway's gets a code like `http-502`."""
     status = response.status
+    if status == 200 and request.takes_file and response.media_type in FILE_TYPES:
+        return Answer(status, {"file": response.content})
     document = _parse(response.content)
     if status < 300:
-        is_ours = shape(document)
+        is_ours = request.shape(document)
         return Answer(status, document) if is_ours else NoAnswer("its answer is no gateway's JSON", was_sent=True)
-    if not shapes.problem(document):
+    if not shapes.problem(status, document):
         detail = f"A server that is no gateway, perhaps a proxy, answers {status}."
         document = {"status": status, "code": f"http-{status}", "detail": detail}
     return Answer(status, document, response.retry_after_s)

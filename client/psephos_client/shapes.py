@@ -24,9 +24,19 @@ def _says(document: Any, statuses: tuple[str, ...], *names: str) -> bool:
     return _has(document, "status", *names) and document["status"] in statuses
 
 
-def problem(document: Any) -> bool:
-    """An error of any route."""
-    return _has(document, "code", "detail")
+def problem(status: int, document: Any) -> bool:
+    """An error of any route. A gateway repeats the HTTP status in it."""
+    return _has(document, "code", "detail") and document.get("status") == status
+
+
+def anything(document: Any) -> bool:
+    """The answer of a route that the client does not know."""
+    return _has(document)
+
+
+def readiness(document: Any) -> bool:
+    """The answer of `/ready`."""
+    return _has(document, "ready", "level")
 
 
 def taken(document: Any) -> bool:
@@ -86,3 +96,18 @@ def anchor(document: Any) -> bool:
 def verification(document: Any) -> bool:
     """The check of an anchor."""
     return _has(document, "batch_id", "valid")
+
+
+def anchor_retried(document: Any) -> bool:
+    """The answer to the retry of an anchor."""
+    return _has(document, "anchor_id", "job_id")
+
+
+def tree(document: Any) -> bool:
+    """A Merkle tree."""
+    return _has(document, "merkle_root", "leaf_hashes")
+
+
+def proof_verdict(document: Any) -> bool:
+    """The check of a Merkle proof."""
+    return _has(document, "valid", "computed_root")

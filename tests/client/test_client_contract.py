@@ -1,5 +1,7 @@
 """The client is a distribution of its own. These tests hold it to what it shares with the server."""
 
+import ast
+import hmac
 import inspect
 import json
 import re
@@ -8,8 +10,8 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from types import UnionType
-from typing import Any, Literal, Union, get_args, get_origin, is_typeddict
+from types import SimpleNamespace, UnionType
+from typing import Any, Literal, Union, get_args, get_origin, get_overloads, is_typeddict
 
 import grimp
 import pytest
@@ -18,7 +20,7 @@ from gateway.anchors.callbacks import sign
 from gateway.api.documentation import openapi
 from gateway.blockchain_client import BlockchainClient
 from gateway.server import OPERATIONS
-from psephos_client import AsyncClient, Client, InvalidCallback, answers, verify_callback
+from psephos_client import AsyncClient, Client, InvalidCallback, answers, bodies, calls, overloads, verify_callback
 from serving.keyfiles import read_or_make_secret
 from tests.support.processes import ROOT
 
@@ -58,6 +60,46 @@ def test_the_types_of_answers_are_those_of_the_openapi_document() -> None:
         assert type_.__required_keys__ == set(named[name]["required"]), name
 
 
+def test_the_fields_of_requests_are_those_of_the_openapi_document() -> None:
+    named = openapi(OPERATIONS, body_bytes_max=1)["components"]["schemas"]
+    types = {name: type_ for name, type_ in vars(bodies).items() if is_typeddict(type_) and not name.startswith("_")}
+    assert len(types) > 6
+    for name, type_ in types.items():
+        assert set(type_.__annotations__) == set(named[name]["properties"]), name
+        assert type_.__required_keys__ - {"transaction_id"} == set(named[name].get("required", ())), name
+
+
+@pytest.mark.parametrize(
+    ("protocol", "call"),
+    [
+        (overloads.Create, calls.create_election),
+        (overloads.ChangeRoll, calls.change_roll),
+        (overloads.Extend, calls.extend_election),
+        (overloads.End, calls.close_election),
+        (overloads.End, calls.cancel_election),
+    ],
+)
+def test_the_overloads_have_the_parameters_of_their_calls(protocol: type, call: Any) -> None:
+    def parameters(function: Any) -> list[inspect.Parameter]:
+        return [given for name, given in inspect.signature(function).parameters.items() if name != "wait"][1:]
+
+    method: Any = SimpleNamespace(__module__=protocol.__module__, __qualname__=f"{protocol.__name__}.__call__")
+    assert list(map(parameters, get_overloads(method))) == [parameters(call)] * 2
+
+
+async def checked_by_mypy(client: Client, async_client: AsyncClient) -> list[str]:
+    """Never run. `make check` fails if mypy refuses a line without `ignore`, or accepts one with it."""
+    client.create_election({"electon_id": 1, "title": "t"})  # type: ignore[call-overload]
+    client.submit_votes([{"electon_id": 1, "transaction_id": "t"}])  # type: ignore[typeddict-item]
+    return [
+        client.create_election({"election_id": 1, "title": "t", "options": ["Ada", {"name": "Bo"}]}, wait=True)[
+            "state"
+        ],
+        (await async_client.close_election(1, wait=True))["state"],
+        client.close_election(1)["state"],  # type: ignore[typeddict-item]
+    ]
+
+
 def methods_of(class_: type) -> dict[str, list[str]]:
     public = {name: one for name, one in vars(class_).items() if not name.startswith("_")}
     return {name: list(inspect.signature(one).parameters)[1:] for name, one in public.items()}
@@ -77,13 +119,28 @@ def test_it_imports_only_httpx_and_its_rules_nothing_that_does_io() -> None:
     assert outside - sys.stdlib_module_names == {"httpx", "pytest"}
     of_rules = graph.find_upstream_modules("psephos_client.calls") & outside
     pure = {"collections", "dataclasses", "functools", "itertools", "json", "math", "typing", "urllib", "uuid"}
-    assert of_rules <= pure | {"unicodedata"}
+    assert of_rules <= pure | {"enum", "unicodedata"}
 
 
 @pytest.mark.parametrize("original", ["psephos/testing.py", "psephos/pytest_plugin.py", "LICENSE"])
 def test_its_copies_of_the_servers_files_are_equal(original: str) -> None:
     copy = "client/" + original.replace("psephos/", "psephos_client/")
     assert (ROOT / copy).read_bytes() == (ROOT / original).read_bytes(), f"run: cp {original} {copy}"
+
+
+def test_the_voting_examples_ids_do_not_name_the_voter() -> None:
+    module = ast.parse((ROOT / "examples/voting_service.py").read_text())  # FastAPI is not installed here
+    (function,) = (node for node in module.body if getattr(node, "name", "") == "transaction_id")
+
+    def id_of(secret: bytes, voter: str, vote_id: str) -> Any:
+        names: dict[str, Any] = {"hmac": hmac, "ID_SECRET": secret}
+        exec(ast.unparse(function), names)
+        return names["transaction_id"](voter, vote_id)
+
+    cases = [(b"k", "zoe", "12"), (b"k", "zoe1", "2"), (b"k", "zoe", "2"), (b"other", "zoe", "12")]
+    ids = {id_of(*case) for case in cases * 2}
+    assert len(ids) == len(cases)
+    assert "zoe" not in str(ids)
 
 
 def test_only_a_recent_callback_with_the_gateways_signature_passes() -> None:
@@ -115,4 +172,14 @@ def test_the_guides_check_for_node_reads_the_gateways_secret(tmp_path: Path) -> 
 def test_a_wrong_setting_is_named_without_the_key(settings: tuple[Any, Any]) -> None:
     with pytest.raises(ValueError, match=r"gateways|api_key") as error:
         Client(*settings)
+    assert "SECRET" not in str(error.value)
+
+
+@pytest.mark.parametrize(
+    "option",
+    [{"proxy": "ftp://a:SECRET@proxy"}, {"headers": {"X-Key": "SECRET\n"}}, {"headers": {"Accept-Encoding": "SECRET"}}],
+)
+def test_a_wrong_option_is_named_without_its_value(option: dict[str, Any]) -> None:
+    with pytest.raises(ValueError, match=next(iter(option))) as error:
+        Client("http://gateway", **option)
     assert "SECRET" not in str(error.value)

@@ -4,77 +4,16 @@ import json
 import pickle
 import random
 import traceback
-from collections.abc import Callable
 from itertools import pairwise
-from typing import Any, NamedTuple
+from typing import Any
 
 import hypothesis
 import pytest
 from hypothesis import strategies as st
 
-from psephos_client import OutcomeUnknown, PsephosError, Refused, calls
-from psephos_client.pool import BACKOFF_S_MAX, DEPTH_MAX, Gateway, NoAnswer, Pause, Pool, Response, Send, Steps
-
-DEAD, LOST, PAUSED = NoAnswer("refused", False), NoAnswer("reset", True), NoAnswer("silent", True)
-VOTE = ("voter-17", 42, "Ada", "vote-of-voter-17")
-ANCHOR = ("batch", "0x" + "AB" * 32, 3)
-RANDOM_KEY = {"election_id": 1, "voter_key": "random"}
-
-
-def ok(status: str = "confirmed", **fields: object) -> Response:
-    """An answer with the fields that mark it as a gateway's, for any route."""
-    marks = {"election_id": 42, "merkle_root": "", "product_count": 0, "algorithm": "", "progress_url": "/job"}
-    return Response(200, json.dumps({"status": status, **marks, **fields}).encode())
-
-
-def problem(status: int, code: str, retry_after_s: float = 0, **fields: object) -> Response:
-    document = {"status": status, "code": code, "detail": "No.", **fields}
-    return Response(status, json.dumps(document).encode(), retry_after_s)
-
-
-class Sent(NamedTuple):
-    at_s: float
-    to: str
-    step: Send
-
-
-class World:
-    """Gateways `a` and `b`. Each gives its results in turn, and repeats the last. A result may be a function."""
-
-    def __init__(self, *, delay_s: float = 0.01, **results: list[Any]) -> None:
-        self.now_s, self.results, self.delay_s = 0.0, results, delay_s
-        self.sent: list[Sent] = []
-        self.pool = Pool(list(map(Gateway, results)), 60, lambda: self.now_s, random.Random(1).random)
-
-    def run(self, call: Callable[..., Steps[Any]], *given: object, **named: object) -> Any:
-        steps, result = call(self.pool, *given, **named), None
-        while len(self.sent) < 5_000:
-            try:
-                step = steps.send(result)
-            except StopIteration as end:
-                return end.value
-            if isinstance(step, Pause):
-                self.now_s += step.seconds
-            else:
-                result = self._send(step)
-        pytest.fail("the call does not end")
-
-    def _send(self, step: Send) -> Any:
-        self.sent.append(Sent(self.now_s, step.gateway.url, step))
-        results = self.results[step.gateway.url]
-        result = results.pop(0) if len(results) > 1 else results[0]
-        if result is PAUSED or self.delay_s > step.idle_timeout_s:
-            self.now_s += step.idle_timeout_s
-            return PAUSED
-        self.now_s += self.delay_s
-        return result(step.request) if callable(result) else result
-
-    def vote(self, **named: object) -> Any:
-        return self.run(calls.submit_choice, *VOTE, **named)
-
-    @property
-    def posts(self) -> str:
-        return "".join(one.to for one in self.sent if one.step.request.method == "POST")
+from psephos_client import NotFound, OutcomeUnknown, PsephosError, Refused, calls
+from psephos_client.pool import BACKOFF_S_MAX, DEPTH_MAX, Response
+from tests.support.scripted_gateways import ANCHOR, DEAD, LOST, PAUSED, RANDOM_KEY, VOTE, World, batches, ok, problem
 
 
 @pytest.mark.parametrize("timeout_s", [2, 60])
@@ -111,7 +50,13 @@ def test_retries_obey_retry_after_have_jitter_and_end_at_the_deadline(busy: Resp
 
 KEEP_NOTHING = [DEAD, problem(503, "overloaded", 1), problem(429, "too-many-requests"), problem(408, "slow-body")]
 MAY_KEEP = [LOST, PAUSED, problem(500, "internal-error"), problem(503, "not-durable")]
-MAY_KEEP += [Response(503, b"<html>"), Response(504, b""), Response(200, b"<html>")]
+MAY_KEEP += [
+    Response(503, b"<html>"),
+    Response(504, b""),
+    Response(200, b"<html>"),
+    Response(429, b""),
+    Response(408, b""),
+]
 
 
 @pytest.mark.parametrize("first", KEEP_NOTHING + MAY_KEEP)
@@ -126,8 +71,7 @@ MAY_KEEP += [Response(503, b"<html>"), Response(504, b""), Response(200, b"<html
         (problem(422, "not-on-roll"), False),
         (problem(404, "unknown-election"), False),
         (problem(401, "no-api-key"), False),
-        (problem(409, "key-mismatch"), False),
-        (Response(413, b"<html>"), False),
+        (problem(403, "not-gateway"), False),
     ],
 )
 def test_after_an_attempt_that_may_be_kept_only_the_chain_refuses(first: Any, refusal: Any, is_final: bool) -> None:
@@ -147,12 +91,97 @@ def test_a_conflict_that_may_change_is_asked_again_at_the_same_gateway(sign: dic
     assert set(world.posts) == {"a"}
 
 
-def test_key_mismatch_goes_to_the_next_gateway_and_refuses_only_if_all_say_so() -> None:
+def test_key_mismatch_goes_to_the_next_gateway_and_leaves_the_outcome_open_if_all_say_so() -> None:
     mismatch = problem(409, "key-mismatch")
     assert World(a=[mismatch], b=[DEAD, ok()]).vote()["status"] == "confirmed"
-    for other, error in ((mismatch, Refused), (DEAD, OutcomeUnknown)):
-        with pytest.raises(error):
-            World(a=[mismatch], b=[other]).vote()
+    with pytest.raises(OutcomeUnknown):
+        World(a=[mismatch], b=[DEAD]).vote()
+    for other in (mismatch, problem(403, "not-gateway")):
+        world = World(a=[mismatch], b=[other])
+        with pytest.raises(OutcomeUnknown, match="list the gateways") as error:
+            world.vote()
+        assert (error.value.code, world.posts) == ("key-mismatch", "ab")
+    with pytest.raises(OutcomeUnknown, match="list the gateways"):
+        World(a=[batches(lambda _: {"status": "rejected", "code": "key-mismatch"})]).run(calls.submit_votes, ONE_VOTE)
+
+
+@pytest.mark.parametrize("status", [302, 400, 403, 404, 413, 499])
+@pytest.mark.parametrize("content", [b"<html>", b'{"code": "denied", "detail": "by policy"}'])
+def test_a_response_that_is_not_a_gateways_proves_nothing(status: int, content: bytes) -> None:
+    foreign = Response(status, content)
+    assert World(a=[foreign], b=[ok()]).vote()["status"] == "confirmed"
+    with pytest.raises(OutcomeUnknown, match="may have been kept"):
+        World(a=[foreign], b=[problem(422, "not-on-roll")]).vote()
+    cases: list[Any] = [(calls.submit_choice, *VOTE), (calls.submit_votes, ONE_VOTE), (calls.get_anchor, "batch")]
+    for case in cases:
+        world = World(a=[foreign], b=[problem(403, "host-not-listed")])
+        with pytest.raises(OutcomeUnknown, match=str(status)) as error:
+            world.run(*case)
+        assert (error.value.problem["status"], len(world.sent)) == (status, 2)
+
+
+def test_only_a_lookup_raises_not_found() -> None:
+    with pytest.raises(NotFound):
+        World(a=[DEAD], b=[problem(404, "unknown-ballot")]).run(calls.get_vote_receipt, "t", 42)
+    with pytest.raises(Refused) as error:
+        World(a=[problem(404, "unknown-election")]).vote()
+    assert type(error.value) is Refused
+
+
+def test_an_anchor_is_retried_at_the_gateway_where_it_has_failed() -> None:
+    unknown = problem(404, "unknown-anchor")
+    not_failed = problem(400, "not-failed")
+    world = World(a=[unknown], b=[not_failed], c=[ok(anchor_id="", job_id="j")])
+    assert world.run(calls.retry_anchor, "batch")["job_id"] == "j"
+    with pytest.raises(Refused, match="not-failed"):
+        World(a=[not_failed], b=[unknown]).run(calls.retry_anchor, "batch")
+
+
+@pytest.mark.parametrize("end", [{"verified": True}, {"state": "cancelled"}, {"reason": "few"}, {"disputed": True}])
+def test_final_results_are_awaited(end: dict[str, Any]) -> None:
+    early = [ok(verified=True, preliminary=True), ok(verified=False, preliminary=False)]
+    assert World(a=[*early, ok(total=7, **end)]).run(calls.get_election_results, 42, final=True)["total"] == 7
+    with pytest.raises(OutcomeUnknown, match="not final"):
+        World(a=early).run(calls.get_election_results, 42, final=True)
+
+
+def test_a_change_that_was_awaited_shows_the_election() -> None:
+    assert World(a=[ok(), ok(state="closed")]).run(calls.close_election, 42, wait=True)["state"] == "closed"
+
+
+@pytest.mark.parametrize("path", ["@elsewhere/", "v1/anchors", "/v1/anchors?limit=1", "/\n"])
+def test_get_takes_only_a_path(path: str) -> None:
+    with pytest.raises(ValueError, match="path: expected"):
+        World(a=[ok()]).run(calls.get, path)
+
+
+@pytest.mark.parametrize(
+    ("runs", "round_trip_s", "requests_max"),
+    [
+        pytest.param([(1_000, 0.054)], 0.01, 14, id="secret"),
+        pytest.param([(5_000, 0.00002)], 0.01, 6, id="open"),
+        pytest.param([(5_000, 0.00002)], 4, 9, id="slow link"),
+        pytest.param([(49, 0.00002), (600, 0.054)], 0.01, 9, id="open, then secret"),
+        pytest.param([(40, 0.054)] * 20, 0.01, 12, id="many elections"),
+    ],
+)
+def test_batches_start_small_and_grow_by_their_time(
+    runs: list[tuple[int, float]], round_trip_s: float, requests_max: int
+) -> None:
+    """`runs` has, for each election, its number of votes and the seconds that a gateway needs for one."""
+
+    def work(vote: dict[str, Any]) -> dict[str, Any]:
+        world.now_s += runs[vote["election_id"]][1]
+        return TAKEN
+
+    world = World(a=[batches(work)], b=[batches(work)], delay_s=round_trip_s)
+    votes = [{"election_id": id_, "transaction_id": n} for id_, (count, _) in enumerate(runs) for n in range(count)]
+    assert world.run(calls.submit_votes, votes)["summary"]["confirmed"] == len(votes)
+    sent = [[vote["election_id"] for vote in json.loads(attempt.step.request.body)["votes"]] for attempt in world.sent]
+    assert sum(map(len, sent)) == len(votes), "no vote is encrypted twice"
+    assert len(sent) <= requests_max
+    for id_ in range(len(runs)):
+        assert next(batch.count(id_) for batch in sent if id_ in batch) <= 50
 
 
 @pytest.mark.parametrize("end", [DEAD, PAUSED, Response(502, b""), Response(404, b"")])
@@ -238,18 +267,6 @@ def test_the_idle_timeout_grows_until_a_slow_answer_passes_and_is_remembered(del
     for _ in range(20):
         world.run(calls.get_election, 1)
     assert len(world.sent) <= 21
-
-
-def batches(outcome_of: Callable[[dict[str, Any]], dict[str, Any]]) -> Callable[[Any], Response]:
-    def answer(request: Any) -> Response:
-        votes = json.loads(request.body)["votes"]
-        assert len(votes) <= 1_000
-        assert len(request.body) <= 1 << 17
-        same = {"election_id": 42, "reason": ""}
-        results = [{"transaction_id": one["transaction_id"], **same, **outcome_of(one)} for one in votes]
-        return ok(results=results, summary={"confirmed": 0, "rejected": 0})
-
-    return answer
 
 
 @pytest.mark.parametrize("size", [1, 500])

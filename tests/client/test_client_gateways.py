@@ -3,8 +3,10 @@
 import asyncio
 import contextlib
 import gzip
+import logging
 import multiprocessing
 import re
+import ssl
 import time
 import uuid
 from collections.abc import AsyncIterator
@@ -17,12 +19,14 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from psephos_client import AsyncClient, Client, OutcomeUnknown, Refused, clients
+from gateway.config import ValidatorCallsConfig
+from psephos_client import AsyncClient, Client, NotFound, OutcomeUnknown, Refused, clients
+from tests.support.fake_time import on_fake_time
 from tests.support.gateway_network import key_for, until
 from tests.support.processes import ROOT as CHECKOUT
 from tests.support.two_gateways import WITHIN_S, two_sites
 
-ELECTION = {"election_id": 1, "title": "t", "options": ["Ada", "Bo"]}
+ELECTION: Any = {"election_id": 1, "title": "t", "options": ["Ada", "Bo"]}
 ROOT = "ab" * 32
 
 
@@ -85,6 +89,19 @@ async def test_every_method_works_beside_a_dead_gateway(tmp_path: Path, connect:
         assert (await client.get_anchor_receipt(batch))["record"]["merkleRoot"] == "0x" + ROOT
         with pytest.raises(Refused, match="anchor-exists"):
             await client.anchor(batch, ROOT, 4)
+        with pytest.raises(Refused, match="not-failed"):
+            await connect(site.api.url, key).retry_anchor(batch)
+
+        assert (await client.get_election_results(batch, final=True))["state"] == "cancelled"
+        tree = await client.build_tree(["p1", "p2", "p3"])
+        await client.anchor(batch := uuid.uuid4(), tree["merkle_root"], 3, tree["algorithm"], wait=True)
+        for product in ("p1", "p2"):
+            verdict = await client.verify_proof({"batch_id": batch, "product_id": product, "proof": tree["proofs"][0]})
+            assert verdict["valid"] is (product == "p1")
+        assert len((await client.get("/v1/anchors", limit=1, cursor=None))["anchors"]) == 1
+        assert (await client.get("/api/elections/1/record")).startswith(b"PSEPHOS")
+        with pytest.raises(NotFound):
+            await client.get("/api/elections/7")
 
 
 @pytest.mark.slow
@@ -99,6 +116,7 @@ async def test_records_that_wait_at_a_dying_gateway_end_at_the_other(tmp_path: P
             batch = uuid.uuid4()
             await rival.submit_choice("b", 1, "Bo", "b", wait=True)
             await rival.anchor(batch, ROOT, 1, wait=True)
+            await second.cut_off()  # or the records would move at once
             waiting = asyncio.gather(
                 *(client.submit_choice(name, 1, "Ada", name, wait=True) for name in "ab"),
                 *(client.anchor(one, ROOT, 2, wait=True) for one in (uuid.uuid4(), batch)),
@@ -106,9 +124,113 @@ async def test_records_that_wait_at_a_dying_gateway_end_at_the_other(tmp_path: P
             )
             await until(lambda: first.gateway.outbox.pending_count == 4, "all are pending", WITHIN_S)
             await first.kill()
+            await second.catch_up()
             ends: list[Any] = await waiting
             said = [one.code if isinstance(one, Refused) else one["status"] for one in ends]
             assert said == ["confirmed", "already-cast", "completed", "anchor-exists"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wait", [False, True])
+@on_fake_time
+async def test_records_and_reads_leave_a_gateway_that_is_cut_off(tmp_path: Path, wait: bool) -> None:
+    async with two_sites(tmp_path) as (_, first, second), contextlib.AsyncExitStack() as stack:
+        await first.start(rpc=ValidatorCallsConfig())
+        await second.start(rpc=ValidatorCallsConfig())
+
+        async def new_client() -> AsyncClient:
+            return await stack.enter_async_context(AsyncClient([first.api.url, second.api.url]))
+
+        organiser = await new_client()
+        await organiser.create_election(ELECTION | {"roll": True, "delivery_grace_s": 2}, wait=True)
+        await organiser.change_roll(1, add=[{"voter_id": number} for number in range(20)], wait=True)
+        await organiser.submit_choice("0", 1, "Ada", "0", wait=True)
+        await organiser.get_election_results(1)
+        await first.cut_off()
+        client = await new_client()
+        for name in map(str, range(1, 20)):
+            assert (await client.submit_choice(name, 1, "Ada", name, wait=wait))["status"] == "confirmed"
+        assert first.gateway.outbox.pending_count == 1
+        await client.change_roll(1, add=[{"voter_id": "new"}], wait=True)
+        assert (await (await new_client()).submit_choice("new", 1, "Bo", "new", wait=wait))["status"] == "confirmed"
+        assert "record" in await (await new_client()).get_vote_receipt("1", 1)
+        await (await new_client()).anchor(batch := uuid.uuid4(), ROOT, 1, wait=wait)
+        await client.wait_for_anchor(batch, ROOT, 1)
+        await organiser.close_election(1, wait=True)
+        results = await (await new_client()).get_election_results(1, final=True)
+        assert (results["total"], results["stale"]) == (21, False)
+
+
+@pytest.mark.slow
+@on_fake_time
+async def test_a_repeat_of_a_voters_older_vote_does_not_replace_the_newer(tmp_path: Path) -> None:
+    async with two_sites(tmp_path) as (_, first, second):
+        await first.start(rpc=ValidatorCallsConfig())
+        await second.start(rpc=ValidatorCallsConfig())
+        async with AsyncClient([first.api.url, second.api.url]) as client, AsyncClient(second.api.url) as other:
+            await client.create_election(ELECTION | {"revote": True}, wait=True)
+            await first.cut_off()
+            assert (await client.submit_choice("v", 1, "Ada", "A"))["status"] == "pending"
+            await asyncio.sleep(1)
+            await other.submit_choice("v", 1, "Bo", "B", wait=True)
+            await client.get_vote_confirmation_status("B", 1)  # the first gateway answers this with 503
+            assert (await client.submit_choice("v", 1, "Ada", "A"))["status"] == "pending"
+            await first.catch_up()
+            await second.catch_up()
+            assert [option["count"] for option in (await other.get_election_results(1))["results"]] == [0, 1]
+
+
+@pytest.mark.slow
+async def test_a_vote_that_makes_its_batch_unreadable_is_rejected_alone(tmp_path: Path) -> None:
+    nested: Any = 0
+    for _ in range(70):
+        nested = [nested]
+    bad = {700: "\ud83d", 701: nested, 1_400: 10**400}
+    votes: Any = [{"election_id": 1, "voter_id": n, "transaction_id": n, "choice": bad.get(n, 0)} for n in range(1_500)]
+    async with two_sites(tmp_path) as (_, site, _):
+        await site.start()
+        async with AsyncClient(site.api.url) as client:
+            await client.create_election(ELECTION, wait=True)
+            results = (await client.submit_votes(votes, wait=True))["results"]
+    unconfirmed = {result["index"]: result["status"] for result in results if result["status"] != "confirmed"}
+    assert unconfirmed == dict.fromkeys(bad, "rejected")
+
+
+async def test_retries_and_failovers_are_logged_without_secrets(connect: Any, caplog: pytest.LogCaptureFixture) -> None:
+    statuses = [403, 503, 200]
+
+    async def answer(request: web.BaseRequest) -> web.Response:
+        status = statuses.pop(0)
+        problem = {"status": 503, "code": "overloaded", "detail": request.path_qs}
+        return web.json_response({"format": "", "record": {}} if status == 200 else problem, status=status)
+
+    caplog.set_level(logging.DEBUG, "psephos_client")
+    async with RawTestServer(answer) as server:
+        first, second = (str(server.make_url(path)) for path in ("/1", "/2"))
+        await connect([first, second], "SECRET").get_vote_receipt("SECRET", 1, choice="SECRET")
+    assert [(level, text) for name, level, text in caplog.record_tuples if name == "psephos_client"] == [
+        (logging.WARNING, f"get_vote_receipt: {first} answered 'http-403'; failing over to {second}"),
+        (logging.INFO, f"get_vote_receipt: {second} answered 'overloaded'; retrying"),
+    ]
+
+
+async def test_requests_carry_the_headers_and_pass_the_proxy(connect: Any) -> None:
+    async def proxy(request: web.BaseRequest) -> web.Response:
+        return web.json_response({"target": request.raw_path, **request.headers})
+
+    async with RawTestServer(proxy) as server:
+        url = str(server.make_url("").with_user("a").with_password("b"))
+        seen = await connect("http://gateway.invalid", "key", headers={"X-Team": "7"}, proxy=url).get("/x", all=True)
+    assert seen["target"].endswith("/x?all=true")
+    wanted = {"Host": "gateway.invalid", "X-Team": "7", "Authorization": "Bearer key"}
+    assert seen.items() >= (wanted | {"Proxy-Authorization": "Basic YTpi"}).items()
+
+
+def test_verify_false_warns_and_still_verifies() -> None:
+    with pytest.warns(UserWarning, match="still verified") as caught:
+        client = Client("https://gateway", verify=False)
+    assert caught[0].filename == __file__
+    assert (client._tls.verify_mode, client._tls.check_hostname) == (ssl.CERT_REQUIRED, True)
 
 
 async def test_the_guides_first_program_works(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -161,7 +283,9 @@ async def test_retry_after_is_read_from_the_header(connect: Any, retry_after: st
 
     async def busy(request: web.BaseRequest) -> web.Response:
         seen.append(request)
-        return web.json_response({"code": "overloaded", "detail": ""}, status=503, headers={"Retry-After": retry_after})
+        return web.json_response(
+            {"status": 503, "code": "overloaded", "detail": ""}, status=503, headers={"Retry-After": retry_after}
+        )
 
     async with RawTestServer(busy) as server:
         with pytest.raises(OutcomeUnknown, match="overloaded"):
@@ -211,7 +335,7 @@ async def test_threads_and_forked_workers_never_share_a_connection() -> None:
 async def test_a_retry_after_that_is_no_date_is_ignored(connect: Any) -> None:
     async def refuse(_: web.BaseRequest) -> web.Response:
         headers = {"Retry-After": f"Mon, 01 Jan {10**20} 00:00:00 GMT"}
-        return web.json_response({"code": "no-api-key", "detail": ""}, status=401, headers=headers)
+        return web.json_response({"status": 401, "code": "no-api-key", "detail": ""}, status=401, headers=headers)
 
     async with RawTestServer(refuse) as server:
         with pytest.raises(Refused, match="no-api-key"):

@@ -243,6 +243,7 @@ def test_the_examples_keep_each_acknowledged_record_once_through_faults(
         psephos.create_election({"election_id": 42, "title": "Board", "options": ["Ada", "Bo"]}, wait=True)
         shared = {
             "GATEWAYS": ",".join(network.gateway_urls),
+            "ID_SECRET": "5e" * 32,
             "RECEIPTS": "receipts",
             "CELERY_CONFIG_MODULE": "settings",
         }
