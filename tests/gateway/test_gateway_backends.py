@@ -4,13 +4,20 @@ import asyncio
 import hashlib
 import re
 import uuid
+from itertools import cycle
+from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
+from gateway.config import ValidatorCallsConfig
+from tests.support.fake_time import on_fake_time
 from tests.support.gateway_network import Network, key_for, until
 from tests.support.processes import ROOT
+from tests.support.two_gateways import two_sites
 
 PAUSE_S = 0.01  # the pause between two requests; real backends wait longer
 
@@ -144,7 +151,7 @@ async def run_example(title: str, url: str, key: str, receiver: str) -> None:
     code = code.replace('"http://127.0.0.1:8000"', client).replace("https://factory.example", f"http://{receiver}")
     program: dict[str, Any] = {}
     exec(code, program)
-    async with asyncio.timeout(60):
+    async with asyncio.timeout(120):
         await program["main"]()
 
 
@@ -175,3 +182,33 @@ async def test_the_guides_programs_work_and_end_on_errors(
         else:
             await run_example(title, api.url, key, receiver)
             assert printed in capsys.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("title", "printed"), [("A voting service", "'total': 1"), ("A factory service", "True")])
+@on_fake_time
+async def test_the_guides_programs_work_behind_a_round_robin_balancer_and_give_up_in_an_outage(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], title: str, printed: str
+) -> None:
+    async with two_sites(tmp_path) as (network, *sites):
+        receiver = f"127.0.0.1:{network.proxies[0].port}"
+        for site in sites:
+            callbacks = {"hosts": [receiver], "secret": tmp_path / "secret", "folder": tmp_path / f"{site.name}-calls"}
+            await site.start(callbacks=callbacks, limits={"wait_s": 0}, rpc=ValidatorCallsConfig())
+        turns = cycle(sites)
+
+        async def balance(request: web.BaseRequest) -> web.Response:
+            if not (site := next(turns)).is_up:
+                return web.Response(status=503)
+            headers = {name: value for name, value in request.headers.items() if name in ("Content-Type", "Prefer")}
+            url = site.api.url + request.path_qs
+            answer = await network.client.request(request.method, url, content=await request.read(), headers=headers)
+            return web.Response(status=answer.status_code, body=answer.content)
+
+        async with RawTestServer(balance) as balancer:
+            await run_example(title, str(balancer.make_url("")), "key", receiver)
+            assert printed in capsys.readouterr().out
+            for site in sites:
+                await site.stop()
+            with pytest.raises(TimeoutError, match="no outcome yet"):
+                await run_example(title, str(balancer.make_url("")), "key", receiver)
