@@ -18,6 +18,7 @@ from bootnode.table import InvalidRecordTable, OutdatedRecord, RecordTable
 from chain.address import parse_address
 from chain.errors import OperatorError, PeerError
 from chain.genesis import domain_of
+from serving.admission.fairness import CLIENT, FairLock
 from serving.bounded_json import BadDocument, parse_json
 from serving.endpoint import parse_bind
 from serving.files import write_atomically
@@ -67,6 +68,7 @@ class Bootnode:
             sender_s=SENDER_S,
             idle_s=IDLE_S_MAX,
         )
+        self._turns = FairLock()
         self._listing: bytes | None = None  # caches the encoded table until the table changes
         self._saved = self._encoded()
 
@@ -99,10 +101,21 @@ class Bootnode:
     async def _track_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Tell the connection guard when a request begins and ends."""
         connection = self._guard.begin_request(request.transport)
+        CLIENT.set(_source(request.remote))
         try:
             return await handler(request)
         finally:
             self._guard.end_request(connection)
+
+    async def _take_turn(self, request: web.Request) -> None:
+        """Serve one request in each pass of the event loop, hosts in turns, and none whose caller has left.
+
+        A flood would otherwise make passes long, and `/health` slow: each record costs a signature check, and a
+        listing may encode the whole table.
+        """
+        await self._turns.pass_through()
+        if request.transport is None:
+            raise web.HTTPServiceUnavailable
 
     async def _fill_metrics(self, page: Page) -> None:
         """Write the bootnode's metrics to `page`."""
@@ -115,16 +128,16 @@ class Bootnode:
         page.put(LISTINGS, self._listings)
         page.put(DISK_FREE, disk_free_bytes(self._config.data.parent), "records")
 
-    async def _get_records(self, _request: web.Request) -> web.Response:
+    async def _get_records(self, request: web.Request) -> web.Response:
+        await self._take_turn(request)
         self._listings += 1
         return web.Response(body=self._encoded(), content_type="application/json")
 
     async def _post_record(self, request: web.Request) -> web.Response:
         body = await read_body(request, self._guard)
+        await self._take_turn(request)
         try:
-            is_new = self._table.put(
-                parse_json(body, RECORD_VALUES_MAX), now_s=int(time.time()), source=_source(request.remote)
-            )
+            is_new = self._table.put(parse_json(body, RECORD_VALUES_MAX), now_s=int(time.time()), source=CLIENT.get())
         except OutdatedRecord as error:
             self._announcements["outdated"] += 1
             return _json(409, {"error": str(error), "sequence": error.stored_sequence})

@@ -49,7 +49,7 @@ PUBLISHED = Metric(
 CONNECTIONS = Metric("psephos_gateway_connections", "gauge", "Open connections of callers.")
 HTTP = Metric("psephos_gateway_http_seconds", "histogram", "Time to answer a request, waits included.", ("route",))
 HTTP_FAILED = Metric("psephos_gateway_http_failed_total", "counter", "Requests answered with 5xx.", ("route",))
-OVERLOADED = Metric("psephos_gateway_overloaded_total", "counter", "Requests refused for lack of CPU time.")
+OVERLOADED = Metric("psephos_gateway_overloaded_total", "counter", "Requests refused for lack of time or memory.")
 
 METRICS = (
     *COMMON, LEVEL, HEIGHT, HEAD_TIME, UP, TAKING_PART, LATENCY, VALIDATOR_HEIGHT, DEPTH, BYTES, AGE, DURABLE, RECORDS,

@@ -30,7 +30,7 @@ from gateway.api import (
     votes,
 )
 from gateway.api import genesis as genesis_route
-from gateway.api.common import CALLS, GATEWAY, GUARD, LOGS
+from gateway.api.common import ANSWERS, BODIES, CALLS, GATEWAY, GUARD, LOGS
 from gateway.api.common import OPERATIONS as BY_HANDLER
 from gateway.api.csrf import CORS, HOSTS
 from gateway.api.documentation import DOCUMENTATION, Documentation
@@ -45,6 +45,7 @@ from gateway.outbox.journal import open_journal
 from gateway.outbox.replay import RECENT_MAX
 from gateway.service import Gateway
 from light.reading.logs import Logs
+from serving.admission.fairness import FairSlots
 from serving.endpoint import parse_bind
 from serving.fallbacks import check_libraries
 from serving.histogram import Calls
@@ -66,6 +67,10 @@ BACKLOG = 4096
 SHUTDOWN_S = 3.0
 SILENT_REPLAY_S = 1.0
 FILES_SPARE = 256  # file descriptors for everything but callers' connections
+# Callers share these bytes fairly, and get a 503 beyond them. Such a limit is soft (see `FairSlots`). So at twice
+# BODIES_BYTES, of either requests or answers, the guard closes connections.
+BODIES_BYTES = 64 << 20
+ANSWERS_BYTES = 32 << 20
 
 OPERATIONS = operations_of(
     votes, elections, anchors, publications, verification,
@@ -99,8 +104,11 @@ def make_app(gateway: Gateway, mount: Mount = NO_MOUNT) -> web.Application:
         connections_max=limits.connections_max,
         sender_s=limits.sender_s,
         idle_s=limits.idle_s,
+        bytes_max=2 * BODIES_BYTES,
         stop=gateway.stop_signal,
     )
+    app[BODIES] = FairSlots(BODIES_BYTES)
+    app[ANSWERS] = FairSlots(ANSWERS_BYTES)
     app[CALLS] = Calls()
     hosts = gateway.config.hosts
     app[HOSTS] = Hosts((*hosts, DOCKER_HOST) if gateway.config.elections.auto_create else hosts, plain=True)

@@ -11,7 +11,7 @@ import psutil
 import uvloop
 
 from bench import tables
-from bench.limits import gateway_memory
+from bench.limits import floods, gateway_memory
 from bench.limits.trial import Figures, Row, Trial
 from chain.errors import CommandError, describe
 from cluster.compose import ComposeProject
@@ -22,6 +22,7 @@ from psephos.helpers.output import add_json
 
 ROWS: dict[str, Row] = {
     **gateway_memory.ROWS,
+    **floods.ROWS,
 }
 
 

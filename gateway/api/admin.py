@@ -6,13 +6,13 @@ from aiohttp import web
 
 from gateway import answers
 from gateway.api.common import GATEWAY, Json, answer
-from gateway.api.operations import operation
+from gateway.api.operations import Admission, operation
 from gateway.timestamps import format_time
 from gateway.views import validators_view
 from light.following.pool import ValidatorStatus
 
 
-@operation("GET /api/admin/validators/health", "admin", "admin", answers.ValidatorsHealth)
+@operation("GET /api/admin/validators/health", "admin", "admin", answers.ValidatorsHealth, admission=Admission.READ)
 async def validators_health(request: web.Request) -> Json[answers.ValidatorsHealth]:
     """The health of each validator, from the probes of the last half second."""
     pool = request.app[GATEWAY].pool

@@ -8,7 +8,7 @@ from gateway import answers
 from gateway.anchors.kind import has_lost
 from gateway.anchors.service import CURSOR_PATTERN, STATUSES, status_of
 from gateway.api.common import GATEWAY, Json, answer, number_of, read_body
-from gateway.api.operations import Parameter, Reply, in_path, in_query, number, operation
+from gateway.api.operations import Admission, Parameter, Reply, in_path, in_query, number, operation
 from gateway.outbox.entry import Entry
 from gateway.problems import Problem, not_valid
 from gateway.requests import AnchorBody, parse_batch_id, show_batch_id
@@ -51,7 +51,7 @@ _PAGE = Reply(answers.AnchorPage, "One page.")
     problems=(409, 503),
     body=AnchorBody,
     example=_EXAMPLE,
-    queues=True,
+    admission=Admission.RECORD,
 )
 async def submit(request: web.Request) -> Json[answers.AnchorReceived]:
     """Submit an anchor. The status is 202 if the anchor is new, and 200 if the same anchor is already known.
@@ -161,7 +161,17 @@ async def retry(request: web.Request) -> Json[answers.AnchorRetried]:
     return answer({"message": message, "anchor_id": anchor_id(batch_id), "job_id": job_id(batch_id)})
 
 
-@operation("GET /v1/anchors", "read", "anchors", _PAGE, _STATUS, _LIMIT, _CURSOR, problems=(503,))
+@operation(
+    "GET /v1/anchors",
+    "read",
+    "anchors",
+    _PAGE,
+    _STATUS,
+    _LIMIT,
+    _CURSOR,
+    problems=(503,),
+    admission=Admission.BULK_READ,
+)
 async def listing(request: web.Request) -> Json[answers.AnchorPage]:
     """List anchors in pages, newest first. Anchors that are not on the chain come before final anchors.
 
@@ -176,7 +186,7 @@ async def listing(request: web.Request) -> Json[answers.AnchorPage]:
     return answer({"anchors": shown, "next_cursor": cursor})
 
 
-@operation("GET /v1/anchors/stats", "read", "anchors", answers.AnchorStats)
+@operation("GET /v1/anchors/stats", "read", "anchors", answers.AnchorStats, admission=Admission.BULK_READ)
 async def stats(request: web.Request) -> Json[answers.AnchorStats]:
     """Get anchor statistics: the count for each status, the time to finality, and the throughput."""
     return answer(await request.app[GATEWAY].anchors.stats())

@@ -1,10 +1,12 @@
 """Helpers that all routes use for request bodies, answers, problem documents, request ids and waiting times."""
 
+import asyncio
 import logging
 import math
 import re
 import time
 from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager
 from functools import lru_cache
 from typing import Generic, TypeVar
 
@@ -15,17 +17,26 @@ from multidict import CIMultiDictProxy, istr
 from gateway.access import Need
 from gateway.api.callers import address_of, api_key_of, subscriber_of
 from gateway.api.csrf import CORS, refuse_cross_site, require_json
-from gateway.api.operations import Handler, Operation, Parameter
+from gateway.api.operations import Admission, Handler, Operation, Parameter
 from gateway.bodies import Body
 from gateway.problems import SHOWN_MAX, Problem, Unavailable, not_valid, unknown_name
 from gateway.service import Gateway
 from light.checking.identifiers import ELECTION_ID_EXPECTED, HASH_EXPECTED, election_id_of_text, parse_hash
 from light.following.pool import NoValidator
 from light.reading.logs import Logs
-from serving.admission.fairness import CLIENT
-from serving.admission.overload import RETRY_AFTER_S, TICKET, Overloaded, Ticket
+from serving.admission.fairness import CLIENT, FairSlots
+from serving.admission.overload import (
+    LONG_QUEUE_TIMEOUT_S,
+    REQUEST_BYTES,
+    RETRY_AFTER_S,
+    SMALL_BYTES_MAX,
+    TICKET,
+    Overloaded,
+    Ticket,
+)
+from serving.admission.reads import reading, take_place
 from serving.histogram import Calls
-from serving.http.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused, BodyTooLarge
+from serving.http.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused, BodyTooLarge, skip_body
 from serving.http.bodies import read_body as read_body_bytes
 from serving.http.connections import ConnectionGuard, GuardedConnection
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
@@ -37,6 +48,8 @@ LOGS: web.AppKey[Logs] = web.AppKey("logs", Logs)
 OPERATIONS: web.AppKey[Mapping[object, Operation]] = web.AppKey("operations")  # by handler
 GUARD: web.AppKey[ConnectionGuard] = web.AppKey("connections", ConnectionGuard)
 CALLS: web.AppKey[Calls] = web.AppKey("calls", Calls)  # number and duration of answers, by route
+BODIES: web.AppKey[FairSlots] = web.AppKey("bodies", FairSlots)  # the bytes of request bodies in progress
+ANSWERS: web.AppKey[FairSlots] = web.AppKey("answers", FairSlots)  # the bytes of reads' answers that are being sent
 
 PROBLEM_JSON = "application/problem+json"
 
@@ -67,32 +80,75 @@ async def read_body(request: web.Request, model: type[Model]) -> Model:
 async def read_raw(request: web.Request) -> bytes:
     """The body's bytes, within the limit of the route's model. Raises Problem 400, 408, 413, 415 or 429.
 
-    If the operation `queues`, this then waits for the request's turn, and may raise Overloaded or ConnectionError.
+    This then waits for the request's turn, and may raise Overloaded or ConnectionError.
     """
     operation = request.app[OPERATIONS][request.match_info.handler]
     gateway = request.app[GATEWAY]
     raw = await _receive(request, operation.body or Body)
-    if operation.queues:
+    if operation.admission is Admission.RECORD:
         if not (is_begun := TICKET.get() is not None):  # it is begun if it has had a turn in the fast lane
             TICKET.set(ticket_for(operation.path, request.headers, request.app[GUARD].connection_of(request), gateway))
         await gateway.overload.wait_for_loop(len(raw), is_begun=is_begun)
+    else:
+        await _take_turn(request, len(raw))
     return raw
+
+
+async def _take_turn(request: web.Request, body_bytes: int = 0) -> None:
+    """Wait for the turn on the event loop of a request that brings no record. Raises Overloaded or ConnectionError."""
+    queue = request.app[GATEWAY].overload.other_requests
+    weight = REQUEST_BYTES + body_bytes
+    if not queue.take(weight):
+        await queue.wait(_long_ticket(request), weight)
+
+
+def as_read(request: web.Request) -> AbstractAsyncContextManager[None]:
+    """Run an `async with` block as a read of this request's caller: see `serving.admission.reads.reading`."""
+    return reading(request.app[GATEWAY].overload, _long_ticket(request))
+
+
+def _long_ticket(request: web.Request) -> Ticket:
+    """The ticket for work other than votes and anchors. A caller has one share of that, whichever routes it calls."""
+    connection = request.app[GUARD].connection_of(request)
+    return Ticket(_caller(request.headers, connection, request.app[GATEWAY]), connection, LONG_QUEUE_TIMEOUT_S)
+
+
+def _caller(headers: CIMultiDictProxy[str], connection: GuardedConnection | None, gateway: Gateway) -> str:
+    """Whose work a request is: that of its API key, if that is one of ours, and else that of its address."""
+    keeper = gateway.gatekeeper
+    if keeper.requires_keys and (key := keeper.find(api_key_of(headers, keeper))) is not None:
+        return key.sha256
+    peer = "" if connection is None else connection.address
+    return subscriber_of(address_of(peer, headers, gateway.config.trusted_proxies))
+
+
+def _hold_bytes(request: web.Request, budget: web.AppKey[FairSlots], count: int) -> bool:
+    """Charge bytes to the caller's share of a budget until the request has ended. Returns False if that is used up.
+
+    Small bodies and answers are free: the limit on connections bounds their sum.
+    """
+    # aiohttp runs each request in a task of its own, which ends when the answer is sent.
+    if count <= SMALL_BYTES_MAX or (task := asyncio.current_task()) is None:
+        return True
+    slots = request.app[budget]
+    gateway = request.app[GATEWAY]
+    caller = _caller(request.headers, request.app[GUARD].connection_of(request), gateway)
+    if not slots.take(caller, count):
+        gateway.overload.refused_count += 1
+        return False
+    task.add_done_callback(lambda _: slots.give_back(caller, count))
+    return True
 
 
 def ticket_for(
     route: str, headers: CIMultiDictProxy[str], connection: GuardedConnection | None, gateway: Gateway
 ) -> Ticket:
-    """A request's ticket. The work is that of its API key, if that is one of ours, and else that of its address.
+    """The ticket of a request that brings votes or anchors.
 
     Each route counts as a caller of its own, so that a backend's anchors do not have its votes refused.
     """
-    keeper = gateway.gatekeeper
     config = gateway.config
-    if keeper.requires_keys and (key := keeper.find(api_key_of(headers, keeper))) is not None:
-        caller = route + key.sha256
-    else:
-        peer = "" if connection is None else connection.address
-        caller = route + subscriber_of(address_of(peer, headers, config.trusted_proxies))
+    caller = route + _caller(headers, connection, gateway)
     wanted_s = _wanted_s(headers)
     if wanted_s is None or wanted_s <= config.limits.wait_s:
         return Ticket(caller, connection)
@@ -102,8 +158,16 @@ def ticket_for(
 async def _receive(request: web.Request, model: type[Body]) -> bytes:
     guard = request.app[GUARD]
     bytes_max = min(model.bytes_max, request.client_max_size)
+    declared = request.content_length or 0
     try:
-        return await read_body_bytes(request, guard, bytes_max)
+        # Reserve the whole body first. If it were charged as it arrives, many uploads could all fail half way.
+        if declared <= bytes_max and not _hold_bytes(request, BODIES, declared):
+            await skip_body(request, guard)
+            raise Overloaded
+        raw = await read_body_bytes(request, guard, bytes_max)
+        if not _hold_bytes(request, BODIES, len(raw) - declared):  # it was compressed, or sent in chunks
+            raise Overloaded
+        return raw
     except BodyTooLarge as refused:
         is_fixed = bytes_max == model.bytes_max
         source = "No setting raises it for this call." if is_fixed else "See the setting `limits.body_bytes_max`."
@@ -252,12 +316,40 @@ async def problems(
 
 async def _refuse_needless_body(request: web.Request) -> None:
     """Raise Problem 422 if a call that takes no body has one. Ignoring the body would mislead the sender."""
-    operation = request.app[OPERATIONS].get(request.match_info.handler)
-    if operation is None or operation.body is not None:
-        return
     raw = await read_raw(request)
     if b"".join(raw.split()) not in (b"", b"{}"):
         raise Problem(422, "not-valid", "body: this call takes no body; omit it, or send {}.")
+
+
+async def _serve_in_turn(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Check a request, let it pass the queues of its operation's `admission`, and run its handler."""
+    try:
+        _admit(request)
+        if request.app[GATEWAY].is_starting and request.path not in ("/health", "/ready"):
+            raise Unavailable("starting", "The gateway is still reading its journal: try again, or ask another.")
+    except Problem:
+        await _take_turn(request)  # a flood of refusals could fill the event loop, too
+        raise
+    operation = request.app[OPERATIONS].get(request.match_info.handler)
+    if operation is None:  # a page or one of its files, a CORS preflight, or an unknown path
+        await _take_turn(request)
+        return web.Response(status=204) if request.app[CORS].is_preflight(request) else await handler(request)
+    admission = operation.admission
+    if operation.body is None and admission is not Admission.HEALTH:  # with a body, it takes its turn in `read_raw`
+        if request.method == hdrs.METH_POST and request.body_exists:
+            await _refuse_needless_body(request)
+        else:
+            await _take_turn(request)
+    if admission in (Admission.RECORD, Admission.CHANGE, Admission.HEALTH):
+        return await handler(request)
+    async with as_read(request):
+        if admission is not Admission.READ:
+            await take_place(is_bulk=admission is Admission.BULK_READ)
+        response = await handler(request)
+    if not response.prepared and not _hold_bytes(request, ANSWERS, response.content_length or 0):
+        detail = "The gateway is still sending too many answers to this caller. Read those first, or ask for less."
+        raise Unavailable("overloaded", detail, retry_after_s=RETRY_AFTER_S)
+    return response
 
 
 async def _run_handler(request: web.Request, handler: Handler, request_id: str) -> web.StreamResponse:
@@ -265,12 +357,7 @@ async def _run_handler(request: web.Request, handler: Handler, request_id: str) 
     REQUEST_ID.set(request_id)  # later log lines and calls to validators carry this id
     CLIENT.set(address_of(request.remote or "", request.headers, request.app[GATEWAY].config.trusted_proxies))
     try:
-        _admit(request)
-        if request.app[GATEWAY].is_starting and request.path not in ("/health", "/ready"):
-            raise Unavailable("starting", "The gateway is still reading its journal: try again, or ask another.")
-        if request.method == hdrs.METH_POST and request.body_exists:
-            await _refuse_needless_body(request)
-        response = web.Response(status=204) if request.app[CORS].is_preflight(request) else await handler(request)
+        response = await _serve_in_turn(request, handler)
     except Problem as problem:
         response = problem_answer(problem, request_id)
     except Overloaded:
@@ -295,7 +382,7 @@ async def _run_handler(request: web.Request, handler: Handler, request_id: str) 
 
 
 def overloaded() -> Problem:
-    """Build the error for a request that has waited too long for the gateway's CPU."""
+    """Build the error for a request for which the gateway has no time or memory."""
     detail = "The gateway is overloaded, and has kept nothing of this attempt. Send it again later, or to another."
     return Unavailable("overloaded", detail, retry_after_s=RETRY_AFTER_S)
 

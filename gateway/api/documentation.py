@@ -13,7 +13,7 @@ from gateway.access import scopes_for
 from gateway.answers import ProblemDocument
 from gateway.api.common import GATEWAY
 from gateway.api.docs_page import page, with_url
-from gateway.api.operations import Operation, Parameter, Reply, adapter_of, example_of, operation
+from gateway.api.operations import Admission, Operation, Parameter, Reply, adapter_of, example_of, operation
 from gateway.problems import Problem
 from serving.version import VERSION
 
@@ -56,7 +56,7 @@ _PROBLEM_TEXTS = {
     503: "No validator can answer the request at the moment, or the gateway cannot store records.",
 }
 _OVERLOADED = (
-    " Or the `code` is `overloaded`: the request has waited too long for the gateway's CPU, and nothing of this "
+    " Or the `code` is `overloaded`: the gateway has no time or memory for the request, and nothing of this "
     "attempt is kept. Send it again after `Retry-After`."
 )
 _CODES = {
@@ -159,14 +159,16 @@ def _operation(route: Operation, schemas: _Schemas, body_bytes_max: int) -> dict
         )
     for status, reply in sorted(route.replies.items()):
         shown["responses"][str(status)] = _reply(reply, schemas)
+    queues = route.admission is not Admission.HEALTH
     guards = (
         403,
         *((401,) if route.needs_key else ()),
         *((429,) if route.need != "open" else ()),
         *((408, 413, 415) if route.method == "POST" else ()),
+        *((503,) if queues else ()),
     )
     for status in (400, 422, *route.problems, *guards):  # any request can be unreadable, or have an unknown parameter
-        problem = _problem(status, schemas, queues=route.queues)
+        problem = _problem(status, schemas, queues=queues)
         known = shown["responses"].setdefault(str(status), problem)
         known["content"] |= problem["content"]
     shown["responses"] = dict(sorted(shown["responses"].items()))
@@ -211,7 +213,7 @@ def _problem(status: int, schemas: _Schemas, *, queues: bool) -> dict[str, Any]:
     if status == 503 and queues:
         text += _OVERLOADED
     if status == 429 or (status == 503 and queues):
-        headers["Retry-After"] = _header("integer", "seconds")
+        headers["Retry-After"] = _header("integer", "seconds") | {"required": status == 429}
     if status == 401:
         headers["WWW-Authenticate"] = _header("string", "Bearer")
     content = {"application/problem+json": {"schema": dict(schemas[ProblemDocument]), "example": example}}
@@ -237,7 +239,11 @@ class Documentation:
 
 
 @operation(
-    "GET /openapi.json", "open", "operation", Reply({"type": "object"}, "The document.", example={"openapi": "3.1.0"})
+    "GET /openapi.json",
+    "open",
+    "operation",
+    Reply({"type": "object"}, "The document.", example={"openapi": "3.1.0"}),
+    admission=Admission.READ,
 )
 async def openapi_json(request: web.Request) -> web.Response:
     """This API, as OpenAPI 3.1."""
@@ -250,6 +256,7 @@ async def openapi_json(request: web.Request) -> web.Response:
     "open",
     "operation",
     Reply({"type": "string"}, "The page.", media_type="text/html", example="<!doctype html>"),
+    admission=Admission.READ,
 )
 async def docs(request: web.Request) -> web.Response:
     """This API, as a web page. The page loads no other files."""

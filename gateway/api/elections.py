@@ -10,7 +10,7 @@ from pydantic import Field
 from gateway import answers, election_changes
 from gateway.api.callers import api_key_of
 from gateway.api.common import GATEWAY, Json, answer, election_id_of, number_of, read_body, wait_s
-from gateway.api.operations import Reply, election_in, in_query, number, operation
+from gateway.api.operations import Admission, Reply, election_in, in_query, number, operation
 from gateway.bodies import Body
 from gateway.config import ApiKeyConfig
 from gateway.elections.contents import voter_key
@@ -20,6 +20,8 @@ from gateway.requests import ElectionBody, ExtendBody, RollBody, TextId
 from gateway.service import Gateway
 from gateway.views import election_view, shown_election
 from light.following.pool import NoValidator
+from light.reading.definitions import ProvenElection
+from serving.admission.reads import take_place
 
 _CURSOR = re.compile(r"\d{1,10}", re.ASCII)
 
@@ -55,6 +57,22 @@ def _caller(request: web.Request) -> ApiKeyConfig | None:
     return gatekeeper.find(api_key_of(request.headers, gatekeeper))
 
 
+async def election_for_voter(gateway: Gateway, id_: int) -> ProvenElection:
+    """An election as a voter's page needs it. Raises NotFound, NoValidator, or as `take_place`.
+
+    Normally it is read at the verified head. But voters must not queue behind a flood of lookups, and any priority for
+    them would serve the flood as well. So while all places are taken, a copy that is a few seconds old will do; or any
+    copy, if no validator could give a newer one.
+    """
+    elections = gateway.elections
+    known = elections.known(id_)
+    is_usable = elections.is_recent(id_) or not gateway.pool.reachable_count()
+    if known is not None and is_usable and gateway.overload.lookups.is_full:
+        return known
+    await take_place()
+    return await elections.require(id_)
+
+
 def _change(shown: answers.ElectionChanged, status: int = 200) -> Json[answers.ElectionChanged]:
     return answer(shown, 202 if shown["status"] == "pending" else status)
 
@@ -77,7 +95,16 @@ async def create(request: web.Request) -> Json[answers.ElectionChanged]:
     return _change(shown, 201 if is_new else 200)
 
 
-@operation("GET /api/elections", "read", "elections", answers.ElectionPage, _LIMIT, _CURSOR_PARAMETER, problems=(503,))
+@operation(
+    "GET /api/elections",
+    "read",
+    "elections",
+    answers.ElectionPage,
+    _LIMIT,
+    _CURSOR_PARAMETER,
+    problems=(503,),
+    admission=Admission.BULK_READ,
+)
 async def listing(request: web.Request) -> Json[answers.ElectionPage]:
     """Elections in the order of creation, in pages."""
     limit = number_of(request, _LIMIT, 20)
@@ -99,11 +126,12 @@ async def listing(request: web.Request) -> Json[answers.ElectionPage]:
     answers.ShownElection,
     ELECTION_PARAMETER,
     problems=(404, 503),
+    admission=Admission.READ,
 )
 async def show(request: web.Request) -> Json[answers.ShownElection]:
     """One election's definition and state, and its translated texts for voters."""
     gateway, id_ = _named(request)
-    return answer(shown_election(gateway, await gateway.elections.require(id_)))
+    return answer(shown_election(gateway, await election_for_voter(gateway, id_)))
 
 
 @operation(

@@ -3,14 +3,14 @@
 from aiohttp import web
 
 from gateway.api.common import GATEWAY
-from gateway.api.operations import Reply, operation
+from gateway.api.operations import Admission, Reply, operation
 
 _DOCUMENT = Reply(
     {"type": "object"}, "The file for `psephos verify --genesis`.", example={"format": 8, "chainId": 7770}
 )
 
 
-@operation("GET /genesis.json", "open", "operation", _DOCUMENT)
+@operation("GET /genesis.json", "open", "operation", _DOCUMENT, admission=Admission.READ)
 async def genesis_json(request: web.Request) -> web.Response:
     """The network's genesis. If you take it from here, you trust this gateway to name the right validators.
 

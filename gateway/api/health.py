@@ -4,7 +4,7 @@ from aiohttp import web
 
 from gateway import answers
 from gateway.api.common import GATEWAY, Json, answer, number_of
-from gateway.api.operations import Reply, number, operation
+from gateway.api.operations import Admission, Reply, number, operation
 from gateway.service import CATCHING_UP, LEVELS
 from serving.conditions import Code, Condition
 
@@ -20,7 +20,7 @@ _REPLIES = {
 }
 
 
-@operation("GET /health", "open", "operation", answers.HealthAnswer)
+@operation("GET /health", "open", "operation", answers.HealthAnswer, admission=Admission.HEALTH)
 async def health(request: web.Request) -> Json[answers.HealthAnswer]:
     """Answer 200, to show that the process is running."""
     gateway = request.app[GATEWAY]
@@ -28,7 +28,7 @@ async def health(request: web.Request) -> Json[answers.HealthAnswer]:
     return answer({"status": "ok", "service": "psephos-gateway", "name": gateway.config.name, "height": height})
 
 
-@operation("GET /ready", "open", "operation", _REPLIES, _LEVEL)
+@operation("GET /ready", "open", "operation", _REPLIES, _LEVEL, admission=Admission.HEALTH)
 async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
     """Answer 200 if the degradation level is at most `max_level` (default: 4), and 503 otherwise.
 

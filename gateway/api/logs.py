@@ -1,7 +1,6 @@
 """HTTP routes for the logs. Monitors get heads, proofs and leaves, and a record's owner gets its receipt."""
 
 import contextlib
-import time
 from functools import wraps
 from typing import Any
 
@@ -12,7 +11,7 @@ from chain.hexes import data as hex_of
 from gateway import answers
 from gateway.api.anchors import BATCH_PATH, batch_in, unknown_anchor
 from gateway.api.common import GATEWAY, LOGS, Json, answer, election_id_of, hash_in, number_of
-from gateway.api.operations import Handler, Parameter, Reply, in_query, number, number_or_name, operation
+from gateway.api.operations import Admission, Handler, Parameter, Reply, in_query, number, number_or_name, operation
 from gateway.api.votes import ELECTION_QUERY, RECORD_QUERY
 from gateway.elections.ballots import UNLOGGED
 from gateway.elections.contents import chosen_marks
@@ -113,7 +112,16 @@ async def head(request: web.Request) -> Json[_Document]:
     return answer(head_document(found))
 
 
-@operation("GET /log/{log}/block", "read", "logs", answers.LogBlock, _LOG, _HEIGHT, problems=(404, 503))
+@operation(
+    "GET /log/{log}/block",
+    "read",
+    "logs",
+    answers.LogBlock,
+    _LOG,
+    _HEIGHT,
+    problems=(404, 503),
+    admission=Admission.BULK_READ,
+)
 async def block(request: web.Request) -> Json[answers.LogBlock]:
     """The hash of the block at a height. A monitor checks with it that the block of an earlier head still stands."""
     gateway = request.app[GATEWAY]
@@ -121,10 +129,7 @@ async def block(request: web.Request) -> Json[answers.LogBlock]:
     _ = _election(request)
     if height > gateway.follower.head.header.number:
         raise Problem(404, "unknown-block", f"There is no final block {height}.")
-    async with gateway.long_work:  # anybody may ask, and the block may be large
-        began_s = time.monotonic()
-        found = (await gateway.chain.block(height)).header.hash
-        gateway.long_work.spend(time.monotonic() - began_s)
+    found = (await gateway.chain.block(height)).header.hash
     return answer({"block_number": height, "block_hash": hex_of(found)})
 
 
@@ -168,7 +173,17 @@ async def consistency(request: web.Request) -> Json[answers.ConsistencyProof]:
     )
 
 
-@operation("GET /log/{log}/leaves", "read", "logs", answers.LogLeaves, _LOG, _FIRST, _COUNT, problems=(404, 503))
+@operation(
+    "GET /log/{log}/leaves",
+    "read",
+    "logs",
+    answers.LogLeaves,
+    _LOG,
+    _FIRST,
+    _COUNT,
+    problems=(404, 503),
+    admission=Admission.BULK_READ,
+)
 @_translate_errors
 async def leaves(request: web.Request) -> Json[answers.LogLeaves]:
     """List the log's leaves from a given index. Hashing all leaves reproduces the root in the log's head."""

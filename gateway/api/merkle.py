@@ -9,7 +9,7 @@ from pydantic import Field, model_validator
 
 from gateway.answers import ROOT, AnchorPlace, BuiltTree, ProofVerdict, TreeAlgorithm, TreeStep
 from gateway.api.common import GATEWAY, Json, answer, read_raw
-from gateway.api.operations import operation
+from gateway.api.operations import Admission, operation
 from gateway.bodies import Body
 from gateway.problems import Problem
 from gateway.requests import (
@@ -34,6 +34,7 @@ from light.checking.strictjson import Malformed, loads
 from merkle import trees
 from merkle.errors import InvalidProof
 from merkle.leaves import leaf_of
+from serving.admission.reads import leave_place, take_place
 
 LEAVES_MAX = 10_000
 INLINE_BYTES_MAX = 16 << 10  # a larger body is parsed and checked in a thread, not on the event loop
@@ -142,7 +143,9 @@ async def _run_in_thread(request: web.Request, work: Callable[[], Result]) -> Re
     return await request.app[GATEWAY].long_work.run(work)
 
 
-@operation("POST /v1/merkle/build", "anchor", "anchors", BuiltTree, body=BuildBody, example=_BATCH)
+@operation(
+    "POST /v1/merkle/build", "anchor", "anchors", BuiltTree, body=BuildBody, example=_BATCH, admission=Admission.READ
+)
 async def build(request: web.Request) -> Json[BuiltTree]:
     """Build the Merkle root and the proofs of a small batch."""
     raw = await read_raw(request)
@@ -174,7 +177,16 @@ def _hashes_of_batch(body: BuildBody, how: trees.Algorithm) -> list[bytes]:
     return [how.leaf_hash(_leaf(value)) for value in body.leaves or ()]
 
 
-@operation("POST /v1/verify/proof", "read", "anchors", ProofVerdict, problems=(503,), body=ProofBody, example=_LONE)
+@operation(
+    "POST /v1/verify/proof",
+    "read",
+    "anchors",
+    ProofVerdict,
+    problems=(503,),
+    body=ProofBody,
+    example=_LONE,
+    admission=Admission.READ,
+)
 async def verify_proof(request: web.Request) -> Json[ProofVerdict]:
     """Check whether a leaf is in a tree. The status is 200 either way: see `valid` and `reason`."""
     raw = await read_raw(request)
@@ -266,7 +278,9 @@ async def _anchors(body: ProofBody, request: web.Request) -> list[_Anchored]:
         found.append(await _run_in_thread(request, partial(_anchor_of_receipt, body.anchor_receipt, gateway)))
     if body.batch_id is not None:
         batch_id = request.app[GATEWAY].anchors.batch_id(parse_batch_id(body.batch_id))
+        await take_place()
         on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
+        leave_place()
         if on_chain is None or not isinstance(on_chain.record, Anchor):
             raise InvalidProof(f"there is no anchor of batch {show_batch_id(batch_id)}")
         number = on_chain.location.block_number

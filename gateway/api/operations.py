@@ -1,5 +1,6 @@
 """The `operation` decorator declares an API call. Routes, access rules and documentation are generated from it."""
 
+import enum
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
@@ -16,6 +17,20 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 H = TypeVar("H", bound=Handler)
 
 _ATTRIBUTE = "__operation__"
+
+
+class Admission(enum.Enum):
+    """Which queues a call passes. All but HEALTH take a turn on the event loop, once their body has arrived.
+
+    The last three are reads (`serving.admission.reads`), which are cancelled when their caller hangs up.
+    """
+
+    HEALTH = enum.auto()  # never waits
+    RECORD = enum.auto()  # brings votes or anchors. These have queues of their own, with short timeouts
+    CHANGE = enum.auto()  # any other call that changes something
+    READ = enum.auto()  # may be answered from memory; else its handler calls `take_place`
+    LOOKUP = enum.auto()  # asks validators for one item; its handler starts with a place
+    BULK_READ = enum.auto()  # the same for many items
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +141,7 @@ class Operation:
     body: type[Body] | None
     body_example: Mapping[str, Any] | None
     waits: bool  # whether the call accepts the header `Prefer: wait=SECONDS`
-    queues: bool  # whether it waits for the CPU once its body is read, and so may be answered `overloaded`
+    admission: Admission
 
     @property
     def needs_key(self) -> bool:
@@ -155,16 +170,18 @@ def operation(
     body: type[Body] | None = None,
     example: Mapping[str, Any] | None = None,
     waits: bool = False,
-    queues: bool = False,
+    admission: Admission | None = None,
 ) -> Callable[[H], H]:
     """Declare a function as the handler of a route such as "GET /health".
 
-    `answer` is either the model or Reply for status 200, or a mapping from status to Reply.
+    `answer` is either the model or Reply for status 200, or a mapping from status to Reply. By default,
+    `admission` is LOOKUP for a GET, and CHANGE otherwise.
     """
     method, _, path = route.partition(" ")
     if isinstance(answer, type):
         answer = Reply(answer, " ".join((answer.__doc__ or "").split()))
     replies = {200: answer} if isinstance(answer, Reply) else answer
+    queues = admission or (Admission.LOOKUP if method == "GET" else Admission.CHANGE)
 
     def mark(handler: H) -> H:
         declared = Operation(

@@ -8,7 +8,7 @@ from pydantic import Field, GetPydanticSchema
 
 from gateway.answers import Answer, PublicationKept
 from gateway.api.common import GATEWAY, Json, answer, number_of, read_body
-from gateway.api.operations import Reply, example_of, number, operation
+from gateway.api.operations import Admission, Reply, example_of, number, operation
 from gateway.bodies import Body
 from gateway.problems import Problem
 from gateway.requests import Count, FirstVersion, Integer, Size
@@ -85,7 +85,16 @@ async def submit(request: web.Request) -> Json[PublicationKept]:
     return answer({"status": "kept" if is_new else "known"}, 201 if is_new else 200)
 
 
-@operation("GET /api/publications", "read", "publications", PublicationPage, _NETWORK, _AFTER, problems=(503,))
+@operation(
+    "GET /api/publications",
+    "read",
+    "publications",
+    PublicationPage,
+    _NETWORK,
+    _AFTER,
+    problems=(503,),
+    admission=Admission.BULK_READ,
+)
 async def listing(request: web.Request) -> Json[PublicationPage]:
     """List up to 100 publications, oldest first. Use `after` to get the next page."""
     network = number_of(request, _NETWORK, 0) or None

@@ -16,6 +16,8 @@ from gateway.service import Gateway
 from light.checking.record_format import archive_name
 from light.reading.definitions import ProvenElection
 from light.reading.record_writer import RecordWriter
+from serving.admission.overload import Overloaded
+from serving.admission.reads import leave_place
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
 
 log = logging.getLogger(__name__)
@@ -90,6 +92,7 @@ async def _election(request: web.Request) -> ProvenElection:
 @contextlib.asynccontextmanager
 async def _reading(request: web.Request, election: ProvenElection) -> AsyncIterator[RecordFile]:
     tally = await request.app[GATEWAY].chain.tally(election)
+    leave_place()  # writing the file is a shared job
     try:
         async with request.app[RECORDS].reading(election, tally) as file:
             yield file
@@ -129,7 +132,7 @@ async def _send(request: web.Request, file: RecordFile, whole: range, tag: str, 
         await response.prepare(request)
         async for data in file.parts(range(0) if request.method == hdrs.METH_HEAD else whole):
             await response.write(data)
-    except OSError:  # the caller has left, or the file was evicted. The answer is shorter than its stated length
+    except (OSError, Overloaded):  # e.g. the file was evicted. The answer is shorter than its stated length
         if request.transport is not None:
             request.transport.abort()
     return response

@@ -6,12 +6,13 @@ from aiohttp import web
 
 from gateway.api.common import problem_answer
 from gateway.problems import Problem
+from serving.http.handler import ConnectionHandler
 from serving.logs import REQUEST_ID_HEADER, new_request_id
 
 log = logging.getLogger(__name__)
 
 
-class RequestHandler(web.RequestHandler):
+class RequestHandler(ConnectionHandler):
     """Extends aiohttp's connection handler to answer unreadable requests with a problem document."""
 
     __slots__ = ()

@@ -19,7 +19,7 @@ from gateway.api.common import (
     read_body,
     wait_s,
 )
-from gateway.api.operations import Parameter, Reply, election_in, in_path, in_query, operation
+from gateway.api.operations import Admission, Parameter, Reply, election_in, in_path, in_query, operation
 from gateway.outbox.entry import Entry
 from gateway.problems import Problem
 from gateway.requests import VerifyChainBody, show_batch_id
@@ -30,6 +30,7 @@ from light.checking.identifiers import HASH_PATTERN, show_election_id
 from light.checking.proofs import receipt_at
 from light.checking.publication import Published, network_name
 from light.reading.recount import Audit, Busy, TooLarge
+from serving.admission.reads import leave_place, take_place
 from serving.tasks import wait_at_most
 
 _JOB = Parameter(
@@ -71,6 +72,7 @@ _VERDICT = Reply(answers.BatchVerification, "Whether the batch is anchored; if n
     body=VerifyChainBody,
     example={"election_id": 1},
     waits=True,
+    admission=Admission.READ,
 )
 async def verify_chain(request: web.Request) -> Json[answers.ChainCheck]:
     """Recount an election, and continue the check of the whole chain.
@@ -80,8 +82,11 @@ async def verify_chain(request: web.Request) -> Json[answers.ChainCheck]:
     If the check is still running when the wait times out, the answer is 202 with a progress URL.
     """
     gateway = request.app[GATEWAY]
-    election = await gateway.elections.require(await _election_named(request))
+    id_ = await _election_named(request)
+    await take_place()
+    election = await gateway.elections.require(id_)
     tally = await gateway.chain.tally(election)
+    leave_place()  # the recount is a job with limits of its own
     try:
         audit = gateway.auditor.start(election, tally)
     except TooLarge as error:
@@ -109,7 +114,15 @@ async def _election_named(request: web.Request) -> int:
     return in_url
 
 
-@operation("GET /api/votes/verify-blockchain/{job_id}", "read", "votes", _PROGRESS, _JOB, problems=(404, 503))
+@operation(
+    "GET /api/votes/verify-blockchain/{job_id}",
+    "read",
+    "votes",
+    _PROGRESS,
+    _JOB,
+    problems=(404, 503),
+    admission=Admission.READ,
+)
 async def verify_chain_progress(request: web.Request) -> Json[answers.ChainCheck]:
     """Get the progress of a chain verification, or its result if it has finished."""
     audit = request.app[GATEWAY].auditor.get(request.match_info["job_id"])

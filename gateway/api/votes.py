@@ -14,6 +14,7 @@ from gateway.api.common import (
     LOGS,
     Json,
     answer,
+    as_read,
     election_id_of,
     hash_in,
     read_body,
@@ -22,7 +23,7 @@ from gateway.api.common import (
     wait_s,
 )
 from gateway.api.elections import ELECTION_PARAMETER
-from gateway.api.operations import Parameter, Reply, election_in, in_query, operation
+from gateway.api.operations import Admission, Parameter, Reply, election_in, in_query, operation
 from gateway.casting import Cast, Casting, answer_for, cast_vote, cast_votes, rejection, repetition
 from gateway.election_results import FinalResults
 from gateway.problems import Problem, not_valid, unknown_election
@@ -36,7 +37,8 @@ from gateway.views import (
 from light.checking.identifiers import HASH_PATTERN, parse_hash, show_election_id
 from light.checking.receipt import receipt_document
 from light.following.pool import NoValidator
-from serving.admission.overload import TICKET
+from serving.admission.overload import TICKET, Overloaded
+from serving.admission.reads import take_place
 
 _ID = "7d0c4b1e-6d0f-4a36-9a53-0b6f9b1f2f11"
 ELECTION_QUERY = election_in("query")
@@ -79,7 +81,7 @@ _VOTE = {"voter_id": "voter-17", "election_id": 1, "choice": 0, "transaction_id"
     body=VoteBody,
     example=_VOTE,
     waits=True,
-    queues=True,
+    admission=Admission.RECORD,
 )
 async def submit(request: web.Request) -> Json[answers.VoteAnswer]:
     """Cast one vote. The answer is 200 `confirmed`, 202 `pending`, or an error that says why the vote was refused."""
@@ -97,14 +99,14 @@ async def submit(request: web.Request) -> Json[answers.VoteAnswer]:
     body=BallotBody,
     example={"code": "7KQ4R-2MXWPA-9TCHD-3VNEJF", "transaction_id": _ID, "answers": [["Ada"]]},
     waits=True,
-    queues=True,
+    admission=Admission.RECORD,
 )
 async def ballot(request: web.Request) -> Json[answers.CodedVoteAnswer]:
     """Cast the ballot of a voter who has a code. This needs no API key. A retry returns that ballot's outcome."""
     id_ = election_id_of(request.match_info["election_id"])
     body = await read_body(request, BallotBody)
     with contextlib.suppress(NoValidator):  # then `cast` refuses the ballot, since it cannot check it
-        if await request.app[GATEWAY].elections.get(id_) is None:  # a mistyped id must not create an election
+        if not await _exists(request, id_):  # a mistyped id must not create an election
             raise unknown_election(id_)
     vote = body.vote(id_, code=body.code)
     if body.code is None:  # anybody can copy such a ballot from the chain, and must not take up an id with it
@@ -115,15 +117,30 @@ async def ballot(request: web.Request) -> Json[answers.CodedVoteAnswer]:
     return answer({**shown}, status)
 
 
+async def _exists(request: web.Request, election: int) -> bool:
+    """Whether an election exists. Anybody can make up ids, so asking validators for an unknown one is a lookup."""
+    elections = request.app[GATEWAY].elections
+    if elections.known(election) is not None:
+        return True
+    async with as_read(request):
+        await take_place()
+        return await elections.get(election) is not None
+
+
 async def _receipt(request: web.Request, election: int, place: answers.BallotPlace) -> dict[str, Any] | None:
-    """The receipt of a ballot that its voter has just cast, including the ballot's content."""
+    """The receipt of a ballot that its voter has just cast, with its content; None if the lookup is shed."""
     logs = request.app[LOGS]
     transaction = place["transaction_hash"]
     index = place["ballot_index"]
     if transaction is None or index is None:
         return None
-    on_chain = await logs.ballot_at(election, parse_hash(transaction), index)
-    return None if on_chain is None else receipt_document(await logs.receipt(on_chain))
+    try:
+        async with as_read(request):
+            await take_place()
+            on_chain = await logs.ballot_at(election, parse_hash(transaction), index)
+            return None if on_chain is None else receipt_document(await logs.receipt(on_chain))
+    except Overloaded:  # that error would tell the voter that the ballot was not kept
+        return None
 
 
 async def cast(request: web.Request, body: VoteRequest, *, is_keyless: bool = False) -> tuple[answers.VoteAnswer, int]:
@@ -148,7 +165,7 @@ def with_status(shown: answers.VoteAnswer) -> tuple[answers.VoteAnswer, int]:
     body=VoteBatchBody,
     example={"votes": [_VOTE]},
     waits=True,
-    queues=True,
+    admission=Admission.RECORD,
 )
 async def batch(request: web.Request) -> Json[answers.VoteBatch]:
     """Cast up to 1,000 votes. Each is accepted or refused on its own, and the answer has an outcome for each."""
@@ -241,6 +258,7 @@ def _add_problem(result: answers.VoteOutcome, problem: Problem) -> None:
     _TRANSACTION,
     RECORD_QUERY,
     problems=(409, 503),
+    admission=Admission.READ,
 )
 async def transaction_status(request: web.Request) -> Json[answers.VoteStatus]:
     """Get a ballot's status by its transaction id or record id, or get a chain transaction's status by its hash.
@@ -259,7 +277,15 @@ async def transaction_status(request: web.Request) -> Json[answers.VoteStatus]:
 
 
 @operation(
-    "GET /api/votes/results", "read", "votes", answers.Results, ELECTION_QUERY, _FINAL, problems=(404, 503), waits=True
+    "GET /api/votes/results",
+    "read",
+    "votes",
+    answers.Results,
+    ELECTION_QUERY,
+    _FINAL,
+    problems=(404, 503),
+    waits=True,
+    admission=Admission.READ,
 )
 async def results(request: web.Request) -> Json[answers.Results]:
     """Get an election's tally, proven at the latest verified block. Pending ballots are counted separately.

@@ -23,6 +23,7 @@ from light.checking.record_format import END, FORMAT
 from light.reading.definitions import ProvenElection, ProvenTally
 from light.reading.record_writer import RecordWriter, Snapshot, content_hash
 from serving.admission.fairness import Allowance
+from serving.admission.reads import leave_place, take_place
 from serving.files import sync_file
 from serving.tasks import cancel_and_wait, in_thread
 
@@ -62,9 +63,15 @@ class RecordFile:
         return self.path.stem.split("-")[2]
 
     async def parts(self, wanted: range) -> AsyncIterator[bytes]:
-        """Yield these bytes of the file. Raises OSError if the file is evicted: slow readers cannot fill the disk."""
+        """Yield these bytes of the file. Raises OSError if the file is evicted: slow readers cannot fill the disk.
+
+        Each part is a lookup of its own, so that many downloads at once take turns. Also raises as `take_place`.
+        """
         for at in wanted[::PART_BYTES]:
-            yield await in_thread(self._read, at, min(PART_BYTES, wanted.stop - at))
+            await take_place()
+            part = await in_thread(self._read, at, min(PART_BYTES, wanted.stop - at))
+            leave_place()
+            yield part
 
     def _read(self, at: int, size: int) -> bytes:
         with self.path.open("rb", buffering=0) as file:

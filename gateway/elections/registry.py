@@ -36,6 +36,7 @@ from light.reading.definitions import ProvenElection, ProvenTally
 from light.reading.reads import ChainReader
 from light.reading.rolls import Voters
 from light.reading.state import ELECTIONS_KEPT, VerifiedState
+from serving.admission.reads import keep_place_for
 from serving.batcher import Batcher
 from serving.tasks import cancel_and_wait, wait_at_most
 
@@ -192,6 +193,10 @@ class Elections:
             kept = self._plain[key.election] = PlainContents(key, election.paper, in_force)
         return kept
 
+    def is_recent(self, id_: int) -> bool:
+        """Whether the `known` election was up to date at most STALE_S ago. Unlike `cached`, this starts no read."""
+        return asyncio.get_running_loop().time() - self._read_at.get(id_, -math.inf) <= STALE_S
+
     def cached(self, id_: int) -> ProvenElection | None:
         """Return the cached definition, or None if it is missing or older than STALE_S.
 
@@ -210,6 +215,7 @@ class Elections:
         if reading is None:
             reading = self._reading[id_] = asyncio.create_task(self._read(id_))
             reading.add_done_callback(lambda _: self._reading.pop(id_, None))
+            keep_place_for(reading)
         return reading
 
     def expire(self) -> None:

@@ -52,6 +52,7 @@ from light.following.rpc_client import (
     Request,
     RpcClient,
     RpcFailure,
+    TooManyBytes,
     ValidatorRefusal,
     as_list,
     field_of,
@@ -60,6 +61,7 @@ from light.following.rpc_client import (
 )
 from light.following.verdict import ALL_BLOCKS, FinalityVerdict
 from merkle.errors import InvalidProof
+from serving.admission.reads import is_for_reader
 from serving.link_estimate import SLOWEST_ROUND_TRIP_S
 from serving.settings import BLOCK_TIME_S_MAX
 from serving.tasks import cancel_and_wait, spawn, wait_at_most
@@ -428,7 +430,9 @@ class Pool:
         try:
             yield idle_timeout_s + self._work_s
         except RpcFailure as failure:
-            self._failed(validator, failure)
+            # Anybody can make a gateway ask for something slow or large, so only the probes judge that.
+            if not (isinstance(failure, (IdleTimeout, TooManyBytes)) and is_for_reader()):
+                self._failed(validator, failure)
             raise
         finally:
             validator.busy -= 1

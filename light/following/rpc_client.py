@@ -6,6 +6,7 @@ import logging
 import re
 import uuid
 from binascii import unhexlify
+from collections import defaultdict
 from collections.abc import Awaitable, Iterable, Sequence
 from typing import Any, cast
 from urllib.parse import urlsplit
@@ -16,6 +17,8 @@ import orjson
 
 from chain.errors import NotAdmitted, describe, short_repr
 from light.following.call_meter import UPLOAD_BYTES_MIN, Transfer
+from serving.admission.fairness import Allowance
+from serving.admission.reads import is_for_reader
 from serving.authorities import HTTPS
 from serving.bounded_json import BadDocument, parse_json
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
@@ -32,6 +35,10 @@ class RpcFailure(RuntimeError):
 
 class IdleTimeout(RpcFailure):
     """An answer did not begin in time, stopped, or trickled."""
+
+
+class TooManyBytes(RpcFailure):
+    """The answers that were arriving from one server had more than ANSWER_BYTES_MAX bytes together."""
 
 
 class ValidatorRefusal(RuntimeError):
@@ -103,8 +110,12 @@ class RpcClient:
         self._relays = relays
         self._answer_bytes_max = answer_bytes_max
         self._per_host_max = max(connections_max // hosts, 2)
-        # By URL, and by whether they carry uploads. They are created on first use, since they need a running loop.
-        self._sessions: dict[tuple[str, bool], aiohttp.ClientSession] = {}
+        # By URL, by whether they carry uploads, and by whether they serve a gateway's readers: probing, sending and
+        # following must never wait for a connection behind those. Each is created on first use, in a running loop.
+        self._sessions: dict[tuple[str, bool, bool], aiohttp.ClientSession] = {}
+        # The bytes of answers that are arriving, by URL and by whether they are for readers. Each server has its own
+        # limit, or a Byzantine one could use up the memory for the answers of honest ones.
+        self._arriving: defaultdict[tuple[str, bool], Allowance] = defaultdict(lambda: Allowance(ANSWER_BYTES_MAX))
         self._is_closed = False
         self._name = uuid.uuid4().hex[:8]
         self._numbers = itertools.count(1)
@@ -187,7 +198,7 @@ class RpcClient:
         try:
             async with session.post(url, data=body, headers=headers, allow_redirects=False) as answer:
                 status = answer.status
-                content = await _content(answer, self._answer_bytes_max, transfer)
+                content = await _content(answer, self._answer_bytes_max, self._arriving[url, is_for_reader()], transfer)
         except aiohttp.ClientConnectorError as error:
             reason = f"cannot connect: {error.os_error.strerror or error.os_error}"
             raise RpcFailure(_without_address(reason, url)) from None
@@ -204,9 +215,10 @@ class RpcClient:
     def _session_for(self, url: str, is_upload: bool) -> aiohttp.ClientSession:
         if self._is_closed:
             raise RpcFailure("was not asked, since this process is stopping")
-        if (url, is_upload) not in self._sessions:
+        key = (url, is_upload, is_for_reader())
+        if key not in self._sessions:
             # A call takes 180 µs of CPU with aiohttp, and 1,000 to 1,400 µs with httpx: docs/adr/0005.
-            self._sessions[url, is_upload] = aiohttp.ClientSession(
+            self._sessions[key] = aiohttp.ClientSession(
                 connector=_Connector(max(self._per_host_max // 4, 2) if is_upload else self._per_host_max),
                 headers=self._headers,
                 timeout=aiohttp.ClientTimeout(),  # none: each `Transfer` has its own
@@ -214,11 +226,11 @@ class RpcClient:
                 auto_decompress=False,  # guards against decompression bombs; compression is never requested
                 skip_auto_headers=("Accept-Encoding", "User-Agent"),
             )
-        return self._sessions[url, is_upload]
+        return self._sessions[key]
 
     def _invalidate_connections(self, url: str) -> None:
-        for is_upload in (False, True):
-            if (session := self._sessions.get((url, is_upload))) and not session.closed:
+        for (session_url, *_), session in self._sessions.items():
+            if session_url == url and not session.closed:
                 cast("_Connector", session.connector).generation += 1
 
 
@@ -228,17 +240,25 @@ def _without_address(text: str, url: str) -> str:
     return re.sub(rf"\w+://[^\s']+|\('[^']*', \d[^)]*\)|\b{host}\b(:\d+)?", "…", text)
 
 
-async def _content(response: aiohttp.ClientResponse, bytes_max: int, transfer: Transfer) -> bytes:
-    """The body of an answer. Raises RpcFailure if it is longer than `bytes_max`."""
+async def _content(response: aiohttp.ClientResponse, bytes_max: int, arriving: Allowance, transfer: Transfer) -> bytes:
+    """The body of an answer. Raises RpcFailure if it is longer than `bytes_max`, or than what is left of `arriving`."""
     transfer.note_answer(response.content_length)
-    parts = []
-    while part := await response.content.readany():
-        parts.append(part)
-        transfer.note_bytes(len(part))
-        if transfer.received_bytes > bytes_max:
-            response.close()
-            raise RpcFailure(f"answered with more than {bytes_max} bytes")
-    return b"".join(parts)
+    parts: list[bytes] = []
+    try:
+        while part := await response.content.readany():
+            transfer.note_bytes(len(part))
+            if transfer.received_bytes > bytes_max:
+                raise RpcFailure(f"answered with more than {bytes_max} bytes")
+            if not arriving.take(len(part)):
+                raise TooManyBytes(f"sent answers of more than {arriving.total} bytes at once")
+            parts.append(part)
+        return b"".join(parts)
+    except RpcFailure:
+        response.close()
+        raise
+    finally:
+        arriving.give_back(sum(map(len, parts)))
+        parts.clear()  # an error's traceback would keep them
 
 
 def rpc_call(method: str, *parameters: object, number: int = 1) -> dict[str, object]:

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import logging
 from collections import Counter, OrderedDict
-from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from hashlib import sha256
@@ -56,6 +56,7 @@ from light.reading.contents import accepted_ballots, read_anchored
 from light.reading.definitions import ProvenElection, ProvenSlots, ProvenTally, read_election, read_tally
 from light.reading.rolls import Voters
 from merkle.keccak import keccak256
+from serving.admission.reads import keep_place_for, without_place
 from serving.workers import compute
 
 log = logging.getLogger(__name__)
@@ -66,6 +67,7 @@ _Find = Callable[[Any], Awaitable["ChainRecord"]]  # reads a record from the blo
 BLOCKS_KEPT = 16
 BLOCK_BYTES_KEPT = 40 << 20  # of all of them together: BLOCKS_AT_ONCE full blocks fit
 BLOCKS_AT_ONCE = 4
+ELECTIONS_AT_ONCE = 20  # a page of the default size, so that it takes no more round trips than one election
 PROOF_SLOTS_MAX = 64
 ROLL_ENTRIES_KEPT = 2_000_000  # of all rolls together, at about 200 bytes each
 _BY_NULLIFIER = "ballotByNullifier"
@@ -296,7 +298,10 @@ class ChainReader:
     ) -> tuple[int, list[ProvenElection]]:
         """Return the total number of elections and one page of them, in order of creation. Both are proven."""
         total, ids = await self.election_ids(lambda total: range(first, min(first + count, total)))
-        found = await asyncio.gather(*(self.election(id_, known.get(id_)) for id_ in ids))
+        found: list[ProvenElection | None] = []
+        for begin in range(0, len(ids), ELECTIONS_AT_ONCE):
+            part = ids[begin : begin + ELECTIONS_AT_ONCE]
+            found += await asyncio.gather(*(self.election(id_, known.get(id_)) for id_ in part))
         return total, [election for election in found if election is not None]
 
     async def election_ids(self, places: Callable[[int], Sequence[int]]) -> tuple[int, list[int]]:
@@ -402,7 +407,10 @@ class ChainReader:
         if reading is None:
             reading = self._reads[key] = asyncio.ensure_future(read())
             reading.add_done_callback(lambda _: self._reads.pop(key))
-        return await asyncio.shield(reading)
+            keep_place_for(reading)
+            return await asyncio.shield(reading)
+        async with without_place():  # any number of readers may join a read
+            return await asyncio.shield(reading)
 
     async def _tally(self, election: ProvenElection, header: Header) -> ProvenTally:
         tally = await read_tally(election, header, partial(self._slots, header))
@@ -521,22 +529,25 @@ class ChainReader:
             raise NoValidator(f"too few validators agree on why a call fails in block {height}: {needed} are needed")
         return max(told, key=told.__getitem__)
 
-    async def blocks(self, first: int, last: int) -> list[FinalBlock]:
-        """The checked blocks from `first` to `last`, in order. `last` is at most the verified head's height."""
+    async def blocks(self, first: int, last: int) -> AsyncIterator[FinalBlock]:
+        """Yield the checked blocks from `first` to `last`, in order. `last` is at most the verified head's height.
 
-        async def ask(validator: Validator) -> list[FinalBlock]:
-            found: list[FinalBlock] = []
-            while (height := first + len(found)) <= last:
-                served = await self._follower.blocks(validator, height, min(last - height + 1, BLOCKS_MAX))
-                if not served:
-                    raise NotProven(f"it does not serve block {height}")
-                for block in served:
-                    check_final(block, self._follower.validators_at(block.header.number), self._follower.domain)
-                    await asyncio.sleep(0)  # let other tasks run
-                found += served
-            return found
+        They are fetched as they are needed, since all of them together may take hundreds of megabytes.
+        """
 
-        return await self._pool.first_proof(f"blocks {first} to {last}", ask)
+        async def ask(height: int, validator: Validator) -> list[FinalBlock]:
+            served = await self._follower.blocks(validator, height, min(last - height + 1, BLOCKS_MAX))
+            if not served:
+                raise NotProven(f"it does not serve block {height}")
+            for block in served:
+                check_final(block, self._follower.validators_at(block.header.number), self._follower.domain)
+                await asyncio.sleep(0)  # let other tasks run
+            return served
+
+        while first <= last:
+            for block in await self._pool.first_proof(f"blocks {first} to {last}", partial(ask, first)):
+                yield block
+                first += 1
 
     async def view_at(self, validator: Validator, abi: Abi, name: str, *arguments: object) -> tuple[Any, ...]:
         """Call a contract's view function at one validator. Returns the decoded, unproven results."""
@@ -605,6 +616,7 @@ class ChainReader:
                 return self._blocks.get(height) or await self._fetch(height)
             self._fetches[height] = asyncio.create_task(self._fetch(height))
             self._fetches[height].add_done_callback(partial(self._end_fetch, height))
+            keep_place_for(self._fetches[height])
         return await asyncio.shield(self._fetches[height])
 
     def _end_fetch(self, height: int, fetch: asyncio.Task[FinalBlock]) -> None:

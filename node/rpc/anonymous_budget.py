@@ -58,8 +58,7 @@ class UntrustedClients:
 
         A batch is parsed, and runs for a time slice, before it first queues. A crowd's batches must not do so at once.
         """
-        async with self._arrivals:
-            await asyncio.sleep(0)
+        await self._arrivals.pass_through()
 
     def submissions(self) -> asyncio.Semaphore:
         """The current client's places for large messages with transactions.

@@ -16,6 +16,7 @@ from node.rpc.limits import Limits
 from node.rpc.listener import JSON, STARTING, RpcListener
 from node.rpc.methods.common.dev_accounts import DevAccounts, dev_accounts
 from node.rpc.snapshot import send_snapshot
+from serving.admission.fairness import FairLock
 from serving.histogram import Calls
 from serving.http.hosts import DOCKER_HOST, is_loopback
 from serving.stopping import StopSignal
@@ -75,7 +76,9 @@ class RpcServer:
         self._operators = operators
         self._private = listener(secret=operators.secret) if operators else None
         if self._private is not None:
-            self._private.app.router.add_get("/snapshot", partial(send_snapshot, node.chain.database), allow_head=False)
+            self._private.app.router.add_get(
+                "/snapshot", partial(send_snapshot, node.chain.database, FairLock()), allow_head=False
+            )
         self.address: tuple[str, int] | None = None  # set by `start`
         self.operators_address: tuple[str, int] | None = None
 

@@ -13,13 +13,14 @@ from chain.election.content import tracker
 from chain.secret.group import point_text, read_point
 from gateway.answers import Answer
 from gateway.api.common import GATEWAY, Json, answer, election_id_of, number_of
-from gateway.api.elections import ELECTION_PARAMETER
-from gateway.api.operations import election_in, in_path, number, operation
+from gateway.api.elections import ELECTION_PARAMETER, election_for_voter
+from gateway.api.operations import Admission, election_in, in_path, number, operation
 from gateway.problems import Problem, not_valid
 from gateway.service import Gateway
 from light.checking.records import Ballot
 from light.reading.definitions import ProvenElection
 from portal.explorer.lookups import EXPLORER
+from serving.admission.reads import take_place
 from serving.http.hosts import is_loopback
 
 ENTRIES_AT_ONCE = 5_000
@@ -79,14 +80,18 @@ class BoardAnswer(Answer):
 CEREMONIES: web.AppKey[dict[int, trustees.Ceremony]] = web.AppKey("ceremonies", dict)  # those that have made a key
 
 
-@operation("GET /api/trustees", "read", "elections", TrusteesAnswer, _ELECTION, problems=(404, 503))
+@operation(
+    "GET /api/trustees", "read", "elections", TrusteesAnswer, _ELECTION, problems=(404, 503), admission=Admission.READ
+)
 async def trustees_of(request: web.Request) -> Json[TrusteesAnswer]:
     """The trustees of a secret election. Without `election_id`, those that one would have if it were created now."""
     gateway = request.app[GATEWAY]
     known = request.app[CEREMONIES]
     ceremony = 0
     if "election_id" in request.query:
-        ceremony = (await gateway.elections.require(election_id_of(request.query["election_id"]))).stored.ceremony
+        ceremony = (await election_for_voter(gateway, election_id_of(request.query["election_id"]))).stored.ceremony
+    if ceremony not in known:
+        await take_place()
     found = known.get(ceremony) or await gateway.chain.read_storage(
         lambda slots: trustees.read_ceremony(slots, ceremony or trustees.key_in_force(slots) or trustees.newest(slots))
     )
@@ -105,6 +110,7 @@ async def trustees_of(request: web.Request) -> Json[TrusteesAnswer]:
     ELECTION_PARAMETER,
     _FIRST,
     problems=(404, 503),
+    admission=Admission.BULK_READ,
 )
 async def voters(request: web.Request) -> Json[RollPage]:
     """Up to 5,000 entries of an election's roll, in the chain's order. They hold public keys, and no names."""

@@ -1,6 +1,5 @@
 """HTTP routes of the block explorer. They show verified blocks, transactions and accounts, and search by id."""
 
-import asyncio
 import re
 from collections import OrderedDict
 from collections.abc import Iterable
@@ -10,7 +9,7 @@ from aiohttp import web
 from gateway.access import charge
 from gateway.answers import ADDRESS, HASH
 from gateway.api.common import GATEWAY, LOGS, Json, answer, hash_of, may_read, number_of
-from gateway.api.operations import Parameter, in_path, number, number_or_name, operation
+from gateway.api.operations import Admission, Parameter, in_path, number, number_or_name, operation
 from gateway.problems import Problem, not_valid
 from light.checking.identifiers import ADDRESS_PATTERN, HASH_PATTERN, hash_or_none, number_of_text
 from light.checking.proofs import FinalBlock
@@ -22,10 +21,10 @@ from portal.explorer.search import LOOKUPS, ROOTS_NOTE, search
 from portal.explorer.transactions import whole_transaction
 from serving.admission.fairness import CLIENT
 from serving.admission.rate_limit import RateLimiter
+from serving.admission.reads import take_place
 
 HEIGHT_MAX = 999_999_999
 CACHED_BLOCKS_MAX = 2_000  # cache entries need no expiry time, because final blocks never change
-LOOKUPS_MAX = 4
 # Lookups are rate-limited, because the gateway spends about a millisecond on each block, and because searches put
 # load on the validators. Each caller has a token bucket that gains PRICE_PER_S tokens per second.
 PRICE_PER_S = 100.0
@@ -54,7 +53,6 @@ class ExplorerState:
 
     def __init__(self) -> None:
         self._lines: OrderedDict[int, answers.BlockLine] = OrderedDict()
-        self.lookup_slots = asyncio.Semaphore(LOOKUPS_MAX)
         self._prices = RateLimiter(PRICE_PER_S, PRICE_BURST)
 
     def charge(self, request: web.Request, price: int) -> None:
@@ -75,7 +73,17 @@ class ExplorerState:
 EXPLORER: web.AppKey[ExplorerState] = web.AppKey("explorer", ExplorerState)
 
 
-@operation("GET /api/blocks", "read", "network", answers.BlockPage, _BEFORE, _LIMIT, _EMPTY, problems=(503,))
+@operation(
+    "GET /api/blocks",
+    "read",
+    "network",
+    answers.BlockPage,
+    _BEFORE,
+    _LIMIT,
+    _EMPTY,
+    problems=(503,),
+    admission=Admission.READ,
+)
 async def blocks(request: web.Request) -> Json[answers.BlockPage]:
     """Final blocks, newest first, each with a summary of its contents.
 
@@ -101,13 +109,13 @@ async def blocks(request: web.Request) -> Json[answers.BlockPage]:
     if len(lines) < len(heights):
         # Many browsers request a new block at the same time. Check the cache again after waiting, because another
         # request may have fetched the block in the meantime.
-        async with explorer.lookup_slots:
-            lines |= explorer.cached(heights)
-            if missing := [height for height in heights if height not in lines]:
-                explorer.charge(request, missing[-1] - missing[0] + 1)
-                for block in await gateway.chain.blocks(missing[0], missing[-1]):
-                    lines[block.header.number] = line = await summarise_block(gateway, block)
-                    explorer.cache(block.header.number, line)
+        await take_place(is_bulk=True)
+        lines |= explorer.cached(heights)
+        if missing := [height for height in heights if height not in lines]:
+            explorer.charge(request, missing[-1] - missing[0] + 1)
+            async for block in gateway.chain.blocks(missing[0], missing[-1]):
+                lines[block.header.number] = line = await summarise_block(gateway, block)
+                explorer.cache(block.header.number, line)
     shown = [lines[height] for height in reversed(heights)]
     return answer({"blocks": shown, "next_before": first if first > 1 else None, "height": head})
 
@@ -118,29 +126,37 @@ async def _filled(request: web.Request, last: int, limit: int) -> list[answers.B
     explorer = request.app[EXPLORER]
     explorer.charge(request, 1)
     found: list[answers.BlockLine] = []
-    async with explorer.lookup_slots:
-        for height in await gateway.chain.reported_filled_heights(last, limit):
-            if (line := explorer.cached([height]).get(height)) is None:
-                explorer.charge(request, 1)
-                line = await summarise_block(gateway, await gateway.chain.block(height))
-                explorer.cache(height, line)
-            if not line["empty"]:
-                found.append(line)
-            if len(found) == limit:
-                break
+    await take_place(is_bulk=True)
+    for height in await gateway.chain.reported_filled_heights(last, limit):
+        if (line := explorer.cached([height]).get(height)) is None:
+            explorer.charge(request, 1)
+            line = await summarise_block(gateway, await gateway.chain.block(height))
+            explorer.cache(height, line)
+        if not line["empty"]:
+            found.append(line)
+        if len(found) == limit:
+            break
     return found
 
 
-@operation("GET /api/blocks/{block}", "read", "network", answers.ShownBlock, _BLOCK, _FIRST, problems=(404, 503))
+@operation(
+    "GET /api/blocks/{block}",
+    "read",
+    "network",
+    answers.ShownBlock,
+    _BLOCK,
+    _FIRST,
+    problems=(404, 503),
+    admission=Admission.BULK_READ,
+)
 async def block(request: web.Request) -> Json[answers.ShownBlock]:
     """Get a final block by height or hash, with its header, certificate, and up to 100 transaction summaries."""
     gateway = request.app[GATEWAY]
     explorer = request.app[EXPLORER]
     first = number_of(request, _FIRST, 0)
     explorer.charge(request, TRANSACTION_PRICE)
-    async with explorer.lookup_slots:
-        found = await _block(request, request.match_info["block"])
-        return answer(await block_view(gateway, found, first))
+    found = await _block(request, request.match_info["block"])
+    return answer(await block_view(gateway, found, first))
 
 
 async def _block(request: web.Request, name: str) -> FinalBlock:
@@ -157,7 +173,15 @@ async def _block(request: web.Request, name: str) -> FinalBlock:
         raise Problem(404, "unknown-block", "No final block has this hash.") from None
 
 
-@operation("GET /api/transactions/{hash}", "read", "network", answers.ShownTransaction, _HASH, problems=(404, 503))
+@operation(
+    "GET /api/transactions/{hash}",
+    "read",
+    "network",
+    answers.ShownTransaction,
+    _HASH,
+    problems=(404, 503),
+    admission=Admission.BULK_READ,
+)
 async def transaction(request: web.Request) -> Json[answers.ShownTransaction]:
     """Get a transaction of a final block, with its input, events, created contract, revert reason and raw bytes.
 
@@ -168,13 +192,12 @@ async def transaction(request: web.Request) -> Json[answers.ShownTransaction]:
     explorer = request.app[EXPLORER]
     hash_ = hash_of(request.match_info["hash"], "hash")
     explorer.charge(request, TRANSACTION_PRICE)
-    async with explorer.lookup_slots:
-        located = await gateway.chain.find_transaction(hash_)
-        if located is None:
-            raise Problem(
-                404, "unknown-transaction", "According to a quorum of validators, no final block has this transaction."
-            )
-        return answer(await whole_transaction(gateway, *located, with_bytes=may_read(request, "/log/{log}/leaves")))
+    located = await gateway.chain.find_transaction(hash_)
+    if located is None:
+        raise Problem(
+            404, "unknown-transaction", "According to a quorum of validators, no final block has this transaction."
+        )
+    return answer(await whole_transaction(gateway, *located, with_bytes=may_read(request, "/log/{log}/leaves")))
 
 
 @operation("GET /api/addresses/{address}", "read", "network", answers.ShownAddress, _ADDRESS, problems=(503,))
@@ -185,11 +208,12 @@ async def address(request: web.Request) -> Json[answers.ShownAddress]:
     if not re.fullmatch(ADDRESS_PATTERN, text):
         raise not_valid("address", text, _ADDRESS.text)
     explorer.charge(request, ADDRESS_PRICE)
-    async with explorer.lookup_slots:
-        return answer(await address_view(request.app[GATEWAY], bytes.fromhex(text[2:])))
+    return answer(await address_view(request.app[GATEWAY], bytes.fromhex(text[2:])))
 
 
-@operation("GET /api/search", "read", "network", answers.SearchResult, _WANTED, problems=(503,))
+@operation(
+    "GET /api/search", "read", "network", answers.SearchResult, _WANTED, problems=(503,), admission=Admission.BULK_READ
+)
 async def find(request: web.Request) -> Json[answers.SearchResult]:
     """Search by id for an address, block, transaction, batch, election or ballot.
 
@@ -203,8 +227,7 @@ async def find(request: web.Request) -> Json[answers.SearchResult]:
     kinds = [kind for kind, path in LOOKUPS.items() if may_read(request, path)]
     explorer = request.app[EXPLORER]
     explorer.charge(request, SEARCH_PRICE)
-    async with explorer.lookup_slots:
-        found = await search(request.app[GATEWAY], request.app[LOGS], text.strip(), kinds)
+    found = await search(request.app[GATEWAY], request.app[LOGS], text.strip(), kinds)
     if not found and (root := hash_or_none(text.strip())) is not None:
         return answer({"found": found, "note": ROOTS_NOTE.format(root=root.hex())})
     return answer({"found": found})

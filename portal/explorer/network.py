@@ -7,7 +7,7 @@ from aiohttp import WSCloseCode, WSMsgType, web
 
 from gateway.api.common import GATEWAY, GUARD, Json, answer, has_scope
 from gateway.api.csrf import refuse_cross_origin
-from gateway.api.operations import Reply, operation
+from gateway.api.operations import Admission, Reply, operation
 from gateway.problems import Problem
 from portal.explorer import answers
 from portal.explorer.live import Live, network_view
@@ -24,7 +24,7 @@ SENT_BYTES_MAX = 1_024  # size limit for messages from a viewer; the gateway ign
 _UPGRADED = Reply(answers.LiveMessage, "The connection is now a WebSocket. Each message follows this schema.")
 
 
-@operation("GET /api/network", "read", "network", answers.NetworkAnswer)
+@operation("GET /api/network", "read", "network", answers.NetworkAnswer, admission=Admission.READ)
 async def network(request: web.Request) -> Json[answers.NetworkAnswer]:
     """The state of the network: its chain, its last final block, and each validator."""
     gateway = request.app[GATEWAY]
@@ -37,7 +37,7 @@ async def network(request: web.Request) -> Json[answers.NetworkAnswer]:
     return answer(shown)
 
 
-@operation("GET /api/live", "read", "network", {101: _UPGRADED}, problems=(426, 503))
+@operation("GET /api/live", "read", "network", {101: _UPGRADED}, problems=(426, 503), admission=Admission.READ)
 async def live(request: web.Request) -> web.StreamResponse:
     """Stream the network's changes over a WebSocket.
 

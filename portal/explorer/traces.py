@@ -11,7 +11,7 @@ from aiohttp import web
 from chain.hexes import data
 from gateway.access import charge
 from gateway.api.common import GATEWAY, Json
-from gateway.api.operations import number_or_name, operation
+from gateway.api.operations import Admission, number_or_name, operation
 from gateway.problems import Problem, not_valid
 from gateway.service import Gateway
 from light.following.call_meter import Transfer
@@ -21,7 +21,9 @@ from light.following.traces import HEIGHTS_KEPT, OWN_WORD, explain, merge
 from portal.diagram import drawing
 from portal.explorer import answers
 from portal.explorer.lookups import EXPLORER, TRANSACTION_PRICE
+from serving.admission.fairness import FairLock
 from serving.admission.rate_limit import RateLimiter
+from serving.admission.reads import take_place
 from serving.link_estimate import SLOWEST_ROUND_TRIP_S
 from serving.tasks import in_thread
 
@@ -41,7 +43,7 @@ class Drawings:
 
     def __init__(self) -> None:
         self._made: dict[int, tuple[float, bytes]] = {}  # by height: when (monotonic), and the answer
-        self._lock = asyncio.Lock()
+        self._lock = FairLock()
         self._rate = RateLimiter(DRAWINGS_PER_S, DRAWINGS_BURST)
 
     async def get(self, request: web.Request, height: int) -> bytes:
@@ -53,6 +55,7 @@ class Drawings:
                 request.app[EXPLORER].charge(request, DRAWING_PRICE)
                 price = min(max(1, (gateway.pool.set_size / 10) ** 2), DRAWINGS_BURST)
                 charge(self._rate, "", "This gateway has drawn too many diagrams in a short time.", price)
+                await take_place()
                 body = await _collect(gateway, height)
                 self._made[height] = time.monotonic(), body
             return self._made[height][1]
@@ -61,7 +64,15 @@ class Drawings:
 DRAWINGS: web.AppKey[Drawings] = web.AppKey("drawings", Drawings)
 
 
-@operation("GET /api/traces/{height}", "read", "network", answers.ShownTrace, _HEIGHT, problems=(404,))
+@operation(
+    "GET /api/traces/{height}",
+    "read",
+    "network",
+    answers.ShownTrace,
+    _HEIGHT,
+    problems=(404,),
+    admission=Admission.READ,
+)
 async def trace(request: web.Request) -> Json[answers.ShownTrace]:
     """How the validators agreed on a block, or who waits for whom: in words, and as a space-time diagram.
 

@@ -2,6 +2,7 @@
 
 - `fairness` shares slots, bytes, a lock or a part of a core among clients. Its `FairQueue` underlies every queue here.
 - `overload` queues a gateway's requests for the CPU, and sheds load when they wait too long.
+- `reads` lets only a few costly reads run at once, and ends those whose caller has left.
 - `pacing` splits a node's long reads into time slices, so that consensus runs between them.
 - `rate_limit` is a token bucket for each client.
 

@@ -60,7 +60,7 @@ AHEAD_MAX = 3
 
 
 class FairSlots:
-    """A pool of `places` slots that clients share.
+    """A pool of `places` slots that clients share. A slot may also stand for one byte.
 
     A client that holds less than an equal share gets a slot even if the pool is full, so no client can lock out
     another. The limit is therefore soft. In total, 4 clients can hold about 2 * `places` slots, and 256 clients can
@@ -72,19 +72,19 @@ class FairSlots:
         self._taken = 0
         self._held: Counter[str] = Counter()
 
-    def take(self, client: str) -> bool:
-        """Take a slot for the client. Returns False if the pool is full and the client already has its share."""
+    def take(self, client: str, count: int = 1) -> bool:
+        """Take `count` > 0 slots. Returns False if the pool is full and the client already has its share."""
         held = self._held[client]  # reading a Counter adds no entry
         if self._taken >= self._places and held >= self._places // (len(self._held) + (held == 0)):
             return False
-        self._held[client] += 1
-        self._taken += 1
+        self._held[client] += count
+        self._taken += count
         return True
 
-    def give_back(self, client: str) -> None:
-        """Free a slot that the client holds."""
-        self._taken -= 1
-        self._held[client] -= 1
+    def give_back(self, client: str, count: int = 1) -> None:
+        """Free slots that the client holds."""
+        self._taken -= count
+        self._held[client] -= count
         if not self._held[client]:
             del self._held[client]
 
@@ -237,6 +237,11 @@ class FairLock:
         """Hand the lock over to the next waiter, if there is one."""
         self._permit.give_back(1)
 
+    async def pass_through(self) -> None:
+        """Hold the lock for one pass of the event loop. So one caller of this goes on in each pass, in turns."""
+        async with self:
+            await asyncio.sleep(0)
+
     async def __aenter__(self) -> None:
         await self.acquire()
 
@@ -296,7 +301,10 @@ class Budget(FairLock):
         self._since_yield_s += seconds
 
     async def run(self, work: Callable[[], Result], thread: Executor | None = None) -> Result:
-        """Run `work` in a thread, under the lock, and return its result."""
+        """Run `work` in a thread, under the lock, and return its result.
+
+        A thread cannot be stopped. So if this is cancelled, the lock stays held until `work` has ended.
+        """
 
         def timed() -> Result:
             began_s = time.monotonic()
@@ -305,5 +313,13 @@ class Budget(FairLock):
             finally:
                 self.spend(time.monotonic() - began_s)
 
-        async with self:
-            return await asyncio.get_running_loop().run_in_executor(thread, timed)
+        def end(done: asyncio.Future[Result]) -> None:
+            self.release()
+            if not done.cancelled():
+                done.exception()  # or asyncio would log it if the caller has left
+
+        await self.acquire()
+        running = asyncio.get_running_loop().run_in_executor(thread, timed)
+        running.add_done_callback(end)
+        await asyncio.wait((running,))
+        return running.result()

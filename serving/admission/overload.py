@@ -21,7 +21,8 @@ has arrived and before it is parsed. Three standard techniques decide what happe
 
 `WorkQueue` implements all three. `LoopQueue` is a WorkQueue for the event loop, and `ConcurrencyLimit` is one for work
 that goes on elsewhere, such as in threads. `Overload` holds a process's queues, and runs the timer that measures their
-waits. A `Ticket` stands for one request in all of them.
+waits. A `Ticket` stands for one request in all of them. Requests that bring no vote or anchor have separate queues
+with a long timeout; `reads` explains those for costly reads.
 
 **Invariants.**
 
@@ -89,9 +90,15 @@ THREAD_WEIGHT_MAX = THREAD_PLACES // 2  # so that one long request never makes a
 # The weight of a job of some milliseconds. One request may have enough of them to keep all threads busy.
 JOB_WEIGHT = max(1, THREAD_WEIGHT_MAX // (THREADS + 1))
 
+# Requests that bring no vote or anchor: see docs/adr/0015. Their callers may not expect to be shed, and a queued read
+# costs little more than its connection, so their queue timeout is long.
+LONG_QUEUE_TIMEOUT_S = 30.0
+LOOKUP_PLACES = 16
+BULK_READ_PLACES = 4
+
 
 class Overloaded(Exception):
-    """A request has waited too long for its turn. Nothing of it was done."""
+    """A request has waited too long for its turn, or there is no memory for it. Nothing of it was stored."""
 
 
 class WaitOutcome(enum.Enum):
@@ -178,6 +185,11 @@ class WorkQueue:
         self._served: Counter[str] = Counter()  # by flow: the admitted weight that no turn has paid for yet
         self._shed: dict[str, float] = {}  # the flows that are served newest first, each with its queue timeout
         self._idle_s: dict[str, float] = {}  # for how long each of these has had nothing queued
+
+    @property
+    def has_queued_work(self) -> bool:
+        """Whether any request waits here."""
+        return bool(self._new or self._begun)
 
     def take(self, weight: int) -> bool:
         """Admit work at once, if there is room and nobody waits."""
@@ -300,7 +312,8 @@ class ConcurrencyLimit(WorkQueue):
     """A queue for work that holds its places until it is done.
 
     Taking turns is not enough here: one caller's long requests could hold all places for seconds. So while only one
-    caller has places, a second one is admitted at once, even beyond the limit.
+    caller has places, a second one is admitted at once, even beyond the limit. That does not apply to a limit of one,
+    where two callers could alternate in this way for ever, past all who queue.
     """
 
     def __init__(self, places: int, shed_timeout_s: float) -> None:
@@ -309,7 +322,7 @@ class ConcurrencyLimit(WorkQueue):
 
     async def acquire(self, ticket: Ticket, weight: int) -> None:
         """Wait for `weight` places. Raises as `wait`."""
-        if ticket.caller not in self._holders and len(set(self._holders)) == 1:
+        if self._places > 1 and ticket.caller not in self._holders and len(set(self._holders)) == 1:
             self._used += weight
         else:
             await self.wait(ticket, weight)
@@ -319,6 +332,24 @@ class ConcurrencyLimit(WorkQueue):
         """Free the places that `acquire` has given."""
         self._holders.remove(ticket.caller)
         self.give_back(weight)
+
+
+class ReadQueue(ConcurrencyLimit):
+    """The places for costly reads of one kind. Each read takes one."""
+
+    def __init__(self, places: int) -> None:
+        super().__init__(places, LONG_QUEUE_TIMEOUT_S)
+        self._places_max = places
+
+    @property
+    def is_full(self) -> bool:
+        """Whether all places are taken."""
+        return self._used >= self._places
+
+    def set_yielding(self, is_yielding: bool) -> None:
+        """While it yields, the queue has only one place. Reads that are under way go on."""
+        self._places = 1 if is_yielding else self._places_max
+        self.give_back(0)
 
 
 class LoopQueue(WorkQueue):
@@ -360,7 +391,7 @@ class LoopQueue(WorkQueue):
         elif not passes or time.process_time() - self._countdown_began_cpu_s > BETWEEN_S:
             passes = 0
             self.give_back(self._used)
-        self._is_due = bool(self._new or self._begun)
+        self._is_due = self.has_queued_work
         if self._is_due:
             call_later(0, partial(self._count_down, passes - 1 if passes else PASSES_BETWEEN))
 
@@ -378,12 +409,15 @@ class Overload:
             False: ConcurrencyLimit(THREAD_PLACES, SMALL_SHED_S),
             True: ConcurrencyLimit(THREAD_PLACES, LARGE_SHED_S),
         }
+        self.other_requests = LoopQueue(LONG_QUEUE_TIMEOUT_S)  # all that bring no vote or anchor
+        self.lookups = ReadQueue(LOOKUP_PLACES)
+        self.bulk_reads = ReadQueue(BULK_READ_PLACES)
         self._on_tick = on_tick
-        self.is_on = False  # whether a request was refused within LASTS_S
+        self.is_on = False  # whether a vote or anchor was refused within LASTS_S
         self.refused_count = 0
 
     def on_loop(self, body_bytes: int) -> WorkQueue:
-        """The queue in which a request with a body of this size waits for the event loop."""
+        """The queue in which votes or anchors with a body of this size wait for the event loop."""
         return self._small if body_bytes <= SMALL_BYTES_MAX else self._large
 
     async def wait_for_loop(self, body_bytes: int, *, is_begun: bool = False) -> None:
@@ -416,7 +450,6 @@ class Overload:
 
     async def run(self) -> None:
         """Measure the waits, and refuse what has waited too long, until cancelled."""
-        queues = (self._small, self._large, *self._threads.values())
         now_s = time.monotonic()
         cpu_s = time.process_time()
         refused_s = caught_up_s = -math.inf
@@ -432,8 +465,23 @@ class Overload:
             step_s = min(gap_s, step_s_max)
             step_s_max = max(gap_s, TICK_S_MAX)
             used_s = min(used_s, step_s * THREADS)
-            if refused := sum(queue.age(step_s, used_s, is_catching_up=now_s < caught_up_s) for queue in queues):
-                self.refused_count += refused
+            if self._age_queues(step_s, used_s, is_catching_up=now_s < caught_up_s):
                 refused_s = now_s
             self.is_on = now_s - refused_s < LASTS_S
             self._on_tick()
+
+    def _age_queues(self, step_s: float, cpu_s: float, *, is_catching_up: bool) -> bool:
+        """Add one tick to all waits, and make reads yield until the next tick if a vote or anchor is queued.
+
+        Returns whether a vote or anchor was refused. A refused read does not count, or a flood of reads could change
+        how votes are answered.
+        """
+        for_records = (self._small, self._large, *self._threads.values())
+        for_others = (self.other_requests, self.lookups, self.bulk_reads)
+        records_wait = any(queue.has_queued_work for queue in for_records)
+        self.lookups.set_yielding(records_wait)
+        self.bulk_reads.set_yielding(records_wait)
+        refused_records = sum(queue.age(step_s, cpu_s, is_catching_up=is_catching_up) for queue in for_records)
+        refused_others = sum(queue.age(step_s, cpu_s, is_catching_up=is_catching_up) for queue in for_others)
+        self.refused_count += refused_records + refused_others
+        return refused_records > 0

@@ -8,6 +8,7 @@ unknown encodings with a server error, or tell the client to install a library.
 
 import asyncio
 import zlib
+from collections.abc import Awaitable, Callable
 
 from aiohttp import hdrs, web
 
@@ -104,10 +105,36 @@ async def _receive(request: web.Request, guard: ConnectionGuard, bytes_max: int)
                 detail = f"The body has over {CHUNKS_MAX} tiny chunks; send chunks of at least {CHUNK_BYTES} bytes."
                 raise BodyRefused(413, "request-entity-too-large", detail)
 
-    while not await wait_at_most(guard.body_timeout_s(request), read_on()):
-        if request.transport is None or guard.body_timeout_s(request) <= 0:
-            raise BodyRefused(408, "slow-body", f"The body stopped, or came at less than {LEAST_BYTES_PER_S} bytes/s.")
+    await _await_upload(request, guard, read_on)
     return bytes(body)
+
+
+async def skip_body(request: web.Request, guard: ConnectionGuard) -> None:
+    """Receive a body of declared length without keeping it. Raises BodyRefused or ConnectionError.
+
+    Many clients read no answer until they have sent everything, so a refusal must not cut their upload off.
+    """
+
+    async def read_on() -> None:
+        while await request.content.readany():
+            if (connection := guard.connection_of(request)) is not None:
+                guard.reset_received(connection)
+
+    await _await_upload(request, guard, read_on)
+
+
+async def _await_upload(request: web.Request, guard: ConnectionGuard, read_on: Callable[[], Awaitable[None]]) -> None:
+    """Run `read_on` until it returns, for as long as the body keeps arriving. The guard may evict it meanwhile."""
+    if (connection := guard.connection_of(request)) is not None:
+        connection.is_uploading = True
+    try:
+        while not await wait_at_most(guard.body_timeout_s(request), read_on()):
+            if request.transport is None or guard.body_timeout_s(request) <= 0:
+                detail = f"The body stopped, or came at less than {LEAST_BYTES_PER_S} bytes/s."
+                raise BodyRefused(408, "slow-body", detail)
+    finally:
+        if connection is not None:
+            connection.is_uploading = False
 
 
 def _unpacked_bytes_max(raw: bytes, bytes_max: int) -> int:

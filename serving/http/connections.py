@@ -15,6 +15,7 @@ import termios
 import time
 from collections import Counter
 from collections.abc import Callable
+from operator import attrgetter
 from typing import cast
 
 from aiohttp import web
@@ -23,7 +24,7 @@ from serving.admission.fairness import CLIENT, Allowance, Budget
 from serving.http.websocket_frames import Frames
 from serving.link_estimate import silent_since
 from serving.stopping import StopSignal
-from serving.tasks import cancel_and_wait, spawn
+from serving.tasks import cancel_and_wait, spawn, wait_at_most
 
 log = logging.getLogger(__name__)
 
@@ -53,9 +54,9 @@ class GuardedConnection(asyncio.Protocol):
     """Wraps the HTTP protocol of one connection, and records when the connection last made progress."""
 
     __slots__ = (
-        "_body_bytes_left", "_feed", "_guard", "_inner", "_parsing", "_unsent_bytes", "address", "frames", "heard_at",
-        "is_aborted", "is_queued", "paused_at", "received_bytes", "requests", "since", "started", "transport",
-        "unpacked_bytes", "unparsed",
+        "_body_bytes_left", "_feed", "_guard", "_inner", "_parsing", "_unread_peak_bytes", "_unsent_bytes", "address",
+        "cancel_read", "frames", "heard_at", "is_aborted", "is_queued", "is_uploading", "paused_at", "received_bytes",
+        "requests", "since", "started", "transport", "unpacked_bytes", "unparsed",
     )  # fmt: skip
 
     def __init__(self, guard: "ConnectionGuard", inner: asyncio.Protocol, feed: Feed) -> None:
@@ -73,11 +74,14 @@ class GuardedConnection(asyncio.Protocol):
         self.unpacked_bytes = 0  # the size of the current request's body after decompression, if it is compressed
         self.paused_at: float | None = None  # while answers wait for the client: from when it counts as not reading
         self._unsent_bytes = 0  # at the last `note_reading`
+        self._unread_peak_bytes = 0  # see `measure_answers`
         self.address = ""  # the peer's IP address
         self.is_aborted = False  # the connection was aborted, and is not closed yet
         self.is_queued = (
             False  # its request waits for the CPU, and nothing of it is done: see `serving.admission.overload`
         )
+        self.is_uploading = False  # its request waits for the rest of its body
+        self.cancel_read: Callable[[], None] | None = None  # set while it is served a read: `serving.admission.reads`
         # Set only for a WebSocket. Slow readers of a WebSocket are disconnected by its handler, not by this guard.
         self.frames: Frames | None = None
         self.heard_at = self.since  # when a WebSocket's client last sent anything, or had read all that waited here
@@ -172,15 +176,20 @@ class GuardedConnection(asyncio.Protocol):
         self.unparsed.clear()
         if self._parsing is not None:
             self._parsing.cancel()
+        if self.cancel_read is not None:
+            self.cancel_read()
         if self._guard.release(self):
             self._inner.connection_lost(error)
 
     def pause_writing(self) -> None:
         self.paused_at = time.monotonic()
         self._unsent_bytes = 0
+        self._guard.count_unread(self.unread_bytes)
+        self.measure_answers()
         self._inner.pause_writing()
 
     def resume_writing(self) -> None:
+        self.measure_answers()
         self.paused_at = None
         self.heard_at = time.monotonic()
         if not self.started:
@@ -188,9 +197,23 @@ class GuardedConnection(asyncio.Protocol):
         self._inner.resume_writing()
 
     @property
+    def waits_for_client(self) -> bool:
+        """Whether the connection is idle, or its request has not arrived in full."""
+        return not self.requests or self.is_uploading
+
+    @property
     def unread_bytes(self) -> int:
         """Bytes of answers that wait here until the client reads them."""
         return 0 if self.transport is None else self.transport.get_write_buffer_size()
+
+    def measure_answers(self) -> int:
+        """The memory that unread answers take: the most `unread_bytes` seen since there were none.
+
+        An answer is freed only when its last byte is sent, so reading most of it must not lower the count.
+        """
+        unread = self.unread_bytes
+        self._unread_peak_bytes = max(self._unread_peak_bytes, unread) if unread else 0
+        return self._unread_peak_bytes
 
     def note_reading(self, now: float) -> None:
         """Credit the client with what it has read since the last call."""
@@ -237,8 +260,8 @@ class ConnectionGuard:
         sender_s: how long a client may take to send a request's headers, or be silent amid a body or an answer.
         idle_s: how long a connection is kept between two requests.
         bytes_max: the limit on the total size of all requests in progress. The same limit applies separately to
-            unread answers. Above either limit, the connections that hold the most bytes are closed. It also limits
-            the total size of decompressed bodies.
+            unread answers. Above either limit, the address that holds the most bytes loses its largest connection.
+            It also limits the total size of decompressed bodies.
         stop: after this signal, each connection closes after its next answer, so that a load balancer moves the client
             to another process.
     """
@@ -269,6 +292,8 @@ class ConnectionGuard:
         self._to_evict: dict[str | None, list[tuple[GuardedConnection, float]]] = {}
         self._task: asyncio.Task[None] | None = None
         self._is_stopped = False
+        self._unread_since_sweep_bytes = 0
+        self._sweep_due = asyncio.Event()
 
     def __len__(self) -> int:
         return len(self._connections)
@@ -307,41 +332,55 @@ class ConnectionGuard:
             await asyncio.sleep(0)
 
     def admit(self, connection: GuardedConnection) -> bool:
-        """Admit a connection, evicting an idle one if a limit is reached. Returns False if that is not possible."""
+        """Admit a connection, evicting another if a limit is reached. Returns False if that is not possible."""
         if self._is_stopped:
             return False
         if self._counts[connection.address] >= self._per_address_max:
-            if not self._evict_idle(connection.address):
+            if not self._evict_for(connection, connection.address):
                 return False
-        elif len(self._connections) >= self._max and not self._evict_idle(None):
+        elif len(self._connections) >= self._max and not self._evict_for(connection, None):
             return False
         self._connections[connection] = None
         self._counts[connection.address] += 1
         self._by_transport[connection.transport] = connection
         return True
 
-    def _evict_idle(self, address: str | None) -> bool:
-        """Evict one idle connection of an address, or of any. Returns False if none is idle.
+    def _evict_for(self, newcomer: GuardedConnection, address: str | None) -> bool:
+        """Close one connection of an address, or of any, to make room. Returns False if none may be closed.
 
-        Picks the address with the most connections, and then its connection that has been idle the longest. Connections
-        that are already closing are skipped, so that each new connection evicts a different one. One whose request is
-        queued counts as idle, after those that are: or one caller could fill all places with waiting requests.
+        Every state that a client can prolong must be open to eviction, or one client could keep all connections in it
+        (the Slowloris attack). So only a request that may have stored something is safe.
+
+        Picks the address with the most connections. Of these, the ones that wait for their client go first, starting
+        with the one that has been silent longest. Then come queued requests and reads. Connections that are already
+        closing are skipped, so that each new connection evicts a different one.
         """
         chosen = self._to_evict.setdefault(address, [])
         while chosen and not (chosen[-1][0].since == chosen[-1][1] and self._may_evict(chosen[-1][0])):
             chosen.pop()
         if not chosen:
-            idle = (one for one in self._connections if address in (None, one.address) and self._may_evict(one))
+            candidates = (
+                connection
+                for connection in self._connections
+                if address in (None, connection.address) and self._may_evict(connection)
+            )
             count = 1 + len(self._connections) // SEARCHED_PER_EVICTION
-            first = heapq.nsmallest(count, idle, key=lambda one: (-self._counts[one.address], one.is_queued, one.since))
-            chosen += ((one, one.since) for one in reversed(first))
+            first = heapq.nsmallest(count, candidates, key=self._eviction_order)
+            chosen += ((connection, connection.since) for connection in reversed(first))
         if not chosen:
             return False
-        self.abort(chosen.pop()[0])
+        victim, _ = chosen.pop()
+        if victim.requests and self._counts[victim.address] < self._counts[newcomer.address]:
+            return False  # an address never interrupts a request of one that has fewer connections
+        self.abort(victim)
         return True
 
-    def _may_evict(self, one: GuardedConnection) -> bool:
-        return (not one.requests or one.is_queued) and not one.is_aborted and one in self._connections
+    def _eviction_order(self, connection: GuardedConnection) -> tuple[int, bool, float]:
+        return -self._counts[connection.address], not connection.waits_for_client, connection.since
+
+    def _may_evict(self, connection: GuardedConnection) -> bool:
+        stores_nothing = connection.waits_for_client or connection.is_queued or connection.cancel_read is not None
+        return stores_nothing and not connection.is_aborted and connection in self._connections
 
     def is_admitted(self, connection: GuardedConnection) -> bool:
         return connection in self._connections
@@ -370,11 +409,33 @@ class ConnectionGuard:
         return self._by_transport.get(request.transport)
 
     def count_received(self, connection: GuardedConnection, count: int) -> None:
-        """Count received bytes. If the total exceeds `bytes_max`, close the connection that holds the most bytes."""
+        """Count received bytes. If the total exceeds `bytes_max`, close connections until it does not."""
         connection.received_bytes += count
         self.received_bytes += count
         if self.received_bytes > self._bytes_max:
-            self.abort(max(self._connections, key=lambda one: one.received_bytes, default=connection))
+            holders = self._lightest_first(attrgetter("received_bytes"))
+            # Free a little more than is needed, so that a flood cannot cause this search with each of its packets.
+            while holders and self.received_bytes > self._bytes_max - self._bytes_max // SEARCHED_PER_EVICTION:
+                self.abort(holders.pop())
+
+    def count_unread(self, count: int) -> None:
+        """Note an answer that its client does not take at once. Many bytes of these bring the next sweep forward."""
+        self._unread_since_sweep_bytes += count
+        if self._unread_since_sweep_bytes > self._bytes_max // 4:
+            self._sweep_due.set()
+
+    def _lightest_first(self, bytes_of: Callable[[GuardedConnection], int]) -> list[GuardedConnection]:
+        """The connections that hold bytes, with those last that should be closed first.
+
+        A connection counts with its own bytes and those of its address's smaller connections. So an attacker cannot
+        get another's large request closed by spreading its own bytes over many small ones.
+        """
+        by_address: Counter[str] = Counter()
+        counted = {}
+        for connection in sorted(filter(bytes_of, reversed(self._connections)), key=bytes_of):  # of equals, oldest last
+            by_address[connection.address] += bytes_of(connection)
+            counted[connection] = by_address[connection.address]
+        return sorted(counted, key=counted.__getitem__)
 
     def reset_received(self, connection: GuardedConnection) -> None:
         """Stop counting the bytes that this connection has received and parsed so far."""
@@ -436,17 +497,20 @@ class ConnectionGuard:
 
     async def _sweep(self) -> None:
         while True:
-            await asyncio.sleep(SWEEP_S)
+            await wait_at_most(SWEEP_S, self._sweep_due.wait())
+            self._sweep_due.clear()
+            self._unread_since_sweep_bytes = 0
             self._to_evict.clear()
             now = time.monotonic()
-            unread_bytes = 0
-            for connection in sorted(
-                self._connections, key=lambda one: (one.unread_bytes, now - (one.paused_at or now))
-            ):
+            for connection in list(self._connections):
                 connection.note_reading(now)
-                if unread_bytes > self._bytes_max or connection.is_timed_out(now, self._sender_s, self.idle_s):
+                if connection.is_timed_out(now, self._sender_s, self.idle_s):
                     self.abort(connection)
-                unread_bytes += connection.unread_bytes
+            unread_bytes = 0
+            for connection in self._lightest_first(GuardedConnection.measure_answers):
+                if unread_bytes > self._bytes_max:  # the last answer that is kept may exceed the limit
+                    self.abort(connection)
+                unread_bytes += connection.measure_answers()
 
 
 def raise_file_limit() -> int:

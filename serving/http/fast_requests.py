@@ -20,6 +20,7 @@ from aiohttp import StreamReader, hdrs, web
 from aiohttp.http import SERVER_SOFTWARE, HttpVersion11, RawRequestMessage
 
 from serving.http.connections import ConnectionGuard
+from serving.http.handler import ConnectionHandler
 
 JSON = "application/json"
 _REASONS = {200: "OK", 202: "Accepted", 204: "No Content", 503: "Service Unavailable"}
@@ -78,7 +79,7 @@ class PendingRequest:
             self.connection.requests -= 1
 
 
-class FastHandler(web.RequestHandler):
+class FastHandler(ConnectionHandler):
     """Extends aiohttp's connection handler. Requests that the `begin` method accepts bypass aiohttp's processing.
 
     Args:

@@ -11,6 +11,7 @@ from aiohttp import web
 from serving.http.accepting import Acceptor
 from serving.http.connections import ConnectionGuard
 from serving.http.fast_requests import FastHandler, feed_handler, missing_names
+from serving.http.handler import ConnectionHandler
 
 log = logging.getLogger(__name__)
 
@@ -35,7 +36,7 @@ class HttpServer:
         *,
         backlog: int,
         shutdown_s: float,
-        handler: Callable[..., web.RequestHandler] = web.RequestHandler,
+        handler: Callable[..., web.RequestHandler] = ConnectionHandler,
         fast_lane: Callable[..., FastHandler] | None = None,
     ) -> None:
         self._guard = guard

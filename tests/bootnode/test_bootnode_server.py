@@ -23,6 +23,7 @@ from bootnode.records import parse_record, record_document, sign_record
 from bootnode.server import Bootnode, run
 from chain.genesis import Genesis, domain_of, genesis_document
 from chain.signing import SigningKey
+from serving.admission.fairness import CLIENT, FairLock
 from serving.http.connections import SWEEP_S
 from serving.http.server import LINGERING_S
 
@@ -269,3 +270,16 @@ def test_bootnode_starts_despite_a_damaged_table_file(folder: Path, caplog: pyte
         (folder / "records.json").write_bytes(content)
         Bootnode(load_config(folder / "bootnode.toml"))
     assert caplog.text.count("cannot be used") == 3
+
+
+async def test_every_route_but_health_takes_a_turn(folder: Path, url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(_: FairLock) -> None:
+        assert CLIENT.get() == "127.0.0.1"
+        raise web.HTTPTooManyRequests
+
+    monkeypatch.setattr(FairLock, "pass_through", refuse)
+    async with aiohttp.ClientSession(url) as client:
+        for route in Bootnode(load_config(folder / "bootnode.toml")).application().router.routes():
+            path = route.url_for().path
+            async with client.request(route.method, path) as response:
+                assert response.status == (200 if path in ("/health", "/ready") else 429), route

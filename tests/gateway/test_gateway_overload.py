@@ -195,7 +195,7 @@ async def test_work_is_that_of_a_verified_key_and_else_of_the_forwarded_address(
             headers = [f"{WAIT}X-API-Key: {key}\r\nX-Forwarded-For: {address}\r\n" for key, address in senders]
             answers = asyncio.gather(*(ask(api, post("/api/elections/1/ballot", b"{}", more)) for more in headers))
             await until(lambda: queued(gateway) == len(senders), "all are queued")
-            assert sorted(Counter(ticket.caller for ticket in loop_queues(gateway)[0]._new).values()) == [1, 2, 3, 4, 4]
+            assert sorted(Counter(ticket.flow for ticket in loop_queues(gateway)[0]._new).values()) == [1, 2, 3, 4, 4]
         await answers
 
 

@@ -26,6 +26,7 @@ from node.storage.pruning import prune
 from node.storage.restoring import finish_restore
 from psephos.cli import main
 from psephos.helpers.backups import checksum
+from serving.admission.fairness import FairLock
 from serving.keyfiles import read_or_make_secret
 from tests.support.disk_chain import KEYS, Chain, number
 
@@ -55,7 +56,7 @@ def chain(tmp_path: Path) -> Iterator[Chain]:
 
 async def back_up(chain: Chain, folder: Path, handler: Callable[..., object] | None = None) -> int:
     app = web.Application()
-    app.router.add_get("/snapshot", handler or partial(snapshot.send_snapshot, chain.database))  # type: ignore[arg-type]
+    app.router.add_get("/snapshot", handler or partial(snapshot.send_snapshot, chain.database, FairLock()))  # type: ignore[arg-type]
     runner = web.AppRunner(app)
     await runner.setup()
     try:

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import threading
 import time
 from contextlib import suppress
 
@@ -102,3 +103,15 @@ def test_an_allowance_is_never_exceeded_and_timeouts_lose_nothing_of_it(seed: in
 
     run_on_fake_time(main())
     assert allowance.left == 10
+
+
+async def test_a_caller_who_leaves_does_not_let_a_second_thread_start() -> None:
+    budget = Budget(1.0)
+    may_end = threading.Event()
+    caller = asyncio.create_task(budget.run(lambda: may_end.wait(10)))
+    await asyncio.sleep(0)
+    caller.cancel()
+    await asyncio.wait((caller,))
+    assert budget.locked()
+    may_end.set()
+    assert await budget.run(lambda: "next") == "next"

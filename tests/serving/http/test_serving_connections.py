@@ -6,7 +6,7 @@ import gc
 import socket
 
 import pytest
-from aiohttp import web
+from aiohttp import ClientSession, web
 
 from serving.http.accepting import stop_listening
 from serving.http.connections import SLICE_BYTES, ConnectionGuard, GuardedConnection, fit_connections
@@ -105,8 +105,9 @@ async def test_many_short_lines_are_parsed_later_in_slices_and_hold_up_nobody() 
     assert (guard.received_bytes, b"".join(parsed[1:])) == (0, chunks + b"the end")
 
 
-async def test_largest_unread_answers_are_dropped_when_memory_is_full() -> None:
+async def test_largest_unread_answers_are_dropped_when_memory_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
     """Unread answers need a memory limit: each can be megabytes long, and a caller can request hundreds."""
+    monkeypatch.setattr("serving.http.connections.SWEEP_S", 600)  # it must not wait for the regular sweep
     answered = list[asyncio.WriteTransport]()
 
     class Talker(DiscardingProtocol):
@@ -185,3 +186,58 @@ async def test_only_the_lines_outside_a_body_of_declared_length_wait(lines: int)
     finally:
         writer.close()
         await server.stop()
+
+
+def connect(guard: ConnectionGuard, address: str) -> GuardedConnection:
+    connection = guard.factory(DiscardingProtocol)()
+    connection.connection_made(FakeTransport(address))
+    return connection
+
+
+def test_many_small_requests_do_not_get_the_large_one_of_another_address_closed() -> None:
+    guard = ConnectionGuard(connections_max=99, sender_s=9, idle_s=9, bytes_max=100)
+    backend = connect(guard, "backend")
+    backend.data_received(bytes(40))
+    for _ in range(50):
+        connect(guard, "flood").data_received(bytes(5))
+        assert guard.received_bytes <= 100
+    assert not backend.is_aborted
+
+
+def test_an_upload_is_not_evicted_for_an_address_with_more_connections() -> None:
+    guard = ConnectionGuard(connections_max=3, sender_s=9, idle_s=9)
+    voter, *flood = (connect(guard, address) for address in ("voter", "flood", "flood"))
+    for connection in (voter, *flood):
+        guard.begin_request(connection.transport)
+    voter.is_uploading = True
+    assert not guard.is_admitted(connect(guard, "flood"))
+    flood[1].is_uploading = True
+    assert guard.is_admitted(connect(guard, "friend"))
+    assert [connection.is_aborted for connection in (voter, *flood)] == [False, False, True]
+
+
+def test_an_answer_counts_in_full_until_its_last_byte_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:
+    connection = connect(ConnectionGuard(connections_max=3, sender_s=9, idle_s=9), "reader")
+    for unread, counted in ((1_000, 1_000), (1, 1_000), (0, 0), (5, 5)):
+        monkeypatch.setattr(GuardedConnection, "unread_bytes", unread)
+        assert connection.measure_answers() == counted
+
+
+async def test_an_idle_connection_keeps_no_body_and_no_large_headers() -> None:
+    served = []
+
+    async def ignore_the_body(request: web.Request) -> web.Response:
+        await request.content.wait_eof()
+        served.append((request, web.Response(body=b"the answer")))
+        return served[-1][1]
+
+    app = web.Application()
+    app.router.add_post("/", ignore_the_body)
+    server = HttpServer(app, ConnectionGuard(connections_max=3, sender_s=9, idle_s=9), backlog=1, shutdown_s=1)
+    host, port = await server.start("127.0.0.1", 0)
+    async with ClientSession(f"http://{host}:{port}") as client:
+        for padding, closes in (("x", None), ("x" * 5_000, "close")):
+            async with client.post("/", data=b"the request", headers={"A": padding, "B": padding}) as answer:
+                assert (await answer.read(), answer.headers.get("Connection")) == (b"the answer", closes)
+    await server.stop()
+    assert [(request.content.at_eof(), response.body) for request, response in served] == [(True, None)] * 2

@@ -1,0 +1,30 @@
+"""The connection handler of all our servers: aiohttp's, but an idle connection holds little memory."""
+
+from itertools import chain
+
+from aiohttp import web
+
+KEPT_HEADER_BYTES_MAX = 8 << 10
+
+
+class ConnectionHandler(web.RequestHandler):
+    """aiohttp keeps a connection's last request and answer until the next request, where no limit counts them.
+
+    A client could thus pin megabytes with each idle connection. So this class drops both bodies once the answer is
+    sent. Headers cannot be dropped, so a request with very large ones closes its connection.
+    """
+
+    __slots__ = ()
+
+    async def finish_response(
+        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
+    ) -> tuple[web.StreamResponse, bool]:
+        if sum(map(len, chain.from_iterable(request.raw_headers))) > KEPT_HEADER_BYTES_MAX:
+            resp.force_close()
+        response, is_reset = await super().finish_response(request, resp, start_time)
+        if isinstance(response, web.Response):
+            response.body = None
+        unread = request.content
+        if unread.is_eof() and not unread.at_eof() and unread.exception() is None:
+            unread.read_nowait()
+        return response, is_reset
