@@ -6,7 +6,7 @@ import time
 
 import httpx
 
-from serving.link_estimate import LEAST_BYTES_PER_S, SLOWEST_ROUND_TRIP_S, UPLOAD_BYTES_PER_S, silent_since
+from serving.link_estimate import LEAST_BYTES_PER_S, SLOWEST_ROUND_TRIP_S, UPLOAD_BYTES_PER_S, idle_since
 
 CONNECTING_S = 3 * SLOWEST_ROUND_TRIP_S  # TCP and TLS 1.2
 
@@ -59,7 +59,7 @@ class _Download:
         if len(self.content) > self._bytes_max:
             raise httpx.ReadError(f"the answer has more than {self._bytes_max} bytes")
         now_s = time.monotonic()
-        self._since_s = silent_since(self._since_s, len(part), now_s)
+        self._since_s = idle_since(self._since_s, len(part), now_s)
         if now_s - self._since_s > self._idle_timeout_s:
             raise httpx.ReadTimeout(f"timed out: the answer comes at less than {LEAST_BYTES_PER_S} bytes/s")
 

@@ -8,7 +8,7 @@ the same timeout, so it never succeeds. A long one makes every crash expensive. 
 
 - `RoundTrips` is TCP's adaptive retransmission timeout, with its exponential back-off (RFC 6298).
 - `Rate` is a delivery-rate estimate. Callers use it to size their next request.
-- `silent_since` turns an idle timeout into a minimum data rate, the usual defence against a slowloris attack.
+- `idle_since` turns an idle timeout into a minimum data rate, the usual defence against a slowloris attack.
 
 Invariants:
 
@@ -35,7 +35,7 @@ SAMPLE_BYTES_MIN = 16 << 10  # less fits into TCP's first window, so its time sa
 SAMPLE_S_MIN = 0.05  # a shorter transfer may have been a burst, or have gone into a buffer
 
 
-def silent_since(since_s: float, moved_bytes: int, now_s: float) -> float:
+def idle_since(since_s: float, moved_bytes: int, now_s: float) -> float:
     """Return the time from which a transfer counts as idle, after `moved_bytes` more. Before them, it was `since_s`.
 
     A plain idle timer restarts at every byte, so one byte a second would keep a transfer alive for ever. Here, bytes
@@ -49,7 +49,7 @@ class RoundTrips:
     """A link's smoothed round trip, and how long to wait for a sign of life on it (RFC 6298, sections 2 and 5.5).
 
     All times are seconds. `smoothed_s` is None until the first sample. `limit_s` stays between the floor and the
-    ceiling. Before the first sample, it is what a first sample of the promised round trip would make it.
+    ceiling. Before the first sample, it is what a first sample of SLOWEST_ROUND_TRIP_S would make it.
     """
 
     def __init__(self, *, floor_s: float, ceiling_s: float) -> None:

@@ -36,7 +36,7 @@ from serving.link_estimate import (
     UPLOAD_BYTES_PER_S,
     Rate,
     RoundTrips,
-    silent_since,
+    idle_since,
 )
 from serving.warnings import LATELY_S
 
@@ -111,7 +111,7 @@ class Transfer:
         """A part of the answer's body has arrived."""
         self.received_bytes += count
         if not self._is_short:
-            self._idle_since_s = silent_since(self._idle_since_s, count, time.monotonic())
+            self._idle_since_s = idle_since(self._idle_since_s, count, time.monotonic())
 
     @property
     def took_s(self) -> float:

@@ -22,7 +22,7 @@ from aiohttp import web
 
 from serving.admission.fairness import CLIENT, Allowance, Budget
 from serving.http.websocket_frames import Frames
-from serving.link_estimate import silent_since
+from serving.link_estimate import idle_since
 from serving.stopping import StopSignal
 from serving.tasks import cancel_and_wait, spawn, wait_at_most
 
@@ -141,7 +141,7 @@ class GuardedConnection(asyncio.Protocol):
 
     def _parse(self, data: bytes) -> None:
         if self.requests:  # a body, or a WebSocket's message
-            self.since = silent_since(self.since, len(data), time.monotonic())
+            self.since = idle_since(self.since, len(data), time.monotonic())
         if self.frames is not None:
             self._track_frames(self.frames, data)
         elif not self.requests and not self.started:
@@ -219,7 +219,7 @@ class GuardedConnection(asyncio.Protocol):
         """Credit the client with what it has read since the last call."""
         if self.paused_at is not None and self.transport is not None:
             before, self._unsent_bytes = self._unsent_bytes, self.unread_bytes + _queued_in_kernel(self.transport)
-            self.paused_at = silent_since(self.paused_at, max(0, before - self._unsent_bytes), now)
+            self.paused_at = idle_since(self.paused_at, max(0, before - self._unsent_bytes), now)
 
     def is_timed_out(self, now: float, sender_s: float, idle_s: float) -> bool:
         """Whether the connection has exceeded a time limit, and must end."""
