@@ -40,6 +40,16 @@ class Rank(IntEnum):
 _GAS_SHARES = (8, 1, 1)  # if a block cannot hold all transactions, the ranks share its gas in this ratio
 
 
+def weighed_bytes(transaction: Transaction) -> int:
+    """The size that counts against limits on memory: a decoded transaction's contents take about twice as much.
+
+    It is the encoded size, and more for an access list, in which each address and slot becomes an object of its own.
+    """
+    if not transaction.access_list:
+        return len(transaction.raw)
+    return len(transaction.raw) + 48 * sum(1 + len(slots) for _, slots in transaction.access_list)
+
+
 class AccountView(Protocol):
     """The methods with which the mempool reads the current state of accounts."""
 
@@ -197,7 +207,7 @@ class Mempool:
         address = transaction.sender
         nonce = transaction.nonce
         if nonce > sender.ready_end and sender.rank is not Rank.MEMBER:
-            for leaving in self._queued[sender.rank].make_room(len(transaction.raw), now_ms=self._now_ms):
+            for leaving in self._queued[sender.rank].make_room(weighed_bytes(transaction), now_ms=self._now_ms):
                 self.remove(leaving)
         if (old := sender.queue.get(nonce)) is not None:
             self._forget(sender, old)
@@ -362,7 +372,7 @@ class Mempool:
 
     def _put(self, address: bytes, sender: _Sender, entry: _Entry) -> None:
         transaction = entry.transaction
-        size = len(transaction.raw)
+        size = weighed_bytes(transaction)
         rank = sender.rank
         sender.queue[transaction.nonce] = entry
         sender.bytes_count += size
@@ -377,7 +387,7 @@ class Mempool:
 
     def _forget(self, sender: _Sender, entry: _Entry) -> None:
         transaction = entry.transaction
-        size = len(transaction.raw)
+        size = weighed_bytes(transaction)
         del sender.queue[transaction.nonce]
         sender.bytes_count -= size
         sender.cost -= entry.cost
@@ -419,11 +429,11 @@ class Mempool:
                 self._senders.pop(address, None)
 
     def _add_queued(self, sender: _Sender, transaction: Transaction) -> None:
-        self._queued[sender.rank].put(transaction.hash, len(transaction.raw), now_ms=self._now_ms)
+        self._queued[sender.rank].put(transaction.hash, weighed_bytes(transaction), now_ms=self._now_ms)
 
     def _check_capacity(self, transaction: Transaction, sender: _Sender, old: _Entry | None) -> None:
         limits = self._limits
-        size = len(transaction.raw)
+        size = weighed_bytes(transaction)
         count = len(sender.queue)
         count_bytes = sender.bytes_count
         if transaction.nonce > sender.ready_end + limits.nonce_gap_max:
@@ -434,7 +444,7 @@ class Mempool:
         more_bytes = size
         if old is not None:
             more = 0
-            more_bytes = size - len(old.transaction.raw)
+            more_bytes = size - weighed_bytes(old.transaction)
         if count + more > limits.sender_transactions_max or count_bytes + more_bytes > limits.sender_bytes_max:
             raise InvalidTransaction(
                 NotAdmitted.POOL_FULL, f"this sender already has {count} waiting transactions of {count_bytes} bytes"

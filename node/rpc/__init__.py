@@ -20,7 +20,7 @@ A parameter that a method cannot honour is refused by name, never ignored.
 Methods run on the event loop that consensus needs too, and any untrusted client may call them. So every list has a
 limit (`limits`), long reads take turns (`pacing.Turns`), and work that cannot pause runs in a thread within a share
 of the processor (`Blocks.read_in_thread` and `run_code`). While ballots wait, all untrusted clients share one budget
-(`anonymous_budget`).
+(`anonymous_budget`). A method that keeps much data across an `await` must count it (`working_memory.hold`).
 
 `snapshot` serves a backup, and `statuspage` a browser. `stepping` measures how long a call computes.
 """

@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import io
 import logging
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -15,6 +16,7 @@ from node.rpc.definitions import Method
 from node.rpc.jsonrpc import Invalid, Request, RpcError, setting
 from node.rpc.limits import Limits
 from node.rpc.stepping import run_until
+from node.rpc.working_memory import Holder, Shed, WorkingMemory, hold
 from serving.admission.fairness import ANSWER_STARTED, Allowance
 from serving.admission.pacing import READ_SLICE_S, Turns
 from serving.bounded_json import count_values, too_many_values
@@ -32,6 +34,36 @@ DENSE_BYTES = 4 << 10
 VALUE_BYTES = 32
 DENSE_MESSAGES_MAX = 4  # the pending dense messages may have as many values as this many of the largest
 UNKNOWN = "unknown"  # replaces unknown method names in metrics, to keep the number of labels small
+_PARSED_VALUE_BYTES = 100  # the usual memory of a parsed value, beside its text
+_ITEM_BYTES = 400  # the memory of a Request, or of an Invalid with its error
+_POLL = b'"poa_getBlocks"'
+
+
+class _Reply:
+    """The response to one message while it is built. If the work is shed, the results so far are still sent."""
+
+    __slots__ = ("answered_count", "bulk", "holder", "message", "text")
+
+    def __init__(self, holder: Holder) -> None:
+        self.holder = holder
+        self.message: jsonrpc.RpcMessage | None = None  # None until it is parsed
+        self.bulk: dict[int, object] = {}  # a batch's outcomes of bulk methods, by position
+        self.answered_count = 0
+        self.text = io.BytesIO()  # a batch's JSON so far; unlike a list of parts, it need not be copied at the end
+
+    def add(self, response: bytes | None) -> None:
+        """Append the response to a batch's next item; None for a notification."""
+        self.answered_count += 1
+        if response is not None:
+            self.text.write(b"," if self.text.tell() else b"[")
+            self.text.write(response)
+
+    def finish(self) -> bytes | None:
+        """The response to the batch; None if it had only notifications."""
+        if not self.text.tell():
+            return None
+        self.text.write(b"]")
+        return self.text.getvalue()
 
 
 class Dispatcher:
@@ -43,6 +75,7 @@ class Dispatcher:
         turns: the scheduler for long reads. Long batches use it too.
         values: limits the JSON values of all pending dense messages. A listener's dispatchers share it.
         untrusted: the budget of callers who are not members; None if all callers are trusted.
+        memory: the budget for messages in progress. All dispatchers of a node share it.
     """
 
     def __init__(
@@ -54,6 +87,7 @@ class Dispatcher:
         turns: Turns | None = None,
         values: Allowance | None = None,
         untrusted: UntrustedClients | None = None,
+        memory: WorkingMemory | None = None,
     ) -> None:
         self._methods = methods
         self._bulk_names = [name.encode() for name, method in methods.items() if method.bulk]
@@ -62,6 +96,8 @@ class Dispatcher:
         self._calls = calls or Calls()
         self._untrusted = untrusted
         self._turns = turns or Turns()
+        self._member_turns = Turns()  # a gateway's large submissions must not queue behind long reads
+        self._memory = memory or WorkingMemory(limits)
         self._values = values or Allowance(DENSE_MESSAGES_MAX * limits.json_values_max)
 
     async def answer(self, body: bytes, is_connected: Callable[[], bool] = lambda: True) -> bytes | None:
@@ -70,37 +106,64 @@ class Dispatcher:
         `is_connected` returns whether the caller is still connected. If not, a long batch ends early and returns None.
         """
         ANSWER_STARTED.set(False)
-        if self._untrusted is None or not self._untrusted.is_calling:
-            return await self._answer(body, is_connected)
-        if len(body) > DENSE_BYTES:
-            return await self._answer_in_turn(self._untrusted, body, is_connected)
-        await self._untrusted.wait()
-        return await self._untrusted.charge(self._answer(body, is_connected))
+        untrusted = self._untrusted if self._untrusted is not None and self._untrusted.is_calling else None
+        is_submission = any(name in body for name in self._bulk_names)
+        is_poll = len(body) <= DENSE_BYTES and body.startswith(b"{") and _POLL in body
+        holder = Holder(self._memory, len(body), is_trusted=untrusted is None, is_urgent=is_submission or is_poll)
+        reply = _Reply(holder)
+        try:
+            async with holder:
+                if untrusted is None:
+                    return await self._answer(body, reply, is_connected)
+                if len(body) > DENSE_BYTES:
+                    async with untrusted.submissions() if is_submission else nullcontext():
+                        return await self._answer_in_turn(untrusted, body, reply, is_connected)
+                await untrusted.wait()
+                return await untrusted.charge(self._answer(body, reply, is_connected))
+        except Shed:
+            return self._answer_shed(body, reply)
+
+    def _answer_shed(self, body: bytes, reply: _Reply) -> bytes | None:
+        """Complete the response to a message that was shed: each call without an outcome gets the error."""
+        error = Shed()
+        if reply.message is None and len(body) > LARGE_BYTES:  # finding its ids would take a turn, and memory
+            return jsonrpc.write_error(None, error)
+        items, is_batch = reply.message or self._read(body)
+        for position in range(reply.answered_count, len(items)):
+            response = _write(items[position], reply.bulk.get(position, error), self._limits.response_bytes_max)
+            if not is_batch:
+                return response
+            reply.add(response)
+        return reply.finish()
 
     async def _answer_in_turn(
-        self, untrusted: UntrustedClients, body: bytes, is_connected: Callable[[], bool]
+        self, untrusted: UntrustedClients, body: bytes, reply: _Reply, is_connected: Callable[[], bool]
     ) -> bytes | None:
         """Let an untrusted client's large message wait before it is parsed, and drop it if the client leaves."""
-        async with untrusted.submissions() if any(name in body for name in self._bulk_names) else nullcontext():
-            if is_connected():
-                await untrusted.arrive()
-                await untrusted.wait()
-            return await untrusted.charge(self._answer(body, is_connected)) if is_connected() else None
+        if is_connected():
+            await untrusted.arrive()
+            await untrusted.wait()
+        return await untrusted.charge(self._answer(body, reply, is_connected)) if is_connected() else None
 
-    async def _answer(self, body: bytes, is_connected: Callable[[], bool]) -> bytes | None:
+    def _turns_of(self, holder: Holder) -> Turns:
+        return self._member_turns if holder.is_trusted and holder.is_urgent else self._turns
+
+    async def _answer(self, body: bytes, reply: _Reply, is_connected: Callable[[], bool]) -> bytes | None:
         limits = self._limits
         if len(body) > LARGE_BYTES:
-            async with self._turns.take():
+            async with self._turns_of(reply.holder).take():
                 if not is_connected():
                     return None
                 message, values = self._read_and_hold(body)
         else:
             message, values = self._read_and_hold(body)
+        reply.message = message
         deadline_s = asyncio.get_running_loop().time() + limits.call_timeout_s
         try:
             if not message.is_batch:
-                return await self._answer_one(message.items[0], limits.response_bytes_max, deadline_s)
-            return await self._answer_batch(message.items, deadline_s, is_connected)
+                return await self._answer_one(message.items[0], reply.holder, limits.response_bytes_max, deadline_s)
+            hold(_ITEM_BYTES * len(message.items))
+            return await self._answer_batch(message.items, reply, deadline_s, is_connected)
         finally:
             self._values.give_back(values)
 
@@ -108,6 +171,7 @@ class Dispatcher:
         """Parse a message. Also returns how many values it has taken from the allowance."""
         values_max = self._limits.json_values_max
         values = count_values(body, values_max) if len(body) > DENSE_BYTES else 0
+        hold(_PARSED_VALUE_BYTES * min(values or body.count(b","), values_max))
         if values * VALUE_BYTES <= len(body):
             return self._read(body), 0
         if values > values_max:
@@ -149,38 +213,45 @@ class Dispatcher:
             values_max=limits.json_values_max,
         )
 
-    async def _answer_one(self, item: Request | Invalid, bytes_max: int, deadline_s: float) -> bytes | None:
+    async def _answer_one(
+        self, item: Request | Invalid, holder: Holder, bytes_max: int, deadline_s: float
+    ) -> bytes | None:
         if isinstance(item, Invalid):
             return jsonrpc.write_error(item.id, item.error)
+        await self._memory.wait_to_build()
+        holder.result_bytes = 0
+        holder.result_bytes_max = bytes_max
         began_s = time.perf_counter()
         outcome = await self._call(item, deadline_s)
         name = item.method if item.method in self._methods else UNKNOWN
         self._record_metrics(name, began_s, int(isinstance(outcome, RpcError)), 1)
-        return _write(item, outcome, bytes_max)
+        response = _write(item, outcome, bytes_max)
+        self._memory.note_built(len(response or b""))
+        return response
 
     async def _answer_batch(
-        self, items: Sequence[Request | Invalid], deadline_s: float, is_connected: Callable[[], bool]
+        self, items: Sequence[Request | Invalid], reply: _Reply, deadline_s: float, is_connected: Callable[[], bool]
     ) -> bytes | None:
-        bulk = await self._bulk_outcomes(items, deadline_s, is_batch=True)
-        responses: list[bytes] = []
-        left = self._limits.response_bytes_max
+        holder = reply.holder
+        reply.bulk = await self._bulk_outcomes(items, deadline_s, is_batch=True)
+        turns = self._turns_of(holder) if len(reply.bulk) == len(items) else self._turns
+        request_bytes = holder.bytes_count
         resumed_s = time.monotonic()
         for position, item in enumerate(items):
-            if position in bulk and isinstance(item, Request):
-                response = _write(item, bulk[position], left)
+            left = max(0, self._limits.response_bytes_max - reply.text.tell())
+            if position in reply.bulk:
+                reply.add(_write(item, reply.bulk[position], left))
             else:
-                response = await self._answer_one(item, left, deadline_s)
-            if response is not None:
-                responses.append(response)
-                left = max(0, left - len(response))
+                reply.add(await self._answer_one(item, holder, left, deadline_s))
+                holder.resize(request_bytes + reply.text.tell())  # of all that the call held, only its text is left
             if time.monotonic() - resumed_s >= READ_SLICE_S:
-                await self._turns.throttle()
+                await turns.throttle()
                 if self._untrusted is not None and self._untrusted.is_calling:
                     await self._untrusted.wait()
                 if not is_connected():
                     return None
                 resumed_s = time.monotonic()
-        return jsonrpc.write_batch(responses) if responses else None
+        return reply.finish()
 
     def _record_metrics(self, name: str, began_s: float, failures: int, count: int, is_batch: bool = False) -> None:
         seconds = time.perf_counter() - began_s
@@ -201,7 +272,8 @@ class Dispatcher:
             result = method.handler(*arguments)
             return await run_until(deadline_s, result) if inspect.iscoroutine(result) else result
         except Exception as error:
-            return _as_rpc_error(error, request.method)
+            # A traceback would keep the method's frames, with all that they have built, until a garbage collection.
+            return _as_rpc_error(error, request.method).with_traceback(None)
 
     async def _bulk_outcomes(
         self, items: Sequence[Request | Invalid], deadline_s: float, *, is_batch: bool
@@ -252,18 +324,19 @@ class Dispatcher:
         raise RpcError(jsonrpc.METHOD_NOT_FOUND, f"the method {name[:80]} {problem}")
 
 
-def _write(request: Request, outcome: object, bytes_max: int) -> bytes | None:
+def _write(request: Request | Invalid, outcome: object, bytes_max: int) -> bytes | None:
+    if isinstance(request, Invalid):
+        return jsonrpc.write_error(request.id, request.error)
     if request.is_notification:
         return None
-    if isinstance(outcome, RpcError):
+    if not isinstance(outcome, RpcError):
+        response = jsonrpc.write_result(request.id, outcome)
+    elif outcome.code == jsonrpc.REVERTED:  # a contract chooses the size of this error's data
+        response = jsonrpc.write_error(request.id, outcome)
+    else:
         return jsonrpc.write_error(request.id, outcome)
-    response = jsonrpc.write_result(request.id, outcome)
     if len(response) > bytes_max:
-        error = RpcError(
-            jsonrpc.RESPONSE_TOO_LARGE,
-            f"response too large: only {bytes_max} bytes are available for it" + setting("response_bytes_max"),
-        )
-        return jsonrpc.write_error(request.id, error)
+        return jsonrpc.write_error(request.id, jsonrpc.response_too_large(bytes_max))
     return response
 
 

@@ -44,6 +44,12 @@ def setting(*names: str) -> str:
     return f" (see {' and '.join(names)} in [rpc.limits])"
 
 
+def response_too_large(bytes_max: int) -> RpcError:
+    """The error for a result that needs more than the `bytes_max` bytes which are left of its response."""
+    text = f"response too large: only {bytes_max} bytes are available for it"
+    return RpcError(RESPONSE_TOO_LARGE, text + setting("response_bytes_max"))
+
+
 class Request(NamedTuple):
     """A well-formed request. A notification is executed but never answered, even if it fails."""
 
@@ -123,8 +129,3 @@ def write_error(id_: Id, error: RpcError) -> bytes:
     if error.data is not None:
         fields["data"] = error.data
     return orjson.dumps({"jsonrpc": "2.0", "id": id_, "error": fields})
-
-
-def write_batch(responses: list[bytes]) -> bytes:
-    """Join the encoded responses of a batch into one array."""
-    return b"[" + b",".join(responses) + b"]"

@@ -13,6 +13,7 @@ class Limits:
 
     body_bytes_max: Annotated[int, "Maximum size of an HTTP body or WebSocket message."] = 16 << 20
     requests_bytes_max: Annotated[int, "Maximum total size of pending requests and unread responses."] = 128 << 20
+    working_bytes_max: Annotated[int, "Total memory of calls in progress. Above it, the largest are shed."] = 128 << 20
     sender_timeout_s: Annotated[float, "Time limit for headers, and idle timeout of a body or a response."] = 9.0
     idle_timeout_s: Annotated[float, "How long an idle connection is kept open."] = 75.0
     connections_max: Annotated[int, "Maximum number of open connections per listener."] = 1_024
@@ -31,6 +32,7 @@ class Limits:
     )
     logs_max: Annotated[int, "Maximum number of event logs that eth_getLogs returns."] = 20_000
     filters_max: Annotated[int, "Maximum number of installed filters."] = 1_000
+    filter_terms_max: Annotated[int, "Addresses and topics of all filters and subscriptions, beyond 8 each."] = 100_000
     filter_idle_s: Annotated[float, "A filter that is not polled for this long is deleted."] = 300.0
     filter_hashes_max: Annotated[int, "Maximum number of block hashes that one filter poll returns."] = 20_000
     fee_history_blocks_max: Annotated[int, "Maximum number of blocks that eth_feeHistory returns."] = 1_024
@@ -40,7 +42,7 @@ class Limits:
     polls_waiting_max: Annotated[int, "How many poa_getBlocks calls may wait. Further calls return at once."] = 256
     statistics_blocks_max: Annotated[int, "Widest block range of poa_getStatistics and poa_getEvidence."] = 10_000
     cached_blocks_max: Annotated[int, "Maximum number of decoded blocks in the cache."] = 64
-    cached_bytes_max: Annotated[int, "Maximum total size of the decoded blocks in the cache."] = 32 << 20
+    cached_bytes_max: Annotated[int, "Maximum total memory of the decoded blocks in the cache."] = 32 << 20
     websockets_max: Annotated[int, "Maximum number of open WebSocket connections."] = 256
     subscriptions_max: Annotated[int, "Maximum number of subscriptions per connection."] = 64
     calls_at_once_max: Annotated[int, "Maximum number of concurrent calls per WebSocket. Further calls wait."] = 8

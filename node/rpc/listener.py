@@ -92,6 +92,7 @@ class RpcListener:
             calls=calls,
             turns=api.blocks.turns,
             values=values,
+            memory=api.blocks.memory,
             untrusted=untrusted,
         )
         self._dispatcher = self._make_dispatcher(self._methods)
@@ -219,13 +220,14 @@ class RpcListener:
         self._guard.mark_websocket(request, bytes_after_upgrade(request))
         subscriptions = self._api.subscriptions()
         dispatcher = self._make_dispatcher(self._methods | methods_of(subscriptions))
-        connection = WebSocketCaller(dispatcher, subscriptions, self._limits, self._guard)
+        connection = WebSocketCaller(dispatcher, subscriptions, self._limits, self._guard, self._api.blocks.memory)
         self._connections.add(connection)
         self._node.watchers.add(subscriptions)
         try:
             return await connection.serve(request)
         finally:
             self._node.watchers.discard(subscriptions)
+            subscriptions.close()
             self._connections.discard(connection)
 
     async def _end_connections(self, _app: web.Application) -> None:

@@ -31,6 +31,7 @@ class Started(Generic[T]):
             self.is_done = True
             self.result = end.value
         finally:
+            del thrown  # its traceback has this frame: the cycle would keep all that cancelled work has built
             if self._spend is not None:
                 self._spend(time.monotonic() - began_s)
 

@@ -11,6 +11,7 @@ from node.rpc.dispatch import Dispatcher
 from node.rpc.jsonrpc import setting
 from node.rpc.limits import Limits
 from node.rpc.methods.eth_subscribe import Subscriptions, TooSlow
+from node.rpc.working_memory import Holder, Shed, WorkingMemory
 from serving.http.connections import ConnectionGuard
 from serving.tasks import cancel_and_wait
 
@@ -24,12 +25,18 @@ class WebSocketCaller:
     """One client. Answers and notifications are written directly to the socket, and not queued."""
 
     def __init__(
-        self, dispatcher: Dispatcher, subscriptions: Subscriptions, limits: Limits, guard: ConnectionGuard
+        self,
+        dispatcher: Dispatcher,
+        subscriptions: Subscriptions,
+        limits: Limits,
+        guard: ConnectionGuard,
+        memory: WorkingMemory,
     ) -> None:
         self._dispatcher = dispatcher
         self._subscriptions = subscriptions
         self._limits = limits
         self._guard = guard
+        self._memory = memory
         self._socket = web.WebSocketResponse(max_msg_size=limits.body_bytes_max, timeout=CLOSING_S, compress=False)
         self._call_slots = asyncio.Semaphore(limits.calls_at_once_max)
         self._calls: set[asyncio.Task[None]] = set()
@@ -38,7 +45,7 @@ class WebSocketCaller:
     async def serve(self, request: web.Request) -> web.WebSocketResponse:
         """Upgrade the request to a WebSocket, and serve it until either side ends the connection."""
         await self._socket.prepare(request)
-        reader = asyncio.create_task(self._read())
+        reader = asyncio.create_task(self._read(request))
         teller = asyncio.create_task(self._run_subscriptions())
         watcher = asyncio.create_task(self._watch_client(request))
         try:
@@ -53,15 +60,36 @@ class WebSocketCaller:
         if not self._end.done():
             self._end.set_result((code, reason))
 
-    async def _read(self) -> None:
-        async for message in self._socket:
-            if message.type not in (WSMsgType.TEXT, WSMsgType.BINARY):
-                return
-            await self._call_slots.acquire()  # back-pressure: stop reading while this client has too many calls running
-            body = message.data if isinstance(message.data, bytes) else message.data.encode()
-            call = asyncio.create_task(self._answer(body))
-            self._calls.add(call)
-            call.add_done_callback(self._on_call_done)
+    async def _read(self, request: web.Request) -> None:
+        try:
+            while await self._begin_call(request):
+                pass
+        except Shed as reason:
+            self.end(WSCloseCode.POLICY_VIOLATION, str(reason))
+
+    async def _begin_call(self, request: web.Request) -> bool:
+        """Start to answer the next message; False if none will come. An idle connection then keeps no message."""
+        kind, body, _ = await self._socket.receive()
+        if kind not in (WSMsgType.TEXT, WSMsgType.BINARY):
+            return False
+        body = body if isinstance(body, bytes) else body.encode()
+        if self._call_slots.locked():
+            async with Holder(self._memory, len(body)):
+                await self._wait_for_slot(request.transport)
+        else:
+            await self._call_slots.acquire()
+        call = asyncio.create_task(self._answer(body))
+        self._calls.add(call)
+        call.add_done_callback(self._on_call_done)
+        return True
+
+    async def _wait_for_slot(self, transport: asyncio.Transport | None) -> None:
+        """Apply back-pressure at once. aiohttp would first buffer one more whole message, which no limit counts."""
+        with contextlib.ExitStack() as paused:
+            if transport is not None and transport.is_reading():
+                transport.pause_reading()
+                paused.callback(transport.resume_reading)
+            await self._call_slots.acquire()
 
     def _on_call_done(self, call: asyncio.Task[None]) -> None:
         self._calls.discard(call)
@@ -72,6 +100,7 @@ class WebSocketCaller:
 
     async def _answer(self, body: bytes) -> None:
         answer = await self._dispatcher.answer(body)
+        del body  # it is no longer counted, and sending may take long
         if answer is not None:
             await self._send(answer)
         self._subscriptions.start()
@@ -79,7 +108,7 @@ class WebSocketCaller:
     async def _run_subscriptions(self) -> None:
         try:
             await self._subscriptions.run(self._notify)
-        except TooSlow as reason:
+        except (TooSlow, Shed) as reason:
             self.end(WSCloseCode.POLICY_VIOLATION, str(reason))
         except ConnectionError:
             self.end(WSCloseCode.GOING_AWAY, "the client is gone")

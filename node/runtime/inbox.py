@@ -11,6 +11,7 @@ URGENT_MAX = 4_096  # the maximum number of urgent messages queued for one peer
 BULK_MAX = 256
 YIELD_EVERY_S = 0.004  # yield to the event loop at this interval, so that sockets and JSON-RPC calls are served
 LANE_BYTES_MAX = 32 << 20  # size limit of one peer's messages in one lane; a single message always fits
+LANE_TOTAL_BYTES = 2 * LANE_BYTES_MAX  # while a lane holds more, each of its peers gets only an equal share of this
 
 
 class Woken:
@@ -40,10 +41,14 @@ class _Lane:
         queue = self._queues.get(peer, ())
         if isinstance(event, FrameReceived):
             bytes_count = self._bytes_counts.get(peer, 0) + len(event.payload)
-            if queue and (len(queue) >= count_max or bytes_count > LANE_BYTES_MAX):
+            if queue and (len(queue) >= count_max or self._is_too_much(bytes_count)):
                 raise InboxFull(f"{len(queue)} messages from 0x{peer.hex()} are already queued")
             self._bytes_counts[peer] = bytes_count
         self._queues.setdefault(peer, deque()).append(event)
+
+    def _is_too_much(self, peer_bytes: int) -> bool:
+        is_above_share = peer_bytes * len(self._queues) > LANE_TOTAL_BYTES
+        return peer_bytes > LANE_BYTES_MAX or (is_above_share and sum(self._bytes_counts.values()) > LANE_TOTAL_BYTES)
 
     def take(self) -> PeerEvent | None:
         peer = next(iter(self._queues), None)

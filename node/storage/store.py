@@ -165,14 +165,17 @@ class Store:
         value = self.database.get(_at(keyspace.RECEIPTS, height))
         return None if value is None else unpack_receipts(value, blooms)
 
-    def event_logs(self, height: int) -> Iterator[tuple[bytes, tuple[EventLog, ...]]]:
-        """Each raw transaction of the block at `height` with its event logs, decoded lazily. Raises LedgerError."""
+    def event_logs(self, height: int) -> tuple[int, Iterator[tuple[bytes, tuple[EventLog, ...]]]]:
+        """Each raw transaction of the block at `height` with its event logs, decoded lazily. Raises LedgerError.
+
+        Returns the number of bytes that the iterator keeps in memory, and the iterator.
+        """
         encoded = self.encoded_block(height)
         value = self.database.get(_at(keyspace.RECEIPTS, height))
         if encoded is None or value is None:
             raise LedgerError(f"block {height} is final, but the database lacks it or its receipts")
         _, raws = encoded
-        yield from zip(raws, unpack_event_logs(value, len(raws)), strict=True)
+        return len(value) + sum(map(len, raws)), zip(raws, unpack_event_logs(value, len(raws)), strict=True)
 
     def event_log_heights(self, address: bytes, span: range) -> Iterator[int]:
         """The heights in `span` of the blocks with event logs of `address`, ascending.

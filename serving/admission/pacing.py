@@ -6,8 +6,6 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
-import orjson
-
 from serving.admission.fairness import ANSWER_STARTED, Budget
 
 SLICE_S = 0.004
@@ -139,8 +137,3 @@ class Turns:
                 results.append(read(item))
                 await turn.yield_to_loop()
         return results
-
-
-def encoded(view: object) -> orjson.Fragment:
-    """Encode one part of a large response as JSON. Encoding the whole response at once would block the event loop."""
-    return orjson.Fragment(orjson.dumps(view))

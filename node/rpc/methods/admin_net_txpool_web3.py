@@ -12,6 +12,7 @@ from node.rpc.methods.common.group import MethodGroup
 from node.rpc.methods.common.params import ADDRESS, BOOLEAN, DATA, HASH, QUANTITY
 from node.rpc.methods.common.results import PROGRESS, STRING, TRANSACTION, list_of, map_of, record
 from node.rpc.methods.common.views import View, syncing_view, transaction_view
+from node.rpc.working_memory import encoded
 from serving.admission.pacing import Pace
 
 
@@ -119,7 +120,7 @@ class MempoolMethods(MethodGroup):
         content: View = {"pending": {}, "queued": {}}
         for group, transaction in self._classify_transactions():
             if transaction.sender == address:
-                content[group][str(transaction.nonce)] = transaction_view(transaction)
+                content[group][str(transaction.nonce)] = encoded(transaction_view(transaction))
         return content
 
     @rpc("txpool_inspect", result=record("texts", pending=_TEXTS, queued=_TEXTS))
@@ -132,7 +133,7 @@ class MempoolMethods(MethodGroup):
         content: View = {"pending": {}, "queued": {}}
         for group, transaction in self._classify_transactions():
             of_sender = content[group].setdefault(data(transaction.sender), {})
-            of_sender[str(transaction.nonce)] = show(transaction)
+            of_sender[str(transaction.nonce)] = encoded(show(transaction))
             await pace.yield_to_loop()
         return content
 

@@ -47,6 +47,7 @@ from node.rpc.methods.common.params import (
 from node.rpc.methods.common.results import list_of, record
 from node.rpc.methods.common.views import View
 from node.rpc.methods.eth_state import Overrides, message_of
+from node.rpc.working_memory import hold
 from serving.admission.pacing import OnTick
 
 _FLAGS = ("disableStack", "enableMemory", "disableMemory", "disableStorage", "enableReturnData", "disableReturnData")
@@ -174,6 +175,7 @@ class TraceMethods(MethodGroup):
         """Trace the transaction at `position` of a block. If `position` is None, list the traces of all of them."""
         parent = self._blocks.state_header(BlockRef(height=height - 1))
         loaded = await self._blocks.load(height)
+        hold(loaded.memory_bytes)
         block = loaded.block
         domain = self._chain.domain
         first, end = (0, len(block.transactions)) if position is None else (position, position + 1)

@@ -12,7 +12,7 @@ from node.rpc.methods.common.group import MethodGroup
 from node.rpc.methods.common.params import BLOCK, BLOCK_NUMBER, BOOLEAN, DATA, HASH, INDEX, QUANTITY, BlockRef
 from node.rpc.methods.common.results import BLOCK_VIEW, RECEIPT, TRANSACTION, list_of, nullable
 from node.rpc.methods.common.views import View, block_view, encode_block, receipt_view, transaction_view
-from serving.admission.pacing import encoded
+from node.rpc.working_memory import encoded
 
 _BLOCK = Param("block", BLOCK, "The block.")
 _NUMBER = Param("block", BLOCK_NUMBER, "The block's height, or a tag.")
@@ -35,16 +35,18 @@ class BlockMethods(MethodGroup):
         """The block at a height; for `pending`, the empty block that this node would build on the head now."""
         if ref.tag == "pending":
             return self._pending_block()
-        loaded = await self._load(ref)
-        if loaded is None:
+        height = self._blocks.height_of(ref)
+        if height is None:
             return None
-        block = loaded.block
         if not full:
+            block = (await self._blocks.load(height)).block
             return block_view(block, [data(transaction.hash) for transaction in block.transactions])
-        views = await self._blocks.turns.map(
-            lambda index: encoded(transaction_view(block.transactions[index], block.header, index)),
-            range(len(block.transactions)),
-        )
+        async with self._blocks.whole(height) as loaded:
+            block = loaded.block
+            views = await self._blocks.turns.map(
+                lambda index: encoded(transaction_view(block.transactions[index], block.header, index)),
+                range(len(block.transactions)),
+            )
         return block_view(block, views)
 
     @rpc("eth_getBlockByHash", _HASH, _FULL, result=nullable(BLOCK_VIEW))
@@ -127,11 +129,12 @@ class BlockMethods(MethodGroup):
     @rpc("eth_getBlockReceipts", _BLOCK, result=nullable(list_of(RECEIPT)))
     async def block_receipts(self, ref: BlockRef) -> list[Fragment] | None:
         """The receipts of all transactions of a block."""
-        loaded = await self._load(ref)
-        if loaded is None:
+        height = self._blocks.height_of(ref)
+        if height is None:
             return None
-        indexes = range(len(loaded.receipts))
-        return await self._blocks.turns.map(lambda index: encoded(receipt_view(loaded, index)), indexes)
+        async with self._blocks.whole(height) as loaded:
+            indexes = range(len(loaded.receipts))
+            return await self._blocks.turns.map(lambda index: encoded(receipt_view(loaded, index)), indexes)
 
     async def _load(self, ref: BlockRef) -> LoadedBlock | None:
         height = self._blocks.height_of(ref)

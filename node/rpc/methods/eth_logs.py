@@ -21,18 +21,20 @@ from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError, invalid_par
 from node.rpc.limits import Limits
 from node.rpc.methods.common.blocks import Blocks
 from node.rpc.methods.common.group import MethodGroup
-from node.rpc.methods.common.log_search import LogMatcher, LogSearch
+from node.rpc.methods.common.log_search import LogMatcher, LogSearch, counted_terms, reserve_terms
 from node.rpc.methods.common.params import BOOLEAN, LOG_FILTER, QUANTITY, BlockRef, LogQuery
 from node.rpc.methods.common.results import EVENT_LOG, HASHES, TRANSACTION, list_of
 from node.rpc.methods.common.views import transaction_view
+from node.rpc.working_memory import encoded, hold
 from serving.admission.fairness import CLIENT, FairSlots
-from serving.admission.pacing import Pace, encoded
+from serving.admission.pacing import Pace
 
 _ID = Param("filterId", QUANTITY, "The filter's id, as returned when the filter was made.")
 _QUERY = Param("filter", LOG_FILTER, "The blocks, addresses and topics that event logs must match.")
 _FULL = optional("full", BOOLEAN, "Whether to report whole transactions, not only hashes.", False)
 _CHANGES = JsonType({"anyOf": [HASHES.schema, list_of(EVENT_LOG).schema, list_of(TRANSACTION).schema]})
 _VIEW_BYTES = 1_000  # a transaction's JSON has less than this, plus three times its signed bytes
+_HASH_BYTES = 128  # the memory of a hash in hex
 
 
 @dataclass(slots=True)
@@ -54,7 +56,7 @@ class Filter:
 
 
 class Arrivals:
-    """The hashes of the newest transactions to enter the mempool. All pending-transaction filters share this buffer."""
+    """The hashes of the newest transactions to enter the mempool. Many readers share this buffer."""
 
     def __init__(self, hashes_max: int) -> None:
         self._hashes: deque[bytes] = deque(maxlen=hashes_max)
@@ -70,6 +72,11 @@ class Arrivals:
         """Keep the hashes of transactions that have entered the mempool."""
         self._hashes.extend([transaction.hash for transaction in transactions])
         self.count += len(transactions)
+
+    def at(self, number: int) -> bytes | None:
+        """The hash that arrived after the first `number` (less than `count`); None if it has left the buffer."""
+        behind = self.count - number
+        return self._hashes[-behind] if behind <= len(self._hashes) else None
 
     def since(self, count: int) -> list[bytes]:
         """Return the hashes that arrived after the first `count` transactions, if they are still in the buffer."""
@@ -157,7 +164,8 @@ class LogMethods(MethodGroup):
             last = min(last, query.last.height)
         if filter_.next_height > last:
             return []
-        found, filter_.next_height = await self._search.page(LogMatcher(query), filter_.next_height, last)
+        bytes_max = self._limits.response_bytes_max // 2  # the other half is for the block that passes this size
+        found, filter_.next_height = await self._search.page(LogMatcher(query), filter_.next_height, last, bytes_max)
         return found
 
     async def _transaction_changes(self, filter_: Filter) -> list[Fragment]:
@@ -168,26 +176,25 @@ class LogMethods(MethodGroup):
         bytes_left = self._limits.response_bytes_max
         pace = Pace()
         for transaction_hash in fresh:
-            if (transaction := await self._find_transaction(transaction_hash)) is not None:
+            transaction = self._node.mempool.get(transaction_hash) or await self._blocks.find_transaction(
+                transaction_hash
+            )
+            if transaction is not None:
                 bytes_left -= _VIEW_BYTES + 3 * len(transaction.raw)
                 if found and bytes_left < 0:
                     break
                 found.append(transaction)
+                hold(_VIEW_BYTES + 2 * len(transaction.raw))
             next_arrival += 1
             await pace.yield_to_loop()
         views = await self._blocks.turns.map(lambda transaction: encoded(transaction_view(transaction)), found)
         filter_.next_arrival = next_arrival
         return views
 
-    async def _find_transaction(self, transaction_hash: bytes) -> Transaction | None:
-        if (place := self._blocks.locate(transaction_hash)) is None:
-            return self._node.mempool.get(transaction_hash)
-        height, index = place
-        return (await self._blocks.load(height)).block.transactions[index]
-
     async def _block_changes(self, filter_: Filter) -> list[str]:
         first = filter_.next_height
         heights = range(first, min(self._chain.head.number + 1, first + self._limits.filter_hashes_max))
+        hold(_HASH_BYTES * len(heights))
         hashes = await self._blocks.turns.map(
             lambda height: data(self._blocks.known_header(BlockRef(height=height)).hash), heights, immediate=True
         )
@@ -196,7 +203,9 @@ class LogMethods(MethodGroup):
 
     def _add(self, filter_: Filter) -> str:
         self._forget_idle(filter_.used_s)
+        reserve_terms(self._blocks, filter_.query)
         if not self._filter_slots.take(filter_.client):
+            self._blocks.filter_terms.give_back(counted_terms(filter_.query))
             raise RpcError(
                 LIMIT_EXCEEDED,
                 f"too many filters: the limit is {self._limits.filters_max}; uninstall one" + setting("filters_max"),
@@ -226,6 +235,7 @@ class LogMethods(MethodGroup):
         if filter_ is None:
             return False
         self._filter_slots.give_back(filter_.client)
+        self._blocks.filter_terms.give_back(counted_terms(filter_.query))
         if filter_.next_arrival >= 0 and all(other.next_arrival < 0 for other in self._filters.values()):
             self._node.watchers.discard(self._arrivals)
         return True

@@ -47,7 +47,8 @@ from node.rpc.methods.common.params import (
 )
 from node.rpc.methods.common.results import list_of, record
 from node.rpc.methods.common.views import View
-from serving.admission.pacing import OnTick, Pace, encoded
+from node.rpc.working_memory import encoded, hold
+from serving.admission.pacing import OnTick, Pace
 
 PROOF_SLOTS_MAX = 1_024
 # Calls within these limits take up to about 2 ms, and run on the event loop. Larger calls can take over 40 ms, so they
@@ -55,6 +56,7 @@ PROOF_SLOTS_MAX = 1_024
 INLINE_CALL_GAS_MAX = 300_000  # gas that a call may use on the event loop, in addition to its intrinsic gas
 INLINE_CALL_BYTES_MAX = 16 << 10
 INLINE_PROOF_SLOTS_MAX = 16
+_HEADER_BYTES = 2_000  # the memory of a decoded header
 
 T = TypeVar("T")
 Overrides = Mapping[bytes, AccountOverride]
@@ -252,6 +254,7 @@ class StateMethods(MethodGroup):
             )
         first = last + 1 - min(count, last + 1, self._limits.fee_history_blocks_max)
         refs = (BlockRef(height=height) for height in range(first, last + 1))
+        hold(_HEADER_BYTES * (last + 1 - first))
         headers = await self._blocks.turns.map(self._blocks.known_header, refs, immediate=True)
         history: View = {
             "oldestBlock": quantity(first),
@@ -263,7 +266,7 @@ class StateMethods(MethodGroup):
             pace = Pace()
             history["reward"] = rewards = []
             for height in range(first, last + 1):
-                rewards.append(await self._rewards(height, percentiles))
+                rewards.append(encoded(await self._rewards(height, percentiles)))
                 await pace.yield_to_loop()
         return history
 

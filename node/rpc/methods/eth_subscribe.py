@@ -7,7 +7,6 @@ node's memory.
 import asyncio
 import secrets
 from abc import ABC, abstractmethod
-from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 
 from chain.errors import short_repr
@@ -21,9 +20,12 @@ from node.rpc.jsonrpc import LIMIT_EXCEEDED, RpcError, invalid_params, setting
 from node.rpc.limits import Limits
 from node.rpc.methods.common.blocks import Blocks
 from node.rpc.methods.common.group import MethodGroup
-from node.rpc.methods.common.log_search import LogMatcher, LogSearch
+from node.rpc.methods.common.log_search import LogMatcher, LogSearch, counted_terms, reserve_terms
 from node.rpc.methods.common.params import BOOLEAN, LATEST, LOG_FILTER, QUANTITY, BlockRef, LogQuery
 from node.rpc.methods.common.views import header_view, syncing_view, transaction_view
+from node.rpc.methods.eth_logs import Arrivals
+from node.rpc.working_memory import Holder, encoded
+from serving.admission.pacing import Pace
 
 SendResult = Callable[[object], Awaitable[None]]
 Notify = Callable[[str, object], Awaitable[int]]  # takes a subscription's id and one result; returns the bytes sent
@@ -31,6 +33,7 @@ Notify = Callable[[str, object], Awaitable[int]]  # takes a subscription's id an
 NOTIFICATION_COST_S = 0.000_05  # estimated seconds to send one notification
 BYTE_COST_S = 3e-9  # estimated extra seconds per byte, which adds up to milliseconds for a large transaction
 NOTIFICATIONS_PER_TURN = 20
+PAGE_BYTES = 256 << 10  # event logs are read ahead of their subscriber by this much, plus one block
 KINDS = ("newHeads", "logs", "newPendingTransactions", "syncing", "consensus")
 EVERY_LOG = LogQuery(LATEST, LATEST, frozenset(), ())
 
@@ -42,12 +45,11 @@ class TooSlow(Exception):
 class Subscription(ABC):
     """A stream of notifications that a client has subscribed to."""
 
+    query: LogQuery | None = None  # set for event logs
+
     @abstractmethod
     async def pump(self, send: SendResult) -> bool:
         """Send some new results, in order. Returns whether more are waiting. Raises TooSlow if too many pile up."""
-
-    def transactions_added(self, transactions: Sequence[Transaction]) -> None:  # noqa: B027 - optional to override
-        """Called with the transactions that have just entered the mempool. By default, it ignores them."""
 
 
 class NewHeads(Subscription):
@@ -88,6 +90,7 @@ class NewLogs(NewHeads):
     def __init__(self, blocks: Blocks, limits: Limits, next_height: int, query: LogQuery) -> None:
         super().__init__(blocks, limits, next_height)
         self._search = LogSearch(blocks, limits)
+        self.query = query
         self._matcher = LogMatcher(query)
         self._last = query.last.height if query.last.height >= 0 else HEIGHT_MAX
 
@@ -95,39 +98,49 @@ class NewLogs(NewHeads):
         head = self._blocks.head_height
         if height > self._last:
             return head + 1
-        found, next_height = await self._search.page(self._matcher, height, min(head, self._last))
-        for log in found:
-            await send(log)
+        async with Holder(self._blocks.memory):
+            found, next_height = await self._search.page(self._matcher, height, min(head, self._last), PAGE_BYTES)
+            for log in found:
+                await send(log)
         return next_height
 
 
 class NewTransactions(Subscription):
-    """Transactions that enter the mempool, as hashes or in full."""
+    """Transactions that enter the mempool, as hashes or in full. It remembers its place in the connection's `arrivals`.
 
-    def __init__(self, limits: Limits, *, whole: bool) -> None:
-        self._waiting: deque[Transaction] = deque()
+    A whole transaction is looked up when it is sent, and left out if it has been replaced or dropped by then.
+    """
+
+    def __init__(self, node: NodePort, blocks: Blocks, limits: Limits, arrivals: Arrivals, *, whole: bool) -> None:
+        self._mempool = node.mempool
+        self._blocks = blocks
         self._waiting_max = limits.subscription_waiting_max
+        self._arrivals = arrivals
+        self._next = arrivals.count
         self._whole = whole
-        self._has_overflown = False
-
-    def transactions_added(self, transactions: Sequence[Transaction]) -> None:
-        """Queue new transactions for the subscriber; drop the whole queue if it would grow too long."""
-        if len(self._waiting) + len(transactions) > self._waiting_max:
-            self._has_overflown = True
-            self._waiting.clear()
-        if not self._has_overflown:
-            self._waiting.extend(transactions)
 
     async def pump(self, send: SendResult) -> bool:
-        """Send the queued transactions."""
-        while self._waiting:
-            transaction = self._waiting.popleft()
-            await send(transaction_view(transaction) if self._whole else data(transaction.hash))
-        if self._has_overflown:
-            raise TooSlow(
-                f"too slow: more than {self._waiting_max} transactions are queued" + setting("subscription_waiting_max")
-            )
+        """Send the transactions that have arrived."""
+        pace = Pace()
+        while self._next < self._arrivals.count:
+            transaction_hash = self._arrivals.at(self._next)
+            if transaction_hash is None:
+                text = f"too slow: more than {self._waiting_max} transactions are queued"
+                raise TooSlow(text + setting("subscription_waiting_max"))
+            self._next += 1
+            if self._whole:
+                await self._send_whole(transaction_hash, send)
+                await pace.yield_to_loop()  # one that is left out takes no turn
+            else:
+                await send(data(transaction_hash))
         return False
+
+    async def _send_whole(self, transaction_hash: bytes, send: SendResult) -> None:
+        await self._blocks.memory.wait_to_build()
+        transaction = self._mempool.get(transaction_hash) or await self._blocks.find_transaction(transaction_hash)
+        if transaction is not None:
+            async with Holder(self._blocks.memory):
+                await send(encoded(transaction_view(transaction)))
 
 
 class SyncingChanges(Subscription):
@@ -193,6 +206,7 @@ class Subscriptions(MethodGroup):
         super().__init__(node, blocks, limits)
         self._running: dict[str, Subscription] = {}
         self._unstarted: dict[str, tuple[Subscription, object]] = {}  # maps an id to (subscription, creating task)
+        self._arrivals: Arrivals | None = None  # made for the first subscription to transactions
         self._wakeup = asyncio.Event()
         self._follows_trace = False  # other connections are not woken for each message of consensus
         self._credit_s = 0.0  # seconds of sending left before this connection must let other connections send
@@ -217,6 +231,7 @@ class Subscriptions(MethodGroup):
                 f"too many subscriptions: at most {at_most} on one connection" + setting("subscriptions_max"),
             )
         subscription = self._make(kind, option)
+        reserve_terms(self._blocks, subscription.query)
         identifier = quantity(secrets.randbits(127) | 1 << 127)
         self._unstarted[identifier] = (subscription, asyncio.current_task())
         return identifier
@@ -229,7 +244,15 @@ class Subscriptions(MethodGroup):
     def unsubscribe(self, identifier: int) -> bool:
         """End a subscription of this connection; true if it existed."""
         key = quantity(identifier)
-        return self._running.pop(key, None) is not None or self._unstarted.pop(key, None) is not None
+        subscription = self._unstarted.pop(key)[0] if key in self._unstarted else self._running.pop(key, None)
+        if subscription is not None:
+            self._blocks.filter_terms.give_back(counted_terms(subscription.query))
+        return subscription is not None
+
+    def close(self) -> None:
+        """End all subscriptions, since the connection has ended."""
+        for key in (*self._running, *self._unstarted):
+            self.unsubscribe(int(key, 16))
 
     def _make(self, kind: str, option: LogQuery | bool | None) -> Subscription:
         next_height = self._blocks.head_height + 1
@@ -247,7 +270,8 @@ class Subscriptions(MethodGroup):
         if kind == "newPendingTransactions":
             if isinstance(option, LogQuery):
                 raise invalid_params("invalid argument 1 (option): expected true or false")
-            return NewTransactions(self._limits, whole=bool(option))
+            self._arrivals = self._arrivals or Arrivals(self._limits.subscription_waiting_max)
+            return NewTransactions(self._node, self._blocks, self._limits, self._arrivals, whole=bool(option))
         if option is not None:
             raise invalid_params(f"invalid argument 1 (option): {kind} takes no option")
         if kind == "consensus":
@@ -272,15 +296,13 @@ class Subscriptions(MethodGroup):
             self._wakeup.set()
 
     def transactions_added(self, transactions: Sequence[Transaction]) -> None:
-        """Pass the transactions that have just entered the mempool to each subscription."""
-        for subscription in self._running.values():
-            subscription.transactions_added(transactions)
-        for subscription, _ in self._unstarted.values():
-            subscription.transactions_added(transactions)
+        """Note the transactions that have just entered the mempool."""
+        if self._arrivals is not None:
+            self._arrivals.transactions_added(transactions)
         self._wakeup.set()
 
     async def run(self, notify: Notify) -> None:
-        """Send the new results of every subscription until cancelled. Raises TooSlow."""
+        """Send the new results of every subscription until cancelled. Raises TooSlow or Shed."""
         while True:
             await self._wakeup.wait()
             self._wakeup.clear()

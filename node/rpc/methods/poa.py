@@ -17,7 +17,11 @@ from node.rpc.methods.common.group import MethodGroup
 from node.rpc.methods.common.params import ADDRESS, BLOCK, BOOLEAN, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef
 from node.rpc.methods.common.results import CERTIFICATE, STRING, list_of, map_of, nullable, record
 from node.rpc.methods.common.views import View, certificate_view, syncing_view
+from node.rpc.working_memory import hold
 from serving.admission.fairness import CLIENT, FairSlots
+from serving.admission.pacing import Turns
+
+TIGHT_PAGE_BYTES = 256 << 10  # while memory is tight, poa_getBlocks ends a page after this size, so as not to be shed
 
 _VALIDATORS = record(
     "validators",
@@ -90,6 +94,7 @@ class PoaMethods(MethodGroup):
     def __init__(self, node: NodePort, blocks: Blocks, limits: Limits) -> None:
         super().__init__(node, blocks, limits)
         self._waiting = FairSlots(limits.polls_waiting_max)
+        self._turns = Turns()  # following the chain does not queue behind other reads
 
     @rpc(
         "poa_getValidators", optional("block", BLOCK, "The block; the head when left out.", LATEST), result=_VALIDATORS
@@ -195,16 +200,20 @@ class PoaMethods(MethodGroup):
         """Final blocks with receipts and certificates, in their consensus encodings. Set `waitMs` to long-poll."""
         if self._chain.head.number < first and wait_ms:
             await self._wait(first, min(wait_ms, self._limits.poll_wait_ms_max))
+            await self._blocks.memory.wait_to_build()  # a new block wakes all polls at once
         blocks: list[View] = []
         size = 0
         stop = min(first + min(count, self._limits.poll_blocks_max), self._chain.head.number + 1)
-        async with self._blocks.turns.take(immediate=True) as turn:
+        async with self._turns.take(immediate=True) as turn:
             for height in range(first, stop):
                 view, view_bytes = self._encoded_block(height)
                 size += view_bytes
                 if blocks and size > self._limits.poll_bytes_max:
                     break
                 blocks.append(view)
+                if height == stop - 1 or (size > TIGHT_PAGE_BYTES and self._blocks.memory.is_tight):
+                    break
+                hold(2 * view_bytes)  # as hex digits
                 await turn.yield_to_loop()
         return blocks
 

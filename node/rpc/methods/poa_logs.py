@@ -21,11 +21,13 @@ from node.rpc.methods.common.group import MethodGroup
 from node.rpc.methods.common.params import BLOCK, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef, array_of
 from node.rpc.methods.common.results import CERTIFICATE, STRING, list_of, nullable, record
 from node.rpc.methods.common.views import View, certificate_view
+from node.rpc.working_memory import hold
 
 LEAVES_MAX = 1_024
 IDS_MAX = 1_024
 LEAVES_BYTES_MAX = 4 << 20
 CHANGES_MAX = 256
+_VIEW_BYTES = 400  # the memory of a leaf's view, beside its hex digits
 ANCHORS_NAME: Final = "anchors"
 
 
@@ -141,6 +143,7 @@ class ProofMethods(MethodGroup):
                 if page and bytes_count > LEAVES_BYTES_MAX:
                     break
                 page.append({"index": quantity(index), "blockNumber": quantity(number), "leaf": data(leaf)})
+                hold(_VIEW_BYTES + 2 * len(leaf))
                 await turn.yield_to_loop()
         return page
 

@@ -67,6 +67,7 @@ async def test_many_long_reads_take_turns_one_slice_each(monkeypatch: pytest.Mon
 async def test_notifications_per_pass_of_the_event_loop_are_limited(node: LoneNode) -> None:
     """However many connections follow the mempool, other tasks on the event loop get their turns in between."""
     blocks, transactions = Blocks(node.chain, Limits()), [node.sign(ALICE, BOB.address) for _ in range(50)]
+    node.include(*transactions)
     told = 0
 
     async def notify(_identifier: str, _result: object) -> int:
@@ -103,7 +104,7 @@ async def test_large_notifications_are_sent_one_at_a_time(node: LoneNode) -> Non
     connection = Subscriptions(node, blocks, Limits())
     connection.subscribe("newPendingTransactions", True)
     connection.start()
-    connection.transactions_added([node.sign(ALICE, BOB.address) for _ in range(5)])
+    connection.transactions_added(node.include(*(node.sign(ALICE, BOB.address) for _ in range(5))).block.transactions)
     teller = asyncio.create_task(connection.run(notify))
     async with asyncio.timeout(60):
         while told < 5:
@@ -189,7 +190,7 @@ async def test_a_large_cold_block_is_decoded_in_a_thread(node: LoneNode, monkeyp
 async def test_the_cache_of_blocks_is_bounded_in_number_and_bytes(node: LoneNode) -> None:
     for _ in range(6):
         node.include(node.sign(ALICE, BOB.address, bytes(1_000)))
-    size = node.chain.block(1).bytes_count  # type: ignore[union-attr]
+    size = (await Blocks(node.chain, Limits()).load(1)).memory_bytes
     blocks = Blocks(node.chain, Limits(cached_blocks_max=3, cached_bytes_max=10 * size))
     first = await blocks.load(1)
     assert await blocks.load(1) is first
@@ -200,7 +201,7 @@ async def test_the_cache_of_blocks_is_bounded_in_number_and_bytes(node: LoneNode
     kept = [await small.load(height) for height in (1, 2, 3)]
     pairs = ((3, kept[2]), (2, kept[1]), (1, kept[0]))
     assert [await small.load(height) is loaded for height, loaded in pairs] == [True, True, False]
-    none = Blocks(node.chain, Limits(cached_bytes_max=size - 1))
+    none = Blocks(node.chain, Limits(cached_bytes_max=first.block.bytes_count - 1))
     assert await none.load(1) is not await none.load(1)
 
 

@@ -3,8 +3,9 @@
 import math
 import time
 from collections import OrderedDict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
 from itertools import accumulate
@@ -15,30 +16,37 @@ from chain.errors import LedgerError
 from chain.evm.budget import failure_of
 from chain.receipt import EventLog, TransactionReceipt
 from chain.state import State
+from chain.transaction import Transaction
 from merkle.keccak import keccak256
+from node.mempool.pool import weighed_bytes
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, TIMED_OUT, RpcError, invalid_params, setting
 from node.rpc.limits import Limits
 from node.rpc.methods.common.params import BlockRef
+from node.rpc.working_memory import WorkingMemory, hold
 from node.storage.ledger import Ledger
-from serving.admission.fairness import Budget
+from serving.admission.fairness import Allowance, Budget
 from serving.admission.pacing import OnTick, Turns, make_gil_yielder
 
 T = TypeVar("T")
 
 INLINE_GAS_MAX = 500 * 21_000  # the gas of 500 transfers; a block that used more is decoded in a thread
+WHOLE_READS_MAX = 4  # calls that work through a decoded block at once. They take turns, so more would gain nothing
+_OBJECT_BYTES = 800  # about the memory of a decoded transaction with its receipt, or of an event log, beside their data
 
 
 @dataclass(frozen=True, slots=True)
 class LoadedBlock:
     """A block and its receipts. `first_log[i]` is the index, within the block, of transaction i's first event log.
 
-    `failures` says, by the index of a transaction, why its EVM code stopped.
+    `failures` says, by the index of a transaction, why its EVM code stopped. `memory_bytes` estimates the memory of
+    all this, which is many times the encoded size if the transactions are small.
     """
 
     block: Block
     receipts: tuple[TransactionReceipt, ...]
     first_log: tuple[int, ...]
     failures: Mapping[int, str]
+    memory_bytes: int
 
     def gas_used(self, index: int) -> int:
         """The gas that transaction `index` used."""
@@ -75,6 +83,9 @@ class Blocks:
         self.event_log_heights = chain.event_log_heights
         self.budget = Budget(limits.reading_share)  # limits the time spent on long reads and notifications
         self.turns = Turns(self.budget)  # for long reads
+        self.memory = WorkingMemory(limits)
+        self.filter_terms = Allowance(limits.filter_terms_max)
+        self._whole_reads = Allowance(WHOLE_READS_MAX)
         self._read_thread = ThreadPoolExecutor(1, thread_name_prefix="rpc-read")
         self._code_thread = ThreadPoolExecutor(1, thread_name_prefix="rpc-code")
         self._code_budget = Budget(limits.reading_share)
@@ -131,6 +142,13 @@ class Blocks:
         place = self._chain.locate(transaction_hash)
         return place if place is not None and place[0] <= self._chain.head.number else None
 
+    async def find_transaction(self, transaction_hash: bytes) -> Transaction | None:
+        """The final transaction with this hash."""
+        if (place := self.locate(transaction_hash)) is None:
+            return None
+        height, index = place
+        return (await self.load(height)).block.transactions[index]
+
     def header(self, ref: BlockRef) -> Header | None:
         """The header of a final block, or None."""
         height = self.height_of(ref)
@@ -166,15 +184,20 @@ class Blocks:
         """
         loaded = self._cache.get(height)
         if loaded is not None:
+            size = loaded.memory_bytes  # the cache may drop the block while the caller pauses
+            hold(size)
             for index, receipt in enumerate(loaded.receipts):
                 yield FoundLogs(
                     index, loaded.first_log[index], receipt.event_logs, loaded.block.transactions[index].hash
                 )
-            return
-        first = 0
-        for index, (raw, logs) in enumerate(self._chain.event_logs(height)):
-            yield FoundLogs(index, first, logs, keccak256(raw) if logs else b"")
-            first += len(logs)
+        else:
+            size, pairs = self._chain.event_logs(height)
+            hold(size)
+            first = 0
+            for index, (raw, logs) in enumerate(pairs):
+                yield FoundLogs(index, first, logs, keccak256(raw) if logs else b"")
+                first += len(logs)
+        hold(-size)
 
     async def read_in_thread(self, read: Callable[[], T]) -> T:
         """Run a blocking `read` in a thread. Its time is charged to the budget for long reads."""
@@ -208,6 +231,14 @@ class Blocks:
             self._add_to_cache(height, loaded)
         return loaded
 
+    @asynccontextmanager
+    async def whole(self, height: int) -> AsyncIterator[LoadedBlock]:
+        """Like `load`, for a call that keeps the block while it pauses. Calls queue before they load anything."""
+        async with self._whole_reads.borrow(1, None):
+            loaded = await self.load(height)
+            hold(loaded.memory_bytes)
+            yield loaded
+
     def _read(self, height: int) -> LoadedBlock:
         block = self._chain.block(height)
         receipts = self._chain.receipts(height)
@@ -220,14 +251,20 @@ class Blocks:
             for index, receipt in enumerate(receipts)
             if not receipt.succeeded and (reason := failure_of(state, block.transactions[index].hash))
         }
-        return LoadedBlock(block, receipts, tuple(accumulate(counts[:-1], initial=0)) if counts else (), failures)
+        memory_bytes = sum(_OBJECT_BYTES + 2 * weighed_bytes(transaction) for transaction in block.transactions)
+        memory_bytes += sum(_OBJECT_BYTES + len(log.data) for receipt in receipts for log in receipt.event_logs)
+        first_log = tuple(accumulate(counts[:-1], initial=0)) if counts else ()
+        return LoadedBlock(block, receipts, first_log, failures, memory_bytes)
 
     def _add_to_cache(self, height: int, loaded: LoadedBlock) -> None:
-        size = loaded.block.bytes_count
-        if size > self._limits.cached_bytes_max:
+        """A block whose encoding fits is kept even if it must be alone. Otherwise each receipt would decode it anew."""
+        limits = self._limits
+        if loaded.block.bytes_count > limits.cached_bytes_max:
             return
-        self._cache[height] = loaded
-        self._cached_bytes += size
-        while len(self._cache) > self._limits.cached_blocks_max or self._cached_bytes > self._limits.cached_bytes_max:
+        self._cached_bytes += loaded.memory_bytes
+        while self._cache and (
+            len(self._cache) >= limits.cached_blocks_max or self._cached_bytes > limits.cached_bytes_max
+        ):
             _, oldest = self._cache.popitem(last=False)
-            self._cached_bytes -= oldest.block.bytes_count
+            self._cached_bytes -= oldest.memory_bytes
+        self._cache[height] = loaded

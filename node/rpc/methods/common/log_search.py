@@ -1,6 +1,7 @@
 """Searches event logs by height, address and topics. An index of addresses and the headers' blooms skip blocks."""
 
 import heapq
+import math
 from collections.abc import Iterable
 from itertools import chain
 
@@ -14,13 +15,32 @@ from node.rpc.limits import Limits
 from node.rpc.methods.common.blocks import Blocks
 from node.rpc.methods.common.params import BlockRef, LogQuery
 from node.rpc.methods.common.views import log_view
-from serving.admission.pacing import Turn, encoded
+from node.rpc.working_memory import encoded, hold
+from serving.admission.pacing import Turn
+
+TERMS_FREE = 8  # so many addresses and topics of a query are not counted, so that large queries cannot shut out others
+_TERM_BYTES = 450  # the memory of an address or topic with its bloom mask
+_VIEW_BYTES = 750  # an event log's JSON has less than this, plus the hex digits of its data
+
+
+def counted_terms(query: LogQuery | None) -> int:
+    """How many of a query's addresses and topics count against `filter_terms_max`."""
+    return 0 if query is None else max(0, len(query.addresses) + sum(map(len, query.topics)) - TERMS_FREE)
+
+
+def reserve_terms(blocks: Blocks, query: LogQuery | None) -> None:
+    """Take the `counted_terms` of a filter or subscription from `blocks.filter_terms`. Raises RpcError."""
+    if not blocks.filter_terms.take(counted_terms(query)):
+        left = blocks.filter_terms.left + TERMS_FREE
+        text = f"too many addresses and topics are being watched: ask for at most {left}"
+        raise RpcError(LIMIT_EXCEEDED, text + setting("filter_terms_max"))
 
 
 class LogMatcher:
     """Matches event logs against a query, and rules out blocks that cannot have a match."""
 
     def __init__(self, query: LogQuery) -> None:
+        hold(_TERM_BYTES * counted_terms(query))
         self.addresses = query.addresses
         self._topics = query.topics
         wanted = [alternatives for alternatives in (query.addresses, *query.topics) if alternatives]
@@ -62,24 +82,25 @@ class LogSearch:
             )
         return found
 
-    async def page(self, matcher: LogMatcher, first: int, last: int) -> tuple[list[Fragment], int]:
-        """Search from block `first` to block `last`, but stop early if a limit is reached.
+    async def page(self, matcher: LogMatcher, first: int, last: int, bytes_max: int) -> tuple[list[Fragment], int]:
+        """Search from block `first` to block `last`, but stop early at a limit, or once `bytes_max` is passed.
 
         Returns the matching event logs, and the height at which the next search should start.
         """
         span = range(first, min(last + 1, first + self._limits.log_blocks_max))
-        found, next_height = await self._scan(matcher, span)
+        found, next_height = await self._scan(matcher, span, bytes_max)
         if next_height == first < span.stop:  # this block alone exceeds the limit: return all its logs
             header = self._blocks.header(BlockRef(height=first))
             if header is not None:
                 async with self._blocks.turns.take() as turn:
-                    found = await self._select(matcher, header, turn)
+                    found, _ = await self._select(matcher, header, turn)
             next_height = first + 1
         return found, next_height
 
-    async def _scan(self, matcher: LogMatcher, span: range) -> tuple[list[Fragment], int]:
+    async def _scan(self, matcher: LogMatcher, span: range, bytes_max: float = math.inf) -> tuple[list[Fragment], int]:
         """Collect matching event logs block by block, within the limits. Also returns the height to continue from."""
         found: list[Fragment] = []
+        found_bytes = 0
         visited = 0
         previous = -1
         async with self._blocks.turns.take() as turn:
@@ -87,16 +108,17 @@ class LogSearch:
                 await turn.yield_to_loop()
                 if height == previous:
                     continue
-                if visited == self._limits.log_blocks_max:
+                if visited == self._limits.log_blocks_max or found_bytes > bytes_max:
                     return found, height
                 visited = visited + 1
                 previous = height
                 header = self._blocks.header(BlockRef(height=height))
                 if header is not None and matcher.may_match(header):
-                    selected = await self._select(matcher, header, turn)
+                    selected, size = await self._select(matcher, header, turn)
                     if len(found) + len(selected) > self._limits.logs_max:
                         return found, height
                     found += selected
+                    found_bytes += size
         return found, span.stop
 
     async def _candidates(self, matcher: LogMatcher, span: range, turn: Turn) -> Iterable[int]:
@@ -111,16 +133,18 @@ class LogSearch:
             await turn.yield_to_loop()
         return heapq.merge(*streams)
 
-    async def _select(self, matcher: LogMatcher, header: Header, turn: Turn) -> list[Fragment]:
-        """Return a block's matching event logs, each encoded as JSON."""
+    async def _select(self, matcher: LogMatcher, header: Header, turn: Turn) -> tuple[list[Fragment], int]:
+        """Return a block's matching event logs, each encoded as JSON, and an upper bound of their bytes."""
+        size = 0
         selected: list[Fragment] = []
         for index, first_log, event_logs, transaction_hash in self._blocks.logs_of(header.number):
             for position, log in enumerate(event_logs):
                 if matcher.matches(log):
                     view = log_view(log, header, transaction_hash, index, first_log + position)
                     selected.append(encoded(view))
+                    size += _VIEW_BYTES + 2 * len(log.data)
             await turn.yield_to_loop()
-        return selected
+        return selected, size
 
     def _span(self, query: LogQuery) -> range:
         first = query.first

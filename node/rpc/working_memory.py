@@ -1,0 +1,186 @@
+"""Bounds the memory of all JSON-RPC work in progress: parsed requests, and responses under construction.
+
+**The problem.** One batch may build a response of 64 MiB, in time slices. Twenty of them take turns, so they all grow
+together, and the node runs out of memory before the first one is complete.
+
+**Why the obvious solutions fail.** A response's size is unknown until it is built. To reserve the maximum would allow
+two calls at a time. To wait for more bytes half-way would deadlock. To refuse whoever asks next would hit a gateway's
+small call, and spare the readers who have taken everything.
+
+**The solution** is what routers do with a shared buffer: longest queue drop. Each message counts what it holds. When
+the sum exceeds the budget, the client that holds the most loses its largest message: that work is cancelled ("shed"),
+and its remaining calls get an error that says to ask for less. Nobody ever waits for bytes.
+
+**Invariants.**
+
+1. The sum stays within the budget, except that one message may have any size while all others hold under a quarter.
+2. Addresses from which members send are shed last, as long as they hold less than half of the budget together.
+3. Of one client's messages, those that send transactions or follow the chain are shed last.
+4. Only about PASS_BYTES are built in one pass of the event loop. Cancelled work and closed connections need a pass or
+   two to free their memory, so without this rule a crowd could overrun every limit within a single pass.
+
+**Example.** The budget is 128 MiB. Three readers have built 50, 40 and 38 MiB when a gateway sends ballots. The first
+reader gets its 50 MiB of results, and errors for the rest of its batch. The gateway and the others notice nothing.
+
+Bodies that are still arriving, and finished responses, are limited by `serving.http.connections`.
+"""
+
+import asyncio
+import math
+from collections import Counter
+from contextvars import ContextVar
+from types import TracebackType
+from typing import Self
+
+import orjson
+
+from node.rpc.jsonrpc import LIMIT_EXCEEDED, RpcError, response_too_large, setting
+from node.rpc.limits import Limits
+from serving.admission.fairness import CLIENT, FairLock
+
+PASS_BYTES = 4 << 20
+_TASK_BYTES = 16 << 10  # what a message costs whatever its size: a task, its frames and an HTTP request
+_BODY_COPIES = 3  # a message exists as bytes, as parsed JSON, and as decoded arguments
+
+
+class Shed(RpcError):
+    """A message was cancelled to free its memory."""
+
+    def __init__(self) -> None:
+        text = "too much memory is in use: ask for less at a time" + setting("working_bytes_max")
+        super().__init__(LIMIT_EXCEEDED, text)
+
+
+class WorkingMemory:
+    """The budget of one node, which all its listeners share. Use it through `Holder`, on the event loop only.
+
+    Attributes:
+        bytes_max: the budget.
+        bytes_count: what all holders have counted, without those that were shed.
+    """
+
+    def __init__(self, limits: Limits) -> None:
+        self.bytes_max = limits.working_bytes_max
+        self.bytes_count = 0
+        self._holders: dict[Holder, None] = {}  # the oldest first
+        self._built_bytes = 0  # set to 0 in the pass after it has exceeded PASS_BYTES
+        self._readers_gate = FairLock()
+        self._members_gate = FairLock()
+
+    @property
+    def is_tight(self) -> bool:
+        """Whether half of the budget is in use. A method that may return less should then do so."""
+        return 2 * self.bytes_count > self.bytes_max
+
+    async def wait_to_build(self) -> None:
+        """Queue for a later pass of the event loop, if this one has built enough. Gateways have their own queue."""
+        if self._built_bytes > PASS_BYTES:
+            holder = _HOLDER.get()
+            is_gateway = holder is not None and holder.is_trusted and holder.is_urgent
+            async with self._members_gate if is_gateway else self._readers_gate:
+                await asyncio.sleep(0)
+
+    def note_built(self, bytes_count: int) -> None:
+        """Count bytes that were built in this pass of the event loop."""
+        if self._built_bytes <= PASS_BYTES < self._built_bytes + bytes_count:
+            asyncio.get_running_loop().call_soon(self._begin_pass)
+        self._built_bytes += bytes_count
+
+    def _begin_pass(self) -> None:
+        self._built_bytes = 0
+
+    def _release(self, holder: "Holder") -> None:
+        if holder in self._holders:
+            del self._holders[holder]
+            self.bytes_count -= holder.bytes_count
+
+    def _shed_excess(self) -> None:
+        """Shed until a sixteenth of the budget is free, so that a flood of small calls need not search each time."""
+        holders = sorted(self._holders, key=lambda holder: (not holder.is_urgent, holder.bytes_count))
+        if 4 * (self.bytes_count - max(holder.bytes_count for holder in holders)) <= self.bytes_max:
+            return  # a large response must still come to a caller who is nearly alone
+        if 2 * sum(holder.bytes_count for holder in holders if holder.is_trusted) < self.bytes_max:
+            holders = [holder for holder in holders if not holder.is_trusted]
+        held: Counter[str] = Counter()
+        by_client: dict[str, list[Holder]] = {}  # the next one to shed comes last
+        for holder in holders:
+            held[holder.client] += holder.bytes_count
+            by_client.setdefault(holder.client, []).append(holder)
+        while 16 * self.bytes_count > 15 * self.bytes_max:
+            victim = by_client[max(held, key=held.__getitem__)].pop()
+            held[victim.client] -= victim.bytes_count
+            self._release(victim)
+            victim._scope.reschedule(0)  # a deadline in the past cancels the work
+
+
+class Holder:
+    """Counts the memory of one message of the current CLIENT during an `async with` block, which may raise Shed.
+
+    Args:
+        body_bytes: the length of the message.
+        is_trusted: whether members send from this client's address.
+        is_urgent: whether the message sends transactions, or follows the chain.
+    """
+
+    def __init__(
+        self, memory: WorkingMemory, body_bytes: int = 0, *, is_trusted: bool = False, is_urgent: bool = False
+    ) -> None:
+        self._memory = memory
+        self._body_bytes = body_bytes
+        self._scope = asyncio.timeout(None)
+        self.client = CLIENT.get()
+        self.is_trusted = is_trusted
+        self.is_urgent = is_urgent
+        self.bytes_count = 0
+        self.result_bytes = 0  # of the current call, as far as `encoded` has seen it
+        self.result_bytes_max = math.inf
+
+    async def __aenter__(self) -> Self:
+        await self._scope.__aenter__()
+        self._token = _HOLDER.set(self)
+        self._memory._holders[self] = None
+        self.resize(_TASK_BYTES + _BODY_COPIES * self._body_bytes)
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self._memory._release(self)
+        _HOLDER.reset(self._token)
+        try:
+            await self._scope.__aexit__(kind, error, traceback)
+        except TimeoutError:
+            raise Shed from None
+
+    def resize(self, bytes_count: int) -> None:
+        """Set what this message holds. That may shed it, with effect from its next `await`, or shed others."""
+        memory = self._memory
+        if self in memory._holders:
+            memory.bytes_count += bytes_count - self.bytes_count
+            self.bytes_count = bytes_count
+            if memory.bytes_count > memory.bytes_max:
+                memory._shed_excess()
+
+
+_HOLDER: ContextVar[Holder | None] = ContextVar("holder", default=None)
+
+
+def hold(bytes_count: int) -> None:
+    """Count bytes that the current call keeps across an `await`, until the call ends. A negative count frees some."""
+    if (holder := _HOLDER.get()) is not None:
+        holder._memory.note_built(max(bytes_count, 0))
+        holder.resize(holder.bytes_count + bytes_count)
+
+
+def encoded(view: object) -> orjson.Fragment:
+    """Encode one part of a large result, and `hold` it. Encoding the whole result at once would block the event loop.
+
+    Raises RpcError as soon as the parts exceed what the response may have.
+    """
+    text = bytes(memoryview(orjson.dumps(view)))  # a copy, since orjson allocates eight times the length, or more
+    if (holder := _HOLDER.get()) is not None:
+        holder.result_bytes += len(text)
+        if holder.result_bytes > holder.result_bytes_max:
+            raise response_too_large(int(holder.result_bytes_max))
+        hold(len(text))
+    return orjson.Fragment(text)
