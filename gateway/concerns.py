@@ -1,8 +1,11 @@
-"""Finds faults in a gateway's set-up that its operator should fix, although the gateway can serve requests."""
+"""Finds the faults that a gateway's operator should fix, although the gateway can serve requests."""
 
 import asyncio
 from collections import Counter
 
+from gateway.elections.deadlines import OverdueGateway, find_overdue
+from gateway.elections.endings import Endings
+from gateway.elections.overdue import OVERDUE_S
 from gateway.membership import Membership
 from light.following.follower import Follower
 from light.following.pool import Pool
@@ -20,11 +23,15 @@ OVERLOADED = Condition(
 class Concerns:
     """The `conditions` of `/ready`."""
 
-    def __init__(self, pool: Pool, follower: Follower, membership: Membership, overload: Overload) -> None:
+    def __init__(
+        self, pool: Pool, follower: Follower, membership: Membership, overload: Overload, endings: Endings
+    ) -> None:
         self._overload = overload
         self._pool = pool
         self._follower = follower
         self._membership = membership
+        self._endings = endings
+        self.overdue_gateways: list[OverdueGateway] = []  # as of the last interval, so that `/ready` stays cheap
 
     def conditions(self) -> list[Condition]:
         """The conditions that hold now. This asks no validator."""
@@ -53,11 +60,14 @@ class Concerns:
                     "[[validators]], or one is an impostor. Remove the wrong entry, and restart this gateway"
                 )
                 found.append(Condition(Code.VALIDATOR_LISTED_TWICE, message, f"0x{address.hex()}"))
-        return found
+        return found + [gateway.condition(self._follower.now_s()) for gateway in self.overdue_gateways]
 
     async def run(self) -> None:
-        """Log the conditions, until cancelled."""
+        """Look for overdue gateways, and log the conditions, until cancelled."""
         condition_log = ConditionLog()
         while True:
+            now_s = self._follower.now_s()
+            usual_s = OVERDUE_S + 2 * self._pool.block_time_s  # one block shows the end, and another has `delivered`
+            self.overdue_gateways = find_overdue(self._endings.awaited, self._membership.address, now_s, usual_s)
             condition_log.update(self.conditions())
             await asyncio.sleep(INTERVAL_S)

@@ -50,11 +50,20 @@ CONNECTIONS = Metric("psephos_gateway_connections", "gauge", "Open connections o
 HTTP = Metric("psephos_gateway_http_seconds", "histogram", "Time to answer a request, waits included.", ("route",))
 HTTP_FAILED = Metric("psephos_gateway_http_failed_total", "counter", "Requests answered with 5xx.", ("route",))
 OVERLOADED = Metric("psephos_gateway_overloaded_total", "counter", "Requests refused for lack of time or memory.")
+REJECTED = Metric(
+    "psephos_gateway_rejected_ballots_total", "counter", "Ballots that were accepted, and rejected later.", ("reason",)
+)
+DELIVERY_LEFT = Metric(
+    "psephos_gateway_delivery_left_seconds",
+    "gauge",
+    "Time left to bring back another gateway; present only while an election has waited unusually long for it.",
+    ("gateway",),
+)
 
 METRICS = (
     *COMMON, LEVEL, HEIGHT, HEAD_TIME, UP, TAKING_PART, LATENCY, VALIDATOR_HEIGHT, DEPTH, BYTES, AGE, DURABLE, RECORDS,
     FINALITY, FAILED_ANCHORS, IN_FLIGHT, IN_FLIGHT_AGE, CALLBACKS, FAILED_CALLBACKS, PUBLISHED, CONNECTIONS, HTTP,
-    HTTP_FAILED, OVERLOADED, FORK_DETECTED, CAUSE,
+    HTTP_FAILED, OVERLOADED, FORK_DETECTED, CAUSE, REJECTED, DELIVERY_LEFT,
 )  # fmt: skip
 
 
@@ -86,6 +95,9 @@ async def fill(page: Page, gateway: Gateway, calls: Calls, guard: ConnectionGuar
     page.put(DURABLE, gateway.journal.accepted_count)
     for (kind, outcome), count in sorted(gateway.outbox.delivery.ends.items()):
         page.put(RECORDS, count, kind, outcome)
+    page.put_counts(REJECTED, gateway.ballots.rejected)
+    for overdue in gateway.concerns.overdue_gateways:
+        page.put(DELIVERY_LEFT, overdue.left_s(gateway.follower.now_s()), overdue.address)
     page.put_histogram(FINALITY, gateway.outbox.delivery.finality)
     page.put(FAILED_ANCHORS, len(gateway.anchors.kind.failed()))
     page.put(IN_FLIGHT, gateway.sender.in_flight_count)

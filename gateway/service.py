@@ -6,6 +6,7 @@ import logging
 import sys
 import time
 from functools import cached_property
+from typing import cast
 
 import orjson
 
@@ -23,6 +24,7 @@ from gateway.elections.ballots import BallotKind
 from gateway.elections.boards import Boards
 from gateway.elections.calls import CallKind
 from gateway.elections.counts import Counts
+from gateway.elections.deadlines import describe_pending
 from gateway.elections.endings import Endings, mark_account
 from gateway.elections.keys import ElectionKeys
 from gateway.elections.prerequisites import Prerequisites
@@ -164,7 +166,7 @@ class Gateway:
         self.overload = Overload(self._decide_on_hurry)
         self.is_catching_up = False  # see `_catch_up`
         self.is_hurried = False  # whether callers without `Prefer: wait` get their answer once a record is durable
-        self.concerns = Concerns(self.pool, self.follower, self.membership, self.overload)
+        self.concerns = Concerns(self.pool, self.follower, self.membership, self.overload, self.endings)
         self.diagnosis = Diagnosis(self.pool, self.follower, self.sender, self.outbox.delivery, journal)
         self.gatekeeper = Gatekeeper(config.api_keys, config.rates)
         self.long_work = Budget(LONG_WORK_SHARE)
@@ -294,6 +296,9 @@ class Gateway:
         await self.pool.stop()
         if self.journal is not None:
             await self.journal.stop()
+            if self.outbox.pending_count:
+                ballots = cast("dict[int, int]", self.ballots.pending_counts)  # a ballot's group is its election
+                log.warning("%s", describe_pending(self.outbox.pending_count, ballots, self.elections))
             with contextlib.suppress(OSError):
                 if self.has_recovered.is_set():  # a start that has refused the journal changes no file
                     await self._save()

@@ -39,6 +39,7 @@ class Code(StrEnum):
     NOT_VOTED_IN = "not-voted-in"
     VALIDATOR_NOT_LISTED = "validator-not-listed"
     VALIDATOR_LISTED_TWICE = "validator-listed-twice"
+    DELIVERY_OVERDUE = "delivery-overdue"
     LAGGING = "lagging"
     BLOCKS_MISSING = "blocks-missing"
     RECOVERY_POINTS_DIFFER = "recovery-points-differ"

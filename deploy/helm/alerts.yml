@@ -124,6 +124,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "a record has waited {{ $value | humanizeDuration }} at {{ $labels.instance }}, despite a quorum"
+      - alert: PsephosDeliveryOverdue
+        expr: min by (gateway) (psephos_gateway_delivery_left_seconds)
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            an election waits for gateway {{ $labels.gateway }}: bring it back with its journal within
+            {{ $value | humanizeDuration }}. Removing it gives up its votes, and the result still says complete
+      # A gateway that comes back too late rejects its votes before it is first scraped, so `increase` alone would miss them.
+      - alert: PsephosVotesMissedTheEnd
+        expr: >-
+          psephos_gateway_rejected_ballots_total{reason=~"election-closed|too-late"} > 0
+          unless (psephos_gateway_rejected_ballots_total == psephos_gateway_rejected_ballots_total offset 1h
+          and increase(psephos_gateway_rejected_ballots_total[1h]) == 0)
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has accepted {{ $value }} votes that missed their election's end ({{ $labels.reason }})"
       - alert: PsephosAnchorsFailed
         expr: psephos_gateway_anchors_failed > 0
         for: 5m

@@ -10,6 +10,7 @@
 - `counts` makes results. For questions that rank or score it reads the ballots; `ballot_files` writes CSV and BLT.
 - `record_files` writes the records of elections to files, and keeps them within a set size.
 - `endings` tells the chain when this gateway has delivered all its ballots of an election.
+- `deadlines` warns operators while a gateway can still be brought back in time.
 
 `prerequisites` holds rewound records back until their election exists again, `overdue` names late trustees, and `demos`
 has the elections of a development network.

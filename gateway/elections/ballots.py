@@ -2,7 +2,8 @@
 
 import asyncio
 import math
-from collections import OrderedDict
+from collections import Counter, OrderedDict
+from collections.abc import Sequence
 from functools import partial
 
 from chain.block import Header
@@ -25,6 +26,7 @@ from gateway.outbox.linger import Linger
 from gateway.outbox.queries import ASK_AGAIN_S
 from gateway.outbox.sender import Included, PendingTransaction
 from gateway.outbox.steps import Amend, Enqueue, FindRefusal, Hold, Later, Reject, Resend, Settle, Split, Step
+from gateway.problems import refused
 from light.checking.records import (
     Ballot,
     Location,
@@ -83,6 +85,8 @@ class BallotKind(Kind[Ballot]):
         self._earlier: dict[_Voter, dict[bytes, Entry[Ballot]]] = {}  # a voter's other entries, by their keys
         self._later_at: dict[_Voter, int] = {}  # `cast_at` of a ballot on the chain that is later than that entry
         self.by_record_id: dict[bytes, Entry[Ballot]] = {}
+        # Accepted ballots that this process has rejected, by reason. An alert watches the two that missed the end.
+        self.rejected = Counter({"election-closed": 0, "too-late": 0})
 
     def alias(self, record_id: bytes, entry: Entry[Ballot]) -> None:
         """Register a second record id for a ballot that its voter has sent again with a different transaction id.
@@ -148,6 +152,10 @@ class BallotKind(Kind[Ballot]):
         if entry.note:
             for at in range(0, len(entry.note), 32):
                 self.alias(entry.note[at : at + 32], entry)
+
+    def on_ended(self, entries: Sequence[Entry[Ballot]]) -> None:
+        if (refusal := entries[0].refusal) is not None:  # entries that end together have the same outcome
+            self.rejected[_reason(refusal)] += len(entries)
 
     def on_dropped(self, entry: Entry[Ballot]) -> None:
         ballot = entry.record
@@ -460,6 +468,14 @@ class BallotKind(Kind[Ballot]):
         """Make sure that the voter's next ballot is later than one that was seen on the chain."""
         if 0 < self.last_cast_at(*recorded[:2]) < recorded.cast_at:
             self._later_at[recorded[:2]] = recorded.cast_at
+
+
+def _reason(refusal: Refusal) -> str:
+    """The API's code for a refusal. `election-not-open` is split by state: only a closed election misses a ballot."""
+    match refusal:
+        case Refusal(name="ElectionNotOpen", arguments=(_, int(state))) if state in tuple(ElectionState):
+            return f"election-{ElectionState(state).name.lower()}"
+    return refused(refusal).code
 
 
 def _reject(entry: Entry[Ballot], outcome: Outcome) -> Reject:

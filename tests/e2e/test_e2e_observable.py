@@ -16,6 +16,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from bootnode.server import METRICS as BOOTNODE
 from connectors.metrics import AFFORDABLE, MIRRORED
+from gateway.metrics import DELIVERY_LEFT
 from gateway.metrics import METRICS as GATEWAY
 from node.monitoring.metrics import METRICS as NODE
 from tests.support.processes import ENVIRONMENT, Cluster, until
@@ -109,7 +110,8 @@ def test_metrics_used_by_alerts_and_dashboard_have_values(observed: ObservedClus
             for family in text_string_to_metric_families(observed.metrics(name)):
                 if family.samples:
                     seen |= {family.name, family.name + "_total"}
-        return metrics_in_use() - seen - {AFFORDABLE.name, MIRRORED.name}  # no mirror or publisher runs here
+        # No mirror or publisher runs here, and no election waits for another gateway.
+        return metrics_in_use() - seen - {AFFORDABLE.name, MIRRORED.name, DELIVERY_LEFT.name}
 
     # The round-trip metric has no sample until a peer answers the first ping, which takes a few seconds.
     until(lambda: not missing(), 30, f"metrics without a sample: {missing()}")

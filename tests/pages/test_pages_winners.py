@@ -1,7 +1,6 @@
 """Tests what statutes ask of a winner, from the form to the minutes, in a real browser."""
 
 import re
-import time
 from typing import Any
 
 import pytest
@@ -123,10 +122,8 @@ def test_a_timeout_stands_beside_the_winner_on_every_page_and_in_the_minutes(
     warning = "votes may be missing"
     questions = [{"title": "Chair", "options": ["Ann", "Bo"]}]
     held(network, 9_201, questions, [[["Ann"]]])
-    without_grace = Organiser(network, 9_202)
-    body = {"title": "Late", "kinds": "open", "questions": questions, "delivery_grace_s": 0}
-    without_grace.post("/api/elections", election_id=9_202, closes_at=int(time.time()) + 10, **body).raise_for_status()
-    without_grace.vote(voter_id="ann", answers=[["Ann"]]).raise_for_status()
+    with_an_absent_one = [network.status()["gateway"]["address"], "0x" + "ab" * 20]
+    held(network, 9_202, questions, [[["Ann"]]], title="Late", registrars=with_an_absent_one, delivery_grace_s=1)
     sheet = open_page(f"{network.gateway_url}/elections/9202")
     expect(sheet.locator(".outcome")).to_have_text(f"Elected: Ann. Delivery timed out: {warning}.", timeout=SLOW_MS)
     sheet.get_by_role("button", name="Count all ballots here").click()

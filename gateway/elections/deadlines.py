@@ -1,0 +1,79 @@
+"""Warns operators before an election's grace period ends, while they can still bring a gateway back.
+
+A gateway that is down cannot raise an alarm. So it names its deadlines when it stops, and the other gateways report it
+while an election waits for it. Nothing here asks a validator.
+"""
+
+import heapq
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from chain.contracts.elections.storage import Election
+from gateway.elections.endings import Awaited
+from gateway.elections.registry import Elections
+from gateway.timestamps import format_time
+from serving.conditions import Code, Condition
+
+NAMED_MAX = 16  # of gateways or elections, only the most urgent are named: organisers can create any number of both
+
+
+class OverdueGateway(NamedTuple):
+    """A gateway, and the most urgent election that waits for it. That times out at the Unix time `deadline`."""
+
+    deadline: int
+    election: int
+    address: str  # 0x-hex
+
+    def left_s(self, now_s: float) -> int:
+        """The seconds from the Unix time `now_s` to the deadline; 0 once it has passed."""
+        return max(0, int(self.deadline - now_s))
+
+    def condition(self, now_s: float) -> Condition:
+        """The warning at the Unix time `now_s`."""
+        message = (
+            f"election {self.election} waits for gateway {self.address}: bring it back with its journal within "
+            f"{self.left_s(now_s)} s, by {format_time(self.deadline)}, or the result will say that votes may be "
+            "missing. Removing the gateway gives up its votes, and the result still says `complete`"
+        )
+        return Condition(Code.DELIVERY_OVERDUE, message, f"from {self.address}")
+
+
+def find_overdue(awaited: Mapping[int, Awaited], own: bytes, now_s: float, usual_s: float) -> list[OverdueGateway]:
+    """The gateways but `own` for which an election has waited unusually long at the Unix time `now_s`.
+
+    That is `usual_s` seconds after the end of voting, or half of a grace that would otherwise leave no time to act.
+    """
+    urgent: dict[bytes, OverdueGateway] = {}
+    for waiting in awaited.values():
+        election = waiting.election
+        if election.closes_at + min(usual_s, election.delivery_grace_s / 2) <= now_s < _deadline(election):
+            for address in waiting.gateways:
+                found = OverdueGateway(_deadline(election), election.id, "0x" + address.hex())
+                urgent[address] = min(found, urgent.get(address, found))
+    urgent.pop(own, None)
+    return heapq.nsmallest(NAMED_MAX, urgent.values())
+
+
+def describe_pending(records_count: int, ballots: Mapping[int, int], elections: Elections) -> str:
+    """Say what a gateway that stops leaves in its journal. `ballots` counts the pending ballots by election."""
+    parts: list[tuple[float, str]] = []
+    for id_, count in ballots.items():
+        deadline = float("inf")
+        if (known := elections.known(id_)) is None:
+            when = "not known to this gateway yet"
+        elif known.stored.closes_at:
+            deadline = _deadline(known.stored)
+            when = f"{format_time(deadline)}, which is {known.stored.delivery_grace_s} s after its end"
+        else:
+            when = f"{known.stored.delivery_grace_s} s after it is closed"
+        parts.append((deadline, f"The deadline for {count} ballots of election {id_} is {when}."))
+    sentences = [f"stopping with {records_count} pending records: start this gateway again with its journal."]
+    sentences += [sentence for _, sentence in heapq.nsmallest(NAMED_MAX, parts)]
+    if len(parts) > NAMED_MAX:
+        sentences.append("`psephos journal verify` lists the other elections.")
+    sentences.append("Closing an election early moves its deadline forward." if parts else "None of them is a ballot.")
+    return " ".join(sentences)
+
+
+def _deadline(election: Election) -> int:
+    return election.closes_at + election.delivery_grace_s

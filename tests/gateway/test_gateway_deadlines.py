@@ -1,0 +1,28 @@
+"""When a wait for a gateway counts as unusually long."""
+
+import pytest
+
+from chain.contracts.elections.storage import Election, Flag
+from gateway.elections.deadlines import NAMED_MAX, find_overdue
+from gateway.elections.endings import Awaited
+
+END = 1_000
+OWN = bytes([255] * 20)
+
+
+def waiting(id_: int, grace_s: int, gateways: list[bytes]) -> Awaited:
+    return Awaited(Election(id_, id_, OWN, Flag(0), 0, END, grace_s, bytes(32), 0, b""), gateways, 1)
+
+
+@pytest.mark.parametrize(("grace_s", "expected"), [(100, range(30, 100)), (20, range(10, 20)), (0, range(0))])
+def test_the_warning_spares_a_usual_wait_and_leaves_at_least_half_the_grace(grace_s: int, expected: range) -> None:
+    awaited = {1: waiting(1, grace_s, [bytes(20)])}
+    assert [after_s for after_s in range(200) if find_overdue(awaited, OWN, END + after_s, 30)] == list(expected)
+
+
+def test_the_most_urgent_other_gateways_are_named_once_each() -> None:
+    many = [bytes([number] * 20) for number in range(100)]
+    awaited = {1: waiting(1, 900, many), 2: waiting(2, 100, [OWN, many[-1]]), 3: waiting(3, 500, many)}
+    found = find_overdue(awaited, OWN, END + 60, 30)
+    assert found[0] == (END + 100, 2, "0x" + many[-1].hex())
+    assert [overdue.election for overdue in found[1:]] == [3] * (NAMED_MAX - 1)
