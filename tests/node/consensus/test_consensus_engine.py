@@ -543,3 +543,40 @@ def test_a_validator_waits_for_the_echo_of_a_far_peer_but_not_of_a_dead_one(is_o
     for now_ms, signs in ((wait_ms - 100, False), (wait_ms, True)):
         engine.step(Tick(), now_ms=now_ms)
         assert engine.status().signs == signs
+
+
+def test_the_votes_of_f_validators_start_no_timer(signers: Signers) -> None:
+    bench = EngineHarness(signers, 0)
+    for who, round_ in ((2, 0), (3, 1)):
+        bench.hear(who, signers.say(who, MessageKind.PREPARE, 0, bytes(32)))
+        bench.wait(POLICY.round_timeout_ms)
+        assert bench.round == round_
+
+
+def test_a_turn_missed_in_round_0_does_not_cut_round_1_short(signers: Signers) -> None:
+    """Validator 3 claims a far round, while the honest proposer of round 0 has yet to join round 1."""
+    bench = EngineHarness(signers, 0)
+    bench.hear(3, signers.round_change(3, 9))
+    bench.wait(POLICY.round_timeout_ms)
+    bench.hear(2, signers.round_change(2, 1))
+    bench.wait(POLICY.round_timeout_ms)
+    assert bench.round == 1
+
+
+@pytest.mark.parametrize(
+    ("delay", "timeout_ms"), [("slow votes", 9_000), ("late proposal", 2_000), ("one has left", 2_000)]
+)
+def test_only_delays_that_no_bystander_can_cause_keep_a_long_timeout(
+    signers: Signers, delay: str, timeout_ms: int
+) -> None:
+    bench = EngineHarness(signers, 0)
+    block = signers.block(0)
+    bench.engine._timing._learned_ms = 60_000
+    bench.step(WorkChanged(True))
+    bench.wait(3_000 if delay == "late proposal" else 0)
+    bench.hear(1, signers.proposal(0, block))
+    if delay == "one has left":
+        bench.hear(2, signers.round_change(2, 1))
+    bench.wait(0 if delay == "late proposal" else 3_000)
+    bench.step(HeadAdvanced(Head(block.header, signers.validators)))
+    assert bench.engine.round_timeout_ms == timeout_ms

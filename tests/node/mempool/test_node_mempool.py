@@ -429,6 +429,8 @@ class Model:
         assert set(mempool) == set(waiting.values())
         assert len(mempool) == len(waiting)
         assert mempool.bytes_count == sum(len(transaction.raw) for transaction in waiting.values())
+        ready = [transaction for (sender, nonce), transaction in waiting.items() if nonce < self.end_of(sender)]
+        assert mempool.ready_bytes_count == sum(len(transaction.raw) for transaction in ready)
         assert mempool.ready_count == sum(self.end_of(each) - accounts.nonce(each) for each in self.queue)
         assert all(mempool.should_announce(each.hash) == (each.hash not in queued) for each in waiting.values())
         chosen = select(mempool, accounts)

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import socket
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -62,6 +63,23 @@ async def test_peers_connect_through_the_bootnode_and_reconnect_without_it(
     assert again.port != third.port
     await until(lambda: again.connected_to() == everybody - {again.address})
     await until(lambda: all(again.address in node.connected_to() for node in nodes))
+
+
+async def test_a_refused_connection_ends_the_wait_for_a_peer_while_the_bootnode_hangs(
+    peer_group: PeerGroup, tmp_path: Path
+) -> None:
+    bootnode, domain = real_bootnode(tmp_path)
+    async with serving(bootnode.application()) as url:
+        nodes = [await peer_group.start(number, domain=domain, bootnodes=[url]) for number in (1, 2)]
+        await until(lambda: all(node.connected_to() for node in nodes))
+        for node in nodes:
+            await peer_group.stop(node)
+    with socket.create_server(("127.0.0.1", 0)) as hanging:
+        url = f"http://127.0.0.1:{hanging.getsockname()[1]}"
+        policy = replace(QUICK, bootnode_ms_max=600_000)
+        again = await peer_group.start(1, domain=domain, bootnodes=[url], policy=policy)
+        await until(lambda: not again.network.link(key_of(2).address).is_opening)
+        assert again.network.link(key_of(3).address).is_opening, "the bootnode may still tell where this one is"
 
 
 async def test_announcement_replaces_a_record_with_a_future_sequence(peer_group: PeerGroup, tmp_path: Path) -> None:

@@ -89,3 +89,19 @@ def test_frames_wait_where_they_can_be_overtaken_and_replaced() -> None:
 @pytest.mark.parametrize("byzantine", [Link(9_000, 4e3, 60_000), Link(0, 1e9)])
 def test_one_link_of_three_does_not_move_the_figures_of_a_quorum(honest: Link, byzantine: Link) -> None:
     assert slowest_needed([byzantine, honest, honest], 2) == honest
+
+
+def test_a_peer_cannot_turn_one_slow_transfer_of_another_into_a_low_bandwidth() -> None:
+    byzantine = Link(0, 130_000, saturated_ms=60_000)
+    assert not slowest_needed([Link(), Link(0, 100_000, saturated_ms=300), byzantine], 2).is_low_bandwidth
+
+
+def test_the_low_bandwidth_of_each_direction_expires_on_its_own_but_not_within_a_height() -> None:
+    pair = Pair(1)
+    pair.near.send(FrameKind.BLOCKS, bytes(4 * SECOND))
+    pair.wait(50)
+    pair.mbit_s = 10
+    pair.far.send(FrameKind.BLOCKS, bytes(40 * SECOND))
+    pair.wait(100)
+    transfers_ms = [pair.near.link().expire(age_s * 1000).transfer_ms(SECOND) for age_s in (90, 80, 40, 30)]
+    assert transfers_ms == pytest.approx([1_000, 100, 100, 0], rel=0.1)
