@@ -12,7 +12,9 @@ from serving.link_faults import DELAY_MS_MAX, MBIT_S_MAX, MBIT_S_MIN
 
 Runner = Literal["sim", "chaos"]
 VALIDATORS_MAX = 31
-LIES = ("twin", "equivocate", "bad-justification", "replay", "foreign", "bad-blocks", "backdate", "lost-history")
+PLAIN_LIES = ("twin", "equivocate", "bad-justification", "replay", "foreign", "bad-blocks")
+TIMER_LIES = ("early-prepare", "false-status", "hide-transactions", "only-round-changes")
+LIES = (*PLAIN_LIES, "backdate", "lost-history", *TIMER_LIES)
 SECONDS_MAX = 30 * 86_400
 
 
@@ -205,7 +207,7 @@ class Plan:
     seed: Annotated[int, _whole(-(2**63), 2**63 - 1)] = 0
     duration_s: Annotated[float, _number(1, SECONDS_MAX)] = 30
     delay_ms: Milliseconds = 0  # one way, on every link between validators
-    rate: Annotated[float, _number(0.1, 100_000)] = 0  # new records a second; 0 leaves it to the runner
+    rate: Annotated[float, _number(0.001, 100_000)] = 0  # new records a second; 0 leaves it to the runner
     filler_mbit_s: Annotated[float, _number(0, 100)] = 0  # a load without meaning, beside the records
     faults: list[Fault] = field(default_factory=list)
     liars: dict[str, str] = field(default_factory=dict)  # a validator's name → one of LIES

@@ -13,10 +13,12 @@ from chain.domain import Domain
 from chain.finality import Certificate, Statement, pack_certificate, proposer
 from chain.finality import MessageKind as Step
 from chain.signing import SigningKey
+from chain.transaction import sign_transaction
 from laboratory.sim.faults import LOST_HISTORY
 from laboratory.sim.node import SimProcess, Stage
 from laboratory.sim.override import OLD_PREPARES_LIE, Prepares
 from laboratory.sim.restore import LostHistory
+from merkle.keccak import keccak256
 from node.consensus.codec import decode_message, encode_message
 from node.consensus.link_quality import Link
 from node.consensus.messages import NOTHING_ATTACHED, Attachments, Message, SignedStatement, Unsigned
@@ -371,3 +373,53 @@ class ByzantineHistory(ByzantineValidator):
         block = ledger.build((), miner=self._key.address, timestamp=timestamp).executed.block
         proposal = self._sign(Statement(Step.PROPOSAL, height, round_, block.hash), Attachments(block, changes))
         self._peers.send(peer, FrameKind.CONSENSUS, proposal)
+
+
+class ByzantineTimers(ByzantineValidator):
+    """Makes honest proposers fail, in order to lengthen the timeouts and, with them, the allowance for backdating.
+
+    As each height begins, it starts the other validators' timers while the proposer sees no reason for a block. `lie`
+    is one of TIMER_LIES, and says how. It wastes its own turns, but at every fifth height it tries a backdated block.
+    """
+
+    def __init__(self, world: Stage, process: SimProcess, peers: Peers, lie: str) -> None:
+        super().__init__(world, process, peers, lie, {})
+        self._lie = lie
+        self._speak = self._waste_turns
+
+    def send(self, peer: bytes, kind: FrameKind, payload: bytes) -> bool:
+        if kind is FrameKind.STATUS:  # a node sends one soon after each block
+            payload = self._start_timer(peer, payload)
+        elif kind is FrameKind.CONSENSUS and self._withholds(decode_message(payload)):
+            return True
+        return self._peers.send(peer, kind, payload)
+
+    def _withholds(self, message: Message) -> bool:
+        return message.statement.kind is not Step.ROUND_CHANGE
+
+    def _waste_turns(self, message: Message, payload: bytes) -> None:
+        statement = message.statement
+        if not self._withholds(message):
+            self._say(message, payload)
+        elif statement.kind is Step.PROPOSAL and statement.height % 5 == 0 and self._lie != "only-round-changes":
+            self._backdate(message, payload)
+
+    def _start_timer(self, peer: bytes, status: bytes) -> bytes:
+        """Deceive a peer about the next height. Returns the STATUS to send it in place of the true `status`."""
+        head, block_hash, may_sign, round_, time_s, _ = payloads.unpack_status(status)
+        height = head + 1
+        is_proposer = peer == proposer(self._process.ledger.next_validators, height, 0)
+        invented = keccak256(block_hash)
+        if self._lie == "early-prepare":
+            self._peers.send(peer, FrameKind.CONSENSUS, self._sign(Statement(Step.PREPARE, height, 0, invented)))
+        elif self._lie == "false-status" and not is_proposer:  # it claims that its sign guard needs this block
+            return payloads.pack_status(head, block_hash, may_sign, round_, time_s, height)
+        elif self._lie == "hide-transactions":
+            hidden = sign_transaction(
+                SigningKey(invented), chain_id=self._domain.chain_id, nonce=0, to=self._key.address, gas_limit=21_000
+            )
+            if is_proposer:  # it will ask this node in vain, and meanwhile ignore the others' offers
+                self._peers.send(peer, FrameKind.TRANSACTION_HASHES, payloads.pack_hashes([hidden.hash]))
+            else:
+                self._peers.send(peer, FrameKind.TRANSACTIONS, payloads.pack_transactions([hidden.raw]))
+        return status

@@ -6,17 +6,18 @@ from random import Random
 from typing import Any, Literal, NamedTuple
 
 from chain.finality import quorum, tolerance
-from laboratory.plan import KINDS, LIES, Fault, Hardware, LinkQuality, Plan
+from laboratory.plan import KINDS, PLAIN_LIES, TIMER_LIES, Fault, Hardware, LinkQuality, Plan
 
 NODES_WEIGHTS = {1: 1, 2: 1, 3: 4, 4: 5, 5: 2, 6: 2, 7: 2}
 NODES_MAX = 7
 SLOW_LINKS_SHARE = 0.02  # of all seeds. Such a run costs as much as several others
+QUIET_SHARE = 0.02  # of all seeds, and as costly
 CHANGES = ("set-change", "quorum-lost")
 ISOLATED_PROPOSERS = "lonely-proposers"
 SEVERAL_GUARDS = "lose-several-guards"
 RESTORE = "restore"
 RESTORES_SHARE = 0.2  # of all seeds
-*_PLAIN_LIES, _BACKDATE, LOST_HISTORY = LIES
+LOST_HISTORY = "lost-history"
 # Faults that destroy data. At most (n - quorum) nodes may be recovering from such faults at the same time.
 DATA_LOSS_FAULTS = ("wipe", "lose-guard", "stale-guard")
 
@@ -58,6 +59,8 @@ def generate_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -
     """The plan for a seed. `nodes` and `twins` override what the seed would choose."""
     if not twins and nodes != 1 and Random(f"slow links {seed}").random() < SLOW_LINKS_SHARE:
         return generate_slow_links(seed, nodes=nodes)
+    if not twins and Random(f"quiet {seed}").random() < QUIET_SHARE:
+        return generate_quiet(seed, nodes=nodes)
     random = Random(f"plan {seed}")
     changes = Random(f"changes {seed}")
     chosen = random.choices(list(NODES_WEIGHTS), list(NODES_WEIGHTS.values()))[0]
@@ -76,22 +79,47 @@ def generate_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -
     plan.links = _generate_link_quality(random, Random(f"steps {seed}"))
     plan.machines = _generate_machines(random, validators, skews_s=(3, 40))
     plan.erratic_ballots = random.choice((6, 12, 20))
-    if tolerance(count) and (twins or random.random() < 0.5):
-        for byzantine in random.sample(validators, random.randint(1, tolerance(count))):
-            plan.liars[byzantine] = "twin" if twins else random.choice(("twin", *_PLAIN_LIES))
-            if (
-                not twins and Random(f"backdate {seed} {byzantine}").random() < 0.1
-            ):  # apart, so that seeds keep their faults
-                plan.liars[byzantine] = _BACKDATE
+    _generate_lies(random, plan, twins=twins)
+    _generate_common_faults(random, plan)
+    _generate_changes(changes, plan, loses_quorum=loses_quorum)
+    _generate_rare_faults(plan)
+    if is_restored:
+        _generate_restores(restores, plan)
+    plan.faults = [one for one in plan.faults if one.kind != "partition" or len(one.nodes) < len(plan.nodes)]
+    plan.faults.sort(key=lambda fault: fault.at_s)
+    return plan
+
+
+def _generate_lies(random: Random, plan: Plan, *, twins: bool) -> None:
+    """In half of the runs, make up to f validators Byzantine. With `twins`, always, and each of them runs twice."""
+    tolerated = tolerance(plan.validators)
+    if not tolerated or not (twins or random.random() < 0.5):
+        return
+    for name in random.sample(plan.nodes, random.randint(1, tolerated)):
+        plan.liars[name] = "twin" if twins else random.choice(("twin", *PLAIN_LIES))
+        newer = Random(f"backdate {plan.seed} {name}")  # a generator of its own, so that old seeds keep their faults
+        if not twins and newer.random() < 0.1:
+            plan.liars[name] = "backdate"
+
+
+def _generate_common_faults(random: Random, plan: Plan) -> None:
+    """Add up to 16 faults from `_GENERATORS`."""
+    count = plan.validators
     generators = random.sample(_GENERATORS, random.randint(1, len(_GENERATORS)))  # each seed uses only some kinds
     for _ in range(random.choice((0, 2, 4, 8, 16))):
         generator = random.choice(generators)
         if (count == quorum(count) and generator.kind in DATA_LOSS_FAULTS) or (count == 1 and generator.whom == "two"):
             continue
         plan.faults.append(_generate_fault(random, generator, plan))
-    if "stale-guard" in plan.kinds and seed % 4:
+    if "stale-guard" in plan.kinds and plan.seed % 4:
         plan.links = replace(plan.links, loss=0.0, prepare_loss=0.0, commit_loss=0.0, in_order=True)
-    _generate_changes(changes, plan, loses_quorum=loses_quorum)
+
+
+def _generate_rare_faults(plan: Plan) -> None:
+    """Add the faults that few runs have. Each has its own generator, so that a new one changes no other."""
+    seed = plan.seed
+    count = plan.validators
+    validators = plan.nodes[:count]
     if count >= 3 and (lonely := Random(f"lonely {seed}")).random() < 0.1:
         plan.faults.append(_fault(ISOLATED_PROPOSERS, (), _moment(lonely, plan, 0.5), lonely.randint(8_000, 16_000)))
     if not plan.liars and (guards := Random(f"guards {seed}")).random() < 0.2:
@@ -107,10 +135,21 @@ def generate_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -
         throttle = _generate_fault(throttling, FaultGenerator("throttle", 200, 8_000, "some"), plan)
         plan.faults.append(replace(throttle, mbit_s=throttling.choice((0.1, 1, 10))))
         plan.filler_mbit_s = throttling.choice((0, 1))
-    if is_restored:
-        _generate_restores(restores, plan)
-    plan.faults = [one for one in plan.faults if one.kind != "partition" or len(one.nodes) < len(plan.nodes)]
-    plan.faults.sort(key=lambda fault: fault.at_s)
+
+
+def generate_quiet(seed: int, *, nodes: int | None = None) -> Plan:
+    """A long plan in which minutes can pass between ballots, while f validators attack the timers or backdate.
+
+    Half of these plans begin with a disturbance, which ends so early that the timers must return to normal.
+    """
+    random = Random(f"quiet plan {seed}")
+    plan = Plan(nodes or random.choice((4, 4, 4, 5, 7)), seed, duration_s=240, rate=random.choice((0.01, 0.03)))
+    for name in random.sample(plan.nodes, tolerance(plan.validators)):
+        plan.liars[name] = random.choice((*TIMER_LIES, "backdate"))
+    if random.random() < 0.5:
+        slow = FaultGenerator("slow", 10_000, 60_000, "all")
+        outage = FaultGenerator(random.choice(("kill", "pause")), 10_000, 60_000, "one")
+        plan.faults.append(replace(_generate_fault(random, random.choice((slow, outage)), plan), at_s=5))
     return plan
 
 

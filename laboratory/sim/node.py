@@ -28,6 +28,7 @@ from laboratory.sim.network import SimNetwork, SimPeers
 from laboratory.sim.recorder import Recorder
 from laboratory.sim.scheduler import Scheduler, Timer
 from laboratory.sim.tasks import Resume, Suspension, Task
+from node.config import CLOCK_DRIFT_MAX_S
 from node.consensus import events as consensus
 from node.consensus.codec import decode_message
 from node.consensus.evidence import Evidence
@@ -44,7 +45,6 @@ from node.runtime.interfaces import Peers
 from node.runtime.loop import Runtime
 from node.storage.ledger import Ledger
 
-CLOCK_DRIFT_MAX_S = 15
 SPINS_MAX = 2_000  # limit on wake-ups per simulated second; more than this means a busy loop
 # After it starts, a node rebuilds the filters of its record index step by step. The simulator slows this down on
 # every second start: the node then handles this many events per step, so it joins the network with incomplete filters.

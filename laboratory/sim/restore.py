@@ -9,7 +9,8 @@ from laboratory.sim.client import Client, OwedBallot
 from laboratory.sim.clock import WALL_START_S
 from laboratory.sim.disk import SimDatabase
 from laboratory.sim.foundation import RUN_KEYS
-from laboratory.sim.node import CLOCK_DRIFT_MAX_S, Machine, Stage
+from laboratory.sim.node import Machine, Stage
+from node.config import CLOCK_DRIFT_MAX_S
 from node.consensus.messages import Message
 from node.storage.ledger import Ledger
 

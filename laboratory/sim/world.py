@@ -9,10 +9,10 @@ from unittest.mock import patch
 from chain import signing
 from chain.finality import MessageKind, Statement, quorum
 from chain.genesis import Genesis
-from laboratory.plan import Hardware, LinkQuality, Plan
+from laboratory.plan import TIMER_LIES, Hardware, LinkQuality, Plan
 from laboratory.sim import researcher
 from laboratory.sim.budget import FaultBudget
-from laboratory.sim.byzantine import ByzantineHistory, ByzantineValidator
+from laboratory.sim.byzantine import ByzantineHistory, ByzantineTimers, ByzantineValidator
 from laboratory.sim.client import Client, SteadyClient
 from laboratory.sim.clock import Clock
 from laboratory.sim.disk import MachineStorage, SimDatabase
@@ -26,6 +26,7 @@ from laboratory.sim.node import Machine, SimProcess, Stage
 from laboratory.sim.override import QuorumLoss
 from laboratory.sim.progress import ProgressWatch, has_executable
 from laboratory.sim.restore import Restore
+from laboratory.sim.timer_bounds import TimerWatch
 from merkle import patricia, trienode
 from merkle.trienode import Node
 from node.consensus.guard import create_records
@@ -106,6 +107,7 @@ class World(Stage):
             self._make_byzantine(self.machines[index], lie)
         self.clients = [self._client(number) for number in range(len(plan.gateways))]
         self.filler = Filler(self)
+        self.timer_watch = TimerWatch(self)
         self.budget = FaultBudget(self)
         self.governor = Governor(self, self.budget)
         self.quorum_loss = QuorumLoss(self, self.budget, self.governor)
@@ -162,6 +164,8 @@ class World(Stage):
         lie = self.lies.get(process.machine.index)
         if lie is None or lie == "twin":
             return peers
+        if lie in TIMER_LIES:
+            return ByzantineTimers(self, process, peers, lie)
         if lie == LOST_HISTORY:
             return ByzantineHistory(self, process, peers, self.restore.lost)
         return ByzantineValidator(self, process, peers, lie, self.quorum_loss.prepares)
@@ -177,6 +181,8 @@ class World(Stage):
         if block is not None:
             self.proposed[block.hash] = block
         statement = signed.statement
+        if block is not None and statement.kind is MessageKind.PROPOSAL:
+            self.timer_watch.note_proposal(block, statement.round)
         self.quorum_loss.overhear(signer, signed)
         if self._keeps_history:
             self.restore.overhear(signer, message)
@@ -217,6 +223,7 @@ class World(Stage):
         self.injector.start()
         self.governor.start()
         self.filler.start()
+        self.timer_watch.start()
         ProgressWatch(self, self._describe).start()
         if self.plan.erratic_ballots:
             self.scheduler.after(CONTRACT_CALL_US, self._call_contract)

@@ -8,7 +8,7 @@ from itertools import count, islice
 from rich.console import Console
 
 from laboratory.plan import Plan
-from laboratory.sim.faults import ISOLATED_PROPOSERS, LOST_HISTORY, generate_plan
+from laboratory.sim.faults import ISOLATED_PROPOSERS, LOST_HISTORY, generate_plan, generate_quiet
 from laboratory.sim.run import SeedResult, run_plan
 from laboratory.workers import CORES, workers
 from tests.laboratory.sim.meeting import Meeting
@@ -297,7 +297,20 @@ LOCK: dict[str, tuple[Change, ...]] = {  # catching these bugs requires `tests.s
         Change(f"{AGREEMENT}.__init__", "= guard.prepared", "= guard.prepared; self._has_locks &= not self.prepared"),
     ),
 }
-MUTANTS |= SECRET | MEETING | ROLLBACK | RESTORED | LOCK
+TIMERS: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a long, quiet run
+    "every failed round doubles the timeout": (
+        Change(
+            "node.consensus.timing:RoundTiming._are_too_many",
+            "    return ",
+            "    return proposers is not self._failing or ",
+        ),
+        Change("node.consensus.timing:RoundTiming.note_failure", "if is_proven", "if True"),
+    ),
+    "fast links get the allowance of slow ones": (
+        Change(f"{RUNTIME}._lags", "if self.quorum_link.is_low_bandwidth:", "if True:"),
+    ),
+}
+MUTANTS |= SECRET | MEETING | ROLLBACK | RESTORED | LOCK | TIMERS
 
 
 # The fault or lie that exposes each of these mutants. Seeds without it are skipped, because they rarely catch the bug.
@@ -337,6 +350,8 @@ def _runs(mutant: str) -> Iterator[SeedResult]:
     """The results, seed by seed, of those runs that can catch this mutant."""
     if mutant in LOCK:
         return (SeedResult(seed, 4, Schedule(seed).play(), "", 0, 0, 0) for seed in count())
+    if mutant in TIMERS:
+        return (run_plan(generate_quiet(seed)) for seed in count())
     needed = NEEDS.get(mutant)
     draw: Callable[[int], Plan] = generate_rollback if mutant in ROLLBACK else generate_plan
     plans = (plan for plan in map(draw, count()) if not needed or needed in plan.kinds)

@@ -148,6 +148,8 @@ def test_a_backdated_block_is_final_only_without_the_check(is_checked: bool, mon
     if not is_checked:
         monkeypatch.setattr("node.runtime.loop.STRICT_TURNS", 0)
     world = World(Plan(duration_s=1, liars={"validator-3": "backdate"}))
+    if not is_checked:
+        monkeypatch.setattr(world.timer_watch, "start", lambda: None)  # it would end the run at that block
     world.run()
     header = world.honest_processes()[0].ledger.header(2)
     assert world.has_recovered
