@@ -395,7 +395,8 @@ class ByzantineTimers(ByzantineValidator):
         return self._peers.send(peer, kind, payload)
 
     def _withholds(self, message: Message) -> bool:
-        return message.statement.kind is not Step.ROUND_CHANGE
+        """A ROUND-CHANGE would let the others cut this validator's turn short, so most lies withhold that, too."""
+        return self._lie != "only-round-changes" or message.statement.kind is not Step.ROUND_CHANGE
 
     def _waste_turns(self, message: Message, payload: bytes) -> None:
         statement = message.statement

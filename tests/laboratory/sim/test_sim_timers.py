@@ -60,9 +60,9 @@ def test_the_checker_finds_the_faults_of_release_1_3_0(
     assert run_plan(plan).invariant == invariant
 
 
-@pytest.mark.parametrize("kind", ["slow", "kill"])
-def test_the_bounds_hold_again_two_minutes_after_a_disturbance(kind: str) -> None:
-    plan = attack("early-prepare", 200)
+@pytest.mark.parametrize(("kind", "lie"), [("slow", "early-prepare"), ("kill", "only-round-changes")])
+def test_the_bounds_hold_again_two_minutes_after_a_disturbance(kind: str, lie: str) -> None:
+    plan = attack(lie, 200)
     plan.faults = [Fault(kind, ("validator-1",), 0, 60)]
     world = World(plan)
     world.run()
