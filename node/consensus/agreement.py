@@ -4,7 +4,49 @@ The rules are Algorithms 2 and 3 of arXiv 2002.03613 (the "upon" rules of the EE
 names its source. The rules look at everything known, not only at the latest message. So the order and repetition of
 messages do not matter, and a restart needs no special case.
 
-Above a recovery point, a prepared block is also a lock, as in Tendermint (arXiv 1807.04938): see docs/adr/0012.
+Two parts go beyond the paper: the lock and the timer. Below, at most f validators are Byzantine, and a node has
+*prepared* a block once it has seen a quorum's PREPAREs for it in one round, and has sent its COMMIT.
+
+**The lock** (`_is_locked_against`, `_may_miss_a_lock`, `_trusts_quotes`; docs/adr/0012)
+
+A block can be final on one node while the others time out, so no later round may decide a different block. Plain QBFT
+ensures this by justification: a PROPOSAL quotes a quorum's ROUND-CHANGEs, and must repeat the highest prepared block
+that they name. That fails after a restore which has lost blocks, which operators declare by a *recovery point*. The
+heights above the point are decided a second time. A ROUND-CHANGE names neither a parent nor a time, so a Byzantine
+proposer can replay those of the lost history as "proof" that nothing was prepared.
+
+So above a recovery point, and only there, we add the locking rule of Tendermint (arXiv 1807.04938). Invariants:
+
+1. A node that has prepared a block sends PREPARE for another proposer's different block only if a quorum has prepared
+   that one in a later round. Every quorum includes an honest node that is locked on the final block, if there is one.
+2. The lock is in the sign guard before the COMMIT is sent, so it survives a restart.
+3. Quoted ROUND-CHANGEs move this node to no round, and start no timer.
+
+A locked node refuses a proposer that does not know of its lock. So a proposer briefly waits for the ROUND-CHANGEs of
+all responsive validators, not just of a quorum.
+
+Example: of four validators, A, B and C prepare block X in round 0, but only A gets the COMMITs, and decides. In round
+1, the Byzantine D proposes Y with three replayed ROUND-CHANGEs. In plain QBFT, B, C and D would decide Y: a fork. With
+the lock, B and C send no PREPARE, and the next honest proposer repeats X.
+
+**The timer** (`_timer_may_start`, `_timeout_ms`, `_expire`)
+
+The timer is the failure detector that replaces a faulty proposer. It must also bring the honest validators into the
+same round for long enough, which is known as view synchronisation. The paper starts it as each round begins, and
+doubles it without limit. Here, that would fail round after round on an idle chain, where no block is due for a minute;
+an outage would leave huge timeouts behind; and a dead validator would cost a full timeout in each turn. Invariants:
+
+1. Timers never affect which blocks can be final together. Their expiry only makes this node send a ROUND-CHANGE.
+2. In round 0, the timer starts when there is reason to expect a block. In a later round, it starts when a quorum has
+   reached that round, so a node that is cut off does not run ahead.
+3. The round's PROPOSAL restarts the timer, once. So a round lasts at most two timeouts.
+4. Only the timer's start is stored. The timeout is computed anew at each step, so news takes effect at once.
+   `node.consensus.timing` lengthens it for slow links and disks, and `_timeout_ms` shortens it if waiting is pointless.
+
+Example: the chain is idle, and the proposer of round 0 hangs. A transaction arrives, so the other three start their
+timers. Recent proposals came quickly, so they give up after 300 ms, and send ROUND-CHANGE. Each starts the 2 s of round
+1 when it has all three of these messages, and the next proposer's block is decided. If the first proposer is still
+silent at its next turn, they wait only 30 ms.
 """
 
 from collections.abc import Iterator
@@ -469,7 +511,10 @@ class Agreement:
         self._now = CurrentRound(round_, sent_ms=now_ms, retry_ms=now_ms)
 
     def _note_failure(self, now_ms: int) -> None:
-        """Learn, once, from the round that this node leaves. Time beyond its timeout was this process's own pause."""
+        """Report the round that this node leaves to `RoundTiming`, once.
+
+        The reported wait is at most the timeout. Any time beyond it only shows that this process was paused.
+        """
         if self._now.timer_ms is None or self._now.has_failed:
             return
         self._now.has_failed = True
@@ -601,13 +646,28 @@ class Agreement:
         return max(backoff_ms(self._policy, self.round), self._needed_ms())
 
     def _needed_ms(self) -> int:
-        """The least wait for a connected proposer. A fresh block's size is one validator's word, and does not count."""
+        """The time that slow links or disks need for this round; 0 if they are fast.
+
+        Only blocks that a quorum has prepared count. Otherwise a proposer could buy time by proposing a large one.
+        """
         blocks = [message.attachments.block for message in self._round_changes.values()]
         blocks += [None if self._now.fresh else self._now.block, self.prepared.block if self.prepared else None]
         return self._timing.needed_ms(max((block.bytes_count for block in blocks if block is not None), default=0))
 
     def _timeout_ms(self) -> int:
-        """The current round's timeout. It is shortened if a valid proposal is unlikely to arrive."""
+        """The current round's timeout. It is shortened if a valid proposal is unlikely to arrive.
+
+        The first case that fits applies. The figures are the defaults of `Policy`.
+
+            the round cannot get a quorum (`_is_futile`)                     30 ms
+            no PROPOSAL yet, and
+                this node has signed one, but lost its block in a restart    0
+                the proposer is disconnected, or has left the round          30 ms
+                the proposer has been silent since it missed a turn          30 ms, or `_needed_ms` if longer
+                this is round 0 of another validator                         0.3 to 1 s, or `_needed_ms` if longer
+            this node has refused the proposed, fresh block                  30 ms
+            otherwise                                                        `full_timeout_ms`
+        """
         if self._is_futile():
             return self._policy.dead_proposer_timeout_ms
         proposer = self.committee.proposer(self.round)
@@ -628,7 +688,8 @@ class Agreement:
     def _is_futile(self) -> bool:
         """Whether there is no quorum without a validator that is several rounds ahead, but within reach.
 
-        A resumption can leave it there. It cannot come back, and its word alone moves nobody, so the others count up.
+        A resumed sign guard can start there (`node.consensus.resumption`). That validator cannot return to a lower
+        round, and the others must not jump on one validator's word. So they pass quickly through the rounds between.
         """
         if self.round == 0:
             return False
@@ -660,8 +721,8 @@ class Agreement:
     def _may_miss_a_lock(self) -> bool:
         """Whether the ROUND-CHANGE of a responsive validator is still to come, and could carry the highest lock.
 
-        That validator would refuse any other block. A liar could then fail round after round: it would only have to
-        complete the quorum of ROUND-CHANGEs first, and withhold its PREPARE.
+        That validator would refuse any other block. A Byzantine one could then fail round after round: it would only
+        have to complete the quorum of ROUND-CHANGEs first, and withhold its PREPARE.
         """
         if not self._has_locks:
             return False

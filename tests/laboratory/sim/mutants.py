@@ -22,10 +22,10 @@ SEEDS_MAX = 500
 AGREEMENT = "node.consensus.agreement:Agreement"
 BOX = "chain.contracts.elections.ballots:_BallotBox"
 ENGINE = "node.consensus.engine:Engine"
-FIND_START = "node.consensus.resumption:find_start"
 GUARD = "node.consensus.guard"
 INDEX = "node.storage.recordindex:RecordIndex"
 JUSTIFICATION = "node.consensus.justification"
+RESUMPTION = "node.consensus.resumption"
 ROLL = "chain.contracts.elections.roll"
 RUNTIME = "node.runtime.loop:Runtime"
 _COMMIT = "await self._disk.commit(run.prepare_writes())"
@@ -276,7 +276,11 @@ MEETING: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a run
 }
 ROLLBACK: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a run with `tests.laboratory.sim.rollback`
     "a resumed guard goes on without an absent validator": (
-        Change(FIND_START, "if waits_for_all", "if waits_for_all and not any(report.may_sign for report in reports)"),
+        Change(
+            f"{RESUMPTION}:_wait_for_head",
+            "if waits_for_all",
+            "if waits_for_all and not any(report.may_sign for report in reports)",
+        ),
     ),
     "a fork is not named": (Change(f"{RUNTIME}._receive_blocks", "self._on_fork(parting.fork)", "pass"),),
     "a fork is named with a block that nobody sealed": (
@@ -284,7 +288,9 @@ ROLLBACK: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a ru
     ),
 }
 RESTORED: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a restore beside a Byzantine validator
-    "one STATUS sets the round of a resumed guard": (Change(FIND_START, "credible + ROUNDS_NEAR", "ROUND_MAX"),),
+    "one STATUS sets the round of a resumed guard": (
+        Change(f"{RESUMPTION}:_weigh_rounds", "credible + ROUNDS_NEAR", "ROUND_MAX"),
+    ),
     "quoted ROUND-CHANGEs of a lost history set the round": (
         Change(f"{AGREEMENT}._receive_proposal", "if self._trusts_quotes():", "if True:"),
     ),

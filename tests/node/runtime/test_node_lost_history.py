@@ -163,7 +163,9 @@ async def test_many_more_lies() -> None:
 
 RULES = {
     "one echo is believed": Change(f"{ENGINE}._weigh_echo", "self._agreement.committee.tolerance", "0"),
-    "one higher head is awaited": Change("node.consensus.resumption:find_start", "len(ahead) > tolerated", "ahead"),
+    "one higher head is awaited": Change(
+        "node.consensus.resumption:_wait_for_head", "len(ahead) > committee.tolerance", "ahead"
+    ),
 }
 
 
