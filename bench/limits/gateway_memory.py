@@ -100,6 +100,11 @@ async def _recount(trial: Trial) -> None:
     await trial.stop()
     await asyncio.to_thread(add_ballots, trial.bed, 1_000, trial.scaled(2_000_000))
     await trial.start()
+    if (usage := machine.process_usage(trial.bed.pids()["validator-1"])) is not None:
+        size = trial.bed.folder_sizes()["validator-1"]
+        trial.figures.notes.append(
+            f"a validator's start with {size >> 20} MiB of chain took {usage.cpu_s:.1f} s of CPU"
+        )
     began_s = time.monotonic()
     async with trial.voting(await create_election(trial.bed.gateway_url, OPTIONS)):
         check = await trial.ask("/api/votes/verify-blockchain", {"election_id": 1_000})

@@ -89,6 +89,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "syncs of the {{ $labels.what }} take {{ $value | humanizeDuration }} at {{ $labels.instance }}"
+      - alert: PsephosMemoryHigh
+        # Three quarters of the 1 GiB that compose and Helm give a process. Raise it together with that limit.
+        expr: process_resident_memory_bytes{job=~"psephos-.*"} > 805306368
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanize1024 }}B of memory"
+      - alert: PsephosDiskLow
+        # A backup or a restore needs room for a second copy of the chain. So this fires 2 GiB before that room is gone.
+        expr: psephos_disk_free_bytes{what="chain"} < ignoring (what) (psephos_leveldb_files_bytes + 2147483648)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize1024 }}B are left at {{ $labels.instance }}: soon a backup will not fit"
       - alert: PsephosDiskFull
         expr: psephos_disk_free_bytes < 2147483648
         for: 1m
