@@ -191,14 +191,14 @@ async def _start_and_listen(gateway: Gateway, server: HttpServer) -> None:
 
     Usually the port opens last, so that the first caller is served. But a long journal must not look like a dead
     process. So if its replay takes more than SILENT_REPLAY_S, the port opens then. Until the start is over, `/health`
-    answers 200, and all other routes answer 503.
+    answers as usual, and all other routes say that the gateway is starting.
     """
     starting = asyncio.create_task(gateway.start())
     try:
         if await wait_at_most(SILENT_REPLAY_S, gateway.has_recovered.wait()) or starting.done():
             await starting
         else:
-            log.info("reading a long journal; until that is done, only /health answers 200")
+            log.info("reading a long journal; until that is done, only /health is served")
         await server.start(*parse_bind(gateway.config.bind))
         await starting
     finally:

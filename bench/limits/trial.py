@@ -30,7 +30,7 @@ START_WITHIN_S = 300.0
 
 @dataclass
 class Figures:
-    """What was measured for one row. The dictionaries have the worst value of each process, by its name.
+    """The measurements of one row. The dictionaries have the worst value of each process, by its name.
 
     `anonymous_bytes` is sampled, and leaves out mapped files, which the system can reclaim. A load adds its own
     figures to `notes`, and its own failed checks to `problems`.

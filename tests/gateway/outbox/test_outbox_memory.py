@@ -48,7 +48,7 @@ def write(segments: Segments, ballot: Ballot, height: int | None) -> None:
 
 def write_at_random(segments: Segments, chance: random.Random) -> None:
     """Few keys and times, so that records are amended, replaced and rewound, also long after they were settled."""
-    unsettled = []
+    unsettled: list[int] = []
     for height in range(chance.randrange(120)):
         if chance.random() < 0.5 or not unsettled:
             unsettled.append(segments.next_sequence)
