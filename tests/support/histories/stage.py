@@ -1,0 +1,109 @@
+"""The network on which a history is played. It writes down, and prints, all that happens."""
+
+import math
+import time
+from collections.abc import Mapping, Sequence
+
+import httpx
+
+from chain.contracts import members
+from chain.contracts.elections import storage
+from chain.transaction import Transaction
+from gateway.config import ValidatorCallsConfig
+from tests.support.fake_time import EPOCH_S
+from tests.support.gateway_network import Network
+from tests.support.histories.record import Attempt, History, Json, Situation, Vote
+from tests.support.two_gateways import Site
+
+_PRINTED = ("status", "code", "state", "level", "total", "delivery")
+
+
+def say(*words: object) -> None:
+    """Print a line of the history, with the seconds since it began."""
+    print(f"{time.time() - EPOCH_S:7.2f}", *words)  # noqa: T201
+
+
+def brief(answer: Json) -> Json:
+    return {name: answer[name] for name in _PRINTED if name in answer}
+
+
+class Stage:
+    """A network, the gateways that take part so far, and their `history`. It watches the node for new blocks."""
+
+    def __init__(self, network: Network, sites: Sequence[Site], timing: ValidatorCallsConfig) -> None:
+        self.network = network
+        self.sites: list[Site] = []
+        self.history = History({site.address: site.name for site in sites})
+        self._timing = timing
+        network.node.watchers.add(self)
+        network.node.mine(int(time.time()))
+
+    async def start(self, site: Site) -> None:
+        say(site.name, "starts")
+        if site not in self.sites:
+            self.sites.append(site)
+        await site.start(rpc=self._timing)
+        self.note_situation()
+
+    async def stop(self, site: Site, *, kill: bool) -> None:
+        say(site.name, "is killed" if kill else "stops")
+        site.is_up = False
+        self.note_situation()
+        await (site.kill() if kill else site.stop())
+
+    def connect(self, site: Site, validators_count: int) -> None:
+        say(site.name, "reaches", validators_count, "validators")
+        site.reach(validators_count)
+        self.note_situation()
+
+    async def post_votes(
+        self, site: Site, votes: Sequence[Vote], headers: Mapping[str, str], *, as_batch: bool
+    ) -> httpx.Response:
+        """Send one vote, or a batch, and write down the answer to each."""
+        sent_s = time.time()
+        if as_batch:
+            response = await site.api.post("/api/votes/batch", {"votes": [vote.body() for vote in votes]}, **headers)
+        else:
+            response = await site.api.post("/api/votes/submit", votes[0].body(), **headers)
+        document = response.json()
+        for vote, answer in zip(votes, document.get("results", [document] * len(votes)), strict=True):
+            say(site.name, *vote, brief(answer))
+            self.history.attempts.append(Attempt(site.name, vote, sent_s, time.time(), answer))
+        return response
+
+    def note_situation(self) -> None:
+        """Write down the faults, and what anybody can read from a validator. Call this whenever either changes."""
+        history = self.history
+        chain = self.network.node.chain
+        state = chain.state()
+        well = frozenset(site.name for site in self.sites if self._is_well(site))
+        voted_in = frozenset(history.names["0x" + address.hex()] for address in members.gateways(state))
+        states = {}
+        planned_ends = {}
+        for election in history.elections:
+            stored = storage.require_election(state, election.id)
+            states[election] = stored.state_at(chain.head.timestamp)
+            if storage.Flag.CLOSED_EARLY in stored.flags:  # that has overwritten `closes_at`
+                planned_ends[election] = history.now.planned_ends[election]
+            else:
+                planned_ends[election] = stored.closes_at or math.inf
+        history.situations.append(
+            Situation(time.time(), well, voted_in, members.is_closed(state), states, planned_ends)
+        )
+
+    def _is_well(self, site: Site) -> bool:
+        return site.is_up and self.network.mining and sum(proxy.alive for proxy in site.proxies) >= 2
+
+    # -- as a `Watcher` of the node
+
+    def head_advanced(self) -> None:
+        self.note_situation()
+        head = self.network.node.chain.head
+        states = {election.id: state.name for election, state in self.history.now.states.items()}
+        say("   block", head.number, "is dated", head.timestamp - EPOCH_S, states)
+
+    def transactions_added(self, transactions: Sequence[Transaction]) -> None:
+        """Callers do not see the mempool."""
+
+    def trace_grew(self) -> None:
+        """Nor do they see consensus."""
