@@ -265,7 +265,7 @@ class _BallotFields(Body):
     )
     transaction_id: TextId | None = Field(
         None,
-        description="the caller's own id, 1 to 256 bytes in UTF-8; generated if missing. Where voters may vote again, "
+        description="the idempotency key, 1 to 256 bytes in UTF-8; generated if missing. Where voters may vote again, "
         "plain answers need one: a new id is a change of mind, and a known id is a retry",
     )
 
@@ -315,7 +315,7 @@ class BallotBody(_BallotFields):
     )
     transaction_id: TextId | None = Field(
         None,
-        description="the caller's own id, 1 to 256 bytes in UTF-8. It is used only with `code`; any other ballot is "
+        description="the idempotency key, 1 to 256 bytes in UTF-8. It is used only with `code`; any other ballot is "
         "known by its bytes. Where voters may vote again, plain answers need one: a new id is a change of mind",
     )
     receipt: bool = Field(False, description="return the receipt, too, if the ballot is final")

@@ -80,7 +80,7 @@ from serving.version import VERSION
 log = logging.getLogger(__name__)
 
 JWT_FILE_LABEL = "the secret of the operators' tokens"  # how error messages refer to the JWT secret
-FILES_SPARE = 1_536  # file descriptors that JSON-RPC must leave free; LevelDB alone opens up to 1,000 files
+FILES_SPARE = 1_536  # file descriptors that JSON-RPC must leave free, for peers and the database
 WARNINGS_EVERY_MS = 500  # to look for them at each block and each STATUS would take a tenth of the work for a vote
 QUICK_START_S = 0.25  # a start that takes longer opens the port early, for /health and /ready only
 

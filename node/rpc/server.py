@@ -1,5 +1,6 @@
 """A node's public and operator JSON-RPC listeners. The public listener also serves GET /health and /ready."""
 
+import asyncio
 import logging
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -105,6 +106,8 @@ class RpcServer:
         if self._private is not None:
             await self._private.server.stop()
         await self._public.server.stop()
+        self._api.blocks.memory.shed_all()
+        await asyncio.sleep(0)  # the cancellations happen in the next pass
         self._api.blocks.close()
 
     async def _health(self, _request: web.Request) -> web.Response:

@@ -109,8 +109,16 @@ class WorkingMemory:
         while 16 * self.bytes_count > 15 * self.bytes_max:
             victim = by_client[max(held, key=held.__getitem__)].pop()
             held[victim.client] -= victim.bytes_count
-            self._release(victim)
-            victim._scope.reschedule(0)  # a deadline in the past cancels the work
+            self._shed(victim)
+
+    def shed_all(self) -> None:
+        """Cancel all work, since the node stops. A call whose client has left must not outlive the database."""
+        for holder in list(self._holders):
+            self._shed(holder)
+
+    def _shed(self, holder: "Holder") -> None:
+        self._release(holder)
+        holder._scope.reschedule(0)  # a deadline in the past cancels the work
 
 
 class Holder:

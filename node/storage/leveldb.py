@@ -30,6 +30,10 @@ time per ballot was the same for 8, 16 and 32 MiB. With 32 MiB, each compaction 
 70 MB more memory.
 """
 CACHE_BYTES = 32 << 20
+OPEN_FILES_MAX = 106
+"""LevelDB keeps ten files for itself, and maps the others, tables of about 2 MiB, into memory. With its default of
+1,000, a start or a reader could raise a node's resident memory by 2 GiB. To open a table again takes tens of µs.
+"""
 BLOOM_BITS_PER_KEY = 10
 COMPRESSION = None
 """Hashes, signatures and ciphertexts cannot be compressed. With a million ballots, Snappy saved only 1 % of the space.
@@ -216,6 +220,7 @@ def _open(path: Path) -> plyvel.DB:
         create_if_missing=True,
         paranoid_checks=True,
         write_buffer_size=WRITE_BUFFER_BYTES,
+        max_open_files=OPEN_FILES_MAX,
         lru_cache_size=CACHE_BYTES,
         bloom_filter_bits=BLOOM_BITS_PER_KEY,
         compression=COMPRESSION,

@@ -13,7 +13,7 @@ async def test_a_record_stays_pending_until_the_validators_have_space(network: N
     """This node's mempool knows no members, so it treats the gateway as an outsider."""
     node = network.node
     anchor = {"batch_id": str(uuid.uuid4()), "merkle_root": "ab" * 32, "product_count": 1}
-    async with network.gateway() as (gateway, api):
+    async with network.gateway(anchors={"attempts_max": 1}) as (gateway, api):
         await DiskReserve(network.folder, 1 << 62, node.mempool, node.chain.state).measure()
         assert (await api.post("/v1/anchor", anchor, Prefer="wait=0")).json()["status"] == "pending"
         await until(lambda: len(node.submissions) >= 9, "each validator has refused it several times", 60)

@@ -138,3 +138,15 @@ def test_an_announcement_waits_only_for_the_transactions_of_its_own_peer() -> No
     assert list(filter(queue.accepts, events)) == [transactions, announcement]
     queue.take()
     assert list(filter(queue.accepts, events)) == [transactions]
+
+
+def test_many_peers_share_a_lane_and_small_messages_still_fit() -> None:
+    queue = Inbox()
+    large = bytes(inbox.LANE_BYTES_MAX // 4)
+    peers = [bytes([number]) * 20 for number in range(10, 20)]
+    for peer in peers:
+        queue.put(message(FrameKind.CONSENSUS, large, peer))
+    for _ in range(100):
+        queue.put(message(FrameKind.CONSENSUS, bytes(200)))
+    with pytest.raises(InboxFull):
+        queue.put(message(FrameKind.CONSENSUS, large, peers[0]))
