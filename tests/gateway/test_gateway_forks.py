@@ -165,6 +165,13 @@ async def test_either_memory_is_matched_before_a_jump(network: Network, gone: st
     await network.lose_blocks(await two_votes(network))
     network.go_on(9)
     (network.folder / "gateway" / gone).rename(network.folder / "gone")
+
+    def without_first_block(method: str, told: Any) -> Any:
+        """Leave only the jump. A poll that comes before the first probe would walk the chain from block 1."""
+        return [] if method == "poa_getBlocks" and told and told[0]["certificate"]["height"] == "0x1" else told
+
+    for proxy in network.proxies:
+        proxy.tamper = without_first_block
     network.kill_all()
     async with network.gateway() as (gateway, api):
         gateway.follower.jump_heights, head = 2, gateway.follower.head
