@@ -34,7 +34,7 @@ DECIDED_BITS = bloom_bits(validators.ABI.events["Decided"].id)
 
 
 class Membership:
-    """What the account of `sender` may do. Whatever is not proven to be forbidden counts as allowed."""
+    """The rights of the account of `sender`. Whatever is not proven to be forbidden counts as allowed."""
 
     def __init__(
         self, pool: Pool, follower: Follower, chain: ChainReader, state: VerifiedState, sender: Sender

@@ -1,4 +1,4 @@
-"""What becomes of records and results when gateways are voted out and in, start far behind, or learn of a close."""
+"""The fate of records and results when gateways are voted out and in, start far behind, or learn of a close."""
 
 import asyncio
 import time
