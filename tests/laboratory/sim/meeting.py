@@ -139,7 +139,7 @@ class Meeting:
     def _accept(self, gateway: SimGateway, process: SimProcess) -> None:
         """Journal a voter's ballot, or the late retry of one that the chain has seen. A retry gets a new time."""
         random, voters = self._random, list(self._roll(process))  # it may not know of a revocation yet
-        slowest_s = min(machine.skew_s for machine in self._world.plan.machines.values())
+        slowest_s = min((machine.skew_s for machine in self._world.plan.machines.values()), default=0)
         now_ms = 1000 * int(WALL_START_S + slowest_s) + self._world.scheduler.now_us // 1000
         now_ms += random.randint(-500, 500) + AHEAD_MS * (random.random() < 0.08)
         while any(ballot.cast_at == now_ms for ballot in self._cast):
