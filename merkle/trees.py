@@ -17,6 +17,7 @@ RFC6962 = "rfc6962-sha256"
 SORTED_PAIRS = "sha256-sorted-pairs"
 HEX_PIPE = "sha256-hex-pipe"
 DOUBLED_LAST = "sha256-doubled-last"
+PROMOTED_LAST = "sha256-promoted-last"  # the tree of Blockcerts, and the default of merkletreejs
 BITCOIN = "bitcoin-sha256d"
 
 HASH_BYTES = 32
@@ -93,6 +94,13 @@ ALGORITHMS = {
         ),
         Algorithm(HEX_PIPE, _plain_leaf, _hex_pipe, _REPEATED_END, "repeated"),
         Algorithm(DOUBLED_LAST, _plain_leaf, _pair, _REPEATED_END, "repeated"),
+        Algorithm(
+            PROMOTED_LAST,
+            _plain_leaf,
+            _pair,
+            "an interior node can be passed off as a leaf because both are hashed the same way",
+            "promoted",
+        ),
         Algorithm(BITCOIN, _double_sha256, _double_sha256_pair, _REPEATED_END, "repeated"),
     )
 }

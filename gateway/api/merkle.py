@@ -282,12 +282,21 @@ async def _anchors(body: ProofBody, request: web.Request) -> list[_Anchored]:
         on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
         leave_place()
         if on_chain is None or not isinstance(on_chain.record, Anchor):
-            raise InvalidProof(f"there is no anchor of batch {show_batch_id(batch_id)}")
+            raise InvalidProof(_why_not_anchored(gateway, batch_id))
         number = on_chain.location.block_number
         words = f"the anchor of batch {show_batch_id(batch_id)}, final in block {number}"
         place: AnchorPlace = {"block_number": number, "transaction_id": "0x" + on_chain.location.transaction_hash.hex()}
         found.append(_Anchored(on_chain.record, words, place))
     return found
+
+
+def _why_not_anchored(gateway: Gateway, batch_id: bytes) -> str:
+    """Explain that the chain has no anchor of a batch. If this gateway still has one, the product may be genuine."""
+    batch = show_batch_id(batch_id)
+    entry = gateway.anchors.entry(batch_id)
+    if entry is not None and gateway.anchors.status(entry) != "failed":
+        return f"the anchor of batch {batch} is still pending, so the proof cannot be checked yet: ask again later"
+    return f"there is no anchor of batch {batch}"
 
 
 def _leaf_hash(body: ProofBody, how: trees.Algorithm) -> bytes:

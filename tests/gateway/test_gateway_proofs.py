@@ -200,3 +200,26 @@ async def test_sorted_pair_proofs_of_other_libraries_verify(network: Network) ->
             body = {"leaf": leaf, "proof": [sha256(other).hexdigest()], "root": root, "algorithm": trees.SORTED_PAIRS}
             found = await verdict(api, body)
             assert (found["valid"], found["safe"]) == (True, False)
+
+
+async def test_the_tree_of_blockcerts_holds_only_if_it_is_named(network: Network) -> None:
+    a, b, c = (sha256(leaf).digest() for leaf in (b"a", b"b", b"c"))
+    pair = sha256(a + b).digest()
+    proof = [{"hash": pair.hex(), "position": "left"}]
+    body = {"product_id": "c", "proof": proof, "root": sha256(pair + c).hexdigest(), "tree_size": 3}
+    async with network.gateway() as (_, api):
+        assert not (await verdict(api, body))["valid"]
+        named = await verdict(api, body | {"algorithm": "sha256-promoted-last"})
+        assert (named["valid"], named["safe"]) == (True, False)
+
+
+async def test_a_pending_anchor_is_not_called_absent(network: Network) -> None:
+    body = {"leaf": "a", "proof": [], "batch_id": BATCH}
+    async with network.gateway() as (_, api):
+        assert "there is no anchor" in (await verdict(api, body))["reason"]
+        network.mining = False
+        batch = {"batch_id": BATCH, "merkle_root": SAFE.leaf_hash(b"a").hex(), "product_count": 1}
+        assert (await api.post("/v1/anchor", batch)).status_code == 202
+        told = await verdict(api, body)
+        assert not told["valid"]
+        assert "still pending" in told["reason"]

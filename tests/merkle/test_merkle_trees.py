@@ -62,6 +62,14 @@ def doubled_root(leaves: list[str]) -> str:
     return level[0].hex()
 
 
+def promoted_root(leaves: list[str]) -> str:
+    """Compute the root from the top: the left subtree takes the largest power of two that leaves some for the right."""
+    if len(leaves) == 1:
+        return sha256(leaves[0].encode()).hexdigest()
+    split = 1 << (len(leaves) - 1).bit_length() - 1
+    return sha256(bytes.fromhex(promoted_root(leaves[:split]) + promoted_root(leaves[split:]))).hexdigest()
+
+
 def bitcoin_root(leaves: list[str]) -> str:
     """Compute the root as Bitcoin Core's ComputeMerkleRoot does, treating each leaf as a raw transaction."""
 
@@ -80,6 +88,7 @@ ORACLES: dict[str, Callable[[list[str]], str]] = {
     trees.SORTED_PAIRS: sorted_root,
     trees.HEX_PIPE: pipe_root,
     trees.DOUBLED_LAST: doubled_root,
+    trees.PROMOTED_LAST: promoted_root,
     trees.BITCOIN: bitcoin_root,
 }
 

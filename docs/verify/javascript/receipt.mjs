@@ -277,6 +277,7 @@ const TREES = {
   'sha256-sorted-pairs': [sha256, (left, right) => sha256(concat([left, right].sort()))],
   'sha256-hex-pipe': [sha256, (left, right) => sha256(toUtf8Bytes(`${left.slice(2)}|${right.slice(2)}`))],
   'sha256-doubled-last': [sha256, (left, right) => sha256(concat([left, right]))],
+  'sha256-promoted-last': [sha256, (left, right) => sha256(concat([left, right]))],
   'bitcoin-sha256d': [twice, (left, right) => twice(concat([left, right]))],
 }
 
@@ -289,7 +290,7 @@ function checkProduct({ algorithm, leaf, leaf_hash, index, tree_size: size, proo
   must(!isInterior, 'the leaf is an interior node, not a product')
   const levels = size > 1 ? (size - 1).toString(2).length : 0
   // Some algorithms duplicate the last node of a level if it has no sibling.
-  const repeats = !['rfc6962-sha256', 'sha256-sorted-pairs'].includes(algorithm)
+  const repeats = !['rfc6962-sha256', 'sha256-sorted-pairs', 'sha256-promoted-last'].includes(algorithm)
   must(!repeats || (index < size && proof.length === levels), 'the proof has the wrong length')
   const found = climb(index, repeats ? 2 ** levels : size, `0x${leaf_hash}`, proof.map((part) => `0x${part}`), join)
   must(found === `0x${root}`, 'the proof does not lead to the root of the batch')

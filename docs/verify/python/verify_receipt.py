@@ -261,6 +261,7 @@ TREES: dict[str, tuple[Callable[[bytes], bytes], Join]] = {
     "sha256-sorted-pairs": (sha, lambda left, right: sha(min(left, right) + max(left, right))),
     "sha256-hex-pipe": (sha, lambda left, right: sha(f"{left.hex()}|{right.hex()}".encode())),
     "sha256-doubled-last": (sha, lambda left, right: sha(left + right)),
+    "sha256-promoted-last": (sha, lambda left, right: sha(left + right)),
     "bitcoin-sha256d": (lambda leaf: sha(sha(leaf)), lambda left, right: sha(sha(left + right))),
 }
 
@@ -274,7 +275,7 @@ def check_product(proof: dict[str, Any], say: Say) -> None:
     must(proof["leaf"] is None or hash_leaf(proof["leaf"].encode()) == leaf_hash, "the leaf's hash does not match")
     is_interior = name == "sha256-hex-pipe" and re.fullmatch(r"(?i)[0-9a-f]{64}\|[0-9a-f]{64}", proof["leaf"] or "")
     must(not is_interior, "the leaf is an interior node, not a product")
-    if name not in (SAFE, "sha256-sorted-pairs"):  # the others duplicate a level's last node if it has no sibling
+    if name not in (SAFE, "sha256-sorted-pairs", "sha256-promoted-last"):  # the others repeat a level's lone last node
         levels = (size - 1).bit_length()
         must(index < size and len(proof["proof"]) == levels, "the proof has the wrong length")
         size = 1 << levels

@@ -31,6 +31,7 @@ const TREES = {
     repeats: true,
   },
   'sha256-doubled-last': { leaf: sha256, join: (a, b) => sha256(joined(a, b)), repeats: true },
+  'sha256-promoted-last': { leaf: sha256, join: (a, b) => sha256(joined(a, b)), repeats: false },
   'bitcoin-sha256d': { leaf: doubleSha256, join: (a, b) => doubleSha256(joined(a, b)), repeats: true },
 }
 export const SAFE = 'rfc6962-sha256'
