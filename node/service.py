@@ -192,6 +192,7 @@ class Service:
         )
         self.mempool = self._runtime.mempool
         self._reserve = DiskReserve(config.data, config.disk_reserve_bytes, self.mempool, self._runtime.intake.state)
+        self.dropped = self._runtime.dropped
         self._advanced = asyncio.Event()
         self._peer_transactions = GossipInbox()
         self._gossip = Gossip(self.mempool, self._is_gateway, self._network.broadcast, call_later)

@@ -9,6 +9,7 @@ from chain.contracts.addresses import ANCHORS
 from chain.errors import InvalidTransaction
 from chain.transaction import Transaction
 from node.consensus.events import EngineStatus
+from node.mempool.dropped import DroppedTransactions
 from node.mempool.pool import Mempool
 from node.monitoring.trace import Trace
 from node.p2p.events import PeerInfo
@@ -46,6 +47,7 @@ class NodePort(Protocol):
     client_version: str
     chain: Ledger
     mempool: Mempool
+    dropped: DroppedTransactions
     trace: Trace
     watchers: set[Watcher]  # the node notifies each watcher for as long as it is in this set
 

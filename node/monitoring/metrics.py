@@ -79,6 +79,9 @@ MEMPOOL = Metric(
     ("state",),
 )
 MEMPOOL_BYTES = Metric("psephos_mempool_bytes", "gauge", "Bytes of all waiting transactions.")
+MEMPOOL_DROPPED = Metric(
+    "psephos_dropped_transactions_total", "counter", "Transactions that this node dropped as a proposer."
+)
 SYNCS = Metric("psephos_disk_sync_seconds", "histogram", "Time to write and sync to disk.", ("what",))
 DATABASE = Metric("psephos_leveldb_bytes", "gauge", "Bytes on disk by kind of entry, estimated.", ("entries",))
 FILES = Metric("psephos_leveldb_files_bytes", "gauge", "Bytes of all of LevelDB's files.")
@@ -94,7 +97,7 @@ METRICS = (
     *COMMON, HEIGHT, HEAD_TIME, ROUND, ROUNDS, STEPS, FINALITY, TRANSACTIONS, BALLOTS, STORED_BALLOTS, STORED_ANCHORS,
     ANCHORS_FINAL, PROPOSALS, MISSING, SILENT, VALIDATORS, QUORUM, REACH, SIGNS, GUARD_LOST, EVIDENCE, BEHIND, PEERS,
     ROUND_TRIP, PEER_BYTES, DROPPED, MEMPOOL, MEMPOOL_BYTES, SYNCS, DATABASE, FILES, RPC, RPC_FAILED,
-    CLOCK_ERROR, TWINS, OVERDUE, FORK_DETECTED, SHARE_MISSING,
+    CLOCK_ERROR, TWINS, OVERDUE, FORK_DETECTED, SHARE_MISSING, MEMPOOL_DROPPED,
 )  # fmt: skip
 
 
@@ -194,6 +197,7 @@ class NodeMetrics:
         page.put(MEMPOOL, ready, "pending")
         page.put(MEMPOOL, len(node.mempool) - ready, "queued")
         page.put(MEMPOOL_BYTES, node.mempool.bytes_count)
+        page.put(MEMPOOL_DROPPED, node.dropped.count)
         page.put_counts(TRANSACTIONS, self._transactions)
         page.put_counts(BALLOTS, {outcome.name.lower(): self._ballots[outcome.name.lower()] for outcome in Outcome})
         page.put(ANCHORS_FINAL, self._anchors)

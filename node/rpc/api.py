@@ -21,8 +21,10 @@ from node.rpc.methods.eth_subscribe import Subscriptions
 from node.rpc.methods.poa import PoaMethods
 from node.rpc.methods.poa_history import HistoryMethods
 from node.rpc.methods.poa_logs import ProofMethods
+from node.rpc.methods.qbft import QbftMethods
 
 OPERATORS_GROUPS = ("admin", "debug", "txpool")  # methods with these prefixes are only for operators
+EXPLORERS_METHODS = ("admin_nodeInfo", "admin_peers", "txpool_status")  # explorers call these without a token
 SIGNERS_GROUP = "personal"
 _METHOD_CLASSES = (  # SigningMethods and Subscriptions are created separately
     NodeMethods,
@@ -35,6 +37,7 @@ _METHOD_CLASSES = (  # SigningMethods and Subscriptions are created separately
     PoaMethods,
     HistoryMethods,
     ProofMethods,
+    QbftMethods,
     MempoolMethods,
     AdminMethods,
 )
@@ -47,10 +50,10 @@ class Api:
 
     Args:
         accounts: keys with which the node signs for its callers; empty outside of development networks.
-        public_traces: whether the public listener serves the `debug_trace` methods too, as development networks do.
+        is_development: whether the public listener also serves the `debug_trace` methods and EXPLORERS_METHODS.
     """
 
-    def __init__(self, node: NodePort, limits: Limits, accounts: DevAccounts, *, public_traces: bool = False) -> None:
+    def __init__(self, node: NodePort, limits: Limits, accounts: DevAccounts, *, is_development: bool = False) -> None:
         self._node = node
         self._limits = limits
         self.blocks = Blocks(node.chain, limits)
@@ -62,7 +65,8 @@ class Api:
         if not accounts:
             found = {name: method for name, method in found.items() if group_of(name) != SIGNERS_GROUP}
         public = {name: method for name, method in found.items() if group_of(name) not in OPERATORS_GROUPS}
-        if public_traces:
+        if is_development:
+            public |= {name: found[name] for name in EXPLORERS_METHODS}
             public |= {name: method for name, method in found.items() if name.startswith("debug_trace")}
         self.methods: dict[str, Method] = public | methods_of(MethodList(public, node.client_version))
         self.operators: dict[str, Method] = found | methods_of(MethodList(found, node.client_version))

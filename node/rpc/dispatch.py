@@ -13,6 +13,7 @@ from chain.hexes import parse_data
 from node.rpc import jsonrpc
 from node.rpc.anonymous_budget import UntrustedClients
 from node.rpc.definitions import Method
+from node.rpc.equivalents import advice_for
 from node.rpc.jsonrpc import Invalid, Request, RpcError, setting
 from node.rpc.limits import Limits
 from node.rpc.stepping import run_until
@@ -321,6 +322,8 @@ class Dispatcher:
         problem = "does not exist/is not available"
         if name in self._operator_only:
             problem = "is for operators: call it at the address set in [rpc.operators], with a token"
+        elif advice := advice_for(name):
+            problem += f"; {advice}"
         raise RpcError(jsonrpc.METHOD_NOT_FOUND, f"the method {name[:80]} {problem}")
 
 

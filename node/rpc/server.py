@@ -43,7 +43,7 @@ class RpcServer:
         hosts: the names allowed in the Host header; "*" allows any. IP addresses and localhost are always allowed.
         cors_origins: the origins whose web pages may call the public listener. Other clients are not restricted.
         dev_accounts: whether callers may have the node sign with the development accounts. This is ignored unless all
-            listeners are on loopback. On any address, it lets callers trace without a token.
+            listeners are on loopback. On any address, it opens traces and the explorers' methods (see `Api`).
         dev_accounts_anywhere: with `dev_accounts`, sign even if a listener is not on loopback.
         operators: the listener that also answers `admin`, `debug`, `txpool` and GET /snapshot, if there is one.
         calls: records how long each call took.
@@ -68,7 +68,7 @@ class RpcServer:
         self._bind = bind
         limits = limits or Limits()
         accounts = _accounts(node, bind, operators, dev_accounts_anywhere) if dev_accounts else {}
-        self._api = api = Api(node, limits, accounts, public_traces=dev_accounts)
+        self._api = api = Api(node, limits, accounts, is_development=dev_accounts)
         names = (*hosts, DOCKER_HOST) if dev_accounts else hosts
         listener = partial(RpcListener, node, api, limits, hosts=names, calls=calls or Calls())
         untrusted = UntrustedClients(node.mempool, limits.strangers_share)

@@ -7,6 +7,7 @@ from chain.evm.budget import runs_evm_code
 from chain.evm.settings import CONTRACT_GAS
 from chain.state import State
 from chain.transaction import Transaction
+from node.mempool.dropped import EXECUTION_TIMEOUT
 
 # Maximum number of contract calls deferred to the end of a block. More would exceed the block's gas limit anyway.
 DEFERRED_MAX = 2_000
@@ -117,4 +118,4 @@ class BuildTimeLimit:
         core, code that uses all its gas normally needs half the build time.
         """
         if self._now_ms() - self._began_ms > self._code_ms_max:
-            raise InvalidTransaction("execution timeout", f"contract code ran longer than {self._code_ms_max} ms")
+            raise InvalidTransaction(EXECUTION_TIMEOUT, f"contract code ran longer than {self._code_ms_max} ms")

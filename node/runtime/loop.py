@@ -32,6 +32,7 @@ from node.consensus.guard import GuardState
 from node.consensus.link_quality import Link, slowest_needed
 from node.consensus.messages import Message, SignedStatement, authenticate
 from node.consensus.sync import Fetched, FetchFailed, Syncer, SyncEvent, SyncPolicy
+from node.mempool.dropped import DroppedTransactions
 from node.mempool.gossip import Offers, TransactionAnswers, TransactionFetches
 from node.mempool.intake import CheckBallots, Intake, RecoverSenders, check_no_ballots
 from node.mempool.pool import Mempool, MempoolLimits
@@ -115,6 +116,7 @@ class Runtime:
         self._ledger = ledger
         self.peer_chains = PeerChains(ledger)
         self.mempool = _new_mempool(mempool_limits, ledger.genesis)
+        self.dropped = DroppedTransactions(now_ms)
         recover = recover_submitted or recover_senders
         self.intake = Intake(ledger, self.mempool, recover, self._on_added, check_ballots)
         self._offers = Offers(self.mempool)
@@ -506,8 +508,8 @@ class Runtime:
         )
         self._code_throttle.end(len(self._ledger.next_validators))
         for transaction, refusal in built.dropped:
-            log.debug("dropped transaction 0x%s: %s", transaction.hash.hex(), refusal)
-            self.mempool.remove(transaction.hash)
+            if self.dropped.note_refusal(transaction.hash, refusal):
+                self.mempool.remove(transaction.hash)
         return consensus.Built(request.height, request.round, built.executed.block)
 
     def _validate(self, request: consensus.Validate) -> list[consensus.Validated]:

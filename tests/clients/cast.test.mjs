@@ -84,5 +84,5 @@ test("operators' methods, with a token that cast makes; not without one, and not
   assert.match(await operate("rpc", "debug_getRawHeader", "0x1"), /^"0xf9/);
   assert.equal(JSON.parse(await operate("rpc", "admin_peers")).length >= 2, true);
   await assert.rejects(run(binary, ["chain-id", "--rpc-url", operatorsUrl]), /401|missing token/);
-  await assert.rejects(cast("rpc", "txpool_status"), /-32601.*operators/s);
+  await assert.rejects(cast("rpc", "txpool_content"), /-32601.*operators/s);
 });

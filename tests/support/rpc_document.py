@@ -44,9 +44,10 @@ GROUPS = {
     "personal": "Signatures for wallets. Only on nodes that sign for their callers (`dev_accounts`).",
     "rpc": "Descriptions of this JSON-RPC interface.",
     "poa": "Methods that Ethereum does not have: validators, certificates, logs, native contracts.",
-    "txpool": "The transactions in this node's mempool. Only on the operators' listener.",
+    "qbft": "Besu's methods that read the validator set.",
+    "txpool": "The transactions in this node's mempool. For operators, except `txpool_status` with `dev_accounts`.",
     "debug": "Raw encodings and execution traces. Only on the operators' listener, except traces with `dev_accounts`.",
-    "admin": "This node and its peers. Only on the operators' listener.",
+    "admin": "This node and its peers. Only on the operators' listener, unless `dev_accounts` is on.",
 }
 
 INTRODUCTION = """\
@@ -63,7 +64,8 @@ listener that you call.
 
 | listener | setting | methods |
 |---|---|---|
-| public | `bind` of `[rpc]` | `eth`, `net`, `web3`, `poa`, `rpc`; with `dev_accounts`: `personal`, `debug_trace…` |
+| public | `bind` of `[rpc]` | `eth`, `net`, `web3`, `poa`, `qbft`, `rpc`; with `dev_accounts`: `personal`, \
+`debug_trace…`, `admin_nodeInfo`, `admin_peers`, `txpool_status` |
 | operators' | `bind` of `[rpc.operators]` | all public methods, and `admin`, `debug`, `txpool` |
 
 The operators' listener runs only if its `bind` setting is present. `psephos init` and `psephos up` configure it to use
@@ -94,6 +96,20 @@ Both listeners are protected against:
   holds the most loses its largest message. A batch keeps the results that it has, and its other calls get the error
   `-32005 too much memory is in use: ask for less at a time`. A subscriber is disconnected with that reason. Gateways
   are spared, and so is a caller who is nearly alone. `poa_getBlocks` returns shorter pages while memory is tight.
+
+## Coming from Besu
+
+| in Besu | here |
+|---|---|
+| `qbft_getValidatorsByBlockNumber`, `…ByBlockHash`, `qbft_getSignerMetrics`, `qbft_getPendingVotes` | [same](#qbft) |
+| `qbft_proposeValidatorVote` | a vote is a transaction: `psephos validators propose` |
+| `qbft_discardValidatorVote` | a vote cannot be withdrawn; its proposal expires after seven days |
+| `ibft_`, `clique_`, GoQuorum's `istanbul_` | the error names our equivalent |
+| seals and round in `extraData` | `poa_getCertificate` |
+| `admin_nodeInfo`, `admin_peers` | need a token, except on a development network. A node has an address, and no enode |
+| `txpool_besuTransactions` | geth's `txpool_status` and `txpool_content` |
+| `trace_` | geth's `debug_trace…` ([traces](CONTRACTS.md#traces)) |
+| Quorum Explorer | its page of nodes needs `"client": "goquorum"`, and that of validators `"client": "besu"` |
 
 ## Conventions
 

@@ -52,6 +52,8 @@ from serving.admission.pacing import OnTick
 
 _FLAGS = ("disableStack", "enableMemory", "disableMemory", "disableStorage", "enableReturnData", "disableReturnData")
 _CALL_FLAGS = ("onlyTopCall", "withLog")
+# These options change what is executed. A method that ignored them would return the trace of something else.
+_OVERRIDES = ("stateOverrides", "blockOverrides", "txIndex")
 _SECONDS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 _DURATION_PART = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,9})?)(ns|us|µs|ms|s|m|h)")
 _STEP_BYTES_MIN = 40  # no instruction has a shorter JSON form
@@ -68,11 +70,12 @@ class TraceConfig(NamedTuple):
 
 
 def _object(value: object, names: Collection[str]) -> dict[str, Any]:
-    options = read_object(value, names, "an object")
-    for name in options:
-        if name not in names:
+    """The options in `names`. As in geth, other keys are ignored, since tools send those of other nodes."""
+    options = read_object(value, (*names, *_OVERRIDES), "an object")
+    for name in _OVERRIDES:
+        if name not in names and options.get(name, {}) != {}:
             raise BadValue(f"option {short_repr(name)} is not supported; expected some of {', '.join(names)}")
-    return options
+    return {name: option for name, option in options.items() if name in names}
 
 
 def _duration_s(value: object) -> float:

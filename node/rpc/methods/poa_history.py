@@ -20,7 +20,7 @@ from node.rpc.methods.common.results import STRING, list_of, map_of, nullable, r
 from node.rpc.methods.common.views import View
 
 FILLED_MAX = 100
-_FAILURE = record("failure", reason=STRING, revertData=DATA)
+_FAILURE = record("failure", reason=STRING, revertData=DATA, dropped=BOOLEAN)
 _FIRST = Param("fromBlock", BLOCK_NUMBER, "The first block.")
 _LAST = Param("toBlock", BLOCK_NUMBER, "The last block.")
 _OF_VALIDATOR = record(
@@ -150,16 +150,22 @@ class HistoryMethods(MethodGroup):
         last = self._blocks.known_header(last_ref).number
         return [quantity(height) for height in self._chain.filled_heights(last, min(count, FILLED_MAX))]
 
-    @rpc("poa_getFailure", Param("transactionHash", HASH, "A final transaction."), result=nullable(_FAILURE))
+    @rpc("poa_getFailure", Param("transactionHash", HASH, "A final or dropped transaction."), result=nullable(_FAILURE))
     def failure(self, transaction_hash: bytes) -> View | None:
         """Why a transaction failed: the EVM's reason for stopping, or up to 512 bytes of revert data.
 
-        The result is null if the transaction is unknown, has succeeded, or has failed with neither.
+        `dropped` is true if the transaction is in no block, and is among the last 1,000 that this node has dropped as
+        a proposer since its start. Another validator may still include it; then its final outcome is returned.
+
+        The result is null if the transaction is unknown, is pending, has succeeded, or has failed with neither.
         """
+        if self._blocks.locate(transaction_hash) is None:
+            why = None if transaction_hash in self._node.mempool else self._node.dropped.reason(transaction_hash)
+            return None if why is None else {"reason": why, "revertData": "0x", "dropped": True}
         state = self._chain.state()
         reason = failure_of(state, transaction_hash)
         output = revert_data_of(state, transaction_hash)
-        return {"reason": reason, "revertData": data(output)} if reason or output else None
+        return {"reason": reason, "revertData": data(output), "dropped": False} if reason or output else None
 
     @rpc("poa_getEvidence", _FIRST, _LAST, result=list_of(_EVIDENCE))
     async def evidence(self, first_ref: BlockRef, last_ref: BlockRef) -> list[View]:

@@ -42,7 +42,7 @@ FAST: dict[str, Form] = {
     "a poll": (post(poll(50)),),
     "a block": (post(call("eth_getBlockByNumber", "0x0", True)),),
     "no such method": (post(call("eth_mine")),),
-    "an operators' method": (post(call("txpool_status")),),
+    "an operators' method": (post(call("txpool_content")),),
     "bad parameters": (post(call("eth_getBalance", 1, 2, 3)),),
     "an empty batch": (post(b"[]"),),
     "not JSON": (post(b'{"jsonrpc":'),),

@@ -27,7 +27,7 @@ from tests.support.system import needs_loopback_addresses
 
 NOW_S = 1_700_000_000
 WITHIN_S = 30
-OPERATORS_METHODS = ["txpool_status", "txpool_content", "debug_getRawHeader", "admin_nodeInfo", "admin_peers"]
+OPERATORS_METHODS = ["txpool_inspect", "txpool_content", "debug_getRawHeader"]  # even on a development network
 
 
 def token(secret: bytes = SECRET, algorithm: str = "HS256", **claims: Any) -> str:
@@ -111,14 +111,15 @@ async def test_the_public_listener_says_where_operators_methods_are(rpc: Caller,
 
 
 async def test_each_listener_lists_only_the_methods_it_serves(rpc: Caller, operator: Caller, node: LoneNode) -> None:
-    assert set(await rpc("rpc_modules")) == {"debug", "eth", "net", "personal", "poa", "rpc", "web3"}
-    assert set(await operator("rpc_modules")) == set(await rpc("rpc_modules")) | {"admin", "debug", "txpool"}
+    groups = {"admin", "debug", "eth", "net", "personal", "poa", "qbft", "rpc", "txpool", "web3"}
+    assert set(await rpc("rpc_modules")) == set(await operator("rpc_modules")) == groups
     names = {method["name"] for method in (await rpc("rpc.discover"))["methods"]}
     assert {"eth_call", "rpc.discover", "rpc_modules"} <= names
     assert not names & set(OPERATORS_METHODS)
     plain = RpcServer(node, ("127.0.0.1", 0))
     host, port = await plain.start()
-    assert "personal" not in await Caller(rpc.http, f"http://{host}:{port}")("rpc_modules")
+    public = await Caller(rpc.http, f"http://{host}:{port}")("rpc_modules")
+    assert set(public) == groups - {"admin", "debug", "personal", "txpool"}
     assert plain.operators_address is None
     await plain.stop()
 

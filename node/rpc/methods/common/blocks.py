@@ -207,11 +207,15 @@ class Blocks:
         """Run EVM code in a thread. `run` gets a callback to call often, which raises TimeoutError on time-out.
 
         `timeout_s` can shorten the node's own time limit, but not extend it. Raises RpcError when it is over.
+        The limit begins when the code does: only `call_timeout_s` limits the wait behind other callers' code.
         """
         limit_s = min(timeout_s, self._limits.code_timeout_s)
-        on_tick = make_gil_yielder(time.monotonic() + limit_s)
+
+        def run_with_limit() -> T:
+            return run(make_gil_yielder(time.monotonic() + limit_s))
+
         try:
-            return await self._code_budget.run(partial(run, on_tick), self._code_thread)
+            return await self._code_budget.run(run_with_limit, self._code_thread)
         except TimeoutError:
             whose = " (the request's 'timeout')" if limit_s == timeout_s else setting("code_timeout_s")
             raise RpcError(TIMED_OUT, f"request timed out: code may run for {limit_s:g} s{whose}") from None

@@ -1,6 +1,10 @@
 """Contracts over JSON-RPC: creation, calls and their revert reasons, gas estimates, state overrides and traces."""
 
+import asyncio
 import hashlib
+import time
+from collections.abc import Callable
+from dataclasses import replace
 from itertools import pairwise
 from typing import Any
 
@@ -8,8 +12,11 @@ import httpx
 import pytest
 from eth_abi.abi import encode
 
+from chain.errors import InvalidTransaction
 from chain.evm.settings import EvmSettings
+from node.rpc.jsonrpc import RpcError
 from node.rpc.limits import Limits
+from node.rpc.methods.common.blocks import Blocks
 from node.rpc.server import RpcServer
 from tests.support.assembler import assemble, creation_of
 from tests.support.chain import ABIS, ANCHORS, word
@@ -240,7 +247,6 @@ async def test_parameters_that_cannot_be_honoured_are_refused(rpc: Caller) -> No
     assert "block overrides" in (await failure(rpc, "eth_call", request, "latest", {}, {"time": "0x1"})).message
     for config, words in (
         ({"txIndex": "0x0"}, "'txIndex' is not supported"),
-        (calls(diffMode=True), "'diffMode' is not supported"),
         ({"disableStack": "false"}, "field 'disableStack'"),
         (calls("soon"), "field 'timeout'"),
     ):
@@ -379,3 +385,51 @@ async def test_traces_need_a_token_except_on_development_networks(rpc: Caller, n
                 assert "for operators" in refusal.message
     finally:
         await server.stop()
+
+
+async def test_every_trace_ignores_unknown_keys_but_no_override(rpc: Caller, node: LoneNode) -> None:
+    counter = await create(rpc, node, COUNTER)
+    sent = transact(node, counter)
+    for method, *params in (
+        ("debug_traceTransaction", sent),
+        ("debug_traceBlockByNumber", "latest"),
+        ("debug_traceBlockByHash", "0x" + node.chain.head.hash.hex()),
+        ("debug_traceCall", {"to": counter}, "latest"),
+    ):
+        assert await rpc(method, *params, {"fullStorage": False}) == await rpc(method, *params)
+        assert await rpc(method, *params, calls(diffMode=True)) == await rpc(method, *params, calls())
+        for config in ({"tracer": "prestateTracer"}, {"blockOverrides": {"time": "0x1"}}):
+            assert (await failure(rpc, method, *params, config)).code == -32602
+
+
+async def test_waiting_behind_other_code_is_not_charged_to_a_timeout(
+    node: LoneNode, limits: Limits, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    skipped_s = 0.0
+    real_clock = time.monotonic
+    monkeypatch.setattr(time, "monotonic", lambda: real_clock() + skipped_s)
+
+    def run_for_20_s(on_tick: Callable[[], None]) -> None:
+        nonlocal skipped_s
+        skipped_s += 20
+        on_tick()
+
+    blocks = Blocks(node.chain, replace(limits, reading_share=1_000))
+    try:
+        await asyncio.gather(*(blocks.run_code(run_for_20_s, timeout_s=30) for _ in range(4)))
+        with pytest.raises(RpcError, match="timed out"):
+            await blocks.run_code(run_for_20_s, timeout_s=10)
+    finally:
+        blocks.close()
+
+
+async def test_a_drop_is_explained_until_the_transaction_is_final(rpc: Caller, node: LoneNode) -> None:
+    refuser = await create(rpc, node, REFUSER)
+    reverted = {"reason": "", "revertData": "0x" + REASON.hex(), "dropped": False}
+    for to, outcome in ((ALICE.address, None), (bytes.fromhex(refuser[2:]), reverted)):
+        sent = node.sign(BOB, to)
+        node.dropped.note_refusal(sent.hash, InvalidTransaction("insufficient funds"))
+        told = await rpc("poa_getFailure", "0x" + sent.hash.hex())
+        assert told == {"reason": "insufficient funds", "revertData": "0x", "dropped": True}
+        node.include(sent)
+        assert await rpc("poa_getFailure", "0x" + sent.hash.hex()) == outcome
