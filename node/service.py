@@ -27,6 +27,7 @@ from node.consensus.evidence import Evidence
 from node.mempool.ballot_checks import BallotChecks
 from node.mempool.disk_reserve import DiskReserve
 from node.mempool.gossip import Gossip
+from node.mempool.handover import hand_over
 from node.mempool.intake import Recovery
 from node.monitoring.interfaces import Syncing, Watcher, count_reachable
 from node.monitoring.log_names import NameAccounts
@@ -37,6 +38,7 @@ from node.monitoring.warnings import (
     describe_doubters,
     describe_failed_round,
     describe_guards,
+    describe_not_admitted,
     describe_overdue,
     describe_side,
     describe_slow_disk,
@@ -250,7 +252,7 @@ class Service:
             await server.start()
             async with metrics.running(self._config.metrics.bind, self._config.metrics.url_file):
                 self._report_start(server)
-                await self._work_until(self._stop.over)
+                await self._work_until(self._stop.over, server)
         except _Stopped:
             log.info("the start was interrupted; the next one completes it")
         finally:
@@ -320,7 +322,7 @@ class Service:
             else None,
         )
 
-    async def _work_until(self, stop: asyncio.Event) -> None:
+    async def _work_until(self, stop: asyncio.Event, server: RpcServer) -> None:
         tasks = BackgroundTasks()
         tasks.spawn(self._loop(), forever=True)
         tasks.spawn(self._take_peer_transactions(), forever=True)
@@ -331,8 +333,15 @@ class Service:
             tasks.spawn(self._trustee.run(), forever=True)
         try:
             await stop.wait()
+            if self._is_observer:
+                await server.stop()
+                await hand_over(self.mempool, self._network)
         finally:
             await tasks.stop()
+
+    @property
+    def _is_observer(self) -> bool:
+        return self.address not in self.chain.next_validators
 
     async def _loop(self) -> None:
         """Pass all events to the runtime, one after the other. Nothing else calls `Runtime.handle`."""
@@ -350,7 +359,7 @@ class Service:
             before, blocking = blocking, self._runtime.engine.blocking()
             if blocking != before:
                 self.conditions()
-            elif isinstance(event, FrameReceived) and event.kind is FrameKind.STATUS:
+            elif not self._is_quorum_in_reach or (isinstance(event, FrameReceived) and event.kind is FrameKind.STATUS):
                 self._warn_if_due()  # a stalled chain has no other occasion to log why
 
     def _warn_if_due(self) -> None:
@@ -474,6 +483,8 @@ class Service:
             found.append(self._with_names(Condition(Code.BLOCK_OVERDUE, overdue)))
         if doubters := self._runtime.doubters():
             found.append(Condition(Code.GUARD_DOUBTED, describe_doubters(doubters)))
+        if rejection := self._describe_rejection():
+            found.append(Condition(Code.NOT_ADMITTED, rejection))
         slow_links = list_slow_links({peer.address: self._network.link(peer.address) for peer in self.peers()})
         found += map(self._with_names, slow_links)
         if sync_s := self.slow_write_s():
@@ -492,6 +503,20 @@ class Service:
         if sentences and (apart_count := sum(map(self._runtime.peer_chains.is_apart, validators))):
             sentences.append(describe_side(apart_count, len(validators)))
         return sentences
+
+    def _describe_rejection(self) -> str:
+        """Say that validators do not admit this observer; empty if they all do."""
+        validators = self.chain.next_validators
+        count = len(self._network.rejected_by().intersection(validators))
+        return describe_not_admitted(self.address, count, len(validators)) if count and self._is_observer else ""
+
+    def _count_caught_up_with(self) -> int:
+        """Count the connected validators whose blocks this node has, up to the head that each named in its hello.
+
+        `syncing` knows a peer's head only some messages later. Until then, an empty node would seem to be in sync.
+        """
+        heads = [peer.head_height for peer in self.peers() if peer.address in self.chain.next_validators]
+        return sum(height <= self.chain.head.number + 1 for height in heads)
 
     def _describe_guards(self) -> str:
         return describe_guards(self.consensus(), self.address, self._config.guard.parent)
@@ -589,7 +614,10 @@ class Service:
         needed = self.chain.quorum(self.chain.head.number + 1)
         total = len(self.chain.next_validators)
         if count < needed:
-            return False, f"only {count} of {total} validators are reachable, but a quorum needs {needed}"
+            unreachable = f"only {count} of {total} validators are reachable, but a quorum needs {needed}"
+            return False, self._describe_rejection() or unreachable
+        if self._is_observer and self._count_caught_up_with() < needed:
+            return False, f"catching up: at height {self.chain.head.number}"
         if (point := self._runtime.awaited_recovery) is not None:
             return False, f"no block is built until the clock reaches the recovery point ({point})"
         status = self.consensus()

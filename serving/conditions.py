@@ -31,6 +31,7 @@ class Code(StrEnum):
     TOO_FEW_SIGNERS = "too-few-signers"
     GUARD_HELD_UP = "guard-held-up"
     GUARD_DOUBTED = "guard-doubted"
+    NOT_ADMITTED = "not-admitted"
     SHARE_MISSING = "share-missing"
     DECRYPTION_REFUSED = "decryption-refused"
     # Gateways

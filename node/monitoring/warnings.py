@@ -173,3 +173,11 @@ def describe_failed_round(step: str, round_: int, proposer: bytes) -> str:
     if step == "proposed":
         return f"the block that {who} proposed in round {round_} did not get a quorum of PREPAREs"
     return f"the block that {who} proposed in round {round_} did not get a quorum of COMMITs"
+
+
+def describe_not_admitted(address: bytes, rejecting_count: int, validators_count: int) -> str:
+    """Tell the operator of the observer `address` that validators close its connections, and what to do."""
+    return (
+        f"this node is not admitted by {rejecting_count} of {validators_count} validators, which answer but close its "
+        f'connections: add "0x{address.hex()}" to `observers` under [p2p] in their node.toml, and restart them'
+    )

@@ -58,6 +58,8 @@ class PeerConnection(asyncio.Protocol):
         self.identity: PeerIdentity | None = None
         self.open_result: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         """True once the session has opened, False if the connection ended before that."""
+        self.was_rejected = False
+        """Whether the peer closed the connection between the TLS handshake and its hello, as it does to non-members."""
         self._is_over = False
         self.bytes_received = 0
         self.bytes_sent = 0
@@ -115,6 +117,7 @@ class PeerConnection(asyncio.Protocol):
             self._pause_reading(incoming.wait_ms)
 
     def connection_lost(self, exc: Exception | None) -> None:
+        self.was_rejected = not self.is_over() and not self.bytes_received
         self.end(f"connection lost: {describe(exc)}" if exc else "closed by the peer")
         self._host.released(self)
 

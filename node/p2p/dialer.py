@@ -51,6 +51,7 @@ class Dialer:
         self._saving: asyncio.Task[None] | None = None
         self._plan = DialPlan(policy.dial)
         self._attempts = BackgroundTasks()
+        self.rejected_by: set[bytes] = set()  # the peers that answered the last attempt, but did not admit this node
 
     def start(self) -> None:
         """Load the peers that an earlier process saved."""
@@ -73,6 +74,7 @@ class Dialer:
 
     def opened(self, peer: bytes, endpoint: str) -> None:
         """Record an open session, whichever side dialled. The peer says that it can be dialled at `endpoint`."""
+        self.rejected_by.discard(peer)
         self._plan.opened(peer, now_ms=monotonic_ms())
         if self._book.learn_endpoint(peer, endpoint):
             self._book_is_dirty = True
@@ -111,6 +113,10 @@ class Dialer:
         except (OSError, ValueError) as error:  # ValueError: a host name that cannot be encoded
             _log.debug("cannot reach 0x%s at %s: %s", peer.hex(), text, describe(error))
             is_open = False
+        if connection.was_rejected:
+            self.rejected_by.add(peer)
+        else:
+            self.rejected_by.discard(peer)
         if is_open:
             self._plan.succeeded(peer)
         else:

@@ -159,6 +159,10 @@ class PeerNetwork:
         """The open sessions, ordered by address."""
         return [connection.info() for _, connection in sorted(self._peers.items())]
 
+    def rejected_by(self) -> set[bytes]:
+        """The peers that can be reached, but close each connection once they know this node's address."""
+        return self._dialer.rejected_by - self._peers.keys()
+
     def drop(self, peer: bytes, reason: str) -> None:
         """End the session with `peer`, if any. This causes a Disconnected event. The peer may reconnect later."""
         connection = self._peers.get(peer)
