@@ -38,7 +38,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="each process has its own host, named like the process, and listens on all interfaces",
     )
     parser.add_argument("--if-missing", action="store_true", help="do not fail if the network already exists")
-    parser.add_argument("--observer", action="store_true", help="add a node that follows the chain and signs nothing")
 
 
 def run(options: argparse.Namespace) -> int:
@@ -48,7 +47,7 @@ def run(options: argparse.Namespace) -> int:
         _check_list_is_not_lost(options.data_dir)
     existing = load(options.data_dir)
     if existing is None:
-        network = read_new_network(options, dev=options.dev, containers=options.containers, observer=options.observer)
+        network = read_new_network(options, dev=options.dev, containers=options.containers)
         for process in write_network(options, network, keys=True):
             print(f"  {process.name:<12} {process.url}  {process.address}".rstrip())
     elif options.if_missing:

@@ -155,6 +155,11 @@ def _apply_options(options: argparse.Namespace, network: NetworkLayout, table: P
                 f"{table.data_dir} holds a network of {count} {name}, not {wanted}: "
                 "use another --data-dir for another network"
             )
+    if options.observer and not network.of_kind("observer"):
+        raise CommandError(
+            f"{table.data_dir} holds a network that was made without --observer: "
+            "use another --data-dir for another network"
+        )
     if options.chain_id is not None and options.chain_id != network.chain_id:
         raise CommandError(
             f"{table.data_dir} holds chain {network.chain_id}, not {options.chain_id}: "

@@ -46,7 +46,7 @@ def add_network_options(parser: argparse.ArgumentParser) -> None:
 
 
 def add_local_options(parser: argparse.ArgumentParser) -> None:
-    """Add --validators, --gateways and the port options, for a network on one machine.
+    """Add --validators, --gateways, --observer and the port options, for a network on one machine.
 
     An existing network keeps its value for any omitted option.
     """
@@ -56,6 +56,7 @@ def add_local_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--gateways", type=int, metavar="N", help="how many gateways; the others follow the JSON-RPC ports (default: 1)"
     )
+    parser.add_argument("--observer", action="store_true", help="add a node that follows the chain and signs nothing")
     for name, of in (
         ("gateway", "the gateway's port"),
         ("rpc", "the first validator's JSON-RPC port"),
@@ -162,9 +163,7 @@ def read_alloc(options: argparse.Namespace, *, has_evm: bool) -> Alloc:
         return parse_alloc(accounts, has_evm=has_evm)
 
 
-def read_new_network(
-    options: argparse.Namespace, *, dev: bool, containers: bool = False, observer: bool = False
-) -> NetworkLayout:
+def read_new_network(options: argparse.Namespace, *, dev: bool, containers: bool = False) -> NetworkLayout:
     """Build the `NetworkLayout` for a new local network from the options. Raises CommandError."""
     network = local_network(
         DEFAULT_VALIDATORS if options.validators is None else options.validators,
@@ -173,7 +172,7 @@ def read_new_network(
         dev=dev,
         block_interval_ms=read_interval_ms(options),
         containers=containers,
-        observer=observer,
+        observer=options.observer,
         gateways=1 if options.gateways is None else options.gateways,
     )
     return with_block_time(options, network)
