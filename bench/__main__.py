@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import uvloop
 from rich.console import Console
 
-from bench import age, catchup, growth, overload, ranked, slow_links
+from bench import age, catchup, gateways, growth, overload, ranked, slow_links
 from bench.limits import command as limits
 from chain.contracts.elections.lifecycle import BALLOTS_MIN
 from chain.errors import CommandError, OperatorError, describe
@@ -82,6 +82,10 @@ def build_parser() -> Parser:
     of_links = names.add_parser("links", help="measure time and bytes on slow links, behind toxiproxy")
     of_links.set_defaults(run=slow_links.run)
     slow_links.add_options(of_links)
+
+    of_gateways = names.add_parser("gateways", help="measure the CPU time of a vote with one gateway and with four")
+    of_gateways.set_defaults(run=gateways.run)
+    gateways.add_options(of_gateways)
 
     of_limits = names.add_parser("limits", help="try to exhaust memory and disk, and to shut out voters")
     of_limits.set_defaults(run=limits.run)

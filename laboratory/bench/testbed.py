@@ -106,6 +106,7 @@ async def fresh_network(
     *,
     folder: Path | None = None,
     validators: int = 3,
+    gateways: int = 1,
     block_interval_ms: int = 100,
     first_port: int | None = None,
     has_gateway: bool = True,
@@ -119,7 +120,9 @@ async def fresh_network(
     """
     first = free_ports() if first_port is None else first_port
     ports = Ports(gateway=first, rpc=first + 1, p2p=first + 8, bootnode=first + 15)
-    planned = local_network(validators, ports, chain_id=CHAIN_ID, dev=True, block_interval_ms=block_interval_ms)
+    planned = local_network(
+        validators, ports, chain_id=CHAIN_ID, dev=True, block_interval_ms=block_interval_ms, gateways=gateways
+    )
     with tempfile.TemporaryDirectory(prefix="psephos-bench-", dir=folder, ignore_cleanup_errors=True) as place:
         data_dir = Path(place) / "data"
         network = create(data_dir, planned, evm=evm)
