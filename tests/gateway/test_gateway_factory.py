@@ -221,3 +221,19 @@ async def test_a_recount_takes_its_election_from_the_query_or_the_body(network: 
         for query, sent in (("", None), ("?election_id=x", None), ("?election_id=1", {"election_id": 2})):
             answer = await api.post(path + query, sent)
             assert (answer.status_code, "election_id" in answer.json()["detail"]) == (422, True)
+
+
+@pytest.mark.slow
+def test_every_checker_knows_the_tree_of_blockcerts(tmp_path: Path) -> None:
+    pair = sha256(bytes.fromhex(digest("a") + digest("b"))).hexdigest()
+    tree = {"format": "psephos-tree-proof", "version": 1, "algorithm": "sha256-promoted-last", "tree_size": 3}
+    tree["root"] = sha256(bytes.fromhex(pair + digest("c"))).hexdigest()
+    product = {"leaf": "c", "leaf_hash": digest("c"), "index": 2, "proof": [pair]}
+    interior = {"leaf": None, "leaf_hash": pair, "index": 0, "proof": [digest("c")]}
+    path = tmp_path / "proof.json"
+    case = (str(path), ZEROS)
+    for proof, is_valid in ((product, True), (interior, False)):
+        path.write_text(json.dumps({**tree, **proof}))
+        assert (main(["verify", str(path)]) == 0) is is_valid
+        for holds, said in (ask_python(case), ask_pages([case])[case], ask_javascript([case])[case]):
+            assert holds is is_valid, said
