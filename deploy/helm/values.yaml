@@ -22,6 +22,17 @@ validators:
   storage: {size: 10Gi, class: ""}
   resources: {requests: {cpu: 250m, memory: 256Mi}, limits: {memory: 1Gi}}
 
+# Nodes that follow the chain, sign nothing, and answer JSON-RPC behind the Service `rpc`. They use nodeConfig, too.
+observers:
+  count: 0              # ignored with autoscaling
+  keys: observer-keys   # a Secret with observer-1.key, observer-2.key …, up to the most pods that may ever run
+  addresses: []         # the addresses of those keys, in quotes. The validators admit them; a change restarts the validators
+  autoscaling: {enabled: false, minReplicas: 1, maxReplicas: 3, targetCPUUtilizationPercentage: 70}  # of requests.cpu
+  hosts: []             # additional host names that JSON-RPC accepts
+  env: {}
+  storage: {size: 10Gi, class: ""}
+  resources: {requests: {cpu: 250m, memory: 256Mi}, limits: {memory: 1Gi}}
+
 bootnode:
   enabled: true
   resources: {requests: {cpu: 20m, memory: 64Mi}, limits: {memory: 256Mi}}

@@ -3,6 +3,7 @@
     python -m tests.kubernetes.run [ENGINE]
 
 ENGINE is a script that manages a cluster, with the commands `up`, `load IMAGE`, `run COMMAND…` and `down`.
+Its command `metrics` may add metrics-server; without that, observers are scaled by hand.
 The script must exit with code 3 if it cannot start a cluster. A second `up` must empty the released volumes.
 If ENGINE is omitted, `kubectl` and `helm` use the current cluster.
 That cluster needs three hosts and the image `psephos:VERSION`.
@@ -67,9 +68,14 @@ print(json.load(web.urlopen(asked))["total"])
 END"""
 ONE_GATEWAY = """helm upgrade psephos "$CHART" --reuse-values --set gateway.count=1 --wait
 kubectl wait --for=delete pod/gateway-2 --timeout=1m"""
+VALIDATORS_LIVES = """kubectl get pod --selector app.kubernetes.io/component=node \
+    -o jsonpath='{.items[*].metadata.uid} {.items[*].status.containerStatuses[0].restartCount}'"""
+# By default, an autoscaler waits for five quiet minutes before it removes a pod.
+SCALE_IN_SOON = "kubectl patch hpa observer --patch 'spec: {behavior: {scaleDown: {stabilizationWindowSeconds: 15}}}'"
+FIXED_OBSERVERS = 'helm upgrade psephos "$CHART" --reuse-values --set observers.autoscaling.enabled=false'
 LEFT_BEHIND = """
 helm uninstall psephos --ignore-not-found --wait
-kubectl delete secret --ignore-not-found validator-keys gateway-keys
+kubectl delete secret --ignore-not-found validator-keys gateway-keys observer-keys
 kubectl delete configmap --ignore-not-found next-validator next-gateway
 kubectl delete pvc --selector app.kubernetes.io/part-of=psephos
 kubectl delete namespace --ignore-not-found org-1 org-2 org-3
@@ -137,7 +143,7 @@ class KubernetesHarness:
             str(self._elections),
             str(seconds),
         ]
-        command = [self.engine, "run", *arguments] if self.engine else arguments
+        command = self._inside(arguments)
         process = await asyncio.create_subprocess_exec(*command, cwd=ROOT, stdout=asyncio.subprocess.PIPE)
         if disturb is not None:
             await asyncio.sleep(5)
@@ -146,6 +152,21 @@ class KubernetesHarness:
         assert process.returncode == 0, f"{what}: {shown}"
         say(f"| {what} | {shown} |")
         await asyncio.to_thread(self.shell, f"kubectl {place} wait --for=condition=Ready pod --all --timeout=5m")
+
+    def scale_observers(self, count: int, calls: int, *, by_load: bool) -> None:
+        """Read in batches of `calls` until exactly `count` observers run and are ready."""
+        url = f"http://{self.shell('kubectl get service rpc -o jsonpath={.spec.clusterIP}')}:8001"
+        command = self._inside([sys.executable, "-m", "tests.kubernetes.reads", url, str(calls)])
+        with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE) as reader:
+            if not by_load:
+                self.shell(f"{FIXED_OBSERVERS},observers.count={count}")
+            for field in ("replicas", "readyReplicas"):
+                self.shell(f"kubectl wait statefulset/observer --for=jsonpath={{.status.{field}}}={count} --timeout=6m")
+        assert reader.returncode == 0, "the reads failed"
+
+    def _inside(self, command: list[str]) -> list[str]:
+        """The command line that runs `command` where the cluster's Services can be reached."""
+        return [self.engine, "run", *command] if self.engine else command
 
     def lose_volumes(self, pods: str, section: str) -> None:
         """Give the pods empty volumes, and repair the network with the commands in a section of docs/KUBERNETES.md."""
@@ -174,10 +195,30 @@ class KubernetesHarness:
             subprocess.run([*link, "up"], check=True)
 
 
+async def scale_observers(harness: KubernetesHarness) -> None:
+    """Scale the observers from one to three and back, while votes and reads go on. Then remove them."""
+    if harness.engine:
+        harness.shell(f"{shlex.quote(harness.engine)} metrics || true", within_s=3600)
+    by_load = bool(harness.shell("kubectl get apiservice v1beta1.metrics.k8s.io --ignore-not-found"))
+    how = "by load" if by_load else "by hand"
+    harness.page("Observers")
+    harness.shell(SCALE_IN_SOON)
+    lives = harness.shell(VALIDATORS_LIVES)
+    await harness.votes(
+        f"observers scaled to three, {how}", 90, partial(harness.scale_observers, 3, 2_000, by_load=by_load)
+    )
+    await harness.votes(f"observers scaled to one, {how}", 90, partial(harness.scale_observers, 1, 1, by_load=by_load))
+    assert harness.shell(VALIDATORS_LIVES) == lives, "scaling must restart no validator"
+    harness.shell(f"{FIXED_OBSERVERS},observers.count=0")
+    harness.shell("kubectl delete pvc data-observer-1 data-observer-2 data-observer-3")  # fails unless all were kept
+    harness.reclaim_volumes()
+
+
 async def run_steps(harness: KubernetesHarness) -> None:
     """Run every step of the test, in order."""
     harness.page("From nothing to a network")
     await harness.votes("in peace", 10)
+    await scale_observers(harness)
     kill = "kubectl delete pod validator-2 --grace-period=0 --force --wait=false"
     await harness.votes("a validator's pod killed", 30, lambda: harness.shell(kill))
     if harness.engine:

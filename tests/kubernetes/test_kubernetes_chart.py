@@ -260,3 +260,57 @@ def test_a_recovery_point_restarts_every_pod(network: Path, tmp_path: Path) -> N
     assert len(workloads) == 3
     for name in workloads:
         assert pod_of(before[name])["metadata"]["annotations"] != pod_of(after[name])["metadata"]["annotations"]
+
+
+OBSERVERS = [f"0x{number:040x}" for number in (21, 22, 23)]
+ADMITTED = f"observers.addresses={{{','.join(OBSERVERS)}}}"
+
+
+@pytest.mark.slow
+def test_observers_are_admitted_once_and_scaling_changes_nothing_else(
+    network: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert render(network) == render(network, "observers=null"), "as with `--reuse-values` of an earlier release"
+    none = render(network, ADMITTED)
+    assert set(none) == set(render(network))
+    fixed = render(network, ADMITTED, "observers.count=2")
+    scaled = render(network, ADMITTED, "observers.autoscaling.enabled=true")
+    assert all(none[name] == fixed[name] == scaled[name] for name in none)
+    assert fixed["StatefulSet", "observer"]["spec"]["replicas"] == 2
+    assert "replicas" not in scaled["StatefulSet", "observer"]["spec"]
+    assert set(scaled) - set(fixed) == {("HorizontalPodAutoscaler", "observer")}
+    with monkeypatch.context() as patch:
+        validator = settings_in(pod_of(none["StatefulSet", "validator"]), "validator-1", none, tmp_path, patch)
+    assert validator.p2p.observers == OBSERVERS
+    observer = settings_in(pod_of(fixed["StatefulSet", "observer"]), "observer-2", fixed, tmp_path, monkeypatch)
+    assert not observer.sign
+    assert observer.rpc.limits.reading_share > validator.rpc.limits.reading_share
+    assert {"rpc", "rpc.polls"} <= set(observer.rpc.hosts)
+
+
+def test_observers_have_their_own_services_secret_and_policy(network: Path) -> None:
+    objects = render(network, ADMITTED, "observers.count=1", "networkPolicy.rpcFrom[0].ipBlock.cidr=192.0.2.0/24")
+    pod = pod_of(objects["StatefulSet", "observer"])
+    selecting = set()
+    for (kind, name), found in objects.items():
+        if kind in ("Service", "PodDisruptionBudget", "NetworkPolicy"):
+            selector = found["spec"].get("selector") or found["spec"]["podSelector"]
+            if selector.get("matchLabels", selector).items() <= pod["metadata"]["labels"].items():
+                selecting.add(name)
+    assert selecting == {"rpc", "observers", "psephos-observer"}
+    assert objects["Service", "rpc"]["spec"]["sessionAffinity"] == "ClientIP"
+    assert [volume["secret"]["secretName"] for volume in pod["spec"]["volumes"] if "secret" in volume] == [
+        "observer-keys"
+    ]
+    own, validators = (objects["NetworkPolicy", f"psephos-{name}"]["spec"]["ingress"] for name in ("observer", "node"))
+    assert own == validators
+
+
+def test_chart_refuses_to_leave_an_observer_out(network: Path, tmp_path: Path) -> None:
+    with pytest.raises(AssertionError, match="has 3 addresses, expected one for each of up to 4"):
+        render(network, ADMITTED, "observers.autoscaling.enabled=true", "observers.autoscaling.maxReplicas=4")
+    other = shutil.copytree(network, tmp_path / "network")
+    config = other / FILES["nodeConfig"]
+    config.write_text(config.read_text().replace("# observers =", "observers ="))
+    with pytest.raises(AssertionError, match="move those addresses"):
+        render(other, ADMITTED)

@@ -1,4 +1,4 @@
-{{- /* Labels of one component: `node`, `gateway` or `bootnode`. */ -}}
+{{- /* Labels of one component: `node` (the validators), `observer`, `gateway` or `bootnode`. */ -}}
 {{- define "labels" -}}
 {app.kubernetes.io/part-of: psephos, app.kubernetes.io/component: {{ . }}}
 {{- end }}
@@ -46,6 +46,21 @@ readinessProbe: {httpGet: {path: /ready, port: http}, periodSeconds: 2, timeoutS
 {{- define "volumes" -}}
 - {name: tmp, emptyDir: {medium: Memory, sizeLimit: 16Mi}}
 - {name: configuration, configMap: {name: psephos}}
+{{- end }}
+
+{{- /* The mounts of a node whose folder is `validator` or `observer`. */ -}}
+{{- define "node mounts" -}}
+volumeMounts:
+  - {name: data, mountPath: "/network/{{ . }}"}
+  - {name: tmp, mountPath: /tmp}
+  - {name: configuration, mountPath: /network/{{ . }}/node.toml, subPath: node.toml}
+  - {name: configuration, mountPath: /network/{{ . }}/genesis.json, subPath: genesis.json}
+  - {name: keys, mountPath: /network/{{ . }}/node.key, subPathExpr: $(PSEPHOS_NODE_NAME).key, readOnly: true}
+{{- end }}
+
+{{- /* Not empty if observers run. After `--reuse-values` of an earlier release, `observers` is missing. */ -}}
+{{- define "has observers" -}}
+{{- if or (.Values.observers).count ((.Values.observers).autoscaling).enabled }}true{{ end }}
 {{- end }}
 
 {{- define "claim" -}}

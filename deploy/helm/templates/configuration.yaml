@@ -3,7 +3,7 @@ kind: ConfigMap
 metadata: {name: psephos}
 data:
   genesis.json: {{ required "genesis is missing: --set-file genesis=network/genesis.json" .Values.genesis | toJson }}
-  {{- if .Values.validators.count }}
+  {{- if or .Values.validators.count (include "has observers" .) }}
   node.toml: {{ required "nodeConfig is missing: --set-file nodeConfig=network/validator-1/node.toml" .Values.nodeConfig | toJson }}
   {{- end }}
   {{- if .Values.bootnode.enabled }}

@@ -1,11 +1,3 @@
-{{- define "validator mounts" -}}
-volumeMounts:
-  - {name: data, mountPath: /network/validator}
-  - {name: tmp, mountPath: /tmp}
-  - {name: configuration, mountPath: /network/validator/node.toml, subPath: node.toml}
-  - {name: configuration, mountPath: /network/validator/genesis.json, subPath: genesis.json}
-  - {name: keys, mountPath: /network/validator/node.key, subPathExpr: $(PSEPHOS_NODE_NAME).key, readOnly: true}
-{{- end }}
 {{- with .Values.validators }}
 {{- if .count }}
 {{- $name := "$(PSEPHOS_NODE_NAME)" }}
@@ -46,7 +38,7 @@ spec:
           {{- include "image" $ | nindent 10 }}
           resources: {{ .resources | toJson }}
           env: [{name: PSEPHOS_NODE_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]
-          {{- include "validator mounts" $ | nindent 10 }}
+          {{- include "node mounts" "validator" | nindent 10 }}
       {{- end }}
       containers:
         - name: validator
@@ -57,11 +49,17 @@ spec:
             - {name: PSEPHOS_NODE_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             {{- $own := dict "PSEPHOS_NODE_P2P__ADVERTISE" (print $host ":30303") "PSEPHOS_NODE_RPC__HOSTS" ($hosts | toJson) }}
+            {{- with ($.Values.observers).addresses }}
+            {{- if or (regexMatch `(?m)^\s*observers\s*=` $.Values.nodeConfig) ($.Values.validators.env).PSEPHOS_NODE_P2P__OBSERVERS }}
+            {{- fail "nodeConfig or validators.env lists observers, too: move those addresses to the end of observers.addresses" }}
+            {{- end }}
+            {{- $_ := set $own "PSEPHOS_NODE_P2P__OBSERVERS" (toJson .) }}
+            {{- end }}
             {{- include "env" (list .env (set $own "PSEPHOS_NODE_METRICS__BIND" "0.0.0.0:9700")) | trim | nindent 12 }}
           ports: [{name: p2p, containerPort: 30303}, {name: http, containerPort: 8001}, {name: metrics, containerPort: 9700}]
           # The sign guard is stored only on the `data` volume. If that volume is lost, the validator asks its peers
           # for their heads, to find a safe height at which to resume signing.
-          {{- include "validator mounts" $ | nindent 10 }}
+          {{- include "node mounts" "validator" | nindent 10 }}
       volumes:
         {{- include "volumes" $ | nindent 8 }}
         - {name: keys, secret: {secretName: {{ .keys }}, defaultMode: 0400}}
