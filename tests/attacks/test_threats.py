@@ -491,9 +491,7 @@ async def test_sealed_blocks_do_not_make_a_false_count_valid(
 
 
 @pytest.mark.slow
-@cannot(
-    "one validator, under version 2", "drop ballots that came before a close, by backdating its block by up to 15 s"
-)
+@cannot("one validator", "drop ballots that came before a gateway was asked to close, within the limits in SECURITY.md")
 @pytest.mark.parametrize(("network", "later_count"), [(1, 0), (2, 3)], indirect=["network"])
 async def test_a_backdated_close_drops_no_ballot(
     network: Network, later_count: int, monkeypatch: pytest.MonkeyPatch

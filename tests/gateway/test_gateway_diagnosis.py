@@ -94,4 +94,4 @@ async def test_slow_links_and_disks_are_named_once_with_their_figures(
         assert gateway.pool.block_s < 1, "one validator's word lengthens no wait"
         say(network, peers=peers)
         await until(lambda: gateway.pool.block_s > 3, "a block may take the transfer that all of them report")
-    assert caplog.record_tuples.count(("serving.warnings", logging.WARNING, disk)) == 1
+    assert caplog.record_tuples.count(("serving.conditions", logging.WARNING, disk)) == 1
