@@ -67,7 +67,7 @@ BACKLOG = 4096
 SHUTDOWN_S = 3.0
 SILENT_REPLAY_S = 1.0
 FILES_SPARE = 256  # file descriptors for everything but callers' connections
-# Callers share these bytes fairly, and get a 503 beyond them. Such a limit is soft (see `FairSlots`). So at twice
+# Callers share these bytes fairly, and are shed beyond them. Such a limit is soft (see `FairSlots`). So at twice
 # BODIES_BYTES, of either requests or answers, the guard closes connections.
 BODIES_BYTES = 64 << 20
 ANSWERS_BYTES = 32 << 20

@@ -114,7 +114,7 @@ def _long_ticket(request: web.Request) -> Ticket:
 
 
 def _caller(headers: CIMultiDictProxy[str], connection: GuardedConnection | None, gateway: Gateway) -> str:
-    """Whose work a request is: that of its API key, if that is one of ours, and else that of its address."""
+    """The caller of a request: its API key, if that is one of ours, and else its address."""
     keeper = gateway.gatekeeper
     if keeper.requires_keys and (key := keeper.find(api_key_of(headers, keeper))) is not None:
         return key.sha256

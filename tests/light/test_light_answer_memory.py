@@ -3,7 +3,8 @@
 import asyncio
 
 import pytest
-from aiohttp import test_utils, web
+from aiohttp import web
+from aiohttp.test_utils import TestServer
 
 from light.following import rpc_client
 from light.following.rpc_client import RpcClient, TooManyBytes
@@ -25,7 +26,7 @@ async def test_unfinished_answers_use_up_only_their_own_servers_bytes(monkeypatc
     app = web.Application()
     app.router.add_post("/{name}", answer)
     client = RpcClient(connections_max=9)
-    async with test_utils.TestServer(app) as server:
+    async with TestServer(app) as server:
         byzantine, honest = (str(server.make_url(path)) for path in ("/byzantine", "/honest"))
         stalled = asyncio.create_task(client.call(byzantine, "stall", (), 60))
         await until(lambda: client._arriving[byzantine, False].left < 1_000, "its bytes have arrived")
