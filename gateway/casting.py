@@ -273,17 +273,21 @@ def _earlier_attempt(gateway: Gateway, ballot: Ballot, revote: bool) -> Entry[Ba
         return None
     first = ballots.as_sent(last.record)
     second = ballots.as_sent(ballot)
-    if (first.kind, second.kind) == (KIND_OPEN, KIND_CHOICE) and gateway.elections.known(ballot.election) is None:
+    is_unread = gateway.elections.known(ballot.election) is None
+    if is_unread and (first.kind, second.kind) == (KIND_OPEN, KIND_CHOICE):
         if first.record_id != second.record_id:
             return None  # they cannot be compared, so the chain decides
         # Which choice the first one's marks stand for depends on `blank`, so even a true retry cannot be recognised.
         raise Unavailable("no-validator", "No validator can provide the election now: try again.")
     if same_ballot(first, second, revote=revote):
+        if is_unread and last is not named:
+            # The election may have `revote`. Then the same choice with a new id is a new vote, which must outrank one
+            # that the voter has cast at another gateway in between. So store it, and let the chain decide.
+            return None
         ballots.alias(ballot.record_id, last)
         return last
     if revote:
         return None
-    is_unread = gateway.elections.known(ballot.election) is None
     raise EarlierBallot(last, "already-cast", MAY_REVOTE if is_unread else "")
 
 

@@ -99,6 +99,9 @@ class AnchorKind(Kind[Anchor]):
             return [FindRefusal(included)]
         return [Settle(entries, included.location, first_index=index)]
 
+    async def infer_refusal(self, pending: PendingTransaction, header: Header) -> Refusal | None:
+        return None if self._membership.allows() else Refusal.of_error("NotGateway", self._membership.address)
+
     async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> list[Step]:
         """Check a validator's claim that a batch is anchored already; then settle, reject or retry the anchor."""
         (entry,) = pending.entries

@@ -369,6 +369,19 @@ class BallotKind(Kind[Ballot]):
             steps.append(Settle(accepted, location, first_index=cast.first_index))
         return steps
 
+    async def infer_refusal(self, pending: PendingTransaction, header: Header) -> Refusal | None:
+        id_ = pending.entries[0].record.election
+        election = await self.queries.ask(partial(self._elections.get, id_, fresh=True))
+        if election is None or not pending.data.startswith(CAST_BATCH):  # `on_reverted` looks the election up again
+            return Refusal.of_error("UnknownElection", id_)
+        if self._excludes_this_gateway(election) or not self._membership.allows(election.definition.registrars):
+            return Refusal.of_error("NotRegistrar", self._membership.address)
+        if self._is_over(election):
+            return Refusal.of_error("ElectionNotOpen", id_, election.state)
+        if header.timestamp < election.stored.opens_at:
+            return Refusal.of_error("ElectionNotOpen", id_, ElectionState.SCHEDULED)
+        return None
+
     async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> list[Step]:
         entries = pending.entries
         election = pending.entries[0].record.election

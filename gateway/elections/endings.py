@@ -221,8 +221,10 @@ class Endings:
             self.awaited.pop(id_, None)
         elif election.state is ElectionState.DELIVERING:
             await self._report_delivery(election.stored)
-        elif election.stored.closes_at > max(self._now_s(), self._state.ends[id_]):  # it was extended
-            self._expect(id_, election.stored.closes_at)
+        elif election.stored.closes_at > max(self._now_s(), self._state.ends[id_]):
+            # Either it was extended, or the read has failed, and this is the cached election from before an early
+            # close. Only a new proof may postpone the next look.
+            await self._read_ends([id_])
 
     async def _report_delivery(self, election: storage.Election) -> None:
         """Say `delivered` if the election waits for this gateway, or for nobody."""

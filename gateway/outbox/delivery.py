@@ -359,10 +359,11 @@ class Delivery:
             except Exception:
                 log.exception("the validators could not say why a transaction failed")
             await asyncio.sleep(ASK_AGAIN_S)
-        if data is None:
+        kind = self._kind_of(pending.entries[0])
+        refusal = await kind.infer_refusal(pending, header) if data is None else Refusal.of_revert(data)
+        if refusal is None:
             self._resend(
                 pending, Refusal.unnamed("the transaction failed, but no validator could reproduce the failure")
             )
         else:
-            kind = self._kind_of(pending.entries[0])
-            self._take(await kind.on_reverted(pending, Refusal.of_revert(data), header))
+            self._take(await kind.on_reverted(pending, refusal, header))

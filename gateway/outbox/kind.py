@@ -98,6 +98,13 @@ class Kind(ABC, Generic[R]):
             return [FindRefusal(included)]
         return [Settle(included.pending.entries, included.location)]
 
+    async def infer_refusal(self, pending: PendingTransaction, header: Header) -> Refusal | None:
+        """Why a transaction failed in the block `header`, as far as proven state shows, if validators do not say.
+
+        With None, it is sent again, and is finally refused. So name each reason that is not the records' fault.
+        """
+        return None
+
     async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> list[Step]:
         """Handle a transaction that failed in the block `header`. `refusal` is one validator's unproven claim."""
         return [Split(pending, refusal)]
