@@ -4,6 +4,7 @@ A quorum of dishonest validators is a node from which a rule of the contract is 
 """
 
 import io
+import itertools
 import time
 from collections.abc import Callable
 from dataclasses import replace
@@ -492,24 +493,21 @@ async def test_sealed_blocks_do_not_make_a_false_count_valid(
 
 @pytest.mark.slow
 @cannot("one validator", "drop ballots that came before a gateway was asked to close, within the limits in SECURITY.md")
-@pytest.mark.parametrize(("network", "later_count"), [(1, 0), (2, 3)], indirect=["network"])
-async def test_a_backdated_close_drops_no_ballot(
-    network: Network, later_count: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    node, mine, parent_s = network.node, network.node.mine, int(time.time()) - 2
-    monkeypatch.setattr(node, "mine", lambda _: mine(parent_s))
+@pytest.mark.parametrize("network", [1, 2], indirect=True)
+async def test_a_backdated_close_drops_no_ballot(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     async with network.gateway() as (gateway, api):
-        monkeypatch.setattr(gateway.follower, "now_s", lambda: parent_s + 6)
         await create(api, revote=True)
         for voter in "ab":
             assert (await answer(api, voter, YES, voter)).status_code == 200
+        await until(lambda: time.time() >= network.node.chain.head.timestamp + 1, "the last block's second is over")
+        network.backdating = itertools.cycle([True, False])
         with monkeypatch.context() as patch:
             patch.setattr(gateway.ballots, "due", lambda _: 0.05)  # the ballots gather, and the close overtakes them
             for voter in "cde":
                 assert (await answer(api, voter, NO, voter, wait=0)).status_code == 202
             assert (await change(api, "close")).status_code == 200
         await until(lambda: not gateway.elections.pending_ballots(1), "the ballots are final")
-        assert counts(Meeting(node))[-2:] == [2, later_count]
+        assert counts(Meeting(network.node))[-2:] == [2, 3]
 
 
 @pytest.mark.slow

@@ -2,12 +2,12 @@
 
 import time
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from chain.signing import SigningKey
 from gateway.config import AnchorsConfig
 from tests.support.gateway_network import Caller, Network, until
 from tests.support.meeting import Meeting
@@ -81,27 +81,24 @@ async def test_the_chains_anchor_is_shown_in_place_of_one_that_waits(
 ) -> None:
     monkeypatch.setattr("gateway.anchors.service.OVERTAKEN_S", WITHIN_S)
     network, first, second = pair
-    if state == "failed":  # the chain refuses an account that is no gateway
+    if state == "failed":  # validators refuse a transaction with too little gas
         await second.stop()
-        second = Site(network, "stranger", SigningKey(bytes([22] * 32)))
-        second.proxies = pair[2].proxies
         await second.start(anchors=AnchorsConfig(attempts_max=1))
+        pack = second.gateway.anchors.kind.pack
+        monkeypatch.setattr(second.gateway.anchors.kind, "pack", lambda entries: replace(pack(entries), gas_limit=1))
     else:
         for proxy in second.proxies:
             proxy.drops_transactions = True
-    try:
-        await second.cut_off()
-        assert (await post_anchor(second.api, ROOT_B))[0] == 202
-        second.reach(3)
-        await until(lambda: second.gateway.pool.reachable_count() == 3, "the probes are answered again", WITHIN_S)
-        await until(lambda: state != "failed" or second.gateway.anchors.kind.failed(), "B has failed", WITHIN_S)
-        assert (await second.api.get(f"/v1/anchor/{BATCH}")).json()["status"] == state
-        await post_anchor(first.api, ROOT_A)
-        await first.catch_up()
-        assert await second.gateway.follower.wait_for(network.node.chain.head.number, WITHIN_S)
-        await assert_shows_a_and_refuses_b(second.api)
-    finally:
-        await second.stop()
+    await second.cut_off()
+    assert (await post_anchor(second.api, ROOT_B))[0] == 202
+    second.reach(3)
+    await until(lambda: second.gateway.pool.reachable_count() == 3, "the probes are answered again", WITHIN_S)
+    await until(lambda: state != "failed" or second.gateway.anchors.kind.failed(), "B has failed", WITHIN_S)
+    assert (await second.api.get(f"/v1/anchor/{BATCH}")).json()["status"] == state
+    await post_anchor(first.api, ROOT_A)
+    await first.catch_up()
+    assert await second.gateway.follower.wait_for(network.node.chain.head.number, WITHIN_S)
+    await assert_shows_a_and_refuses_b(second.api)
 
 
 async def test_a_refused_ballot_does_not_hide_the_one_that_has_its_id(pair: Pair) -> None:
