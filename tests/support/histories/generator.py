@@ -85,41 +85,71 @@ class Generator:
         self._voters_counts = Counter[Election]()
 
     async def take_steps(self) -> None:
-        weights: dict[Step, int] = {
-            self.vote: 20,
-            self.retry: 5,
-            self.vote_again: 6,
-            self.read_results: 2,
-            self.open_election: 8,
-            self.extend: 2,
-            self.close: 4,
-            self.cancel: 1,
-            self.wait: 3,
-            self.let_the_grace_pass: 5,
-            self.restart: 5,
-            self.reconnect: 5,
-            self.regain_quorum: 12,
-            self.vote_in: 5,
-        }
-        # Each history leaves out some faults, and has many of others. That reaches more states than one even mix, in
-        # which faults mask each other ("swarm testing", Groce et al., ISSTA 2012).
-        for fault in (self.stop_or_kill, self.cut_off, self.lose_quorum, self.backdate, self.add_gateway):
-            weights[fault] = self._chance.choice([0, 2, 5])
-        weights[self.vote_out] = self._chance.choice([0, 4, 8])
-
-        await self.open_election()
+        """Take STEPS steps. Half of them are chosen freely, and half among the follow-ups of the step before."""
+        weights = self._weights()
+        follow_ups = self._follow_ups()
+        candidates: list[Step] = [self.open_election]
         taken = 0
         while taken < STEPS:
-            (step,) = self._chance.choices(list(weights), list(weights.values()))
+            (step,) = self._chance.choices(candidates, [weights[candidate] for candidate in candidates])
             try:
                 await step()
             except NotPossible:
+                candidates = [candidate for candidate in candidates if candidate != step] or list(weights)
                 continue
             taken += 1
+            candidates = self._chance.choice([list(weights), follow_ups.get(step, list(weights))])
             await asyncio.sleep(self._chance.choice(PAUSES_S))
 
+    def _weights(self) -> dict[Step, float]:
+        """How often each step is taken, if it is possible.
+
+        Each history has hardly any of some faults, and many of others. That reaches more states than one even mix, in
+        which faults mask each other ("swarm testing", Groce et al., ISSTA 2012).
+        """
+        weights: dict[Step, float] = {
+            self.vote: 14,
+            self.retry: 4,
+            self.vote_again: 6,
+            self.read_results: 1,
+            self.open_election: 10,
+            self.extend: 1,
+            self.close: 4,
+            self.cancel: 0.5,
+            self.wait: 3,
+            self.let_the_grace_pass: 5,
+            self.restart: 4,
+            self.reconnect: 4,
+            self.regain_quorum: 12,
+            self.vote_in: 3,
+        }
+        for fault in (self.lose_quorum, self.backdate, self.add_gateway):
+            weights[fault] = self._chance.choice([0.1, 1, 3])
+        for fault in (self.stop_or_kill, self.cut_off, self.vote_out):
+            weights[fault] = self._chance.choice([0.5, 4, 7])
+        return weights
+
+    def _follow_ups(self) -> dict[Step, list[Step]]:
+        """The steps that can make a step matter. A cut link is harmless unless somebody votes behind it, and so on."""
+        return {
+            self.vote: [self.vote_again, self.close, self.stop_or_kill, self.vote_out],
+            self.close: [self.vote, self.let_the_grace_pass],
+            self.wait: [self.vote],
+            self.let_the_grace_pass: [self.vote_out, self.add_gateway],
+            self.stop_or_kill: [self.close, self.restart],
+            self.restart: [self.vote, self.retry],
+            self.cut_off: [self.vote],
+            self.lose_quorum: [self.vote],
+            self.backdate: [self.close],
+            self.add_gateway: [self.vote],
+            self.vote_out: [self.wait, self.let_the_grace_pass],
+        }
+
     def _site(self, fits: Callable[[Site], bool] = lambda site: site.is_up) -> Site:
-        return self._choose(list(filter(fits, self._stage.sites)))
+        """A gateway that fits. One in trouble is twice as likely, so that faults pile up there while others go on."""
+        now = self._history.now
+        fitting = list(filter(fits, self._stage.sites))
+        return self._choose(fitting + [site for site in fitting if site.name not in now.well & now.members])
 
     def _election(self, *states: ElectionState) -> Election:
         return self._choose([election for election, state in self._history.now.states.items() if state in states])
@@ -203,10 +233,14 @@ class Generator:
             "delivery_grace_s": election.grace_s,
         }
         say(site.name, "creates", body)
-        await _post_until_final(site, "/api/elections", body)
+        created = await site.api.post("/api/elections", body, Prefer="wait=30")
+        if created.status_code == 403:  # it does not know yet that it was voted in. The oracle sees if that lasts
+            return
+        assert created.status_code == 201, created.text
         if election.roll:
             voters = [{"voter_id": voter} for voter in ROLL]
-            await _post_until_final(site, f"/api/elections/{election.id}/roll", {"add": voters})
+            listed = await site.api.post(f"/api/elections/{election.id}/roll", {"add": voters}, Prefer="wait=30")
+            assert listed.status_code == 200, listed.text
         self._history.elections.append(election)
         self._stage.note_situation()
 
@@ -227,7 +261,12 @@ class Generator:
         await self._change(self._site(), election, "extend", {"closes_at": planned_end + 10})
 
     async def close(self) -> None:
-        await self._change(self._site(), self._election(*VOTING), "close")
+        """Mostly at a gateway that is well, since the election then ends while others are not."""
+        election = self._election(*VOTING)
+        now = self._history.now
+        any_will_do = self._chance.random() < 0.3
+        site = self._site(lambda site: site.is_up if any_will_do else now.can_deliver(site.name, election))
+        await self._change(site, election, "close")
 
     async def cancel(self) -> None:
         await self._change(self._site(), self._election(*VOTING, ElectionState.DELIVERING), "cancel")
@@ -301,7 +340,7 @@ class Generator:
         now = self._history.now
         if len(now.members) == 1:
             raise NotPossible
-        unwanted = now.members if self._chance.random() < 0.3 else now.members - now.well
+        unwanted = now.members if self._chance.random() < 0.5 else now.members - now.well
         self._vote_on(self._site(lambda site: site.name in unwanted), is_member=False)
 
     async def vote_in(self) -> None:
@@ -359,11 +398,6 @@ class Generator:
             assert trustees.decrypt(0)
             assert trustees.decrypt(1)
             trustees.do("count", trustees.true_counts(), key=VALIDATOR_KEYS[0])
-
-
-async def _post_until_final(site: Site, path: str, body: Json) -> None:
-    response = await site.api.post(path, body, Prefer="wait=30")
-    assert response.json()["status"] == "confirmed", response.text
 
 
 async def ask_how_it_ended(stage: Stage) -> None:
