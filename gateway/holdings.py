@@ -8,7 +8,7 @@ from gateway.elections.keys import KEY_FILE_NAME
 
 
 class Holdings(NamedTuple):
-    """What no other gateway can be assumed to have, and what cannot be read from the chain again."""
+    """The files that no other gateway can be assumed to have, and that cannot be read from the chain again."""
 
     callbacks_waiting: int
     callbacks_failed: int  # given up, until somebody asks for a retry
