@@ -8,14 +8,11 @@ clock, so a busy moment of this machine can cause it. Such a transaction gets AT
 granted anew when a peer offers the transaction again, or validators would hand it to one another without end.
 """
 
-import logging
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import TypeVar
 
 from chain.errors import InvalidTransaction
-
-log = logging.getLogger(__name__)
 
 EXECUTION_TIMEOUT = "execution timeout"  # the `reason` of an InvalidTransaction
 ATTEMPTS_MAX = 3
@@ -26,9 +23,13 @@ T = TypeVar("T")
 
 
 class DroppedTransactions:
-    """The transactions that this node has dropped as a proposer. `now_ms` is a monotonic clock."""
+    """The transactions that this node has dropped as a proposer.
 
-    def __init__(self, now_ms: Callable[[], int]) -> None:
+    `now_ms` is a monotonic clock, and `warn` writes a line to the log.
+    """
+
+    def __init__(self, now_ms: Callable[[], int], warn: Callable[[str], None]) -> None:
+        self._warn = warn
         self.count = 0  # all drops since the node's start
         self._now_ms = now_ms
         self._log_due_ms = now_ms()
@@ -46,11 +47,9 @@ class DroppedTransactions:
         self.count += 1
         if self._now_ms() >= self._log_due_ms:
             self._log_due_ms = self._now_ms() + LOG_EVERY_MS
-            log.warning(
-                "dropped transaction 0x%s: %s (%d dropped since the start; poa_getFailure explains the newest)",
-                transaction_hash.hex(),
-                refusal,
-                self.count,
+            self._warn(
+                f"dropped transaction 0x{transaction_hash.hex()}: {refusal} "
+                f"({self.count} dropped since the start; poa_getFailure explains the newest)"
             )
         return True
 

@@ -116,7 +116,7 @@ class Runtime:
         self._ledger = ledger
         self.peer_chains = PeerChains(ledger)
         self.mempool = _new_mempool(mempool_limits, ledger.genesis)
-        self.dropped = DroppedTransactions(now_ms)
+        self.dropped = DroppedTransactions(now_ms, log.warning)
         recover = recover_submitted or recover_senders
         self.intake = Intake(ledger, self.mempool, recover, self._on_added, check_ballots)
         self._offers = Offers(self.mempool)

@@ -107,7 +107,7 @@ class LoneNode:
         )
         self.chain = Ledger(self.database, genesis)
         self.mempool = Mempool(MempoolLimits(), chain_id=chain_id, gas_max=genesis.gas_limit, runs_code=evm is not None)
-        self.dropped = DroppedTransactions(lambda: 0)
+        self.dropped = DroppedTransactions(lambda: 0, lambda _line: None)
         self.mines_at_once = False
         self.is_read_today = False  # whether its readers compare its times with the real clock, as a gateway does
         self._earliest_s = 0  # the least timestamp of a new block

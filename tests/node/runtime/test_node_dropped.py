@@ -41,15 +41,16 @@ async def test_slow_code_gets_three_attempts(monkeypatch: pytest.MonkeyPatch, bu
     assert runtime.dropped.count == (busy_attempts == 3)
 
 
-def test_all_drops_are_counted_but_memory_and_log_are_bounded(caplog: pytest.LogCaptureFixture) -> None:
+def test_all_drops_are_counted_but_memory_and_log_are_bounded() -> None:
     now_ms = 0
-    dropped = DroppedTransactions(lambda: now_ms)
+    lines: list[str] = []
+    dropped = DroppedTransactions(lambda: now_ms, lines.append)
     hashes = [number.to_bytes(32) for number in range(REMEMBERED_MAX + 1)]
     for digest in hashes:
         assert dropped.note_refusal(digest, InvalidTransaction("insufficient funds"))
     assert dropped.count == len(hashes)
     assert [dropped.reason(digest) for digest in hashes[:2]] == [None, "insufficient funds"]
-    assert len(caplog.records) == 1
+    assert len(lines) == 1
     now_ms += LOG_EVERY_MS
     dropped.note_refusal(hashes[0], InvalidTransaction("insufficient funds"))
-    assert len(caplog.records) == 2
+    assert len(lines) == 2
