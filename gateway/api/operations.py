@@ -20,7 +20,7 @@ _ATTRIBUTE = "__operation__"
 
 
 class Admission(enum.Enum):
-    """Which queues a call passes. All but HEALTH take a turn on the event loop, once their body has arrived.
+    """The queues that a call passes. All but HEALTH take a turn on the event loop, once their body has arrived.
 
     The last three are reads (`serving.admission.reads`), which are cancelled when their caller hangs up.
     """
