@@ -23,6 +23,8 @@ class Link:
     has_backlog: bool = False  # whether gossip waits to be sent
     is_opening: bool = False  # whether the peer's first messages may still be on their way
     saturated_ago_ms: int = 0  # the time since the latest transfer that was limited by the link
+    earlier_ms: int = 0  # the part of `saturated_ms` from before a gap of LATELY_MS between such transfers
+    earlier_ago_ms: int = 0  # the time since that gap began
     faster_direction: "Link | None" = None  # the figures of the other direction, if that was saturated, too
 
     def expire(self, height_age_ms: int) -> "Link":
@@ -30,12 +32,16 @@ class Link:
 
         Small messages cannot show that a link has become fast again, so a low bandwidth has to expire. But it must not
         do so during a height: a link can be idle for minutes while the round's block crosses another one.
+
+        The transfers before a long gap expire on their own. Otherwise one brief delay would bring them all back.
         """
         if not self.saturated_ms or self.saturated_ago_ms - height_age_ms < LATELY_MS:
+            if self.earlier_ms and self.earlier_ago_ms - height_age_ms >= LATELY_MS:
+                return replace(self, saturated_ms=self.saturated_ms - self.earlier_ms, earlier_ms=0)
             return self
         if self.faster_direction is not None:
             return self.faster_direction.expire(height_age_ms)
-        return replace(self, saturated_ms=0)
+        return replace(self, saturated_ms=0, earlier_ms=0)
 
     @property
     def is_low_bandwidth(self) -> bool:

@@ -7,7 +7,7 @@ every release answers a PING. So PINGs serve as acknowledgements.
 from collections import deque
 from typing import NamedTuple
 
-from node.consensus.link_quality import Link
+from node.consensus.link_quality import LATELY_MS, Link
 from serving.link_estimate import SAMPLE_BYTES_MIN, Rate, RoundTrips
 
 LARGE_BYTES = SAMPLE_BYTES_MIN  # the transfer of a frame of this size is timed
@@ -29,6 +29,8 @@ class _Direction:
         self.is_used = False
         self.saturated_ms = 0
         self.saturated_at_ms = 0
+        self.earlier_ms = 0  # as in `Link`
+        self.earlier_at_ms = 0
 
     def note(self, bytes_count: int, took_ms: int, *, now_ms: int, was_alone: bool = True) -> None:
         """Take a transfer. If it was short, or has waited for others, it can only show that the link is faster."""
@@ -38,10 +40,14 @@ class _Direction:
         if is_limited or took_ms < expected_ms:
             self.rate.note(bytes_count, took_ms / 1000)
         if is_limited:
+            if now_ms - took_ms - self.saturated_at_ms >= LATELY_MS:
+                self.saturated_ms -= self.earlier_ms  # what lies two gaps back is forgotten
+                self.earlier_ms = self.saturated_ms
+                self.earlier_at_ms = self.saturated_at_ms
             self.saturated_ms += took_ms
             self.saturated_at_ms = now_ms
         elif took_ms < expected_ms / 2:
-            self.saturated_ms = 0
+            self.saturated_ms = self.earlier_ms = 0
 
 
 class _Moment(NamedTuple):
@@ -115,6 +121,8 @@ class LinkMeter:
             direction.saturated_ms,
             quiet_ms,
             saturated_ago_ms=now_ms - direction.saturated_at_ms,
+            earlier_ms=direction.earlier_ms,
+            earlier_ago_ms=now_ms - direction.earlier_at_ms,
             faster_direction=faster,
         )
 

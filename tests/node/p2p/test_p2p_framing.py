@@ -103,3 +103,17 @@ def test_outbox_sends_urgent_frames_before_bulk_frames(steps: list[tuple[str, bo
                 expected += part
             assert outbox.take(step[1], now_ms=0) == expected
         assert outbox.bytes_count == len(begun) + sum(map(len, urgent)) + sum(map(len, bulk))
+
+
+def test_brief_delays_neither_revive_an_expired_low_bandwidth_nor_add_up_to_one() -> None:
+    meter = LinkMeter(ping_every_ms=1_000, idle_timeout_ms_min=5_000, now_ms=0)
+    meter.note_arrival(1_750_000, is_whole=True, began_ms=0, now_ms=14_000)
+    for count in range(1, 20):
+        now_ms = 100_000 * count
+        meter.note_arrival(20_000, is_whole=True, began_ms=now_ms - 300, now_ms=now_ms)
+        link = meter.link(now_ms=now_ms)
+        assert link.expire(0).saturated_ms == 300
+        if count == 1:
+            assert link.expire(now_ms).is_low_bandwidth, "nothing expires during a height"
+        else:
+            assert not link.expire(60_000).is_low_bandwidth
