@@ -23,7 +23,8 @@ So above a recovery point, and only there, we add the locking rule of Tendermint
 3. Quoted ROUND-CHANGEs move this node to no round, and start no timer.
 
 A locked node refuses a proposer that does not know of its lock. So a proposer briefly waits for the ROUND-CHANGEs of
-all responsive validators, not just of a quorum.
+all responsive validators, not just of a quorum. Its own proposal is exempt from its lock, because that rests on
+ROUND-CHANGEs which came straight from their signers, and so are no replays.
 
 Example: of four validators, A, B and C prepare block X in round 0, but only A gets the COMMITs, and decides. In round
 1, the Byzantine D proposes Y with three replayed ROUND-CHANGEs. In plain QBFT, B, C and D would decide Y: a fork. With
@@ -262,14 +263,15 @@ class Agreement:
     def note_success(self, proposer: bytes, now_ms: int) -> None:
         """Tell `RoundTiming` how long the last round took, now that this proposer's block is final.
 
-        Two kinds of delay are not credible, because an attacker can cause them in an honest proposer's turn. It can
-        start round 0's timer long before the proposer has anything to propose. And once it has lured an honest
-        validator out of the round, the quorum needs the attacker's vote, which it can hold back.
+        Three kinds of delay are not credible, because an attacker can cause them in an honest proposer's turn. It can
+        start round 0's timer long before the proposer has anything to propose. Above a recovery point, it can make the
+        proposer wait for its lock. And once it has lured an honest validator out of the round, the quorum needs the
+        attacker's vote, which it can hold back.
         """
         took_ms = self._now.running_ms(now_ms)
         if self._now.timer_ms is None or self._pool.count_reached(self.round + 1):
             credible_ms = 0
-        elif self.round > 0:
+        elif self.round > 0 and not self._has_locks:
             credible_ms = took_ms
         else:  # the PROPOSAL has restarted the timer
             credible_ms = 0 if self._now.proposal is None else now_ms - self._now.timer_ms

@@ -3,7 +3,7 @@
 **The problem.** QBFT assumes partial synchrony (Dwork, Lynch and Stockmeyer, 1988): it decides once a round lasts long
 enough for a block to be sent, executed and voted on. That takes milliseconds in a data centre, and over a minute for
 8 MiB at 1 Mbit/s. So the timeout must adapt. But it is also a security limit. A Byzantine proposer can hold up the
-chain for two timeouts in each of its turns, and may backdate its block by one (`Runtime._lags`).
+chain for two timeouts in each of its turns, and may backdate its block by one timeout plus 5 s (`Runtime._lags`).
 
 **Why plain exponential back-off fails.** The textbook doubles the timeout with each round, and starts again at each
 height. On slow links, every height then wastes several copies of its block, and after an outage the round's number
@@ -15,9 +15,14 @@ Later rounds have no such weakness: all honest validators enter them together, a
 **The solution.** A round's timeout is the longest of three values. The *base* is `Policy.round_timeout_ms`, 1 s.
 
 - The back-off by the round's number, which ends at eight times the base (`backoff_ms`).
-- The *measured* timeout: twice the time that the round's messages need on the links to the fastest quorum.
+- The *measured* timeout: twice the time that the round's messages need on the links to the fastest quorum. Once
+  more than f rounds of a height have failed, it assumes that these links carry at most 1 Mbit/s.
 - The *learned* timeout: twice the longest wait that has proved too short. It covers what is not measured, such as slow
-  disks, and is carried over to later heights. Quick rounds halve it.
+  disks, and is carried over to later heights. A round that decides halves it, but not below three times the round's
+  duration. It also falls back to 8 s when a validator returns that the failed rounds lacked (`note_message`).
+
+Block sizes adapt in the opposite direction. A new block holds what the links carry in half a second plus a round trip,
+and each failed round of the height halves that (`block_bytes_max`).
 
 **Invariants.** Of n validators, at most f are Byzantine. "Too many" proposers are more than n - quorum, which is at
 least f. So one of them is honest.
@@ -27,7 +32,7 @@ least f. So one of them is honest.
    recently. We then say that slowness is *proven*. On fast links and disks, attackers cannot produce that proof.
 3. A round that decides never lengthens a timeout. Once the proof is a minute old, one quick round restores the base.
 4. Evidence expires only when a height ends. Otherwise a round that needs minutes could never become long enough.
-5. A round teaches nothing unless its proposer and a quorum are connected, so an outage lengthens no timeout.
+5. A round teaches nothing unless its proposer and a quorum are connected, so a lost quorum lengthens no timeout.
 
 **Example.** Four validators A to D get disks so slow that a round takes 3 s. Two proposers are too many.
 
@@ -123,16 +128,16 @@ class RoundTiming:
         While an honest validator is down, the quorum may need a Byzantine one, which can then fail every round. The
         return suggests that those rounds lacked a vote, not time. But the one that returns may itself be Byzantine,
         and the network really slow. So each validator has this effect only once per height, after which the timeout
-        can grow again; and a timeout of up to eight times the base is left alone.
+        can grow again; and a learned timeout of up to eight times the base is left alone.
         """
         if validator not in self._absent or validator in self._returned:
             return
         self._absent.remove(validator)
         self._returned.add(validator)
+        self._failures = 0  # or `_measured_ms` would go on assuming the slowest links
         kept_ms = backoff_ms(self._policy, DOUBLINGS_MAX)
         if self._learned_ms > kept_ms:
             self._learned_ms = kept_ms
-            self._failures = 0
             self._later_round_failed_ms.clear()
 
     def needed_ms(self, prepared_bytes: int = 0) -> int:

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from chain.block import Block
+from chain.domain import RecoveryPoint
 from chain.finality import MessageKind, Statement
 from node.consensus.engine import ECHOES_WAIT_MS_MAX, Engine
 from node.consensus.events import (
@@ -580,3 +581,19 @@ def test_only_delays_that_no_bystander_can_cause_keep_a_long_timeout(
     bench.wait(0 if delay == "late proposal" else 3_000)
     bench.step(HeadAdvanced(Head(block.header, signers.validators)))
     assert bench.engine.round_timeout_ms == timeout_ms
+
+
+def test_the_wait_for_a_withheld_lock_keeps_no_long_timeout() -> None:
+    """Above a recovery point, the honest proposer of round 1 waits in vain for the ROUND-CHANGE of validator 3."""
+    signers = Signers(4)
+    signers.domain = replace(signers.domain, recoveries=(RecoveryPoint(0, GENESIS.timestamp),))
+    bench = EngineHarness(signers, 0)
+    block = signers.block(1)
+    bench.engine._timing._learned_ms = 60_000
+    for who in (1, 2):
+        bench.hear(who, signers.round_change(who, 1))
+    bench.wait(15_000)
+    bench.hear(2, signers.proposal(1, block, bare_changes(signers, 1, (0, 1, 2))))
+    assert bench.kinds()[-1] is MessageKind.PREPARE
+    bench.step(HeadAdvanced(Head(block.header, signers.validators)))
+    assert bench.engine.round_timeout_ms == 2_000

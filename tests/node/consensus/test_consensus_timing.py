@@ -78,3 +78,12 @@ def test_one_slow_transfer_justifies_at_most_2_s() -> None:
     for saturated_ms, timeout_ms in ((300, 2_000), (3_000, 40_000)):
         timing.measured = LinksMeasured(Link(0, 50_000, saturated_ms), pending_bytes=1_000_000)
         assert timing.needed_ms() == timeout_ms
+
+
+def test_a_returning_validator_also_ends_the_assumption_of_slow_links() -> None:
+    """While D is down, a Byzantine validator lets the largest block be prepared, and fails two rounds."""
+    timing = new_timing()
+    fail(timing, range(2), VALIDATORS[:3])
+    assert timing.needed_ms(8 << 20) > 260_000
+    timing.note_message(b"D")
+    assert timing.needed_ms(8 << 20) == 2_000
