@@ -276,23 +276,27 @@ def _show(document: Document, console: Console) -> None:
         if election.get("delivery") == "timed-out":
             console.print(f"Election {election['id']}. {TIMEOUT_WARNING}", style="yellow", soft_wrap=True)
     if integrity is not None:
-        console.print()
-        if integrity["holds"]:
-            console.print(
-                Text("✓", "green"),
-                f"{integrity['blocks']} blocks, {integrity['transactions']} transactions and "
-                f"{integrity['ballots']} ballots re-executed: "
-                f"{integrity['entries'] - integrity['entries_not_kept']} database entries match the results",
-            )
-        if integrity["states_from_height"]:
-            console.print(
-                f"not compared: the states below height {integrity['states_from_height']}, which this node has pruned "
-                f"({integrity['entries_not_kept']} trie nodes). Their state roots were still checked by re-executing "
-                "the blocks.",
-                soft_wrap=True,
-            )
-        for fault in integrity["faults"]:
-            console.print(f"✗ {fault}", style="red", soft_wrap=True)
+        _show_integrity(integrity, console)
+
+
+def _show_integrity(integrity: Document, console: Console) -> None:
+    console.print()
+    if integrity["holds"]:
+        console.print(
+            Text("✓", "green"),
+            f"{integrity['blocks']} blocks, {integrity['transactions']} transactions and "
+            f"{integrity['ballots']} ballots re-executed: "
+            f"{integrity['entries'] - integrity['entries_not_kept']} database entries match the results",
+        )
+    if integrity["states_from_height"]:
+        console.print(
+            f"not compared: the states below height {integrity['states_from_height']}, which this node has pruned "
+            f"({integrity['entries_not_kept']} trie nodes). Their state roots were still checked by re-executing "
+            "the blocks.",
+            soft_wrap=True,
+        )
+    for fault in integrity["faults"]:
+        console.print(f"✗ {fault}", style="red", soft_wrap=True)
 
 
 def _cell(value: object) -> str:
