@@ -25,7 +25,7 @@ Whom = Literal["one", "two", "some", "all", "a gateway"]
 
 
 class FaultGenerator(NamedTuple):
-    """A fault that can be drawn: its kind, the bounds of its duration, and whom it hits."""
+    """A fault that can be generated: its kind, the bounds of its duration, and whom it hits."""
 
     kind: str
     shortest_ms: int

@@ -4,7 +4,7 @@ The problem: one call may move a hundred bytes or 16 MB, over a LAN or at 1 Mbit
 Byzantine and slow on purpose. A limit on a call's total duration is either too short for the largest block, which is
 then retried for ever, or so long that a dead validator holds its callers for minutes.
 
-The solution is an *idle timeout* with a minimum data rate: a call lives for as long as its answer makes progress.
+The solution is an *idle timeout* with a minimum data rate: a call lives while its answer keeps up about 4 kB/s.
 `Transfer` applies that to one call. `Link` collects the measurements of all calls to one validator, and derives the
 timeout and the size of the next ones (`serving.link_estimate` has the arithmetic).
 

@@ -9,7 +9,8 @@ links, since each attempt starts from nothing. If we always ask everybody, each 
 A *hedged request* (Dean and Barroso, "The Tail at Scale", 2013) asks one validator, and adds another only when the
 first is late. The first verified result wins. We add two rules, since validators may be Byzantine, and answers large:
 
-1. "Late" is measured by the link to the *next* validator, which the first cannot influence (`Attempt.is_late`).
+1. "Late" is measured by the link to the *next* validator, which the first cannot influence (`Attempt.is_late`). With
+   short round trips, a call is late after 0.25 s without an answer, and after about 4 s however fast its bytes arrive.
 2. If both answers are arriving, and the second would not end clearly sooner, the second is cancelled. The first then
    has a grace period, in which it is not late (`HedgedRequest._drop_if_no_quicker`).
 
@@ -22,7 +23,7 @@ Invariants:
 Example: all links carry 125 kB/s, and we ask A for an answer of 2 MB, which takes 16 s. After about 4 s, A is late,
 and we also ask B. Half a second later we can tell that A needs 11 s more, and B 15 s. So B is cancelled, and A has
 1.5 * 15 s of grace. An honest A is done in time. If A slows down instead, another validator is asked when the grace
-ends, and that attempt runs to its end.
+ends, and both attempts run until one succeeds.
 
 Callers own the loop around `is_due`, `start` and `wait`: see `Pool.first` and `Follower._run`.
 """

@@ -28,8 +28,11 @@ statement with this validator's signature that the peer holds.
 3. It starts at most ROUNDS_NEAR + 1 rounds above the *credible round*: the highest that an honest validator has
    certainly reached, since more than f peers report it or a higher one, or since this validator was there itself.
 
-A round more than ROUNDS_NEAR above the credible one is a *far claim*. Following it would break invariant 3, and
-ignoring it might break 2. So the guard waits, and the node tells the operator who makes the claim.
+A round more than ROUNDS_NEAR (two) above the credible one is a *far claim*. Following it would break invariant 3, and
+ignoring it might break 2. So the guard waits, and the node tells the operator who makes the claim. The claim is
+dismissed once more than f peers have resumed in near rounds, since one of them is honest and has kept invariant 2.
+
+A *recovery point* is an entry in genesis.json by which operators declare all older blocks above a height invalid.
 
 **Decision table** of `find_start`. The first row that fits applies.
 
@@ -45,8 +48,8 @@ ignoring it might break 2. So the guard waits, and the node tells the operator w
     9  none of these                                      start               start
 
 In rows 5 to 9, the guard starts one round above the highest claim that is not far. The 20 s give an honest peer time to
-deliver a block which shows that the operator has named too low a height. In row 8 without `--above`, the engine does
-not ask: it recovers in the normal way.
+deliver a block which shows that the operator has named too low a height. In row 8, they give the others time to decide
+the block, so that this guard need not risk signing. Without `--above`, the engine recovers in the normal way there.
 
 **Example.** Of four validators (f = 1), A and B have lost their guards, and all have head 100. A is resumed. B reports
 round 0, C round 3, and D round 4. Two peers have reached round 3, so that is credible. Round 4 is near it, so A starts

@@ -29,7 +29,7 @@ with a long timeout; `reads` explains those for costly reads.
 1. Nothing of a refused request has been stored, so its caller may send it again, to any gateway.
 2. Each wait ends exactly once, with a `WaitOutcome`. A queued request whose caller has hung up is never served.
 3. A queue admits work only while the admitted weight is below its capacity. The last request may exceed that, so no
-   request is too heavy ever to be served.
+   request is too heavy ever to be served. A full `ConcurrencyLimit` also admits a second caller beside a lone one.
 4. A wait alone does not start the shedding, since the process may just have been paused or starved of CPU time. A
    caller's first refusal also needs the process to have worked for others meanwhile.
 5. A request that need not wait reads no clock here.

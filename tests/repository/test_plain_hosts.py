@@ -126,4 +126,4 @@ async def test_the_recipe_for_https(network: Network, tmp_path: Path, monkeypatc
             cast = await voter.post("/api/votes/submit", json=vote, headers={"X-API-Key": key, "Prefer": "wait=30"})
             assert (await cast.json())["status"] == "confirmed"
             assert (await heads.receive_json(timeout=30))["method"] == "eth_subscription"
-        assert at_node == {"127.0.0.1", "127.0.0.2"}, "strangers do not come from the gateway's address"
+        assert at_node == {"127.0.0.1", "127.0.0.2"}, "other clients do not come from the gateway's address"
