@@ -36,6 +36,7 @@ VALUE_BYTES = 32
 DENSE_MESSAGES_MAX = 4  # the pending dense messages may have as many values as this many of the largest
 UNKNOWN = "unknown"  # replaces unknown method names in metrics, to keep the number of labels small
 _PARSED_VALUE_BYTES = 100  # the usual memory of a parsed value, beside its text
+_TINY_BYTES = 256  # the values of a message up to this size fit into what every Holder counts
 _ITEM_BYTES = 400  # the memory of a Request, or of an Invalid with its error
 _POLL = b'"poa_getBlocks"'
 
@@ -108,12 +109,12 @@ class Dispatcher:
         """
         ANSWER_STARTED.set(False)
         untrusted = self._untrusted if self._untrusted is not None and self._untrusted.is_calling else None
-        is_submission = any(name in body for name in self._bulk_names)
+        is_submission = any(map(body.__contains__, self._bulk_names))
         is_poll = len(body) <= DENSE_BYTES and body.startswith(b"{") and _POLL in body
         holder = Holder(self._memory, len(body), is_trusted=untrusted is None, is_urgent=is_submission or is_poll)
         reply = _Reply(holder)
         try:
-            async with holder:
+            with holder:
                 if untrusted is None:
                     return await self._answer(body, reply, is_connected)
                 if len(body) > DENSE_BYTES:
@@ -172,7 +173,8 @@ class Dispatcher:
         """Parse a message. Also returns how many values it has taken from the allowance."""
         values_max = self._limits.json_values_max
         values = count_values(body, values_max) if len(body) > DENSE_BYTES else 0
-        hold(_PARSED_VALUE_BYTES * min(values or body.count(b","), values_max))
+        if len(body) > _TINY_BYTES:
+            hold(_PARSED_VALUE_BYTES * min(values or body.count(b","), values_max))
         if values * VALUE_BYTES <= len(body):
             return self._read(body), 0
         if values > values_max:

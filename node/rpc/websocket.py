@@ -74,7 +74,7 @@ class WebSocketCaller:
             return False
         body = body if isinstance(body, bytes) else body.encode()
         if self._call_slots.locked():
-            async with Holder(self._memory, len(body)):
+            with Holder(self._memory, len(body)):
                 await self._wait_for_slot(request.transport)
         else:
             await self._call_slots.acquire()

@@ -29,7 +29,6 @@ import asyncio
 import math
 from collections import Counter
 from contextvars import ContextVar
-from types import TracebackType
 from typing import Self
 
 import orjson
@@ -118,11 +117,14 @@ class WorkingMemory:
 
     def _shed(self, holder: "Holder") -> None:
         self._release(holder)
-        holder._scope.reschedule(0)  # a deadline in the past cancels the work
+        # Not at once: a running task may leave its `with` block before it next awaits anything.
+        asyncio.get_running_loop().call_soon(holder._cancel)
 
 
 class Holder:
-    """Counts the memory of one message of the current CLIENT during an `async with` block, which may raise Shed.
+    """Counts the memory of one message of the current CLIENT during a `with` block, which may raise Shed.
+
+    It cancels its task in the way of `asyncio.timeout`, which itself would cost too much for the smallest calls.
 
     Args:
         body_bytes: the length of the message.
@@ -135,7 +137,8 @@ class Holder:
     ) -> None:
         self._memory = memory
         self._body_bytes = body_bytes
-        self._scope = asyncio.timeout(None)
+        self._task: asyncio.Task[object] | None = None  # set during the `with` block
+        self._is_cancelled = False
         self.client = CLIENT.get()
         self.is_trusted = is_trusted
         self.is_urgent = is_urgent
@@ -143,22 +146,25 @@ class Holder:
         self.result_bytes = 0  # of the current call, as far as `encoded` has seen it
         self.result_bytes_max = math.inf
 
-    async def __aenter__(self) -> Self:
-        await self._scope.__aenter__()
+    def __enter__(self) -> Self:
+        self._task = asyncio.current_task()
         self._token = _HOLDER.set(self)
         self._memory._holders[self] = None
         self.resize(_TASK_BYTES + _BODY_COPIES * self._body_bytes)
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    def __exit__(self, kind: type[BaseException] | None, *_error: object) -> None:
         self._memory._release(self)
         _HOLDER.reset(self._token)
-        try:
-            await self._scope.__aexit__(kind, error, traceback)
-        except TimeoutError:
+        task = self._task
+        self._task = None
+        # If somebody else has cancelled the task too, that cancellation goes on.
+        if self._is_cancelled and task is not None and not task.uncancel() and kind is asyncio.CancelledError:
             raise Shed from None
+
+    def _cancel(self) -> None:
+        if self._task is not None:
+            self._is_cancelled = self._task.cancel()
 
     def resize(self, bytes_count: int) -> None:
         """Set what this message holds. That may shed it, with effect from its next `await`, or shed others."""

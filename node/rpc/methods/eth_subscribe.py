@@ -98,7 +98,7 @@ class NewLogs(NewHeads):
         head = self._blocks.head_height
         if height > self._last:
             return head + 1
-        async with Holder(self._blocks.memory):
+        with Holder(self._blocks.memory):
             found, next_height = await self._search.page(self._matcher, height, min(head, self._last), PAGE_BYTES)
             for log in found:
                 await send(log)
@@ -139,7 +139,7 @@ class NewTransactions(Subscription):
         await self._blocks.memory.wait_to_build()
         transaction = self._mempool.get(transaction_hash) or await self._blocks.find_transaction(transaction_hash)
         if transaction is not None:
-            async with Holder(self._blocks.memory):
+            with Holder(self._blocks.memory):
                 await send(encoded(transaction_view(transaction)))
 
 

@@ -141,7 +141,7 @@ async def test_who_is_shed_from_a_budget_of_100(messages: str, expected: list[st
         client, kind, size = message.split()
         CLIENT.set(client)
         try:
-            async with Holder(memory, is_trusted=client == "gateway", is_urgent=kind == "send") as holder:
+            with Holder(memory, is_trusted=client == "gateway", is_urgent=kind == "send") as holder:
                 holder.resize(int(size) * MIB)
                 await asyncio.Event().wait()
         except Shed:
