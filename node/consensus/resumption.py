@@ -94,7 +94,7 @@ NO_START = Start()
 
 @dataclass(frozen=True, slots=True)
 class _Rounds:
-    """What the peers claim about the rounds of the next height, in the terms of the module's docstring."""
+    """The peers' claims about the rounds of the next height, in the terms of the module's docstring."""
 
     credible: int
     highest_near: int

@@ -65,7 +65,7 @@ LEARNED_MS_MAX = 1_800_000  # enough for 8 MiB to each of 25 peers, over one lin
 
 
 class RoundTiming:
-    """What one node has learned from its rounds, across heights. Times are milliseconds, and `now_ms` is monotonic.
+    """The lessons of one node's rounds, kept across heights. Times are milliseconds, and `now_ms` is monotonic.
 
     The engine stores the latest figures of the links in `measured`.
     """
