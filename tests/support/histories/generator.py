@@ -248,8 +248,8 @@ class Generator:
         height = self._network.node.chain.head.number
         async with asyncio.timeout(WITHIN_S):
             while True:
-                ready = (await site.api.get("/ready", max_level=2)).json()
-                if ready["ready"] and ready["height"] >= height:
+                ready = (await site.api.get("/ready")).json()
+                if ready["ready"] and ready["validators"] >= 2 and ready["height"] >= height:
                     return
                 await asyncio.sleep(0.5)
 

@@ -79,9 +79,8 @@ class Judge:
         return request.election == self.election and self.history.longest_s(is_overdue, request.sent_s) < SETTLE_S
 
     def _first_sent_s(self, attempt: Attempt) -> float:
-        """A gateway answers a repeat with the ballot that it has made for the first attempt, and so with its time."""
-        record_id = attempt.answer["record_id"]
-        return next(other.sent_s for other in self.attempts if other.answer.get("record_id") == record_id)
+        """A retry is answered with the ballot of the first attempt, and so may have the time of that."""
+        return next(other.sent_s for other in self.attempts if other.vote == attempt.vote)
 
     # -- the promise
 
