@@ -141,7 +141,8 @@ async def _election(gateway: Gateway, id_: int, doubt_roll: bool) -> ProvenElect
     if (is_refusing or may_grow) and election.state <= ElectionState.OPEN:
         election = await elections.catch_up(election)
     await gateway.membership.await_proof(election.definition.registrars)
-    gateway.membership.require(election.definition.registrars)
+    if not elections.pending_ballots(id_):  # otherwise this may be the retry of one, which `store` recognises
+        gateway.membership.require(election.definition.registrars)
     if election.definition.roll:
         await elections.read_voters(election, READ_S if gateway.pool.level() == 3 else ROLL_S)
     return election
@@ -206,6 +207,10 @@ class _BallotBox:
         cast_at = max(int(1000 * now_s), ballots.last_cast_at(self._id, nullifier) + 1)
         ballot = Ballot(self._id, nullifier, self._key.record_id(transaction_id), kind, content, cast_at)
         revote = election is not None and election.definition.revote
+        # A gateway that is voted out still answers the retries of its ballots. They may yet count, and a refusal would
+        # send the caller to another gateway, where the copy could replace the voter's newer vote.
+        if not gateway.membership.is_gateway and ballots.by_alias(ballot.record_id) is None:
+            _require_right_to_cast(gateway, election)
         if (earlier := _earlier_attempt(gateway, ballot, revote)) is not None:
             return Cast(earlier, transaction_id, is_retry=True)
         _require_caught_up(gateway)
@@ -222,7 +227,7 @@ class _BallotBox:
                 ballots.alias(ballot.record_id, original)  # a copy is free, so it must take no room
                 return Cast(original, transaction_id, is_retry=True)
             require_room(ballot, known, has_own_rate=gateway.config.rates.voter_per_minute > 0)
-        if not gateway.membership.is_gateway:  # it may have seen its removal while this vote waited
+        if not gateway.membership.is_gateway:  # the id may be that of a rejected ballot, so this is no retry
             _require_right_to_cast(gateway, election)
         gateway.touched.add(self._id)
         return Cast(gateway.outbox.add(ballot), transaction_id, is_retry=False)

@@ -107,6 +107,7 @@ class AnchorService:
     ) -> None:
         self._outbox = outbox
         self._chain = chain
+        self._membership = membership
         self._chain_id = domain.chain_id
         self._publications = publications
         self._pool = pool
@@ -179,12 +180,14 @@ class AnchorService:
     def add(self, anchor: Anchor) -> tuple[Entry[Anchor], bool]:
         """Add an anchor to the outbox, for `submit` and for the fast lane. Returns (entry, whether it is new).
 
-        If the batch has an anchor that was not refused, this returns that one, even if it differs. Raises Unavailable.
+        If the batch has an anchor that was not refused, this returns that one, even if it differs. Otherwise it
+        may raise Unavailable, or Forbidden if this gateway is not voted in.
         """
         self.remember(anchor.batch_id)
         known = self.entry(anchor.batch_id)
         if known is not None and known.refusal is None:
             return known, False
+        self._membership.require()
         return self._outbox.add(anchor), True
 
     async def submit(

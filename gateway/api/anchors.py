@@ -75,14 +75,12 @@ def anchor_of(body: AnchorBody) -> Anchor:
 
 
 async def look_up(gateway: Gateway, batch_ids: Sequence[bytes]) -> set[bytes]:
-    """Return the batch ids for which a validator reports an anchor. Raises Problem 403 if this gateway may not anchor.
+    """Return the batch ids for which a validator reports an anchor.
 
     If no validator answers in time, the result is empty. This is safe: the chain refuses a batch's second anchor.
     """
     await gateway.membership.await_proof()
-    reported = await gateway.anchors.lookups.find_anchored(batch_ids, LOOK_UP_S)
-    gateway.membership.require()
-    return reported
+    return await gateway.anchors.lookups.find_anchored(batch_ids, LOOK_UP_S)
 
 
 async def store(

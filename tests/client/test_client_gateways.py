@@ -162,22 +162,57 @@ async def test_records_and_reads_leave_a_gateway_that_is_cut_off(tmp_path: Path,
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_voted_out", [False, True])
 @on_fake_time
-async def test_a_repeat_of_a_voters_older_vote_does_not_replace_the_newer(tmp_path: Path) -> None:
-    async with two_sites(tmp_path) as (_, first, second):
+async def test_a_repeat_of_a_voters_older_vote_does_not_replace_the_newer(tmp_path: Path, is_voted_out: bool) -> None:
+    async with two_sites(tmp_path) as (network, first, second):
         await first.start(rpc=ValidatorCallsConfig())
         await second.start(rpc=ValidatorCallsConfig())
         async with AsyncClient([first.api.url, second.api.url]) as client, AsyncClient(second.api.url) as other:
             await client.create_election(ELECTION | {"revote": True}, wait=True)
             await first.cut_off()
             assert (await client.submit_choice("v", 1, "Ada", "A"))["status"] == "pending"
-            await asyncio.sleep(1)
-            await other.submit_choice("v", 1, "Bo", "B", wait=True)
-            await client.get_vote_confirmation_status("B", 1)  # the first gateway answers this with 503
+            if is_voted_out:
+                network.vote_on_gateway(first.address, False)
+                first.reach(3)
+            await asyncio.sleep(10)
+            await (client if is_voted_out else other).submit_choice("v", 1, "Bo", "B", wait=True)
+            await client.get_vote_confirmation_status("B", 1)  # a gateway that is cut off answers this with 503
             assert (await client.submit_choice("v", 1, "Ada", "A"))["status"] == "pending"
+            if is_voted_out:
+                network.vote_on_gateway(first.address, True)
             await first.catch_up()
             await second.catch_up()
             assert [option["count"] for option in (await other.get_election_results(1))["results"]] == [0, 1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("closed", [False, True])
+@on_fake_time
+async def test_a_gateway_that_is_voted_out_refuses_no_record_that_it_holds(tmp_path: Path, closed: bool) -> None:
+    async with two_sites(tmp_path, closed=closed) as (network, first, second):
+        await first.start(rpc=ValidatorCallsConfig())
+        await second.start(rpc=ValidatorCallsConfig())
+        async with AsyncClient(first.api.url) as client, AsyncClient([first.api.url, second.api.url]) as both:
+            await client.create_election(ELECTION, wait=True)
+            await first.cut_off()
+            await client.submit_choice("v", 1, "Ada", "A")
+            await client.anchor(batch := uuid.uuid4(), ROOT, 1)
+            network.vote_on_gateway(first.address, False)
+            first.reach(3)
+            await asyncio.sleep(10)
+            assert (await client.anchor(batch, ROOT, 1))["status"] == "pending"
+            with pytest.raises(Refused, match="not-gateway"):
+                await client.anchor(uuid.uuid4(), ROOT, 1)
+            assert (await client.submit_choice("v", 1, "Ada", "A"))["status"] == "pending"
+            votes: Any = [
+                {"election_id": 1, "voter_id": voter, "choice": choice, "transaction_id": id_}
+                for voter, choice, id_ in (("v", "Ada", "A"), ("v", "Ada", "B"), ("v", "Bo", "C"), ("w", "Bo", "D"))
+            ]
+            results = (await client.submit_votes(votes))["results"]
+            assert [result.get("code") for result in results] == [None, *3 * ["not-gateway"]]
+            assert (await both.submit_choice("v", 1, "Ada", "A", wait=True))["status"] == "confirmed"
+            assert (await both.anchor(batch, ROOT, 1, wait=True))["status"] == "completed"
 
 
 @pytest.mark.slow
