@@ -24,6 +24,8 @@ _KEPT_NOTHING = (
     "too-many-keys",
     "too-many-requests",
 )
+# A gateway that says these is not just busy: it may stay unable for minutes. A waiting record treats it as dead.
+_UNABLE = ("starting", "no-validator")
 # These refuse a gateway, not the request.
 _WRONG_GATEWAY = ("key-mismatch", "not-gateway", "not-registrar", "host-not-listed", "http-")
 # These rest on what a gateway knows of an election. Another may know more: a newer block, or a change that is pending.
@@ -105,6 +107,13 @@ class Delivery:
     @property
     def election_id(self) -> str:
         return self.vote.election_id if self.vote else ""
+
+    @property
+    def is_stranded(self) -> bool:
+        """Whether it must stay with a gateway that is dead, or as good as dead."""
+        if self.may_move or self.home is None:
+            return False
+        return self.home.failures > 0 or self.problem.get("code") in _UNABLE
 
     def follows_preference(self, call: Call) -> bool:
         """Whether it may go to another gateway just because that one is abler. `preference` has the reasons."""
@@ -210,7 +219,7 @@ class Delivery:
         # A proxy may have forwarded the request, whatever it says afterwards.
         self._note_kept(call, gateway, result.is_foreign or (result.status >= 500 and code not in _KEPT_NOTHING))
         if result.status >= 500 or result.status in (408, 429):
-            if self.may_move and not (self.writes and result.retry_after_s):
+            if self.may_move and (code in _UNABLE or not (self.writes and result.retry_after_s)):
                 self.home = None  # only a record stays with a gateway that is just busy
         elif code.startswith(self.wrong_gateway):
             if self.may_move or not result.is_foreign:  # else a proxy has lost the gateway, which still has the vote

@@ -118,7 +118,7 @@ def _release_stranded(call: Call, deliveries: Sequence[Delivery]) -> Steps[None]
     """
     stranded: dict[str, list[tuple[Delivery, str]]] = {}
     for delivery in deliveries:
-        if delivery.vote and not delivery.may_move and delivery.home is not None and delivery.home.failures:
+        if delivery.vote and delivery.is_stranded:
             stranded.setdefault(delivery.vote.election_id, []).append((delivery, delivery.vote.transaction_id))
     for election_id, votes in stranded.items():
         dead = votes[0][0].home

@@ -102,6 +102,21 @@ def test_a_waiting_vote_tries_the_abler_gateway_again(once: Response) -> None:
     assert cut_off(then=lambda _: next(answers)).vote(wait=True)["status"] == "confirmed"
 
 
+@pytest.mark.parametrize("code", ["starting", "no-validator"])
+def test_a_waiting_record_leaves_a_gateway_that_has_restarted_between_two_polls(code: str) -> None:
+    def restarted(**named: Any) -> World:
+        world = cut_off(**named)
+        world.results["a"] = [ok("pending", level=1), problem(503, code, 1)]
+        return world
+
+    assert restarted().vote(wait=True)["status"] == "confirmed"
+    assert restarted(then=ok("completed")).run(calls.anchor, *ANCHOR, wait=True)["status"] == "completed"
+    world = restarted(then=ok("unknown"), election=ok(revote=True, voter_key="shared"))
+    with pytest.raises(OutcomeUnknown):
+        world.vote(wait=True)
+    assert set(world.posts) == {"a"}, "a copy could replace the voter's newer vote"
+
+
 def test_the_chains_refusal_outweighs_pending() -> None:
     with pytest.raises(Refused, match="already-cast"):
         cut_off(then=problem(409, "already-cast", final=True)).vote()
