@@ -140,12 +140,17 @@ async def _election(gateway: Gateway, id_: int, doubt_roll: bool) -> ProvenElect
     may_grow = doubt_roll and election.definition.roll and not election.is_frozen
     if (is_refusing or may_grow) and election.state <= ElectionState.OPEN:
         election = await elections.catch_up(election)
-    await gateway.membership.await_proof(election.definition.registrars)
-    if not elections.pending_ballots(id_):  # otherwise this may be the retry of one, which `store` recognises
-        gateway.membership.require(election.definition.registrars)
+    await _check_membership(gateway, election)
     if election.definition.roll:
         await elections.read_voters(election, READ_S if gateway.pool.level() == 3 else ROLL_S)
     return election
+
+
+async def _check_membership(gateway: Gateway, election: ProvenElection) -> None:
+    """Raise Forbidden if this gateway is voted out, unless the vote may be a retry: `_BallotBox.store` tells that."""
+    await gateway.membership.await_proof(election.definition.registrars)
+    if not gateway.elections.pending_ballots(election.stored.id):
+        gateway.membership.require(election.definition.registrars)
 
 
 class _BallotBox:
