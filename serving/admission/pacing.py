@@ -12,6 +12,7 @@ SLICE_S = 0.004
 # The time slice of a long read. A message between validators can be delayed by one slice at each hop.
 READ_SLICE_S = 0.002
 _PAUSE_S = 0.000_05
+_WORK_BETWEEN_PAUSES_S = 0.000_2
 IMMEDIATE_SLICE_S = 0.0005  # how long a read may run before it must queue for a time slice (see `Turns`)
 
 SMALL_BATCH_MAX = 16  # a batch up to this size is checked without queueing, because that takes only about 1 ms
@@ -41,12 +42,17 @@ def make_gil_yielder(deadline_s: float) -> OnTick:
 
     The function raises TimeoutError once `time.monotonic()` has passed `deadline_s`.
     """
+    pause_due_s = 0.0
 
     def on_tick() -> None:
-        if time.monotonic() > deadline_s:
+        nonlocal pause_due_s
+        now_s = time.monotonic()
+        if now_s > deadline_s:
             raise TimeoutError
-        # Sleeping releases the GIL. Without it, the event loop would wait up to 5 ms each time it needs the GIL.
-        time.sleep(_PAUSE_S)
+        if now_s >= pause_due_s:  # a pause takes longer than a small step, such as the replay of a transfer
+            # Sleeping releases the GIL. Without it, the event loop would wait up to 5 ms each time it needs the GIL.
+            time.sleep(_PAUSE_S)
+            pause_due_s = time.monotonic() + _WORK_BETWEEN_PAUSES_S
 
     return on_tick
 
