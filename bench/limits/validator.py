@@ -67,6 +67,8 @@ async def _send_data(trial: Trial, count: int) -> int:
 
 
 def _outcome(answer: bytes) -> str:
+    if b"request timed out" in answer:
+        return "timed out"
     if b'"error"' not in answer:
         return "complete"
     return "told to ask for less" if b"ask for less" in answer else "other error"
