@@ -2,12 +2,12 @@
 
 import argparse
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count, islice
 
 from rich.console import Console
 
-from laboratory.plan import Plan
+from laboratory.plan import Fault, Hardware, Plan
 from laboratory.sim.faults import ISOLATED_PROPOSERS, LOST_HISTORY, generate_plan, generate_quiet
 from laboratory.sim.run import SeedResult, run_plan
 from laboratory.workers import CORES, workers
@@ -331,6 +331,21 @@ NEEDS = {
     "a node signs before it has heard the others": "stale-guard",
     **dict.fromkeys(RESTORED, LOST_HISTORY),
 }
+# Generated plans very rarely expose these mutants, so each has a plan of its own, which is played with many seeds.
+PLANS = {
+    # During a long split, one validator's timers run it far ahead. Afterwards, the quorum needs that validator.
+    "the arming rule is left out": Plan(
+        duration_s=600,
+        rate=0.01,
+        faults=[Fault("shatter")],
+        liars={"validator-4": "only-round-changes"},
+        machines={"validator-1": Hardware(clock_rate=2)},
+    ),
+    # All clocks are ahead, and are set right when the faults end.
+    "a timestamp from a fast clock stalls the chain": Plan(
+        duration_s=1, machines=dict.fromkeys(Plan().nodes, Hardware(skew_s=40))
+    ),
+}
 
 
 @dataclass(frozen=True)
@@ -356,6 +371,8 @@ def _runs(mutant: str) -> Iterator[SeedResult]:
     """The results, seed by seed, of those runs that can catch this mutant."""
     if mutant in LOCK:
         return (SeedResult(seed, 4, Schedule(seed).play(), "", 0, 0, 0) for seed in count())
+    if mutant in PLANS:
+        return (run_plan(replace(PLANS[mutant], seed=seed)) for seed in count())
     if mutant in TIMERS:
         return (run_plan(generate_quiet(seed)) for seed in count())
     needed = NEEDS.get(mutant)

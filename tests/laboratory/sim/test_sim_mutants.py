@@ -6,8 +6,9 @@ from types import FunctionType
 
 import pytest
 
+from laboratory.sim.run import run_plan
 from laboratory.workers import workers
-from tests.laboratory.sim.mutants import MUTANTS, hunt
+from tests.laboratory.sim.mutants import MUTANTS, PLANS, hunt
 from tests.laboratory.sim.mutation import Change, StaleMutant
 
 
@@ -17,6 +18,12 @@ def test_every_mutant_applies(name: str) -> None:
         module, holder, attribute = change.place()
         original = inspect.getattr_static(holder, attribute)
         assert _code(change.changed(module, original)) != _code(original)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", PLANS)
+def test_a_plan_that_was_written_for_a_mutant_passes_without_it(name: str) -> None:
+    assert not run_plan(PLANS[name]).invariant
 
 
 def _code(function: FunctionType) -> tuple[object, ...]:
