@@ -24,6 +24,7 @@ from serving.endpoint import parse_bind
 from serving.files import write_atomically
 from serving.http.bodies import BodyRefused, read_body
 from serving.http.connections import ConnectionGuard
+from serving.http.fast_requests import bytes_after
 from serving.http.server import HttpServer
 from serving.logs import Format, configure
 from serving.metrics import COMMON, DISK_FREE, INFO, Metric, MetricsServer, Page, disk_free_bytes
@@ -105,7 +106,7 @@ class Bootnode:
         try:
             return await handler(request)
         finally:
-            self._guard.end_request(connection)
+            self._guard.end_request(connection, bytes_after(request, connection))
 
     async def _take_turn(self, request: web.Request) -> None:
         """Serve one request in each pass of the event loop, hosts in turns, and none whose caller has left.

@@ -26,7 +26,7 @@ from serving.histogram import Calls
 from serving.http.bodies import BodyRefused, BodyTooLarge, read_body
 from serving.http.connections import ConnectionGuard
 from serving.http.cors import Cors
-from serving.http.fast_requests import bytes_after_upgrade
+from serving.http.fast_requests import bytes_after, bytes_after_upgrade
 from serving.http.hosts import Hosts
 from serving.http.server import HttpServer
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
@@ -149,7 +149,7 @@ class RpcListener:
                     return response
             return self._guard.end_if_stopping(await handler(request))
         finally:
-            self._guard.end_request(connection)
+            self._guard.end_request(connection, bytes_after(request, connection))
 
     def _log_if_refused(self, origin: str | None) -> None:
         """A browser hides the reason from the page. It is logged only once, since anybody can make up origins."""

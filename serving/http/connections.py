@@ -55,8 +55,8 @@ class GuardedConnection(asyncio.Protocol):
 
     __slots__ = (
         "_body_bytes_left", "_feed", "_guard", "_inner", "_parsing", "_unread_peak_bytes", "_unsent_bytes", "address",
-        "cancel_read", "frames", "heard_at", "is_aborted", "is_queued", "is_uploading", "paused_at", "received_bytes",
-        "requests", "since", "started", "transport", "unpacked_bytes", "unparsed",
+        "cancel_read", "carried_bytes", "frames", "heard_at", "is_aborted", "is_queued", "is_uploading", "paused_at",
+        "received_bytes", "requests", "since", "started", "transport", "unpacked_bytes", "unparsed",
     )  # fmt: skip
 
     def __init__(self, guard: "ConnectionGuard", inner: asyncio.Protocol, feed: Feed) -> None:
@@ -69,6 +69,7 @@ class GuardedConnection(asyncio.Protocol):
         self.since = time.monotonic()  # when the last request ended, or from when the next one counts as silent
         self.started = True  # True while a request is arriving, and while a new connection awaits its first request
         self.received_bytes = 0  # the bytes of requests that are arriving or being answered
+        self.carried_bytes = 0  # those of them that were left when the last request ended
         self.unparsed = bytearray()  # received bytes that wait to be parsed in slices
         self._parsing: asyncio.Task[None] | None = None
         self.unpacked_bytes = 0  # the size of the current request's body after decompression, if it is compressed
@@ -437,10 +438,11 @@ class ConnectionGuard:
             counted[connection] = by_address[connection.address]
         return sorted(counted, key=counted.__getitem__)
 
-    def reset_received(self, connection: GuardedConnection) -> None:
-        """Stop counting the bytes that this connection has received and parsed so far."""
-        self.received_bytes -= connection.received_bytes - len(connection.unparsed)
-        connection.received_bytes = len(connection.unparsed)
+    def reset_received(self, connection: GuardedConnection, kept_bytes: int = 0) -> None:
+        """Stop counting the bytes that this connection has received and parsed so far, except `kept_bytes`."""
+        kept_bytes += len(connection.unparsed)
+        self.received_bytes -= connection.received_bytes - kept_bytes
+        connection.received_bytes = kept_bytes
 
     def hold_unpacked(self, request: web.Request, count: int) -> bool:
         """Set the bytes that a request's decompressed body takes. Returns False if there is no room for them.
@@ -477,13 +479,14 @@ class ConnectionGuard:
         if connection is not None:
             connection.upgrade(early)
 
-    def end_request(self, connection: GuardedConnection | None) -> None:
-        """Record that a request of this connection has been answered."""
+    def end_request(self, connection: GuardedConnection | None, later_bytes: int = 0) -> None:
+        """Record that a request has been answered. The `later_bytes` that were received after it still count."""
         if connection is not None:
             connection.requests -= 1
             self._unpacked.give_back(connection.unpacked_bytes)
             connection.unpacked_bytes = 0
-            self.reset_received(connection)
+            self.reset_received(connection, later_bytes)
+            connection.carried_bytes = later_bytes
             connection.started = False
             connection.since = time.monotonic()
 

@@ -11,19 +11,21 @@ import asyncio
 import inspect
 import time
 from abc import abstractmethod
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from email.utils import formatdate
 from functools import lru_cache
 from typing import Any, cast
 
 from aiohttp import StreamReader, hdrs, web
 from aiohttp.http import SERVER_SOFTWARE, HttpVersion11, RawRequestMessage
+from aiohttp.typedefs import RawHeaders
 
-from serving.http.connections import ConnectionGuard
-from serving.http.handler import ConnectionHandler
+from serving.http.connections import ConnectionGuard, GuardedConnection
+from serving.http.handler import HEADER_BYTES_MAX, ConnectionHandler, header_bytes
 
 JSON = "application/json"
 _REASONS = {200: "OK", 202: "Accepted", 204: "No Content", 503: "Service Unavailable"}
+_UNMEASURED_BYTES = 1 << 10  # allows for a request's first line, and saves measuring the usual vote
 # The private names of aiohttp's `RequestHandler` that this file uses. A test keeps the list complete.
 PRIVATE_NAMES = (
     "_close", "_handler_waiter", "_keepalive_handle", "_keepalive_timeout", "_loop", "_message_tail", "_messages",
@@ -59,8 +61,33 @@ def feed_handler(handler: asyncio.Protocol, data: bytes) -> int:
         return 0
     if message.chunked or message.upgrade or message.method == hdrs.METH_CONNECT:
         return 0
-    length = message.headers.get(hdrs.CONTENT_LENGTH, "").strip().lstrip("0")  # `int` refuses thousands of digits
-    return max(int(length or 0) - payload.total_bytes, 0)
+    return max(_declared_bytes(message.headers) - payload.total_bytes, 0)
+
+
+def _declared_bytes(headers: Mapping[str, str]) -> int:
+    return int(headers.get(hdrs.CONTENT_LENGTH, "").strip().lstrip("0") or 0)  # `int` refuses thousands of digits
+
+
+def bytes_after(request: web.Request, connection: GuardedConnection | None) -> int:
+    """About how many bytes of later requests aiohttp holds behind this one, for `ConnectionGuard.end_request`."""
+    # A request that the fast lane has handed over may have lost its body.
+    body_bytes = request.content.total_bytes or _declared_bytes(request.headers)
+    return _later_bytes(request.protocol, connection, request.raw_headers, body_bytes)
+
+
+def _later_bytes(handler: object, connection: GuardedConnection | None, headers: RawHeaders, body_bytes: int) -> int:
+    """Subtract an answered request from what its connection has received.
+
+    A client may pipeline 32 requests, and a part of another. If the first answer cleared the count, all that memory
+    would be outside the limit. The difference also includes bytes that nobody holds, such as the lengths of chunks. So
+    that these do not add up, whatever was carried over is dropped when no further request is queued.
+    """
+    if connection is None or connection.received_bytes <= body_bytes + _UNMEASURED_BYTES:
+        return 0
+    done_bytes = header_bytes(headers) + body_bytes + _UNMEASURED_BYTES
+    if not (getattr(handler, "_messages", ()) or getattr(handler, "_message_tail", b"")):
+        done_bytes = max(done_bytes, connection.carried_bytes)
+    return max(connection.received_bytes - len(connection.unparsed) - done_bytes, 0)
 
 
 class PendingRequest:
@@ -86,7 +113,7 @@ class FastHandler(ConnectionHandler):
         paths: the URL paths whose JSON POSTs are offered to `begin`.
     """
 
-    __slots__ = ("_early", "_paths", "_pending", "guard", "handed_over")
+    __slots__ = ("_body_bytes", "_early", "_paths", "_pending", "guard", "handed_over")
 
     def __init__(self, guard: ConnectionGuard, paths: Collection[str], *arguments: Any, **settings: Any) -> None:
         super().__init__(*arguments, **settings)
@@ -94,6 +121,7 @@ class FastHandler(ConnectionHandler):
         self._paths = paths
         self._early: tuple[Any, StreamReader] | None = None  # see `_hold_if_early`
         self._pending: PendingRequest | None = None
+        self._body_bytes = 0  # of the pending request
         self.handed_over: PendingRequest | None = None  # a request that `begin` accepted but aiohttp must finish
 
     @abstractmethod
@@ -116,6 +144,14 @@ class FastHandler(ConnectionHandler):
         finally:
             self._waiter = waiter
         self._serve_first()
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        """Drop the pipelined requests. The guard no longer counts them, but the current one may go on for long."""
+        is_about_to_serve = self._waiter is not None and self._waiter.done()  # aiohttp then relies on the first
+        super().connection_lost(exc)
+        while len(self._messages) > int(is_about_to_serve):
+            self._messages.pop()
+        self._message_tail = b""
 
     def _hold_if_early(self) -> None:
         """Keep a plain request from aiohttp for one pass of the event loop, if aiohttp's task is about to wait.
@@ -170,6 +206,7 @@ class FastHandler(ConnectionHandler):
             and hdrs.CONTENT_ENCODING not in message.headers
             and message.headers.get(hdrs.CONTENT_TYPE) == JSON
             and hdrs.EXPECT not in message.headers
+            and header_bytes(message.raw_headers) <= HEADER_BYTES_MAX
             and payload.is_eof()
             and payload.exception() is None
         )
@@ -180,6 +217,7 @@ class FastHandler(ConnectionHandler):
             return False
         message, payload = cast("tuple[RawRequestMessage, StreamReader]", self._messages[0])
         body = payload.read_nowait()
+        self._body_bytes = len(body)
         self._pending = self.begin(message, body)
         if self._pending is None:
             self._messages[0] = (message, _body_stream(body, self))
@@ -200,7 +238,8 @@ class FastHandler(ConnectionHandler):
     ) -> None:
         """Send a response with a JSON body or no body. `headers` holds extra header lines, each ending in CRLF."""
         self._pending = None
-        self.guard.end_request(pending.connection)
+        later_bytes = _later_bytes(self, pending.connection, pending.message.raw_headers, self._body_bytes)
+        self.guard.end_request(pending.connection, later_bytes)
         if self.transport is not None:
             if status != web.HTTPNoContent.status_code:
                 headers = f"Content-Type: {media_type}\r\n{headers}Content-Length: {len(body)}\r\n"

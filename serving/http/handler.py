@@ -3,8 +3,17 @@
 from itertools import chain
 
 from aiohttp import web
+from aiohttp.typedefs import RawHeaders
 
 KEPT_HEADER_BYTES_MAX = 8 << 10
+# aiohttp allows 1 MiB. But a WebSocket keeps its headers, and so does a request whose client has hung up, and no budget
+# counts them then. nginx allows as much as we do (`large_client_header_buffers`).
+HEADER_BYTES_MAX = 32 << 10
+
+
+def header_bytes(headers: RawHeaders) -> int:
+    """The length of a request's header lines, each with its ": " and CRLF."""
+    return sum(map(len, chain.from_iterable(headers))) + 4 * len(headers)
 
 
 class ConnectionHandler(web.RequestHandler):
@@ -19,7 +28,7 @@ class ConnectionHandler(web.RequestHandler):
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
-        if sum(map(len, chain.from_iterable(request.raw_headers))) > KEPT_HEADER_BYTES_MAX:
+        if header_bytes(request.raw_headers) > KEPT_HEADER_BYTES_MAX:
             resp.force_close()
         response, is_reset = await super().finish_response(request, resp, start_time)
         if isinstance(response, web.Response):

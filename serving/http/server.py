@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 import aiohttp
@@ -11,11 +11,20 @@ from aiohttp import web
 from serving.http.accepting import Acceptor
 from serving.http.connections import ConnectionGuard
 from serving.http.fast_requests import FastHandler, feed_handler, missing_names
-from serving.http.handler import ConnectionHandler
+from serving.http.handler import HEADER_BYTES_MAX, ConnectionHandler, header_bytes
 
 log = logging.getLogger(__name__)
 
 LINGERING_S = 1.0  # keep reading a refused request's body for this long, so that the client can receive the answer
+
+
+async def _refuse_large_headers(
+    serve: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]], request: web.BaseRequest
+) -> web.StreamResponse:
+    if (size := header_bytes(request.raw_headers)) > HEADER_BYTES_MAX:
+        message = f"its headers have {size} bytes, but the limit is {HEADER_BYTES_MAX}"
+        return request.protocol.handle_error(request, 431, message=message)
+    return await serve(request)
 
 
 class HttpServer:
@@ -49,10 +58,13 @@ class HttpServer:
     async def start(self, host: str, port: int) -> tuple[str, int]:
         """Start to listen. Returns the host and port that were bound. Raises OSError if the port is taken."""
         await self._runner.setup()
+        server = self._runner.server
+        assert server is not None
+        server.request_handler = partial(_refuse_large_headers, server.request_handler)
         loop = asyncio.get_running_loop()
         connection = partial(
             self._choose_handler(loop),
-            self._runner.server,
+            server,
             loop=loop,
             access_log=None,  # no log line for each request
             lingering_time=LINGERING_S,
