@@ -136,7 +136,8 @@ async function admitted({ uuid }, given) {
       tell('bad', said('code_wrong'), said('compare'))
       continue
     }
-    const voter = await ask(`${path}/voters/${publicCredentials(uuid, [code])[0]}`).catch(() => null)
+    const lookup = ask(`${path}/voters/${publicCredentials(uuid, [code])[0]}`).catch(() => null)
+    const voter = await Promise.race([lookup, pause(1000 * WAIT_S).then(() => null)]) // it may queue behind a flood
     if (!voter || voter.weight) return { code, standing: voter?.tracker, weight: voter?.weight ?? 1 }
     if (voter.revoked) tell('bad', said('code_void'))
     else tell('bad', said('code_unknown'), said('compare'))
