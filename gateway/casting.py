@@ -381,7 +381,7 @@ async def _find_recorded_ballot(gateway: Gateway, late: ElectionOver) -> Cast:
     ballot = gateway.ballots.as_sent(late.ballot)
     revote = late.election.definition.revote
     try:
-        async with gateway.late_lookup_slots:
+        async with gateway.late_lookup_slots.borrow(1, None):
             on_chain = await gateway.ballots.recorded(late.election, ballot)
     except NoValidator as error:
         detail = f"The election has ended, and no validator can confirm whether this ballot was recorded: {error}."
@@ -537,7 +537,8 @@ async def rejection(gateway: Gateway, entry: Entry[Ballot], shown: dict[str, Any
     if entry.refusal.name != Outcome.NULLIFIER_USED.name:
         return refused(entry.refusal, **shown)
     try:
-        on_chain = await gateway.chain.ballot(entry.record.election, nullifier=entry.record.nullifier)
+        async with gateway.late_lookup_slots.borrow(1, None):  # a batch has up to 1,000, and each may fetch a block
+            on_chain = await gateway.chain.ballot(entry.record.election, nullifier=entry.record.nullifier)
         if on_chain is not None:
             shown["standing"] = standing_view(on_chain)
     except NoValidator as error:

@@ -4,6 +4,7 @@ import asyncio
 import logging
 import re
 import sys
+from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
@@ -30,7 +31,7 @@ from gateway.api import (
     votes,
 )
 from gateway.api import genesis as genesis_route
-from gateway.api.common import ANSWERS, BODIES, CALLS, GATEWAY, GUARD, LOGS
+from gateway.api.common import ANSWERS, BODIES, CALLS, GATEWAY, GUARD, LOGS, UPLOADS
 from gateway.api.common import OPERATIONS as BY_HANDLER
 from gateway.api.csrf import CORS, HOSTS
 from gateway.api.documentation import DOCUMENTATION, Documentation
@@ -107,6 +108,7 @@ def make_app(gateway: Gateway, mount: Mount = NO_MOUNT) -> web.Application:
         bytes_max=2 * BODIES_BYTES,
         stop=gateway.stop_signal,
     )
+    app[UPLOADS] = Counter()
     app[BODIES] = FairSlots(BODIES_BYTES)
     app[ANSWERS] = FairSlots(ANSWERS_BYTES)
     app[CALLS] = Calls()

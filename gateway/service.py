@@ -10,7 +10,7 @@ from typing import cast
 
 import orjson
 
-from chain.genesis import Genesis, domain_of, genesis_document
+from chain.genesis import BLOCK_BYTES_MAX, Genesis, domain_of, genesis_document
 from chain.signing import SigningKey
 from gateway.access import Gatekeeper
 from gateway.anchors.callbacks import Callbacks
@@ -64,8 +64,9 @@ FIRST_HEAD_S = 5.0  # how long a start without a journal waits for the newest bl
 FIRST_JUMP_HEIGHTS = 4  # a few blocks are read in fewer calls than a jump takes
 FAR_HEIGHTS = 16  # a gateway that starts more blocks behind a quorum than this is not ready until it has caught up,
 CATCH_UP_S = 30.0  # but at most for so long
+ANSWER_BLOCKS_MAX = 8  # a validator's answer may be as long as this many full blocks
 CONNECTIONS_MAX = 256
-LATE_LOOKUPS_MAX = 16  # limit on concurrent lookups of ballots that arrive after their election has ended
+LATE_LOOKUPS_MAX = 16  # limit on concurrent lookups for votes that are late or repeated. Addresses take turns
 SAVE_INTERVAL_S = 2.0
 WARM_UP_S = 0.5
 # The fraction of a CPU core for Merkle tree requests. It is small, since callers can build trees themselves.
@@ -111,7 +112,14 @@ class Gateway:
         self.stop_signal: StopSignal | None = None  # None until the gateway starts serving requests
         self._state = state = self._load_state(genesis) if journal else genesis_state(None, self.domain, genesis)
         relays = Relays(Switch(config.faults_file, key.address)) if journal and config.faults_file else None
-        self._rpc = RpcClient(connections_max=CONNECTIONS_MAX, hosts=len(config.validators), relays=relays)
+        # Parsing takes several times an answer's size. By default, this limit equals a validator's for its responses.
+        answer_bytes_max = ANSWER_BLOCKS_MAX * max(genesis.block_bytes_max, BLOCK_BYTES_MAX)
+        self._rpc = RpcClient(
+            connections_max=CONNECTIONS_MAX,
+            hosts=len(config.validators),
+            answer_bytes_max=answer_bytes_max,
+            relays=relays,
+        )
         self.pool = self._make_pool(config)
         self.follower = Follower(
             self.pool,
@@ -173,7 +181,7 @@ class Gateway:
         self.touched: set[int] = set()  # elections with new ballots since their tallies were last read
         # Ballots that arrive after their election has ended are looked up on the chain. Without this limit, these
         # lookups could use up all connections, and validators would seem unreachable.
-        self.late_lookup_slots = asyncio.Semaphore(LATE_LOOKUPS_MAX)
+        self.late_lookup_slots = Allowance(LATE_LOOKUPS_MAX)
         self.has_recovered = asyncio.Event()  # set once the outbox has the journal's records
         self.is_starting = True  # until `start` has got far enough to serve callers
         self._locks: list[FileLock] = []

@@ -96,7 +96,7 @@ async def is_superseded(gateway: Gateway, known: Entry[Ballot] | ChainRecord, *,
     if ask_chain and known.location is not None and gateway.level_for_new_records() != 3:
         with contextlib.suppress(NoValidator):
             await take_place()
-            async with gateway.late_lookup_slots:
+            async with gateway.late_lookup_slots.borrow(1, None):
                 current = await gateway.chain.current_ballot(election, ballot.nullifier)
             return current is not None and current.index > known.index
     return False

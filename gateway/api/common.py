@@ -5,8 +5,9 @@ import logging
 import math
 import re
 import time
-from collections.abc import Mapping
-from contextlib import AbstractAsyncContextManager
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, contextmanager
 from functools import lru_cache
 from typing import Generic, TypeVar
 
@@ -39,6 +40,7 @@ from serving.histogram import Calls
 from serving.http.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused, BodyTooLarge, skip_body
 from serving.http.bodies import read_body as read_body_bytes
 from serving.http.connections import ConnectionGuard, GuardedConnection
+from serving.http.fast_requests import bytes_after
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
 
 log = logging.getLogger(__name__)
@@ -48,7 +50,8 @@ LOGS: web.AppKey[Logs] = web.AppKey("logs", Logs)
 OPERATIONS: web.AppKey[Mapping[object, Operation]] = web.AppKey("operations")  # by handler
 GUARD: web.AppKey[ConnectionGuard] = web.AppKey("connections", ConnectionGuard)
 CALLS: web.AppKey[Calls] = web.AppKey("calls", Calls)  # number and duration of answers, by route
-BODIES: web.AppKey[FairSlots] = web.AppKey("bodies", FairSlots)  # the bytes of request bodies in progress
+UPLOADS: web.AppKey[Counter[str]] = web.AppKey("uploads")  # by caller: the declared bytes of bodies that are arriving
+BODIES: web.AppKey[FairSlots] = web.AppKey("bodies", FairSlots)  # the bytes of complete bodies in progress
 ANSWERS: web.AppKey[FairSlots] = web.AppKey("answers", FairSlots)  # the bytes of reads' answers that are being sent
 
 PROBLEM_JSON = "application/problem+json"
@@ -155,17 +158,43 @@ def ticket_for(
     return Ticket(caller, connection, min(wanted_s, config.limits.wait_s_max))
 
 
+@contextmanager
+def _announced(request: web.Request, count: int) -> Iterator[bool]:
+    """Note the declared length of a body while it arrives. Yields False if this caller alone would fill BODIES.
+
+    Without this, a caller's many large uploads would all fail half way, at the guard's limit. But a length is free
+    to declare, so it counts only against its own caller. Otherwise, idle connections could shrink everybody's share.
+    """
+    if count <= SMALL_BYTES_MAX:
+        yield True
+        return
+    gateway = request.app[GATEWAY]
+    uploads = request.app[UPLOADS]
+    caller = _caller(request.headers, request.app[GUARD].connection_of(request), gateway)
+    if uploads[caller] >= request.app[BODIES].left_if_alone(caller):
+        gateway.overload.refused_count += 1
+        yield False
+        return
+    uploads[caller] += count
+    try:
+        yield True
+    finally:
+        uploads[caller] -= count
+        if not uploads[caller]:
+            del uploads[caller]
+
+
 async def _receive(request: web.Request, model: type[Body]) -> bytes:
     guard = request.app[GUARD]
     bytes_max = min(model.bytes_max, request.client_max_size)
     declared = request.content_length or 0
     try:
-        # Reserve the whole body first. If it were charged as it arrives, many uploads could all fail half way.
-        if declared <= bytes_max and not _hold_bytes(request, BODIES, declared):
-            await skip_body(request, guard)
-            raise Overloaded
-        raw = await read_body_bytes(request, guard, bytes_max)
-        if not _hold_bytes(request, BODIES, len(raw) - declared):  # it was compressed, or sent in chunks
+        with _announced(request, declared if declared <= bytes_max else 0) as has_room:
+            if not has_room:
+                await skip_body(request, guard)
+                raise Overloaded
+            raw = await read_body_bytes(request, guard, bytes_max)
+        if not _hold_bytes(request, BODIES, len(raw)):
             raise Overloaded
         return raw
     except BodyTooLarge as refused:
@@ -308,7 +337,7 @@ async def problems(
         status = response.status
         return response
     finally:
-        request.app[GUARD].end_request(connection)
+        request.app[GUARD].end_request(connection, bytes_after(request, connection))
         resource = request.match_info.route.resource
         route = f"{request.method} {resource.canonical}" if resource else "unmatched"
         request.app[CALLS].note(route, time.perf_counter() - began_s, failures=int(status >= 500))

@@ -130,8 +130,7 @@ async def _send(request: web.Request, file: RecordFile, whole: range, tag: str, 
     response.content_length = len(whole)
     try:
         await response.prepare(request)
-        async for data in file.parts(range(0) if request.method == hdrs.METH_HEAD else whole):
-            await response.write(data)
+        await file.send(range(0) if request.method == hdrs.METH_HEAD else whole, response.write)
     except (OSError, Overloaded):  # e.g. the file was evicted. The answer is shorter than its stated length
         if request.transport is not None:
             request.transport.abort()

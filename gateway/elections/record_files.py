@@ -10,7 +10,7 @@ import contextlib
 import os
 import tempfile
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
@@ -62,8 +62,8 @@ class RecordFile:
         """Names the record's bytes, which also depend on the block that proves the state."""
         return self.path.stem.split("-")[2]
 
-    async def parts(self, wanted: range) -> AsyncIterator[bytes]:
-        """Yield these bytes of the file. Raises OSError if the file is evicted: slow readers cannot fill the disk.
+    async def send(self, wanted: range, write: Callable[[bytes], Awaitable[None]]) -> None:
+        """Write these bytes of the file. Raises OSError if the file is evicted: slow readers cannot fill the disk.
 
         Each part is a lookup of its own, so that many downloads at once take turns. Also raises as `take_place`.
         """
@@ -71,7 +71,8 @@ class RecordFile:
             await take_place()
             part = await in_thread(self._read, at, min(PART_BYTES, wanted.stop - at))
             leave_place()
-            yield part
+            await write(part)
+            del part  # or each of thousands of downloads would hold one while it queues
 
     def _read(self, at: int, size: int) -> bytes:
         with self.path.open("rb", buffering=0) as file:

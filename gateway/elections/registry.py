@@ -7,7 +7,7 @@ import logging
 import math
 import time
 from dataclasses import replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import NamedTuple, get_args
 
 from chain.contracts.elections import storage
@@ -469,7 +469,8 @@ class Elections:
         if tally.state > election.state:  # no later answer may show an earlier state
             election = await self.get(id_, fresh=True) or election
         if election.stored.is_secret and tally.sums.marks is not None and id_ not in self._faults:
-            await self._verify(election, tally.sums.marks)
+            # It is shared, or callers who hang up could start it again and again, in the threads that check ballots.
+            await self._chain.read_once(("count", id_), partial(self._verify, election, tally.sums.marks))
         if election.stored.is_shuffled and tally.state is ElectionState.CLOSED and not election.is_counted:
             election = await self.get(id_, fresh=True) or election  # its tally does not show that it is counted
         return await self._tally_result(election, tally, fresh=True)

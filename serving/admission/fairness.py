@@ -81,6 +81,10 @@ class FairSlots:
         self._taken += count
         return True
 
+    def left_if_alone(self, client: str) -> int:
+        """The slots that would be free if no other client held any. It may be negative."""
+        return self._places - self._held[client]
+
     def give_back(self, client: str, count: int = 1) -> None:
         """Free slots that the client holds."""
         self._taken -= count

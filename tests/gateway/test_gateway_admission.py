@@ -4,7 +4,9 @@ import asyncio
 import contextlib
 import gzip
 import re
+import tracemalloc
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
@@ -13,16 +15,19 @@ import pytest
 
 from gateway import server, service
 from gateway.api import common
+from gateway.api.fast_records import SUBMIT
 from gateway.api.operations import Admission, Operation
 from gateway.config import LimitsConfig, ValidatorCallsConfig
+from gateway.elections import record_files
 from gateway.service import Gateway
 from light.following.pool import NoValidator
 from portal.mount import PORTAL
 from serving.admission import overload
 from serving.admission.overload import BULK_READ_PLACES, LOOKUP_PLACES, SLICE_BYTES, WorkQueue
+from serving.http.connections import ConnectionGuard
 from serving.logs import REQUEST_ID
 from tests.support.gateway_network import Caller, Network, key_for, until
-from tests.support.raw_requests import open_connection, post, read_answer, request
+from tests.support.raw_requests import ROUTED, open_connection, post, read_answer, request
 
 pytestmark = pytest.mark.slow
 
@@ -313,3 +318,111 @@ async def test_unread_answers_count_against_their_caller(network: Network, send:
         assert (await api.get("/docs", headers={"X-Forwarded-For": "10.0.0.1"})).status_code == 200
         await slow.readexactly(len(gateway.genesis_json))
         assert (await api.get("/docs")).status_code == 200
+
+
+@pytest.fixture
+def guards(monkeypatch: pytest.MonkeyPatch) -> list[ConnectionGuard]:
+    """The guards of the gateways that the test starts."""
+    made = []
+
+    def make(**settings: Any) -> ConnectionGuard:
+        made.append(ConnectionGuard(**settings))
+        return made[-1]
+
+    monkeypatch.setattr(server, "ConnectionGuard", make)
+    return made
+
+
+async def test_a_declared_length_counts_only_against_its_own_caller(
+    network: Network, send: Send, monkeypatch: pytest.MonkeyPatch, guards: list[ConnectionGuard]
+) -> None:
+    def batch(voter: str, address: int) -> bytes:
+        body = orjson.dumps({"votes": [{"voter_id": voter, "election_id": 1, "choice": 0}]}).ljust(100_000)
+        return post("/api/votes/batch", body, f"Prefer: wait=30\r\nX-Forwarded-For: 10.0.0.{address}\r\n")
+
+    monkeypatch.setattr(server, "BODIES_BYTES", 500_000)
+    async with network.gateway(trusted_proxies=["127.0.0.1"], limits=LimitsConfig(sender_s=60)) as (gateway, api):
+        await api.vote("first")
+        await until(lambda: not gateway.outbox.pending_count, "all is final")
+        network.mining = False
+        for address in (1, 1, 1, 1, 1, 2, 3, 4, 5, 6):
+            await send(api, batch("stalled", address)[:500])
+        await until(lambda: sum(upload.is_uploading for upload in guards[0]._connections) == 10, "the uploads stall")
+        refused, _ = await send(api, batch("one too many", 1))
+        assert (await read_answer(refused))[2]["code"] == "overloaded"
+        for voter in "abc":
+            await send(api, batch(voter, 99))
+        await until(lambda: gateway.outbox.pending_count == 3, "the backend's batches are stored")
+        network.mining = True
+
+
+LONG_HEADER = f"Padding: {'x' * 8_000}\r\n"
+
+
+@pytest.mark.parametrize("path", [SUBMIT, ROUTED], ids=["fast lane", "router"])
+async def test_pipelined_requests_count_until_they_are_answered(
+    network: Network, send: Send, guards: list[ConnectionGuard], path: str
+) -> None:
+    async with network.gateway(rpc=NO_TIMEOUT) as (gateway, api):
+        await api.vote("first")
+        await until(lambda: not gateway.outbox.pending_count, "all is final")
+        network.mining = False
+        reader, writer = await send(api, request("second", path, wait=30))
+        await until(lambda: gateway.outbox.pending_count, "the vote waits")
+        with unanswered(network, "poa_getLogLeaves") as calls:
+            writer.write(get("/health") + get(LEAVES) + get("/health", LONG_HEADER) * 10)
+            writer.write(get("/health", LONG_HEADER)[:-2])
+            await until(lambda: guards[0].received_bytes > 88_000, "all has arrived")
+            network.mining = True
+            await until(lambda: calls, "two requests are answered")
+            assert guards[0].received_bytes > 80_000
+        for _ in range(13):
+            await read_answer(reader)
+        writer.write(b"\r\n")
+        await read_answer(reader)
+        assert guards[0].received_bytes == 0
+        writer.write(get("/health") + get("/health", 3 * LONG_HEADER)[:-2])
+        await read_answer(reader)
+        await until(lambda: guards[0].received_bytes > 20_000, "unfinished headers count, too")
+
+
+async def test_pipelined_requests_are_dropped_when_their_client_hangs_up(
+    network: Network, send: Send, guards: list[ConnectionGuard]
+) -> None:
+    async with network.gateway() as (gateway, api):
+        await api.vote("first")
+        await until(lambda: not gateway.outbox.pending_count, "all is final")
+        network.mining = False
+        _, writer = await send(api, request("second", wait=30) + get("/health") * 10)
+        await until(lambda: gateway.outbox.pending_count, "the vote waits")
+        handler: Any = next(connection._inner for connection in guards[0]._connections if connection.requests)
+        assert handler._messages
+        writer.close()
+        await until(lambda: not handler._messages, "the queue is freed")
+        network.mining = True
+
+
+async def test_headers_are_limited_in_sum(network: Network, send: Send) -> None:
+    async with network.gateway() as (_, api):
+        await api.vote("first")
+        for count, status in ((4, " 200 "), (5, " 431 ")):
+            for sent in (get("/health", count * LONG_HEADER), request("second", wait=30, more=count * LONG_HEADER)):
+                assert status in (await read_answer((await send(api, sent))[0]))[0]
+
+
+async def test_a_download_holds_no_part_while_it_queues(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def take_place() -> None:
+        held.append(tracemalloc.get_traced_memory()[0])
+
+    async def write(part: bytes) -> None:
+        await asyncio.sleep(0.01)  # the thread that has read it lets go of it
+
+    held: list[int] = []
+    size = (tmp_path / "record").write_bytes(bytes(9 * record_files.PART_BYTES))
+    monkeypatch.setattr(record_files, "take_place", take_place)
+    tracemalloc.start()
+    try:
+        await record_files.RecordFile(tmp_path / "record", size, range(0)).send(range(size), write)
+    finally:
+        tracemalloc.stop()
+    assert min(held[1:]) < record_files.PART_BYTES

@@ -122,3 +122,26 @@ async def test_the_audit_of_the_chain_passes(network: Network) -> None:
         audit = gateway.auditor.start(election, await gateway.chain.tally(election))
         await audit.done.wait()
         assert (audit.valid, audit.fault, audit.ballots) == (True, None, 6)
+
+
+@pytest.mark.slow
+async def test_a_check_of_sums_outlasts_a_caller_who_leaves(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def check_count(*_: object) -> None:
+        begun.put_nowait(None)
+        await released.wait()
+
+    begun = asyncio.Queue[None]()
+    released = asyncio.Event()
+    monkeypatch.setattr(counting, "_hash", lambda _: b"\1" * 32)
+    meeting = Meeting(network.node).create()
+    meeting.vote(YES, YES, YES, NO, NO)
+    meeting.finish([2, 2, 3, 0, 2, 3])
+    async with network.gateway() as (gateway, _), asyncio.timeout(60):
+        await gateway.follower.wait_for(network.node.chain.head.number, 60)
+        monkeypatch.setattr(gateway.chain, "check_count", check_count)
+        leaving = asyncio.create_task(gateway.elections.result(1))
+        await begun.get()
+        leaving.cancel()
+        released.set()
+        await gateway.elections.result(1)
+        assert begun.empty()
