@@ -15,6 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from serving import metrics
 from serving.histogram import FAST_S, Calls, Histogram
+from serving.http.connections import ConnectionGuard, GuardedConnection
 from serving.metrics import COMMON, Metric, MetricsServer, Page
 from serving.tasks import in_thread
 from tests.support.system import needs_linux
@@ -128,10 +129,17 @@ async def test_client_that_does_not_read_the_answer_is_disconnected(
     async def page() -> bytes:
         return bytes(size)
 
+    def note_abort(guard: ConnectionGuard, connection: GuardedConnection) -> None:
+        abort(guard, connection)
+        aborted.set()
+
+    abort = ConnectionGuard.abort
+    aborted = asyncio.Event()
+    monkeypatch.setattr(ConnectionGuard, "abort", note_abort)
     monkeypatch.setattr(server, "page", page)
     reader, writer = await asyncio.open_connection("127.0.0.1", int(server.url.split(":")[2].split("/")[0]), limit=1)
     writer.write(b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n")
-    await asyncio.sleep(1.5)  # five times REQUEST_S_MAX
+    await asyncio.wait_for(aborted.wait(), 20)
     taken = 0
     with contextlib.suppress(ConnectionError):
         async with asyncio.timeout(10):
