@@ -47,7 +47,7 @@ class Proxy:
 
     async def handle(self, request: web.BaseRequest) -> web.Response:
         if not self.site.is_up:
-            return web.Response(status=502, text="Bad Gateway")
+            return web.Response(status=self.own_status or 502, text="No upstream")
         headers = {name: value for name, value in request.headers.items() if name == "Prefer"}
         if request.method == "GET":
             response = await self.site.api.get(request.path, headers=headers, **request.query)
@@ -78,16 +78,22 @@ async def through_client(stage: Stage, sites: Sequence[Site], chance: random.Ran
         return await asyncio.shield(task)
 
     async def send(_site: Site, votes: Sequence[Vote]) -> None:
+        faulty_share = chance.choice([0, 0, 0, 0, 0.3, 0.3, 1])
+        status = chance.choice(PROXY_STATUSES)
         for proxy in proxies:
             proxy.votes.update((vote.transaction_id, vote) for vote in votes)
-            proxy.own_status = chance.choice(PROXY_STATUSES) if chance.random() < 0.15 else None
-            proxy.kills_gateway = chance.random() < 0.03
+            proxy.own_status = status if chance.random() < faulty_share else None
+            proxy.kills_gateway = chance.random() < 0.02
         sound = frozenset(proxy.site.name for proxy in proxies if not (proxy.own_status or proxy.kills_gateway))
         wait = chance.random() < 0.7
         election = votes[0].election
         now = stage.history.now
-        can_deliver = any(now.can_deliver(gateway, election) for gateway in sound)
-        has_hope = can_deliver and now.is_open(election) and not election.revote
+        able = [site for site in sites if site.name in sound and now.can_deliver(site.name, election)]
+        has_hope = bool(able) and now.is_open(election) and not election.revote
+        # The hardest case is rare among the generator's faults: all gateways answer, and only the last can deliver.
+        cut_off = able[:-1] if has_hope and wait and chance.random() < 0.6 else []
+        for site in cut_off:
+            stage.connect(site, 0)
         began_s = time.time()
         outcomes = await _submit(client, votes, wait=wait, timeout_s=None if has_hope else HOPELESS_TIMEOUT_S)
         for vote, outcome in zip(votes, outcomes, strict=True):
@@ -95,6 +101,8 @@ async def through_client(stage: Stage, sites: Sequence[Site], chance: random.Ran
             stage.history.client_calls.append(ClientCall(vote, wait, began_s, time.time(), sound, outcome))
         while under_way:
             await under_way.pop()
+        for site in cut_off:
+            stage.connect(site, 3)
 
     async with contextlib.AsyncExitStack() as stack:
         servers = [await stack.enter_async_context(RawTestServer(partial(serve, proxy))) for proxy in proxies]

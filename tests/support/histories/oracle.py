@@ -24,6 +24,7 @@ from tests.support.histories.record import (
 BLOCK_TRAVEL_S = 1  # until a gateway that follows the chain knows of a new block
 NOTICE_S = 5  # a gateway that is well for so long knows of every earlier block
 SETTLE_S = 10  # and after so long, it has delivered its ballots, and said so
+FAILOVER_S = 15  # until the client has found a gateway that can deliver
 
 ENDLESS = "an election does not end, although all its gateways are well"
 SHARED_FIELDS = ("state", "total", "results", "verified", "delivery", "undelivered_gateways")
@@ -261,7 +262,8 @@ class Judge:
         may_move = not self.election.revote
         if has_rival or not (call.wait and may_move):
             return False
-        return any(self._could_count(call.vote, gateway, call.began_s, call.ended_s) for gateway in call.sound_proxies)
+        until_s = min(call.ended_s, call.began_s + FAILOVER_S)  # to be stuck until the election ends is no excuse
+        return any(self._could_count(call.vote, gateway, call.began_s, until_s) for gateway in call.sound_proxies)
 
 
 def _waits_for_nobody(sighting: Sighting) -> bool:
