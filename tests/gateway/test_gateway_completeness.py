@@ -38,7 +38,7 @@ def violations(folder: Path, seed: int, backend: Backend) -> list[str]:
 
 
 # These take seconds, but are not marked `slow`: `make test` shall check the promise.
-@pytest.mark.parametrize(("seed", "backend"), [(0, plain_http), (3, plain_http), (2, through_client)])
+@pytest.mark.parametrize(("seed", "backend"), [(2, plain_http), (5, plain_http), (1, through_client)])
 def test_an_accepted_vote_is_counted_or_somebody_is_told(tmp_path: Path, seed: int, backend: Backend) -> None:
     found = violations(tmp_path, seed, backend)
     assert not found, "\n".join(found)
