@@ -18,11 +18,11 @@ raise the number in `chain.formats`, so that an older journal is refused, not mi
 import hashlib
 import re
 import struct
-import sys
 import zlib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import lru_cache
 from itertools import starmap
 
 from chain.domain import Domain
@@ -249,6 +249,12 @@ def decode_body(body: bytes, sequence: int, name: str) -> Iterator[Event]:
         ) from None
 
 
+@lru_cache
+def _kind_name(encoded: bytes) -> str:
+    """Decode the name of a kind of record. All records of a kind then share one string, which saves memory."""
+    return encoded.decode()
+
+
 def _decode_accepted(payload: bytes, sequence: int) -> Accepted:
     """A start spends most of its time here, so this does without `_split`."""
     received_at_ms, version, name_bytes, key_bytes, note_bytes = _ACCEPTED.unpack_from(payload)
@@ -257,7 +263,7 @@ def _decode_accepted(payload: bytes, sequence: int) -> Accepted:
     data_at = note_at + note_bytes
     if data_at > len(payload):
         raise ValueError(f"an event has {len(payload)} bytes, but its fields need {data_at}")
-    name = sys.intern(payload[_ACCEPTED.size : key_at].decode())
+    name = _kind_name(payload[_ACCEPTED.size : key_at])
     key = payload[key_at:note_at]
     return Accepted(sequence, name, version, key, received_at_ms, payload[data_at:], payload[note_at:data_at])
 
