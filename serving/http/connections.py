@@ -15,7 +15,6 @@ import termios
 import time
 from collections import Counter
 from collections.abc import Callable
-from operator import attrgetter
 from typing import cast
 
 from aiohttp import web
@@ -56,7 +55,7 @@ class GuardedConnection(asyncio.Protocol):
     __slots__ = (
         "_body_bytes_left", "_feed", "_guard", "_inner", "_parsing", "_unread_peak_bytes", "_unsent_bytes", "address",
         "cancel_read", "carried_bytes", "frames", "heard_at", "is_aborted", "is_queued", "is_uploading", "paused_at",
-        "received_bytes", "requests", "since", "started", "transport", "unpacked_bytes", "unparsed",
+        "pipelined_bytes", "received_bytes", "requests", "since", "started", "transport", "unpacked_bytes", "unparsed",
     )  # fmt: skip
 
     def __init__(self, guard: "ConnectionGuard", inner: asyncio.Protocol, feed: Feed) -> None:
@@ -70,6 +69,7 @@ class GuardedConnection(asyncio.Protocol):
         self.started = True  # True while a request is arriving, and while a new connection awaits its first request
         self.received_bytes = 0  # the bytes of requests that are arriving or being answered
         self.carried_bytes = 0  # those of them that were left when the last request ended
+        self.pipelined_bytes = 0  # see `ConnectionGuard.count_pipelined`
         self.unparsed = bytearray()  # received bytes that wait to be parsed in slices
         self._parsing: asyncio.Task[None] | None = None
         self.unpacked_bytes = 0  # the size of the current request's body after decompression, if it is compressed
@@ -390,6 +390,7 @@ class ConnectionGuard:
         """Forget a connection. Returns whether it had been admitted."""
         self._by_transport.pop(connection.transport, None)
         self.reset_received(connection)
+        self._set_pipelined(connection, 0)
         if connection not in self._connections:
             return False
         del self._connections[connection]
@@ -414,10 +415,21 @@ class ConnectionGuard:
         connection.received_bytes += count
         self.received_bytes += count
         if self.received_bytes > self._bytes_max:
-            holders = self._lightest_first(attrgetter("received_bytes"))
+            holders = self._lightest_first(lambda holder: holder.received_bytes + holder.pipelined_bytes)
             # Free a little more than is needed, so that a flood cannot cause this search with each of its packets.
             while holders and self.received_bytes > self._bytes_max - self._bytes_max // SEARCHED_PER_EVICTION:
                 self.abort(holders.pop())
+
+    def count_pipelined(self, transport: asyncio.BaseTransport | None, count: int) -> None:
+        """Set the memory that a connection's queued requests take beyond their length. It counts as received bytes."""
+        connection = self._by_transport.get(transport)
+        if connection is not None and not connection.is_aborted:
+            self._set_pipelined(connection, count)
+            self.count_received(connection, 0)
+
+    def _set_pipelined(self, connection: GuardedConnection, count: int) -> None:
+        self.received_bytes += count - connection.pipelined_bytes
+        connection.pipelined_bytes = count
 
     def count_unread(self, count: int) -> None:
         """Note an answer that its client does not take at once. Many bytes of these bring the next sweep forward."""
@@ -495,6 +507,7 @@ class ConnectionGuard:
         connection.is_aborted = True
         connection.unparsed.clear()
         self.reset_received(connection)
+        self._set_pipelined(connection, 0)
         if connection.transport is not None:
             connection.transport.abort()
 

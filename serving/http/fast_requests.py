@@ -14,6 +14,7 @@ from abc import abstractmethod
 from collections.abc import Collection, Mapping, Sequence
 from email.utils import formatdate
 from functools import lru_cache
+from itertools import islice
 from typing import Any, cast
 
 from aiohttp import StreamReader, hdrs, web
@@ -26,6 +27,9 @@ from serving.http.handler import HEADER_BYTES_MAX, ConnectionHandler, header_byt
 JSON = "application/json"
 _REASONS = {200: "OK", 202: "Accepted", 204: "No Content", 503: "Service Unavailable"}
 _UNMEASURED_BYTES = 1 << 10  # allows for a request's first line, and saves measuring the usual vote
+# A header of five bytes takes fifty times as much once it is parsed. A test compares these figures with the real ones.
+_PARSED_REQUEST_BYTES = 2 << 10
+_PARSED_HEADER_BYTES = 300
 # The private names of aiohttp's `RequestHandler` that this file uses. A test keeps the list complete.
 PRIVATE_NAMES = (
     "_close", "_handler_waiter", "_keepalive_handle", "_keepalive_timeout", "_loop", "_message_tail", "_messages",
@@ -90,6 +94,14 @@ def _later_bytes(handler: object, connection: GuardedConnection | None, headers:
     return max(connection.received_bytes - len(connection.unparsed) - done_bytes, 0)
 
 
+def _parsed_bytes(message: object) -> int:
+    """About the memory of a parsed request's line and headers, beyond their length. aiohttp also keeps them as text."""
+    if not isinstance(message, RawRequestMessage):
+        return _PARSED_REQUEST_BYTES
+    text_bytes = len(message.path) + header_bytes(message.raw_headers)
+    return _PARSED_REQUEST_BYTES + _PARSED_HEADER_BYTES * len(message.raw_headers) + 4 * text_bytes  # as UCS-4
+
+
 class PendingRequest:
     """A request that was accepted and has no answer yet. Until it has one, its connection does not count as idle."""
 
@@ -113,7 +125,7 @@ class FastHandler(ConnectionHandler):
         paths: the URL paths whose JSON POSTs are offered to `begin`.
     """
 
-    __slots__ = ("_body_bytes", "_early", "_paths", "_pending", "guard", "handed_over")
+    __slots__ = ("_body_bytes", "_early", "_paths", "_pending", "_weighed", "guard", "handed_over")
 
     def __init__(self, guard: ConnectionGuard, paths: Collection[str], *arguments: Any, **settings: Any) -> None:
         super().__init__(*arguments, **settings)
@@ -122,6 +134,7 @@ class FastHandler(ConnectionHandler):
         self._early: tuple[Any, StreamReader] | None = None  # see `_hold_if_early`
         self._pending: PendingRequest | None = None
         self._body_bytes = 0  # of the pending request
+        self._weighed: dict[int, tuple[object, int]] = {}  # each pipelined request and its memory, by its `id`
         self.handed_over: PendingRequest | None = None  # a request that `begin` accepted but aiohttp must finish
 
     @abstractmethod
@@ -137,6 +150,7 @@ class FastHandler(ConnectionHandler):
         if waiter is None or waiter.done():  # aiohttp is serving a request, or is about to wait for one
             super().data_received(data)
             self._hold_if_early()
+            self._count_pipelined()
             return
         self._waiter = None  # keep aiohttp's task asleep until the request has been offered to `begin`
         try:
@@ -144,6 +158,25 @@ class FastHandler(ConnectionHandler):
         finally:
             self._waiter = waiter
         self._serve_first()
+        self._count_pipelined()
+
+    async def finish_response(
+        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
+    ) -> tuple[web.StreamResponse, bool]:
+        if self._message_tail or self._weighed:  # after a refused upgrade, aiohttp now parses what followed it
+            self._loop.call_soon(self._count_pipelined)
+        return await super().finish_response(request, resp, start_time)
+
+    def _count_pipelined(self) -> None:
+        """Tell the guard what the requests take that wait behind another. Each is weighed only once."""
+        is_serving = self._request_in_progress or self._pending is not None
+        first = 0 if is_serving else 1
+        if len(self._messages) > first or self._weighed:
+            self._weighed = {
+                id(message): self._weighed.get(id(message)) or (message, _parsed_bytes(message))
+                for message, _ in islice(self._messages, first, None)
+            }
+            self.guard.count_pipelined(self.transport, sum(size for _, size in self._weighed.values()))
 
     def connection_lost(self, exc: BaseException | None) -> None:
         """Drop the pipelined requests. The guard no longer counts them, but the current one may go on for long."""
@@ -152,6 +185,7 @@ class FastHandler(ConnectionHandler):
         while len(self._messages) > int(is_about_to_serve):
             self._messages.pop()
         self._message_tail = b""
+        self._weighed.clear()
 
     def _hold_if_early(self) -> None:
         """Keep a plain request from aiohttp for one pass of the event loop, if aiohttp's task is about to wait.
