@@ -50,6 +50,7 @@ def parse_json(raw: bytes, values_max: int, depth_max: int = DEPTH_MAX) -> Any:
     is_flat = type(document) is dict and depth_max > 0 and raw.count(b"{") == 1 and 0x5B not in raw  # "["
     fields = len(document) if is_flat else _count_fields(document, depth_max)  # most votes are flat
     if fields != colons and fields != _outside_strings(_marks(raw)).count(b":"):
+        del document  # or there would be two
         raise _named_twice(raw, depth_max)
     return document
 

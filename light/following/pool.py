@@ -34,7 +34,6 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
-from functools import partial
 from statistics import median_high, median_low
 from typing import Any, Protocol, TypeVar
 
@@ -478,6 +477,7 @@ class Pool:
                         errors[attempt.validator] = error
                         if not isinstance(error, ANSWER_ERRORS):
                             log.exception("internal error while reading from %s", attempt.validator.node.node_id)
+                        _drop_traceback(error)
                 if results:
                     return results[0]
         finally:
@@ -503,6 +503,7 @@ class Pool:
             try:
                 outcomes[validator] = await ask(validator)
             except (RpcFailure, ValidatorRefusal) as error:
+                _drop_traceback(error)
                 outcomes[validator] = error
 
         outcomes: dict[Validator, T | RpcFailure | ValidatorRefusal] = {}
@@ -566,12 +567,19 @@ class Pool:
             )
             raise (StatePruned if is_pruned else NoValidator)(f"no validator proves {what}: {failed}") from None
 
-    async def ask_all(self, method: str, parameters: Sequence[object]) -> list[Any]:
+    async def ask_all(
+        self, method: str, parameters: Sequence[object], read: Callable[[Any], Any] = lambda answer: answer
+    ) -> list[Any]:
         """The answers that `each` gets of all validators; a refusal is a ValidatorRefusal. Raises NoValidator if none.
 
         Reachable validators are asked first. If fewer than a quorum answer, the unreachable validators are tried too.
+        Only `read(answer)` is kept of each. A caller who goes on to wait for something must reduce the answers with it,
+        since a Byzantine validator can pad its own. `read` rejects an answer by raising RpcFailure.
         """
-        ask = partial(self.call, method=method, parameters=parameters)
+
+        async def ask(validator: Validator) -> Any:
+            return read(await self.call(validator, method, parameters))
+
         asked = sorted(self.askable(), key=self.validators.index)
         rest = [validator for validator in asked if validator.probed and not validator.reachable]
         answers = await self.each([validator for validator in asked if validator not in rest], ask)
@@ -763,6 +771,11 @@ class Pool:
         if summary != self._summary and all(validator.probed for validator in self.validators):
             self._summary = summary
             log.info("Validator health check: %s healthy", summary)
+
+
+def _drop_traceback(error: Exception) -> None:
+    """An error is kept while other validators are asked. Its frames and causes would keep the whole answer, too."""
+    error.__traceback__ = error.__context__ = error.__cause__ = None
 
 
 def _comparable(outcome: object) -> object:

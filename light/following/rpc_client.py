@@ -6,7 +6,6 @@ import logging
 import re
 import uuid
 from binascii import unhexlify
-from collections import defaultdict
 from collections.abc import Awaitable, Iterable, Sequence
 from typing import Any, cast
 from urllib.parse import urlsplit
@@ -38,7 +37,7 @@ class IdleTimeout(RpcFailure):
 
 
 class TooManyBytes(RpcFailure):
-    """The answers that were arriving from one server had more than ANSWER_BYTES_MAX bytes together."""
+    """The answers that were arriving from one server were too long together."""
 
 
 class ValidatorRefusal(RuntimeError):
@@ -59,6 +58,10 @@ class ValidatorRefusal(RuntimeError):
 
 ANSWER_BYTES_MAX = 256 << 20  # limits the memory that an untrusted server's response can take
 ANSWER_VALUES_MAX = 1_000_000  # the same for its JSON values: as many as there are hashes in 64 MiB
+# Of all answers that are arriving from one server: for a gateway's readers, and for all else. One answer always fits.
+READERS_ARRIVING_BYTES = 64 << 20
+ARRIVING_BYTES = 128 << 20
+SMALL_ANSWER_BYTES = 64 << 10  # less than a connection's buffer holds anyway
 MESSAGE_CHARS_MAX = 500  # error messages are truncated to this length before they are logged or shown
 Request = tuple[str, Sequence[object]]
 
@@ -115,7 +118,7 @@ class RpcClient:
         self._sessions: dict[tuple[str, bool, bool], aiohttp.ClientSession] = {}
         # The bytes of answers that are arriving, by URL and by whether they are for readers. Each server has its own
         # limit, or a Byzantine one could use up the memory for the answers of honest ones.
-        self._arriving: defaultdict[tuple[str, bool], Allowance] = defaultdict(lambda: Allowance(ANSWER_BYTES_MAX))
+        self._arriving: dict[tuple[str, bool], Allowance] = {}
         self._is_closed = False
         self._name = uuid.uuid4().hex[:8]
         self._numbers = itertools.count(1)
@@ -141,13 +144,14 @@ class RpcClient:
         The server may be idle for `idle_timeout_s`. With a `transfer` that is not short, the call may take longer while
         its answer keeps the least rate. The caller must then see to it that a server which trickles holds nobody.
         """
-        answer = await self._post(
-            url, rpc_call(method, *parameters), idle_timeout_s, transfer or Transfer(is_short=True)
-        )
+        transfer = transfer or Transfer(is_short=True)
+        answer = await self._post(url, rpc_call(method, *parameters), idle_timeout_s, transfer)
         if not isinstance(answer, dict):
             raise RpcFailure(f"answered a call of {method} with something other than an object")
         outcome = _outcome(answer)
         if isinstance(outcome, ValidatorRefusal):
+            if transfer.received_bytes > SMALL_ANSWER_BYTES:  # a refusal is kept while other servers are asked
+                outcome.data = None
             raise outcome
         return outcome
 
@@ -198,7 +202,7 @@ class RpcClient:
         try:
             async with session.post(url, data=body, headers=headers, allow_redirects=False) as answer:
                 status = answer.status
-                content = await _content(answer, self._answer_bytes_max, self._arriving[url, is_for_reader()], transfer)
+                content = await _content(answer, self._answer_bytes_max, self._arriving_from(url), transfer)
         except aiohttp.ClientConnectorError as error:
             reason = f"cannot connect: {error.os_error.strerror or error.os_error}"
             raise RpcFailure(_without_address(reason, url)) from None
@@ -207,10 +211,19 @@ class RpcClient:
             raise RpcFailure(_without_address(describe(error), url)) from None
         if status != 200:
             raise RpcFailure(f"returned status {status}", status)
+        if len(content) > self._answer_bytes_max // 4 and not _is_plain(content):
+            raise RpcFailure(f"answered with {len(content)} bytes that are not plain ASCII")
         try:
             return parse_json(content, ANSWER_VALUES_MAX)
         except BadDocument as error:
             raise RpcFailure(f"answered with something other than JSON that can be used: {error}") from None
+
+    def _arriving_from(self, url: str) -> Allowance:
+        key = (url, is_for_reader())
+        if key not in self._arriving:
+            total = READERS_ARRIVING_BYTES if is_for_reader() else ARRIVING_BYTES
+            self._arriving[key] = Allowance(max(total, self._answer_bytes_max))
+        return self._arriving[key]
 
     def _session_for(self, url: str, is_upload: bool) -> aiohttp.ClientSession:
         if self._is_closed:
@@ -240,24 +253,43 @@ def _without_address(text: str, url: str) -> str:
     return re.sub(rf"\w+://[^\s']+|\('[^']*', \d[^)]*\)|\b{host}\b(:\d+)?", "…", text)
 
 
+def _is_plain(content: bytes) -> bool:
+    """Whether JSON has only printable ASCII in its strings, as blocks and proofs have.
+
+    One other character can make Python store a whole string, or its `repr`, in four times as many bytes (PEP 393).
+    """
+    return content.isascii() and b"\\" not in content and b"\x7f" not in content
+
+
 async def _content(response: aiohttp.ClientResponse, bytes_max: int, arriving: Allowance, transfer: Transfer) -> bytes:
-    """The body of an answer. Raises RpcFailure if it is longer than `bytes_max`, or than what is left of `arriving`."""
-    transfer.note_answer(response.content_length)
+    """The body of an answer. Raises RpcFailure if it is longer than `bytes_max`.
+
+    A long answer is not read until `arriving` has room for its declared length. That wait counts as idle time. An
+    answer without a length cannot wait, since it already holds bytes: it raises TooManyBytes if there is no room.
+    """
+    declared = response.content_length
+    transfer.note_answer(declared)
     parts: list[bytes] = []
+    borrowed = 0
     try:
+        if declared is not None and declared > SMALL_ANSWER_BYTES:
+            await arriving.wait(min(declared, bytes_max))
+            borrowed = min(declared, bytes_max)
         while part := await response.content.readany():
             transfer.note_bytes(len(part))
             if transfer.received_bytes > bytes_max:
                 raise RpcFailure(f"answered with more than {bytes_max} bytes")
-            if not arriving.take(len(part)):
-                raise TooManyBytes(f"sent answers of more than {arriving.total} bytes at once")
+            if transfer.received_bytes > (declared or 0):
+                if not arriving.take(len(part)):
+                    raise TooManyBytes(f"sent answers of more than {arriving.total} bytes at once")
+                borrowed += len(part)
             parts.append(part)
         return b"".join(parts)
     except RpcFailure:
         response.close()
         raise
     finally:
-        arriving.give_back(sum(map(len, parts)))
+        arriving.give_back(borrowed)
         parts.clear()  # an error's traceback would keep them
 
 

@@ -56,7 +56,8 @@ from light.reading.contents import accepted_ballots, read_anchored
 from light.reading.definitions import ProvenElection, ProvenSlots, ProvenTally, read_election, read_tally
 from light.reading.rolls import Voters
 from merkle.keccak import keccak256
-from serving.admission.reads import keep_place_for, without_place
+from serving.admission.fairness import Allowance
+from serving.admission.reads import is_for_reader, keep_place_for, without_place
 from serving.workers import compute
 
 log = logging.getLogger(__name__)
@@ -117,6 +118,8 @@ class ChainReader:
         self._follower = follower
         self._blocks: OrderedDict[int, FinalBlock] = OrderedDict()
         self._fetches: dict[int, asyncio.Task[FinalBlock]] = {}  # under way, by height
+        # Validators build an answer before we learn its length, so readers must not ask for many blocks at once.
+        self._reader_fetches = Allowance(BLOCKS_KEPT)
         self._reads: dict[Hashable, asyncio.Future[Any]] = {}  # under way: see `read_once`
         self._rolls: OrderedDict[int, tuple[Voters, asyncio.Lock]] = OrderedDict()  # the one read longest ago is first
         self._roll_entries = 0  # in all of them
@@ -244,13 +247,12 @@ class ChainReader:
         async def find(stored: Any) -> ChainRecord:
             return _find_ballot(await self.block(int(stored[6])), election.id, nullifier, b"")
 
-        def named_height(answer: Any) -> int:
-            with contextlib.suppress(NoValidator, RpcFailure):
-                return int(_decoded(ELECTIONS_ABI, _BY_NULLIFIER, hex_bytes(answer))[1][6])
-            return 0
+        def named_height(stored: Any) -> int:
+            return int(stored[6]) if isinstance(stored, tuple) else 0
 
-        answers = sorted(await self._pool.ask_all("eth_call", (call, "latest")), key=named_height, reverse=True)
-        verify = partial(_verify_found, ELECTIONS_ABI, _BY_NULLIFIER, find)
+        read = partial(_read_found, ELECTIONS_ABI, _BY_NULLIFIER)
+        answers = sorted(await self._pool.ask_all("eth_call", (call, "latest"), read), key=named_height, reverse=True)
+        verify = partial(_verify_found, find)
         return await self._first_verified("record", answers, verify, by_quorum)
 
     async def anchor(self, batch_id: bytes, *, by_quorum: bool = False) -> ChainRecord | None:
@@ -338,17 +340,20 @@ class ChainReader:
         Raises NoValidator if too few validators answer.
         """
 
+        def read_height(receipt: Any) -> int | None:
+            return None if receipt is None else hex_int(field_of(receipt, "blockNumber"))
+
         async def verify_answer(answer: Any) -> tuple[FinalBlock, int] | None:
             if answer is None:
                 return None
             if isinstance(answer, ValidatorRefusal):
                 raise NoValidator(f"a validator refuses to look for a transaction: {answer}")
-            block = await self.block(hex_int(field_of(answer, "blockNumber")))
+            block = await self.block(answer)
             if (position := block.position_of(transaction_hash)) is None:
                 raise NoValidator(f"a validator wrongly claims that the transaction is in block {block.header.number}")
             return block, position
 
-        answers = await self._pool.ask_all("eth_getTransactionReceipt", (hexes.data(transaction_hash),))
+        answers = await self._pool.ask_all("eth_getTransactionReceipt", (hexes.data(transaction_hash),), read_height)
         return await self._first_verified("transaction", answers, verify_answer, by_quorum=True)
 
     async def reported_failure(self, transaction_hash: bytes) -> tuple[str, bytes]:
@@ -560,11 +565,12 @@ class ChainReader:
         The validator's answer only says where to look. `find` reads the record itself from the verified block.
         """
         parameters = (_call(abi.address, data), "latest")
-        verify_answer = partial(_verify_found, abi, name, find)
+        read = partial(_read_found, abi, name)
+        verify_answer = partial(_verify_found, find)
         with contextlib.suppress(NoValidator, ValidatorRefusal, RpcFailure):  # first try a single validator
-            if (record := await verify_answer(await self._pool.ask("eth_call", parameters))) is not None:
+            if (record := await verify_answer(read(await self._pool.ask("eth_call", parameters)))) is not None:
                 return record
-        answers = await self._pool.ask_all("eth_call", parameters)
+        answers = await self._pool.ask_all("eth_call", parameters, read)
         return await self._first_verified("record", answers, verify_answer, by_quorum)
 
     async def _first_verified(
@@ -610,6 +616,12 @@ class ChainReader:
         # A validator may be a block ahead of us. That block is final, too, and will arrive here soon.
         if not await self._follower.wait_for(height, self.allow_s(HEAD_WAIT_S)):
             raise NoValidator(f"block {height} has not been seen here yet")
+        if is_for_reader() and height not in self._fetches:
+            async with self._reader_fetches.borrow(1, None):
+                return await self._share_fetch(height)
+        return await self._share_fetch(height)
+
+    async def _share_fetch(self, height: int) -> FinalBlock:
         # Callers share a fetch. It outlasts them, or an impatient one would begin a large block again and again.
         if height not in self._fetches:
             if height in self._blocks or len(self._fetches) >= BLOCKS_KEPT:
@@ -653,14 +665,25 @@ def proof_parameters(address: bytes, slots: Sequence[int], height: int) -> tuple
     return hexes.data(address), [hexes.data(slot.to_bytes(32, "big")) for slot in slots], hex(height)
 
 
-async def _verify_found(abi: Abi, name: str, find: _Find, answer: Any) -> ChainRecord | None:
-    """The record to which a validator's answer to a look-up leads; None if the validator denies that it exists."""
+def _read_found(abi: Abi, name: str, answer: Any) -> tuple[Any, ...] | None:
+    """The fields of a record in a validator's answer; None if it denies that the record exists. Raises RpcFailure.
+
+    Only numbers and hashes are needed to find the record in its block, so longer fields are replaced by None.
+    """
+    try:
+        found, stored = _decoded(abi, name, hex_bytes(answer))
+    except NoValidator as error:
+        raise RpcFailure(str(error)) from None
+    return tuple(field if isinstance(field, int) or len(field) <= 32 else None for field in stored) if found else None
+
+
+async def _verify_found(find: _Find, answer: tuple[Any, ...] | ValidatorRefusal | None) -> ChainRecord | None:
+    """The record to which a result of `_read_found` leads; None if the validator denies that it exists."""
     if isinstance(answer, ValidatorRefusal):
         if answer.code == REVERTED:  # no such election
             return None
         raise NoValidator(f"a validator refuses the call: {answer}")
-    found, stored = _decoded(abi, name, hex_bytes(answer))
-    return await find(stored) if found else None
+    return None if answer is None else await find(answer)
 
 
 def _denies_election(answer: Any) -> bool:

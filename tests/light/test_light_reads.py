@@ -13,7 +13,7 @@ from chain.domain import Domain
 from chain.secret.group import compact_json, multiply_base, point_text, proof_document, prove_knowledge
 from chain.secret.trustees import common_key, read_trustees
 from light.following.pool import REVERTED, NoValidator, Pool, ValidatorNode
-from light.following.rpc_client import ValidatorRefusal
+from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from light.reading import reads
 from light.reading.reads import ChainReader
 from tests.support.chain import ELECTIONS, Chain, create_election
@@ -78,9 +78,11 @@ async def test_one_honest_validator_shows_that_a_ballot_was_replaced(monkeypatch
             ballot = (0, log[0].nullifier, bytes(32), 0, 0, b"", height)
             return "0x" + encode(["bool", "(uint256,bytes32,bytes32,uint64,uint8,bytes,uint64)"], [found, ballot]).hex()
 
-        async def ask_all(*_: object) -> list[str]:
+        async def ask_all(_method: str, _parameters: object, read: Any) -> list[Any]:
             old, wrong = answer(True, first.location.block_number), answer(True, node.chain.head.number)
-            return [old, answer(False, 0), "0x01", answer(True, node.chain.head.number - 1), wrong]
+            with pytest.raises(RpcFailure):
+                read("0x01")
+            return list(map(read, [old, answer(False, 0), answer(True, node.chain.head.number - 1), wrong]))
 
         assert await source.follower.wait_for(node.mine().block.header.number, 30)
         monkeypatch.setattr(source.pool, "ask_all", ask_all)
