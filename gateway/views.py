@@ -31,7 +31,7 @@ from light.following.pool import NoValidator, Pool, Validator
 from light.reading.definitions import ProvenElection
 from light.reading.reads import ChainRecord
 from light.reading.recount import Audit, WholeChain
-from serving.admission.reads import take_place
+from serving.admission.reads import is_for_reader, take_small_place
 
 UNKNOWN = (
     "Neither the chain nor this gateway has a ballot with this id. Another gateway may still hold it. If the voter "
@@ -95,8 +95,8 @@ async def is_superseded(gateway: Gateway, known: Entry[Ballot] | ChainRecord, *,
             return last.record.cast_at > ballot.cast_at or known.location is not None
     if ask_chain and known.location is not None and gateway.level_for_new_records() != 3:
         with contextlib.suppress(NoValidator):
-            await take_place()
-            async with gateway.late_lookup_slots.borrow(1, None):
+            await take_small_place()
+            async with contextlib.nullcontext() if is_for_reader() else gateway.late_lookup_slots.borrow(1, None):
                 current = await gateway.chain.current_ballot(election, ballot.nullifier)
             return current is not None and current.index > known.index
     return False
@@ -140,7 +140,7 @@ async def vote_status(gateway: Gateway, election: int, transaction_id: str) -> a
     found = await local_status(gateway, election, transaction_id, named)
     if found is not None:
         return found
-    await take_place()
+    await take_small_place()
     if (transaction_hash := hash_or_none(transaction_id)) is not None:
         found = await _status_by_hash(gateway, election, transaction_hash, named)
     return found or await chain_status(gateway, election, transaction_id, named)
@@ -224,7 +224,7 @@ async def own_ballot(
     if entry is None or entry.record.record_id == record_id or entry.proven is None:
         return entry
     if by_quorum or gateway.pool.reachable_count():
-        await take_place()
+        await take_small_place()
         try:
             if await gateway.chain.ballot(election, record_id=record_id, by_quorum=by_quorum) is not None:
                 return None
@@ -246,7 +246,7 @@ async def local_status(
         if entry is not None and entry.is_durable and entry.record.election == election:
             if entry.refusal is None:
                 return await _with_standing(gateway, entry, _entry_status(gateway, entry, named))
-            await take_place()
+            await take_small_place()
             on_chain = await gateway.chain.ballot(election, record_id=record_id)
             if on_chain is None:
                 return _entry_status(gateway, entry, named)

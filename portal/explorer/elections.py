@@ -20,7 +20,7 @@ from gateway.service import Gateway
 from light.checking.records import Ballot
 from light.reading.definitions import ProvenElection
 from portal.explorer.lookups import EXPLORER
-from serving.admission.reads import take_place
+from serving.admission.reads import take_place, take_small_place
 from serving.http.hosts import is_loopback
 
 ENTRIES_AT_ONCE = 5_000
@@ -134,6 +134,7 @@ async def voters(request: web.Request) -> Json[RollPage]:
     ELECTION_PARAMETER,
     _CREDENTIAL,
     problems=(404, 409, 503),
+    admission=Admission.READ,
 )
 async def voter(request: web.Request) -> Json[VoterAnswer]:
     """Whether a code is on the roll, and whether it has voted. The code itself stays on the voter's device.
@@ -146,10 +147,13 @@ async def voter(request: web.Request) -> Json[VoterAnswer]:
         key = read_point(text)
     except ValueError:
         raise not_valid("credential", text, "64 lower-case hex digits") from None
+    await take_small_place()
     request.app[EXPLORER].charge(request, 1)
     election = await _election(request)
     if not election.definition.has_codes:
         raise Problem(409, "no-codes", "The voters of this election have no codes.")
+    if len(chain.known_voters(election.id) or ()) < election.roll.entries:
+        await take_place()  # a roll may be large
     listed = await chain.voters(election.id, election.roll)
     found = await chain.current_ballot(election, key, by_quorum=True) if listed.weight_of(key) else None
     request.app[GATEWAY].pool.require()

@@ -93,6 +93,7 @@ JOB_WEIGHT = max(1, THREAD_WEIGHT_MAX // (THREADS + 1))
 # Requests that bring no vote or anchor: see docs/adr/0015. Their callers may not expect to be shed, and a queued read
 # costs little more than its connection, so their queue timeout is long.
 LONG_QUEUE_TIMEOUT_S = 30.0
+SMALL_LOOKUP_PLACES = 64  # as many as a gateway has connections to each of four validators
 LOOKUP_PLACES = 16
 BULK_READ_PLACES = 4
 
@@ -410,6 +411,7 @@ class Overload:
             True: ConcurrencyLimit(THREAD_PLACES, LARGE_SHED_S),
         }
         self.other_requests = LoopQueue(LONG_QUEUE_TIMEOUT_S)  # all that bring no vote or anchor
+        self.small_lookups = ReadQueue(SMALL_LOOKUP_PLACES)
         self.lookups = ReadQueue(LOOKUP_PLACES)
         self.bulk_reads = ReadQueue(BULK_READ_PLACES)
         self._on_tick = on_tick
@@ -477,8 +479,9 @@ class Overload:
         how votes are answered.
         """
         for_records = (self._small, self._large, *self._threads.values())
-        for_others = (self.other_requests, self.lookups, self.bulk_reads)
+        for_others = (self.other_requests, self.small_lookups, self.lookups, self.bulk_reads)
         records_wait = any(queue.has_queued_work for queue in for_records)
+        self.small_lookups.set_yielding(records_wait)
         self.lookups.set_yielding(records_wait)
         self.bulk_reads.set_yielding(records_wait)
         refused_records = sum(queue.age(step_s, cpu_s, is_catching_up=is_catching_up) for queue in for_records)

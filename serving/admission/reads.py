@@ -104,10 +104,23 @@ async def take_place(*, is_bulk: bool = False) -> None:
     """Wait until the current read has a place, unless it has one already. Raises Overloaded or ConnectionError.
 
     Set `is_bulk` for a read of many items, such as a page of a list. These have places of their own, so that a lookup
-    of one item never waits behind them.
+    of one item never waits behind them. A small place does not do for either, so it is left first.
+    """
+    if (read := _own_read()) is None:
+        return
+    if read.place is not None and read.place.queue is read.overload.small_lookups:
+        leave_place()
+    if read.place is None:
+        await read.enter(read.overload.bulk_reads if is_bulk else read.overload.lookups)
+
+
+async def take_small_place() -> None:
+    """As `take_place`, for a lookup that has a short answer, and keeps no block while it waits for something else.
+
+    There are more of these places, since such a lookup mostly waits: for a slow link, or for a validator that stalls.
     """
     if (read := _own_read()) is not None and read.place is None:
-        await read.enter(read.overload.bulk_reads if is_bulk else read.overload.lookups)
+        await read.enter(read.overload.small_lookups)
 
 
 def leave_place() -> None:

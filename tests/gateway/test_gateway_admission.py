@@ -23,7 +23,7 @@ from gateway.service import Gateway
 from light.following.pool import NoValidator
 from portal.mount import PORTAL
 from serving.admission import overload
-from serving.admission.overload import BULK_READ_PLACES, LOOKUP_PLACES, SLICE_BYTES, WorkQueue
+from serving.admission.overload import BULK_READ_PLACES, LOOKUP_PLACES, SLICE_BYTES, SMALL_LOOKUP_PLACES, WorkQueue
 from serving.http.connections import ConnectionGuard
 from serving.logs import REQUEST_ID
 from tests.support.gateway_network import Caller, Network, key_for, until
@@ -220,6 +220,20 @@ async def test_a_voter_is_served_while_lookups_are_shed_and_hold_all_their_conne
             assert status.json()["status"] == "confirmed"
 
 
+async def test_status_lookups_have_more_places_and_do_not_wait_behind_others(network: Network, send: Send) -> None:
+    async with network.gateway(rpc=NO_TIMEOUT) as (gateway, api):
+        await api.vote("first")
+        path = "/api/votes/transaction-status?election_id=1&transaction_id="
+        with unanswered(network, "eth_call") as calls:
+            await fill_lookups(gateway, api, send)
+            waiting = [await send(api, get(f"{path}{n}")) for n in range(SMALL_LOOKUP_PLACES + 2)]
+            await until(lambda: len(set(calls)) >= LOOKUP_PLACES + SMALL_LOOKUP_PLACES, "all ask at once")
+            await until(lambda: queued(gateway.overload.small_lookups) == 2, "the rest wait")
+        for reader, _ in waiting:
+            assert (await read_answer(reader))[0].endswith("200 OK")
+        await until(lambda: not gateway.overload.small_lookups._used, "the places are free")
+
+
 async def test_readers_who_wait_for_the_same_tally_need_one_place(network: Network, send: Send) -> None:
     async with network.gateway(rpc=NO_TIMEOUT) as (gateway, api):
         await api.vote("first")
@@ -384,6 +398,36 @@ async def test_pipelined_requests_count_until_they_are_answered(
         writer.write(get("/health") + get("/health", 3 * LONG_HEADER)[:-2])
         await read_answer(reader)
         await until(lambda: guards[0].received_bytes > 20_000, "unfinished headers count, too")
+
+
+@pytest.mark.parametrize(
+    ("before", "headers"),
+    [
+        (b"", "ab:cd\r\n" * 120),
+        (b"", f"Wide: \N{BALLOT BOX WITH BALLOT}{'x' * 7_000}\r\n"),
+        (get("/health", "Connection: upgrade\r\nUpgrade: websocket\r\n"), f"Wide: {'x' * 1_000}\r\n"),
+    ],
+    ids=["tiny", "wide", "after a refused upgrade"],
+)
+async def test_pipelined_requests_count_by_their_memory(
+    network: Network, send: Send, guards: list[ConnectionGuard], before: bytes, headers: str
+) -> None:
+    async with network.gateway(rpc=NO_TIMEOUT) as (_, api):
+        await api.vote("first")
+        guard: Any = guards[0]
+        with unanswered(network, "poa_getLogLeaves"):
+            tracemalloc.start()
+            try:
+                reader, _writer = await send(api, before + get(LEAVES) + get("/health", headers) * 25)
+                await until(lambda: any(len(held._inner._messages) == 25 for held in guard._connections), "parsed")
+                traces = tracemalloc.take_snapshot().filter_traces([tracemalloc.Filter(True, "*/web_protocol.py")])
+            finally:
+                tracemalloc.stop()
+            taken = sum(trace.size for trace in traces.traces)
+            await until(lambda: guard.received_bytes >= taken > 50_000, f"{taken} bytes are counted")
+        for _answer in range(26 + bool(before)):
+            await read_answer(reader)
+        await until(lambda: not any(held.pipelined_bytes for held in guard._connections), "nothing is left")
 
 
 async def test_pipelined_requests_are_dropped_when_their_client_hangs_up(
