@@ -121,7 +121,7 @@ def test_no_malformed_answer_passes_for_our_own_bug(
             reads: list[Callable[[], Any]] = [
                 gateway.pool.probe_all,
                 lambda: chain.election(1),
-                lambda: chain.blocks(1, 2),
+                lambda: anext(chain.blocks(1, 2)),
                 lambda: chain.find_transaction(transaction_hash),
                 lambda: logs.receipt(ballot),
                 lambda: logs.inclusion(1, 0, 2),
