@@ -59,7 +59,7 @@ class HttpServer:
         """Start to listen. Returns the host and port that were bound. Raises OSError if the port is taken."""
         await self._runner.setup()
         server = self._runner.server
-        assert server is not None
+        assert server is not None  # nosec B101 # only informs mypy
         server.request_handler = partial(_refuse_large_headers, server.request_handler)
         loop = asyncio.get_running_loop()
         connection = partial(
