@@ -340,7 +340,8 @@ async def test_non_members_cannot_use_up_the_handshakes_permanently(peer_group: 
 
 
 async def test_one_member_cannot_hold_many_connections_without_a_hello(peer_group: PeerGroup) -> None:
-    first = await peer_group.start(1, policy=replace(QUICK, session=replace(QUICK.session, hello_ms_max=60_000)))
+    limits = replace(QUICK.session, hello_ms_max=60_000, idle_timeout_ms=60_000)
+    first = await peer_group.start(1, policy=replace(QUICK, session=limits))
     context = client_context(7)
     waiting = []
     for _ in range(first.network.policy.unopened_per_peer_max):
