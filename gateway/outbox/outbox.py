@@ -181,6 +181,11 @@ class Outbox:
             del self._by_caller[caller]
 
     def _remember(self, entries: Sequence[Entry[Any]]) -> None:
+        first = entries[0]  # entries that end together have the same kind and outcome
+        if first.is_rewound and first.refusal is not None and self._kinds[type(first.record)].is_barrier:
+            # Keep it whole: `Prepare` judges the rewound records that depend on it by its content, however many
+            # others end in between. Only an operator's rewind makes such entries, so callers cannot pile them up.
+            return
         self._recent.extend(entries)
         while len(self._recent) > RECENT_MAX:
             self._drop(self._recent.popleft())

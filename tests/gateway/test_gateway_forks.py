@@ -393,17 +393,21 @@ async def test_calls_whose_outcome_a_kill_has_lost_are_rewound(network: Network)
     assert (calls(network, shared + 1)[:3], network.node.chain.ballots_count) == (["create", "castBatch", "closeAt"], 3)
 
 
+@pytest.mark.parametrize("limit", ["WHOLE_BYTES_MAX", "RECENT_MAX"])
 @pytest.mark.parametrize(("options", "counted"), [(["b", "a"], 0), (["a", "b"], 1)])
 async def test_ballots_go_to_no_other_election_with_their_id(
-    network: Network, options: list[str], counted: int
+    network: Network, monkeypatch: pytest.MonkeyPatch, options: list[str], counted: int, limit: str
 ) -> None:
+    """Between the refused `create` and the ballot, more records end than the outbox keeps whole, or keeps at all."""
     async with network.gateway() as (_, api):
         await create(api, 2)
+        await create(api, 3)
         await vote(api, "a", 2)
     await network.lose_blocks(0)
     async with network.gateway("fresh") as (_, api):
         await create(api, 2, options=options, description="made again")
     await rewind(network)
+    monkeypatch.setattr(f"gateway.outbox.outbox.{limit}", 1)
     async with network.gateway() as (gateway, _):
         await delivers(gateway)
     assert network.node.chain.ballots_count == counted
