@@ -16,6 +16,7 @@ from laboratory.bench import machine
 from laboratory.bench.chart import COLOURS, Curve, Panel, draw
 from laboratory.bench.follower import FinalityWatcher, log_reader
 from laboratory.bench.testbed import Testbed
+from serving.conditions import Code, has_code, read_conditions
 
 COUNT = 2_000_000
 CHUNKS_MIN = 10
@@ -91,7 +92,7 @@ async def _measure_chunk(
 
 
 async def _restart(bed: Testbed) -> dict[str, Any]:
-    """Restart the last validator. Returns the seconds until it answers and until it is ready, and its memory use."""
+    """Restart the last validator. Returns the seconds until it serves JSON-RPC and is ready, and its memory use."""
     network, table = bed.own
     process = network.named(bed.victim)
     await asyncio.to_thread(table.stop, [process.name])
@@ -99,22 +100,20 @@ async def _restart(bed: Testbed) -> dict[str, Any]:
     identity = table.start(process)
     moments: dict[str, float] = {}
     async with httpx.AsyncClient(timeout=1.0, trust_env=False) as client:
-        for path in ("health", "ready"):
-            while path not in moments:
-                try:
-                    if (await client.get(f"{process.url}/{path}")).is_success:
-                        moments[path] = time.perf_counter() - began
-                except httpx.HTTPError:
-                    table.check_alive(process.name)
-                if time.perf_counter() - began > START_WITHIN_S:
-                    raise CommandError(f"{process.name} does not answer /{path} after {START_WITHIN_S:.0f} s")
-                await asyncio.sleep(START_POLL_S)
+        while "ready_s" not in moments:
+            try:
+                answer = await client.get(f"{process.url}/ready")
+                if not has_code(read_conditions(answer.json()), Code.STARTING):  # `/health` answers long before that
+                    moments.setdefault("start_s", time.perf_counter() - began)
+                if answer.is_success:
+                    moments["ready_s"] = time.perf_counter() - began
+            except httpx.HTTPError:
+                table.check_alive(process.name)
+            if time.perf_counter() - began > START_WITHIN_S:
+                raise CommandError(f"{process.name} is not ready after {START_WITHIN_S:.0f} s")
+            await asyncio.sleep(START_POLL_S)
     usage = machine.process_usage(identity.pid)
-    return {
-        "start_s": moments["health"],
-        "ready_s": moments["ready"],
-        "restarted_bytes": usage.resident_bytes if usage else 0,
-    }
+    return moments | {"restarted_bytes": usage.resident_bytes if usage else 0}
 
 
 def show(console: Console, median: dict[str, Any]) -> None:

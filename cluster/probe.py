@@ -40,7 +40,7 @@ class Health:
 
     @property
     def is_serving(self) -> bool:
-        """Whether the process serves, ready or not. A gateway is healthy earlier, while it reads its journal."""
+        """Whether the process serves, ready or not. During a long start, it is healthy but refuses calls."""
         return self.healthy and not has_code(self.conditions, Code.STARTING)
 
 

@@ -183,7 +183,7 @@ class Gateway:
         # lookups could use up all connections, and validators would seem unreachable.
         self.late_lookup_slots = Allowance(LATE_LOOKUPS_MAX)
         self.has_recovered = asyncio.Event()  # set once the outbox has the journal's records
-        self.is_starting = True  # until `start` has got far enough to serve callers
+        self.is_starting = True  # until `start` has returned
         self._locks: list[FileLock] = []
         self._tasks = BackgroundTasks()
 
@@ -249,11 +249,11 @@ class Gateway:
         self._tasks.spawn(self._watch_level(), forever=True)
         if self.journal is not None:
             await self._warm_up()
-        self.is_starting = False
         if self.config.elections.demos:
             # A new network is healthy only with its elections. Later, the gateway never waits for validators.
             left_s = min(NEW_NETWORK_S, self._genesis.timestamp + NEW_NETWORK_S - time.time())
             await asyncio.wait([self._tasks.spawn(self.elections.make_demos())], timeout=max(0, left_s))
+        self.is_starting = False
 
     async def _join(self) -> None:
         await self.loss_watch.meet()

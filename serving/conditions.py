@@ -19,6 +19,7 @@ class Code(StrEnum):
     """The kinds of conditions. The values are part of the API: never change one."""
 
     # Nodes and gateways
+    STARTING = "starting"
     FORK = "fork"
     BLOCK_OVERDUE = "block-overdue"
     SLOW_LINK = "slow-link"
@@ -35,7 +36,6 @@ class Code(StrEnum):
     SHARE_MISSING = "share-missing"
     DECRYPTION_REFUSED = "decryption-refused"
     # Gateways
-    STARTING = "starting"
     OVERLOADED = "overloaded"
     NOT_VOTED_IN = "not-voted-in"
     VALIDATOR_NOT_LISTED = "validator-not-listed"

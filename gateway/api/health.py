@@ -49,6 +49,8 @@ async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
     if gateway.is_starting:
         meaning = "the gateway is still reading its journal"
         conditions = [Condition(Code.STARTING, meaning)]
+    elif gateway.is_catching_up:
+        conditions.append(Condition(Code.STARTING, meaning))
     shown: answers.ReadyAnswer = {
         "ready": is_ready,
         "status": gateway.pool.verdict.status or ("ready" if is_ready else "not_ready"),

@@ -26,6 +26,7 @@ from gateway.outbox.check import check_journal
 from gateway.outbox.format import JournalCorrupt
 from laboratory.plan import KINDS, Fault, Plan
 from laboratory.record import NOT_REACHED, InjectedFault, SkippedFault
+from serving.conditions import Code, has_code, read_conditions
 from serving.link_faults import LINK_KINDS, LinkFault
 
 START_TRIES_S = 10.0
@@ -194,8 +195,8 @@ class Injector:
         await asyncio.get_running_loop().run_in_executor(self._links_thread, change, _link_faults(self._active))
 
     async def _await_back(self, injected: InjectedFault, name: str) -> None:
-        """Wait until a process answers. Gives up BACK_WITHIN_S after the last fault that stops it."""
-        url = f"{self._network.named(name).url}/health"
+        """Wait until a process serves, ready or not. Gives up BACK_WITHIN_S after the last fault that stops it."""
+        url = f"{self._network.named(name).url}/ready"
         free_s = self._now_s()
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=2)) as session:
             while self._now_s() < free_s + BACK_WITHIN_S:
@@ -203,7 +204,9 @@ class Injector:
                     free_s = self._now_s()
                 else:
                     with contextlib.suppress(aiohttp.ClientError, TimeoutError):
-                        async with session.get(url):
+                        async with session.get(url) as answer:
+                            conditions = read_conditions(await answer.json())
+                        if not has_code(conditions, Code.STARTING):
                             injected.answered_s[name] = self._now_s()
                             return
                 await asyncio.sleep(BACK_POLL_S)

@@ -18,6 +18,7 @@ from node.rpc.listener import JSON, STARTING, RpcListener
 from node.rpc.methods.common.dev_accounts import DevAccounts, dev_accounts
 from node.rpc.snapshot import send_snapshot
 from serving.admission.fairness import FairLock
+from serving.conditions import Code, Condition
 from serving.histogram import Calls
 from serving.http.hosts import DOCKER_HOST, is_loopback
 from serving.stopping import StopSignal
@@ -120,7 +121,7 @@ class RpcServer:
         """Whether this node can serve."""
         is_starting = self._public.is_starting
         ready, reason = (False, STARTING) if is_starting else self._node.ready()
-        conditions = [] if is_starting else self._node.conditions()
+        conditions = [Condition(Code.STARTING, STARTING)] if is_starting else self._node.conditions()
         answer = {
             "ready": ready,
             "reason": reason,

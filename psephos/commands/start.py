@@ -4,8 +4,8 @@ import argparse
 
 from chain.errors import CommandError
 from cluster.creation import check_formats
-from cluster.network import NODES, require
-from cluster.probe import Health, wait_for_start
+from cluster.network import require
+from cluster.probe import wait_for_start
 from cluster.processes import ProcessTable
 from psephos.helpers.options import add_process_name
 
@@ -29,11 +29,6 @@ def run(options: argparse.Namespace) -> int:
         raise CommandError(table.advice_for(process.name) or f"{process.name} runs already (pid {running.pid})")
     check_formats(table.data_dir, [process])
     identity = table.start(process)
-
-    def answers(health: Health) -> bool:
-        # A node that still prepares its database is healthy, but refuses the call that asks for its height.
-        return health.height is not None if process.kind in NODES else health.is_serving
-
-    wait_for_start(table, [process], answers, START_TIMEOUT_S)
+    wait_for_start(table, [process], lambda health: health.is_serving, START_TIMEOUT_S)
     print(f"{process.name} runs (pid {identity.pid}) and answers at {process.url}")
     return 0

@@ -24,6 +24,7 @@ from aiohttp import ClientSession, web
 
 from gateway.blockchain_client import BlockchainClient, ValidatorNode, load_client_config
 from gateway.requests import parse_batch_id
+from serving.conditions import Code, has_code, read_conditions
 from tests.support.organiser import in_process
 from tests.support.processes import ENVIRONMENT, Cluster, command, free_ports, until
 
@@ -174,7 +175,7 @@ def lose_disk(gateway: Path) -> None:
 def running(cluster: Cluster, verb: str, config: Path, url: str) -> Iterator[None]:
     def answers() -> bool:
         with contextlib.suppress(httpx.HTTPError):
-            return cluster.http.get(url + "/health").is_success
+            return not has_code(read_conditions(cluster.http.get(url + "/ready").json()), Code.STARTING)
         return False
 
     with subprocess.Popen(command(verb, "--config", str(config)), env=ENVIRONMENT) as process:

@@ -38,6 +38,7 @@ def test_requests_are_served_during_the_drain_period(
         )
     try:
         until(lambda: answer("/health")[0] == 200, 60, (tmp_path / "log.txt").read_text())
+        until(lambda: '"starting"' not in answer("/ready")[1], 60, "its start is over")
         process.send_signal(signal.SIGTERM)
         until(lambda: "stopping" in answer("/ready")[1], 20, "says that it is being stopped")
         assert answer("/ready")[0] == 503

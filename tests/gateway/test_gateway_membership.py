@@ -194,7 +194,9 @@ async def test_a_gateway_that_starts_far_behind_is_not_ready(tmp_path: Path, end
         await site.stop()
         site.reach(3)
         await start(site)
-        assert (await site.api.get("/ready")).status_code == 503
+        ready = await site.api.get("/ready")
+        assert ready.status_code == 503
+        assert "starting" in [condition["code"] for condition in ready.json()["conditions"]], "`psephos start` waits"
         shown = await results(site.api)
         assert (shown["state"], shown["stale"]) == ("open", True)
         assert [await vote(site, "ann"), await vote(site, "ann", 2), await vote(site, "earlier")] == [503, 503, 202]

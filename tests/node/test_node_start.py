@@ -49,6 +49,7 @@ async def test_consensus_and_calls_wait_for_the_filters(
             assert (await client.get("/health")).json()["height"] == 0
             ready = await client.get("/ready")
         assert (ready.status_code, ready.json()["reason"][:8]) == (503, "starting")
+        assert [condition["code"] for condition in ready.json()["conditions"]] == ["starting"]
         assert await status_of_call() == b"503"
         if not is_interrupted:
             rebuilt_ms = monotonic_ms()

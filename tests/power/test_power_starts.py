@@ -57,7 +57,7 @@ def running(kind: str, folder: Path, works: Callable[[], bool]) -> Iterator[None
 def has_made_a_key(cluster: Cluster) -> bool:
     """Whether the validator signs blocks, and has brought its ceremony to an end without losing its share."""
     call = {"to": "0x" + trustees.CONTRACT.address.hex(), "data": "0x" + trustees.ABI.encode_call("keyInForce").hex()}
-    if not int(cluster.call(1, "eth_call", call, "latest"), 16):
+    if cluster.height(1) < 0 or not int(cluster.call(1, "eth_call", call, "latest"), 16):
         return False
     shown = cluster.http.get(cluster.rpc_url(1) + "/ready").json()
     return bool(shown["ready"]) and not shown["concerns"]

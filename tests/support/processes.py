@@ -61,9 +61,10 @@ class Cluster(Network):
         return answer["result"]
 
     def height(self, number: int) -> int:
-        """The final height of validator `number`, or -1 if it does not answer."""
+        """The final height of validator `number`, or -1 if it does not answer, or is still starting."""
+        body = {"jsonrpc": "2.0", "id": 1, "method": "eth_blockNumber", "params": []}
         try:
-            return int(self.call(number, "eth_blockNumber"), 16)
+            return int(self.http.post(self.rpc_url(number), json=body).raise_for_status().json()["result"], 16)
         except (httpx.HTTPError, ValueError):
             return -1
 
