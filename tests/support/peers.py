@@ -5,7 +5,7 @@ import socket
 import ssl
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -24,14 +24,18 @@ from node.p2p.session import Hello, SessionLimits, encode_hello
 from node.p2p.tls import make_context, make_credentials
 
 DOMAIN = Domain(7770, bytes(range(32)))
-DEADLINE_S = 10.0
+DEADLINE_S = 30.0
+NEVER_MS = 600_000  # longer than any test may take
+# Pings and retries come quickly, but nothing times out, however busy the machine is. For timeouts, see SessionClock.
 QUICK = NetworkPolicy(
-    session=SessionLimits(hello_ms_max=700, ping_after_ms=100, idle_timeout_ms=600, frame_ms_max=700),
+    session=SessionLimits(hello_ms_max=NEVER_MS, ping_after_ms=100, idle_timeout_ms=NEVER_MS, frame_ms_max=NEVER_MS),
     dial=DialPolicy(first_ms=20, cap_ms=200, steady_ms=500),
     tick_ms=20,
+    handshake_ms_max=NEVER_MS,
     announce_first_ms=20,
     announce_cap_ms=200,
 )
+WITH_TIMEOUTS = replace(QUICK, session=SessionLimits())  # the limits that users have
 
 
 def key_of(number: int) -> SigningKey:
@@ -133,6 +137,22 @@ class PeerGroup:
     async def stop(self, node: Node) -> None:
         self.nodes.remove(node)
         await node.network.stop()
+
+
+class SessionClock:
+    """The clock of a group's sessions. It stands still unless the test advances it. Dialling stays on real time."""
+
+    def __init__(self, group: PeerGroup) -> None:
+        self._group = group
+        self.now_ms = 0
+
+    def advance(self, duration_ms: int) -> None:
+        """Let time pass tick by tick, since a session takes a leap for a pause of its process. Nothing is read."""
+        for _ in range(duration_ms // QUICK.tick_ms):
+            self.now_ms += QUICK.tick_ms
+            for node in self._group.nodes:
+                for connection in list(node.network._connections):
+                    connection.tick()
 
 
 def client_context(number: int, domain: Domain = DOMAIN) -> ssl.SSLContext:

@@ -4,10 +4,11 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 from pathlib import Path
 
+import pytest
 import pytest_asyncio
 import uvloop
 
-from tests.support.peers import PeerGroup
+from tests.support.peers import PeerGroup, SessionClock
 
 
 def pytest_asyncio_loop_factories() -> Mapping[str, Callable[[], asyncio.AbstractEventLoop]]:
@@ -21,3 +22,10 @@ async def peer_group(tmp_path: Path) -> AsyncIterator[PeerGroup]:
     yield peer_group
     for node in list(peer_group.nodes):
         await peer_group.stop(node)
+
+
+@pytest.fixture
+def session_clock(peer_group: PeerGroup, monkeypatch: pytest.MonkeyPatch) -> SessionClock:
+    clock = SessionClock(peer_group)
+    monkeypatch.setattr("node.p2p.connection.monotonic_ms", lambda: clock.now_ms)
+    return clock

@@ -19,7 +19,7 @@ from chain.domain import Domain
 from chain.genesis import Genesis, domain_of, genesis_document
 from node.p2p.discovery import ANSWER_BYTES_MAX
 from serving.http.accepting import stop_listening
-from tests.support.peers import DOMAIN, QUICK, PeerGroup, key_of, until
+from tests.support.peers import DEADLINE_S, DOMAIN, NEVER_MS, QUICK, PeerGroup, key_of, until
 
 Respond = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -76,7 +76,7 @@ async def test_a_refused_connection_ends_the_wait_for_a_peer_while_the_bootnode_
             await peer_group.stop(node)
     with socket.create_server(("127.0.0.1", 0)) as hanging:
         url = f"http://127.0.0.1:{hanging.getsockname()[1]}"
-        policy = replace(QUICK, bootnode_ms_max=600_000)
+        policy = replace(QUICK, bootnode_ms_max=NEVER_MS)
         again = await peer_group.start(1, domain=domain, bootnodes=[url], policy=policy)
         await until(lambda: not again.network.link(key_of(2).address).is_opening)
         assert again.network.link(key_of(3).address).is_opening, "the bootnode may still tell where this one is"
@@ -256,7 +256,7 @@ async def test_discovery_stops_even_if_woken_at_the_same_time(peer_group: PeerGr
         await until(lambda: discovery._record is not None)
         await asyncio.sleep(0.1)  # lets the first poll finish, so that the discovery task is sleeping
         discovery.wake()
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(DEADLINE_S):
             await peer_group.stop(node)
 
 

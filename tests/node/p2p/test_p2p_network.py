@@ -17,14 +17,17 @@ from node.p2p.events import Connected, Disconnected, FrameReceived, PeerEvent
 from node.p2p.framing import encode_frame
 from node.p2p.kinds import BLOCK_BYTES_MAX_DEFAULT, FrameKind
 from node.p2p.network import PeerNetwork
+from node.p2p.policy import NetworkPolicy
 from node.p2p.session import LocalError
 from tests.support.peers import (
     DEADLINE_S,
     DOMAIN,
     QUICK,
+    WITH_TIMEOUTS,
     HandMadePeer,
     Node,
     PeerGroup,
+    SessionClock,
     client_context,
     hello_frame,
     key_of,
@@ -32,9 +35,9 @@ from tests.support.peers import (
 )
 
 
-async def pair(peer_group: PeerGroup) -> tuple[Node, Node]:
-    first = await peer_group.start(1)
-    second = await peer_group.start(2, knows=[(first.address, first.network.endpoint)])
+async def pair(peer_group: PeerGroup, policy: NetworkPolicy = QUICK) -> tuple[Node, Node]:
+    first = await peer_group.start(1, policy=policy)
+    second = await peer_group.start(2, policy=policy, knows=[(first.address, first.network.endpoint)])
     await until(lambda: first.connected_to() and second.connected_to())
     return first, second
 
@@ -139,30 +142,33 @@ async def test_malformed_frames_end_the_session(peer_group: PeerGroup, data: byt
     peer.close()
 
 
-@pytest.mark.slow
-async def test_frozen_peer_is_dropped_after_the_idle_timeout(peer_group: PeerGroup) -> None:
+async def test_frozen_peer_is_dropped_after_the_idle_timeout(
+    peer_group: PeerGroup, session_clock: SessionClock
+) -> None:
     """The peer acts like a process frozen by SIGSTOP: its socket stays open, but it neither reads nor answers."""
-    first = await peer_group.start(1)
+    first = await peer_group.start(1, policy=WITH_TIMEOUTS)
     peer = await hand_made(peer_group, first)
-    began = time.monotonic()
+    session_clock.advance(WITH_TIMEOUTS.session.idle_timeout_ms)
+    assert first.connected_to() == {key_of(7).address}
+    session_clock.now_ms += 1  # the network's own tick must notice this
     await until(first.lost)
     assert "silent" in first.lost()[0]
-    assert 0.4 < time.monotonic() - began < 3  # the limit is 600 ms, but the check may run late
     assert first.network.peers() == []
     peer.close()
 
 
-@pytest.mark.slow
-async def test_a_quiet_peer_that_answers_is_kept(peer_group: PeerGroup) -> None:
-    first, second = await pair(peer_group)
-    await asyncio.sleep(3 * QUICK.session.idle_timeout_ms / 1000)
+async def test_a_quiet_peer_that_answers_is_kept(peer_group: PeerGroup, session_clock: SessionClock) -> None:
+    first, second = await pair(peer_group, WITH_TIMEOUTS)
+    connections = first.network._peers[second.address], second.network._peers[first.address]
+    while session_clock.now_ms < 2 * WITH_TIMEOUTS.session.frame_ms_max:  # the longest of the limits
+        session_clock.advance(WITH_TIMEOUTS.session.ping_after_ms)
+        await until(lambda: not any(connection.is_silent() for connection in connections))
     assert first.lost() == []
     assert second.lost() == []
 
 
-@pytest.mark.slow
 async def test_a_peer_that_never_says_hello_is_dropped(peer_group: PeerGroup) -> None:
-    first = await peer_group.start(1)
+    first = await peer_group.start(1, policy=replace(QUICK, session=replace(QUICK.session, hello_ms_max=100)))
     peer = HandMadePeer(first.port, client_context(7))
     await asyncio.to_thread(peer.begin, hello_frame()[:9])
     await asyncio.to_thread(peer.read_to_end)  # ends, since the server closes the connection
@@ -170,28 +176,21 @@ async def test_a_peer_that_never_says_hello_is_dropped(peer_group: PeerGroup) ->
     peer.close()
 
 
-async def chatter(peer: HandMadePeer) -> None:
-    """Send pings forever, and never read."""
-    while True:
-        await asyncio.to_thread(peer.send, encode_frame(FrameKind.STATUS, b"here I am"))
-        await asyncio.sleep(0.05)
-
-
-@pytest.mark.slow
-async def test_a_peer_that_reads_nothing_is_dropped(peer_group: PeerGroup) -> None:
-    """The peer keeps sending pings but never reads. Once its send queue is full, bulk messages are refused."""
-    limits = replace(QUICK.session, lane_bytes_max=8 << 20, bytes_per_s_min=1 << 20)
+async def test_a_peer_that_reads_nothing_is_dropped(peer_group: PeerGroup, session_clock: SessionClock) -> None:
+    """The peer keeps sending messages but never reads. Once its send queue is full, bulk messages are refused."""
+    limits = replace(WITH_TIMEOUTS.session, lane_bytes_max=8 << 20, bytes_per_s_min=1 << 20)
     first = await peer_group.start(1, policy=replace(QUICK, session=limits))
     peer = await hand_made(peer_group, first)
-    talking = asyncio.create_task(chatter(peer))
     accepted = [first.network.send(key_of(7).address, FrameKind.BLOCKS, bytes(1024 * 1024)) for _ in range(20)]
     assert accepted[:4] == [True] * 4
     assert accepted[-1] is False
-    assert first.connected_to() == {key_of(7).address}
+    connection = first.network._peers[key_of(7).address]
+    while first.connected_to() and session_clock.now_ms < 2 * limits.frame_ms_max:
+        await asyncio.to_thread(peer.send, encode_frame(FrameKind.STATUS, b"here I am"))
+        await until(lambda: not connection.is_silent())
+        session_clock.advance(limits.ping_after_ms)
     await until(first.lost)
     assert "a ping behind" in first.lost()[0]
-    talking.cancel()
-    await asyncio.gather(talking, return_exceptions=True)
     peer.close()
 
 
@@ -210,11 +209,12 @@ async def test_a_peer_that_does_not_keep_up_with_consensus_is_dropped(peer_group
 
 @pytest.mark.slow
 async def test_a_peer_that_talks_too_fast_is_slowed_down_and_not_dropped(peer_group: PeerGroup) -> None:
-    slow = replace(QUICK, session=replace(QUICK.session, frames_per_s_max=1000, idle_timeout_ms=5000))
+    slow = replace(QUICK, session=replace(QUICK.session, frames_per_s_max=1000))
     first = await peer_group.start(1, policy=slow)
     peer = await hand_made(peer_group, first)
     began = time.monotonic()
     await asyncio.to_thread(peer.send, encode_frame(FrameKind.STATUS, b"!") * 2500)
+    await until(lambda: len(first.received()) == 2500)  # or one read might also take the next frame
     await asyncio.to_thread(peer.send, encode_frame(FrameKind.STATUS, b"?"))
     await until(lambda: (FrameKind.STATUS, b"?") in first.received())
     assert time.monotonic() - began > 1
@@ -249,6 +249,7 @@ async def test_a_restarted_peer_replaces_its_old_connection(peer_group: PeerGrou
     new.close()
 
 
+@pytest.mark.usefixtures("session_clock")  # so the first process never seems to have missed a ping
 async def test_second_process_with_the_same_key_is_refused_until_the_first_ends(peer_group: PeerGroup) -> None:
     """Two processes use the same node key. The second process is refused and reported, no matter which side dialled.
 
@@ -283,8 +284,10 @@ async def test_simultaneous_dials_leave_one_working_connection(peer_group: PeerG
     while opened != [first.sessions_opened(), second.sessions_opened()]:
         opened = [first.sessions_opened(), second.sessions_opened()]
         await asyncio.sleep(0.3)  # longer than any back-off
+        await until(
+            lambda: all(node.connected_to() and len(node.network._connections) == 1 for node in (first, second))
+        )
     assert {first.network.peers()[0].direction, second.network.peers()[0].direction} == {"in", "out"}
-    assert len(first.network._connections) == len(second.network._connections) == 1
     assert max(opened) <= 2
     assert first.network.send(second.address, FrameKind.STATUS, b"one")
     assert second.network.send(first.address, FrameKind.STATUS, b"two")
@@ -333,15 +336,15 @@ async def test_non_members_cannot_use_up_the_handshakes_permanently(peer_group: 
     first = await peer_group.start(1, policy=replace(QUICK, handshakes_max=3, handshake_ms_max=300))
     idle = [await asyncio.open_connection("127.0.0.1", first.port) for _ in range(6)]
     for reader, writer in idle:
-        assert await asyncio.wait_for(reader.read(), 5) == b""
+        assert await asyncio.wait_for(reader.read(), DEADLINE_S) == b""
         writer.close()
+    first.network._listener._policy = replace(QUICK, handshakes_max=3)  # the member's handshake may take longer
     second = await peer_group.start(2, knows=[(first.address, first.network.endpoint)])
     await until(lambda: first.connected_to() == {second.address})
 
 
 async def test_one_member_cannot_hold_many_connections_without_a_hello(peer_group: PeerGroup) -> None:
-    limits = replace(QUICK.session, hello_ms_max=60_000, idle_timeout_ms=60_000)
-    first = await peer_group.start(1, policy=replace(QUICK, session=limits))
+    first = await peer_group.start(1)
     context = client_context(7)
     waiting = []
     for _ in range(first.network.policy.unopened_per_peer_max):
@@ -396,9 +399,8 @@ async def test_pending_handshakes_do_not_delay_stop(peer_group: PeerGroup) -> No
         _reader, writer = await asyncio.open_connection("127.0.0.1", first.port)
         mute.setblocking(False)
         accepted, _ = await asyncio.get_running_loop().sock_accept(mute)  # the dialler now waits for TLS
-        began = time.monotonic()
-        await peer_group.stop(first)
-        assert time.monotonic() - began < 2
+        async with asyncio.timeout(DEADLINE_S):  # the handshakes never time out
+            await peer_group.stop(first)
         accepted.close()
         writer.close()
     gc.collect()

@@ -8,13 +8,12 @@ import pytest
 
 from node.p2p.kinds import FrameKind
 from node.p2p.policy import NetworkPolicy
-from node.p2p.session import SessionLimits
 from node.p2p.switch import SwitchedConnection
 from serving.link_faults import READ_EVERY_MS, LinkFault, delay_ms, encode_faults, mbit_s
-from tests.support.peers import QUICK, Node, PeerGroup, key_of, until
+from tests.support.peers import NEVER_MS, QUICK, WITH_TIMEOUTS, Node, PeerGroup, SessionClock, key_of, until
 
 CUT = LinkFault("partition", ("1",))
-PATIENT = replace(QUICK, session=SessionLimits(hello_ms_max=60_000, ping_after_ms=60_000, idle_timeout_ms=60_000))
+PATIENT = replace(QUICK, session=replace(QUICK.session, ping_after_ms=NEVER_MS))
 
 
 async def put(group: PeerGroup, *faults: LinkFault) -> None:
@@ -66,9 +65,12 @@ async def test_a_link_that_is_dialled_during_a_cut_opens_only_after_it(peer_grou
 
 
 @pytest.mark.slow
-async def test_both_sides_of_a_long_cut_time_out_and_meet_again(peer_group: PeerGroup) -> None:
-    one, two = await pair(peer_group, policy=QUICK)
+async def test_both_sides_of_a_long_cut_time_out_and_meet_again(
+    peer_group: PeerGroup, session_clock: SessionClock
+) -> None:
+    one, two = await pair(peer_group, policy=WITH_TIMEOUTS)
     await put(peer_group, CUT)
+    session_clock.advance(2 * WITH_TIMEOUTS.session.idle_timeout_ms)
     await until(lambda: not one.connected_to() and not two.connected_to() and one.lost() and two.lost())
     assert all(node.lost()[-1].startswith("silent for") for node in (one, two))
     await put(peer_group)
