@@ -30,6 +30,9 @@ FREE = "expects a suggested price above 0; it is 0 here, since the base fee stay
 ENS = "web3.py 8.0 resolves names with a normaliser that fails on idna 3.20, before it sends anything"
 TYPED = "web3.py 8.0 (web3._utils.abi, async_map_if_collection) fails on any mapping, before it sends anything"
 MADE_UP = "gives web3.py a made-up notification, and fails if that of a real block comes first"
+# The test cancels a call after 10 ms. Over WebSocket, that passes through nested `asyncio.wait_for`s of web3.py, which
+# on Python 3.11 lose a cancellation that coincides with the answer. No node can make that test reliable.
+FLAKY = "web3.py itself marks it as flaky (`xfail`), so it could never fail; its blocking variant runs"
 OTHER_CLASS = "expects eth-tester's class of exception; the same refusal is tested in test_rpc_signing.py"
 
 # Maps each excluded test to the reason. Names omit the prefix `test_` or `test_async_`, so they match both variants.
@@ -64,7 +67,7 @@ EXCLUDED = {
     "eth_new_filter": EVENTS,
     "invalid_eth_sign_typed_data": OTHER_CLASS,
 }
-EXCLUDED_ASYNC = {"eth_sign_typed_data": TYPED}
+EXCLUDED_ASYNC = {"eth_sign_typed_data": TYPED, "eth_wait_for_transaction_receipt_unmined": FLAKY}
 BASES = (
     *(EthModuleTest, NetModuleTest, Web3ModuleTest, AsyncEthModuleTest, AsyncNetModuleTest, AsyncWeb3ModuleTest),
     PersistentConnectionProviderTest,
