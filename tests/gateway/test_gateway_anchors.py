@@ -108,13 +108,13 @@ async def test_anchor_that_becomes_final_during_a_read_is_shown_with_its_block(
         assert (shown["status"], shown["block_number"] is None) == ("completed", False)
 
 
+@pytest.mark.usefixtures("patient_anchor_lookups")
 async def test_readers_do_not_keep_a_new_anchor_from_hearing_of_its_conflict(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     other = anchor_call(Anchor(BATCH.bytes + bytes(16), bytes.fromhex("ab" * 32), 3, ""))
     network.node.include(network.node.sign(GATEWAY_KEY, ADDRESSES["Anchors"], other))
     network.mining = False
-    monkeypatch.setattr("gateway.api.anchors.LOOK_UP_S", 10)
     async with network.gateway() as (_, api):
         for _number in range(2):
             waiting = body("ab" * 32) | {"batch_id": str(uuid.uuid4())}

@@ -229,10 +229,8 @@ async def post_together(api: Caller, bodies: list[dict[str, Any]], keys: Sequenc
     return [(int(status.split()[1]), document.get("code") or document["status"]) for status, _, document in answers]
 
 
-async def test_each_anchor_of_a_group_gets_its_own_answer(
-    network: Network, anchor_groups: list[list[str]], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("gateway.api.anchors.LOOK_UP_S", 10)  # this is about the answers after a lookup in time
+@pytest.mark.usefixtures("patient_anchor_lookups")
+async def test_each_anchor_of_a_group_gets_its_own_answer(network: Network, anchor_groups: list[list[str]]) -> None:
     async with network.gateway("earlier") as (gateway, api):
         await post_together(api, [fields("aa", 1), fields("aa", 2)])
         await until(lambda: gateway.outbox.pending_count == 0, "both anchors are final")

@@ -111,6 +111,7 @@ async def test_without_validators_votes_wait_in_the_journal_and_arrive_once_in_o
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("patient_anchor_lookups")
 async def test_a_lost_journal_neither_counts_twice_nor_forgets_what_is_final(network: Network) -> None:
     async with network.gateway() as (_, api):
         record = (await api.vote("ann", 1, transaction_id="tx")).json()

@@ -48,5 +48,14 @@ def fast_lane(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 @pytest.fixture
+def patient_anchor_lookups(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For tests that expect 200 or 409 for an anchor that only the chain has.
+
+    A gateway gives the validators 30 ms to report such an anchor, and then answers 202. A busy machine misses that.
+    """
+    monkeypatch.setattr("gateway.api.anchors.LOOK_UP_S", 30.0)
+
+
+@pytest.fixture
 def domain() -> Domain:
     return DOMAIN
