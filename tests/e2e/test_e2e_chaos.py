@@ -8,8 +8,8 @@ import shlex
 import subprocess
 import sys
 from collections import defaultdict
-from collections.abc import Sequence
 from pathlib import Path
+from statistics import median
 
 import pytest
 from rich.console import Console
@@ -248,10 +248,13 @@ def check_growth(result: ChaosRecord) -> None:
         by_name[usage.name].append(usage)
     for name, usages in by_name.items():
         quarter = len(usages) // 4
-        early, late = _most(usages[quarter : 2 * quarter]), _most(usages[-quarter:])
-        assert late[1] <= early[1] + 6, f"{name}: {early[1]} → {late[1]} descriptors"
-        assert late[0] <= early[0] + 24 * MIB, f"{name}: {early[0] / MIB:.0f} → {late[0] / MIB:.0f} MiB"
-
-
-def _most(usages: Sequence[Usage]) -> tuple[int, int]:
-    return max(usage.resident_bytes for usage in usages), max(usage.descriptors for usage in usages)
+        early = usages[quarter : 2 * quarter]
+        late = usages[-quarter:]
+        # A burst of calls, as after a gateway's restart, opens many pooled connections at both ends. That may happen in
+        # any quarter, so two peaks cannot be compared. A leak stays, and so it raises the median above the early peak.
+        early_descriptors = max(usage.descriptors for usage in early)
+        late_descriptors = median(usage.descriptors for usage in late)
+        assert late_descriptors <= early_descriptors + 6, f"{name}: {[usage.descriptors for usage in usages]}"
+        early_mib = max(usage.resident_bytes for usage in early) / MIB
+        late_mib = max(usage.resident_bytes for usage in late) / MIB
+        assert late_mib <= early_mib + 24, f"{name}: {early_mib:.0f} → {late_mib:.0f} MiB"
