@@ -1,0 +1,53 @@
+"""Evaluates alert rules with Prometheus' own `promtool`, on series with one sample a minute."""
+
+import json
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(shutil.which("promtool") is None, reason="NOT RUN: promtool is not installed"),
+]
+
+RULES = Path(__file__).resolve().parents[2] / "deploy" / "helm" / "alerts.yml"
+MIB = 1 << 20
+GIB = 1 << 30
+MEMORY = 'process_resident_memory_bytes{job="psephos-gateway"}'
+FREE = 'psephos_disk_free_bytes{instance="a",what="chain"}'
+CHAIN = 'psephos_leveldb_files_bytes{instance="a"}'
+LEFT = 'psephos_gateway_delivery_left_seconds{gateway="0x01"}'
+LATE = 'psephos_gateway_rejected_ballots_total{reason="too-late"}'
+
+
+# In promtool's notation, `5x90` repeats a value for 90 minutes, and `_` is a missing sample.
+@pytest.mark.parametrize(
+    ("alert", "series", "is_firing"),
+    [
+        ("PsephosMemoryHigh", {MEMORY: f"{769 * MIB}x90"}, True),
+        ("PsephosMemoryHigh", {MEMORY: f"{767 * MIB}x90"}, False),
+        ("PsephosDiskLow", {CHAIN: f"{50 * GIB}x90", FREE: f"{51 * GIB}x90"}, True),  # a backup still fits
+        ("PsephosDiskLow", {CHAIN: f"{50 * GIB}x90", FREE: f"{53 * GIB}x90"}, False),
+        ("PsephosDeliveryOverdue", {LEFT: "_x80 600-60x10"}, True),
+        ("PsephosDeliveryOverdue", {LEFT: "600-60x5 stale"}, False),
+        ("PsephosVotesMissedTheEnd", {LATE: "0x80 3x10"}, True),
+        ("PsephosVotesMissedTheEnd", {LATE: "_x80 3x10"}, True),  # rejected before the first scrape
+        ("PsephosVotesMissedTheEnd", {LATE: "0x10 3x80"}, False),  # over an hour ago
+    ],
+)
+def test_an_alert_fires_only_when_it_should(
+    tmp_path: Path, alert: str, series: dict[str, str], is_firing: bool
+) -> None:
+    expectation = {
+        "expr": f'count(ALERTS{{alertname="{alert}",alertstate="firing"}}) or vector(0)',
+        "eval_time": "90m",
+        "exp_samples": [{"labels": "{}", "value": int(is_firing)}],
+    }
+    samples = [{"series": name, "values": values} for name, values in series.items()]
+    test = {"interval": "1m", "input_series": samples, "promql_expr_test": [expectation]}
+    path = tmp_path / "test.json"
+    path.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
+    done = subprocess.run(["promtool", "test", "rules", str(path)], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
