@@ -11,7 +11,7 @@ import psutil
 import uvloop
 
 from bench import tables
-from bench.limits import floods, gateway_memory, validator
+from bench.limits import combined, floods, gateway_memory, validator
 from bench.limits.trial import Figures, Row, Trial
 from chain.errors import CommandError, describe
 from cluster.compose import ComposeProject
@@ -24,6 +24,7 @@ ROWS: dict[str, Row] = {
     **gateway_memory.ROWS,
     **floods.ROWS,
     **validator.ROWS,
+    **combined.ROWS,
 }
 
 

@@ -28,7 +28,8 @@ WAIT = {"Prefer": "wait=30"}
 WITHIN_S = 300.0
 
 
-def _url(trial: Trial) -> str:
+def first_url(trial: Trial) -> str:
+    """The URL of the validator that gets the load."""
     return next(iter(trial.bed.rpc_urls.values()))
 
 
@@ -38,7 +39,7 @@ def _edit_chain_table(data_dir: Path, lines: str) -> None:
         path.write_text(re.sub(r"(?m)^keep_states = .*", lines, path.read_text()))
 
 
-async def _send_data(trial: Trial, count: int) -> int:
+async def send_data(trial: Trial, count: int) -> int:
     """Send transfers with data from a new account, a batch for each block. Returns how many became final.
 
     It ends when the validator refuses or drops one.
@@ -59,7 +60,7 @@ async def _send_data(trial: Trial, count: int) -> int:
     async with session_from("127.0.0.3") as session, asyncio.timeout(WITHIN_S):
         while final == sent < count:
             sent = min(count, sent + TRANSFERS_A_BATCH)
-            async with session.post(_url(trial), json=list(map(transfer, range(final, sent)))) as answer:
+            async with session.post(first_url(trial), json=list(map(transfer, range(final, sent)))) as answer:
                 await answer.read()
             while (final := await nonce_at("latest")) < await nonce_at("pending"):  # noqa: ASYNC110 - another process
                 await asyncio.sleep(POLL_S)
@@ -99,11 +100,11 @@ async def _block_readers(trial: Trial) -> None:
     election = await create_election(trial.bed.gateway_url, OPTIONS)
     first = int(await trial.bed.call("eth_blockNumber"), 16) + 1
     count = trial.scaled(28_000_000 // DATA_BYTES)
-    if await _send_data(trial, count) < count:
+    if await send_data(trial, count) < count:
         raise CommandError("the validator has refused the transfers that fill the chain")
     last = int(await trial.bed.call("eth_blockNumber"), 16)
     batch = [rpc_call("eth_getBlockByNumber", hex(height), True) for height in range(first, last + 1)]
-    url = _url(trial)
+    url = first_url(trial)
     async with trial.voting(election):
         by_http = await asyncio.gather(*(_read_by_http(url, f"127.0.1.{host}", batch) for host in range(1, 17)))
         by_websocket = await asyncio.gather(*(_read_by_websocket(url, batch) for _ in range(4)))
@@ -142,7 +143,7 @@ async def _outsider_data(trial: Trial) -> None:
         before = trial.bed.folder_sizes()
         until_s = time.monotonic() + trial.scaled(25)
         while time.monotonic() < until_s:
-            stored += await _send_data(trial, TRANSFERS_A_BATCH)
+            stored += await send_data(trial, TRANSFERS_A_BATCH)
     grown = max(size - before[name] for name, size in trial.bed.folder_sizes().items())
     trial.figures.notes.append(f"a validator grew by {grown / 1e6:.1f} MB, with the votes")
     if stored:
