@@ -455,6 +455,12 @@ class Mempool:
         if rank is Rank.MEMBER:
             total = len(self._by_hash)
             total_bytes = self.bytes_count
+        elif rank is Rank.NEW:
+            # With its first final transaction, a new sender moves all its others to KNOWN, even if that rank is full.
+            # The excess still counts here. Otherwise, one new account after another could grow the mempool without end.
+            known_share = limits.rank_shares[Rank.KNOWN]
+            total += max(0, self._counts[Rank.KNOWN] - int(limits.transactions_max * known_share))
+            total_bytes += max(0, self._bytes_counts[Rank.KNOWN] - int(limits.bytes_max * known_share))
         share = limits.rank_shares[rank]
         if count >= limits.reserved_transactions:
             share *= 1.0 - limits.reserved_share

@@ -1,5 +1,10 @@
 """Large transactions from unknown accounts: blocks stay small, and each transaction gets its turn."""
 
+import contextlib
+
+import pytest
+
+from chain.errors import InvalidTransaction
 from node.mempool.pool import LARGE_BYTES, LARGE_BYTES_SHARE
 from tests.support.chain import GATEWAY, RICH
 from tests.support.mempools import GAS_MAX, NEWCOMER, Accounts, make, outsiders, pool, select
@@ -37,3 +42,19 @@ def test_a_block_is_never_empty_because_all_that_waits_is_large() -> None:
         assert select(mempool, accounts) == [transaction]
         accounts.nonces[transaction.sender] = 1
         mempool.remove_finalised([transaction], accounts.nonce)
+
+
+@pytest.mark.parametrize("limit", [{"transactions_max": 50}, {"bytes_max": 50 * 1_100}])
+def test_new_accounts_that_become_known_cannot_take_the_members_share(limit: dict[str, int]) -> None:
+    accounts = Accounts()
+    mempool = pool(**limit)
+    mempool.set_members({GATEWAY.address})
+    for key in outsiders(8, accounts):
+        flood = [make(key, nonce, data=bytes(1_000), gas_limit=50_000) for nonce in range(10)]
+        with contextlib.suppress(InvalidTransaction):
+            for transaction in flood:
+                mempool.add(transaction, state=accounts)
+        accounts.nonces[key.address] = 1
+        mempool.remove_finalised(flood[:1], accounts.nonce)
+    assert 25 <= len(mempool) <= 30
+    mempool.add(make(GATEWAY), state=accounts)
