@@ -214,6 +214,7 @@ class Service:
             advertise=config.p2p.advertise or "",
             name=config.name,
             is_member=self._may_connect,
+            is_validator=lambda address: address in self.chain.next_validators,
             on_event=self._on_peer_event,
             head_height=lambda: self.chain.head.number,
             block_bytes_max=self.chain.genesis.block_bytes_max,

@@ -174,6 +174,10 @@ class PeerConnection(asyncio.Protocol):
         """The figures that the session has measured."""
         return Link() if self._session is None else self._session.link(now_ms=monotonic_ms())
 
+    def fetches_bytes(self) -> int:
+        """See `Outbox.fetches_bytes`."""
+        return 0 if self._session is None else self._session.fetches_bytes
+
     def awaits_hello_from(self, address: bytes) -> bool:
         """Whether the peer has proven this address, and the connection still waits for its hello."""
         return not self.open_result.done() and self.identity is not None and self.identity.address == address

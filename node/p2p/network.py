@@ -49,6 +49,7 @@ class PeerNetwork:
         bind: the host and port to listen on. Port 0 lets the system choose.
         advertise: the `host:port` that peers are told to dial. If empty, the bound address is used.
         is_member: returns whether an address may connect now.
+        is_validator: returns whether a member is a validator. The send queues of all others share one limit.
         on_event: must return quickly. It is called in the event loop, never from within a call to this object.
         head_height: returns the height to report in our hello message.
         bootnodes: http(s) URLs.
@@ -67,6 +68,7 @@ class PeerNetwork:
         is_member: Callable[[bytes], bool],
         on_event: Callable[[PeerEvent], None],
         head_height: Callable[[], int],
+        is_validator: Callable[[bytes], bool] = lambda _address: False,
         block_bytes_max: int = BLOCK_BYTES_MAX_DEFAULT,
         bootnodes: Sequence[str] = (),
         peers_file: Path | None = None,
@@ -84,6 +86,8 @@ class PeerNetwork:
             raise ValueError(f"p2p.advertise is needed: peers cannot dial the wildcard address {bind[0]!r}")
         self._name = name
         self._is_member = is_member
+        self._is_validator = is_validator
+        self._last_consensus: tuple[bytes | None, bytes] = (None, b"")  # a payload, and its frame
         self._on_event = on_event
         self._head_height = head_height
         self._session_key = Ed25519PrivateKey.generate()  # lives as long as the process
@@ -141,7 +145,34 @@ class PeerNetwork:
     def send(self, peer: bytes, kind: FrameKind, payload: bytes) -> bool:
         """Queue one message. Returns False if the peer is not connected or its queue is full; see `send_frame`."""
         connection = self._peers.get(peer)
-        return connection is not None and connection.send_frame(message_frame(kind, payload, self.caps), kind)
+        if connection is None or not connection.send_frame(self._frame(kind, payload), kind):
+            return False
+        if kind in (FrameKind.BLOCKS, FrameKind.GET_TRANSACTIONS) and not self._is_validator(peer):
+            self._limit_observers()
+        return not connection.is_over()
+
+    def _frame(self, kind: FrameKind, payload: bytes) -> bytes:
+        """Encode a message. A proposal is sent to one peer after another, and they all share one copy of it."""
+        if kind is not FrameKind.CONSENSUS:
+            return message_frame(kind, payload, self.caps)
+        if payload is not self._last_consensus[0]:
+            self._last_consensus = (payload, message_frame(kind, payload, self.caps))
+        return self._last_consensus[1]
+
+    def _limit_observers(self) -> None:
+        """Keep the blocks and requests that wait for all observers within what one validator may have.
+
+        The observer with the longest queue is disconnected. To refuse the newest message instead would let one that
+        never reads shut out the others. Validators do not count, so no observer can cost a validator its session.
+        """
+        queued = {
+            connection: connection.fetches_bytes()
+            for peer, connection in self._peers.items()
+            if not self._is_validator(peer)
+        }
+        while sum(queued.values()) > self.policy.session.lane_bytes_max:
+            longest = max(queued, key=queued.__getitem__)
+            longest.end(f"the send queues of observers are full, and this is the longest ({queued.pop(longest)} bytes)")
 
     def broadcast(self, kind: FrameKind, payload: bytes) -> None:
         """Queue one message for every connected peer. It is encoded only once."""

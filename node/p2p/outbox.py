@@ -53,6 +53,7 @@ class Outbox:
         self._block = b""  # the large consensus message that waits
         self._sent_block = _SentBlock(b"", 0, 0, 0)
         self._rest = memoryview(b"")
+        self._begun_fetch_bytes = 0  # the whole length of the frame in `_rest`, if that is from the lane of fetches
 
     def push(self, frame: bytes, kind: FrameKind, *, now_ms: int) -> bool:
         """Queue a frame. Returns False if its lane is full.
@@ -83,6 +84,7 @@ class Outbox:
 
     def _next_frame(self, now_ms: int) -> bytes:
         meter = self._meter
+        self._begun_fetch_bytes = 0
         if (ping := meter.take_ping(now_ms=now_ms)) is not None:
             return encode_frame(FrameKind.PING, ping)
         if self._urgent.frames:
@@ -90,8 +92,11 @@ class Outbox:
         elif self._block and (self._sent_block.repeat_ms is not None or meter.has_room):
             frame, self._block = self._block, b""
             self._sent_block = _SentBlock(frame, now_ms, meter.sent_bytes + len(frame))
-        elif (self._fetches.frames or self._gossip.frames) and meter.has_room:
-            frame = (self._fetches if self._fetches.frames else self._gossip).pop()
+        elif self._fetches.frames and meter.has_room:
+            frame = self._fetches.pop()
+            self._begun_fetch_bytes = len(frame)
+        elif self._gossip.frames and meter.has_room:
+            frame = self._gossip.pop()
         else:
             return b""
         meter.note_sent(len(frame), now_ms=now_ms)
@@ -101,6 +106,11 @@ class Outbox:
     def has_backlog(self) -> bool:
         """Whether gossip waits, or would have to."""
         return bool(self._gossip.frames) or not self._meter.has_room
+
+    @property
+    def fetches_bytes(self) -> int:
+        """The memory of final blocks and requests. Unlike broadcasts, these frames are made for each peer."""
+        return self._fetches.bytes_count + self._begun_fetch_bytes
 
     @property
     def bytes_count(self) -> int:

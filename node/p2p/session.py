@@ -122,6 +122,11 @@ class Session:
         return self._meter.round_trip_ms
 
     @property
+    def fetches_bytes(self) -> int:
+        """See `Outbox.fetches_bytes`."""
+        return self._outbox.fetches_bytes
+
+    @property
     def is_open(self) -> bool:
         """Whether the peer's hello has arrived and both sides have agreed on a protocol version."""
         return self.peer_hello is not None

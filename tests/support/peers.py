@@ -86,6 +86,7 @@ class PeerGroup:
         self.folder = folder
         self.faults_file: Path | None = None
         self.members: set[bytes] = {key_of(number).address for number in range(1, 8)}
+        self.validators: set[bytes] = set()
         self.nodes: list[Node] = []
 
     async def start(
@@ -122,6 +123,7 @@ class PeerGroup:
             advertise="",
             name=f"validator-{number}",
             is_member=lambda address: address in self.members,
+            is_validator=lambda address: address in self.validators,
             on_event=record,
             head_height=lambda: number * 100,
             bootnodes=tuple(bootnodes),

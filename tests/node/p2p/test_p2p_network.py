@@ -6,6 +6,7 @@ import gc
 import logging
 import socket
 import time
+import tracemalloc
 from dataclasses import replace
 
 import pytest
@@ -98,6 +99,36 @@ async def test_bulk_does_not_delay_consensus(peer_group: PeerGroup) -> None:
     assert first.network.send(second.address, FrameKind.CONSENSUS, b"vote")
     await until(lambda: len(second.received()) == 33)
     assert [kind for kind, _ in second.received()].index(FrameKind.CONSENSUS) <= 2
+
+
+async def hub_of_three(peer_group: PeerGroup) -> tuple[Node, list[bytes]]:
+    """A node whose lanes take 1 MB, and the addresses of its three peers."""
+    policy = replace(QUICK, session=replace(QUICK.session, lane_bytes_max=1_000_000))
+    hub = await peer_group.start(1, policy=policy)
+    knows = [(hub.address, hub.network.endpoint)]
+    peers = [await peer_group.start(number, policy=policy, knows=knows) for number in (2, 3, 4)]
+    await until(lambda: len(hub.connected_to()) == 3)
+    return hub, [peer.address for peer in peers]
+
+
+async def test_observers_share_one_limit_and_the_longest_queue_loses(peer_group: PeerGroup) -> None:
+    hub, (validator, greedy, modest) = await hub_of_three(peer_group)
+    peer_group.validators.add(validator)
+    for peer, size in ((validator, 900_000), (greedy, 800_000), (modest, 300_000)):
+        assert hub.network.send(peer, FrameKind.BLOCKS, bytes(size))
+    assert {peer.address for peer in hub.network.peers()} == {validator, modest}
+
+
+async def test_peers_share_one_copy_of_a_proposal(peer_group: PeerGroup) -> None:
+    hub, peers = await hub_of_three(peer_group)
+    proposal = bytes(500_000)
+    tracemalloc.start()
+    try:
+        assert all(hub.network.send(peer, FrameKind.CONSENSUS, proposal) for peer in peers)
+        assert tracemalloc.get_traced_memory()[0] < 2 * len(proposal)
+    finally:
+        tracemalloc.stop()
+    await until(lambda: all(node.received() == [(FrameKind.CONSENSUS, proposal)] for node in peer_group.nodes[1:]))
 
 
 async def test_a_handler_that_refuses_a_message_drops_the_peer(peer_group: PeerGroup) -> None:
