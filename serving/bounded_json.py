@@ -10,6 +10,7 @@ from typing import Any
 import orjson
 
 DEPTH_MAX = 64
+NAMING_BYTES_MAX = 2 << 20  # to find the repeated name in a longer text could take a second, and 8 times its size
 _CONTAINERS = frozenset({list, dict})
 _NOT_MARKS = bytes(set(range(256)) - set(b'",:[{'))
 
@@ -47,8 +48,9 @@ def parse_json(raw: bytes, values_max: int, depth_max: int = DEPTH_MAX) -> Any:
         raise NotJson(f"not JSON: {error}") from None
     # Each field has one colon. So if the parser has dropped a field, there are more colons than fields.
     colons = raw.count(b":")
-    is_flat = type(document) is dict and depth_max > 0 and raw.count(b"{") == 1 and 0x5B not in raw  # "["
-    fields = len(document) if is_flat else _count_fields(document, depth_max)  # most votes are flat
+    # Most votes and JSON-RPC calls have only one object, and too few arrays to be too deep. They need no walk.
+    is_simple = type(document) is dict and raw.count(b"{") == 1 and raw.count(b"[") < depth_max
+    fields = len(document) if is_simple else _count_fields(document, depth_max)
     if fields != colons and fields != _outside_strings(_marks(raw)).count(b":"):
         del document  # or there would be two
         raise _named_twice(raw, depth_max)
@@ -104,6 +106,8 @@ def _count_fields(document: Any, depth_max: int) -> int:
 
 def _named_twice(raw: bytes, depth_max: int) -> BadDocument:
     """The error for a text that names a field twice. Only the slower standard parser can tell which field it is."""
+    if len(raw) > NAMING_BYTES_MAX:
+        return BadDocument("ambiguous: an object has the same name twice")
     names: list[str] = []
 
     def note(pairs: list[tuple[str, Any]]) -> None:

@@ -12,7 +12,7 @@ from chain.state import State
 from chain.transaction import Transaction, decode_transaction, usable_gas
 from node.mempool.pool import Mempool
 from node.storage.ledger import Ledger
-from serving.admission.fairness import Budget, FairQueue
+from serving.admission.fairness import Budget, FairLock, FairQueue
 from serving.admission.pacing import SMALL_BATCH_MAX, Pace, Turn, Turns
 from serving.tasks import call_later
 
@@ -24,6 +24,9 @@ COUNT_MAX = 65_536  # maximum number of cached transactions; more than the mempo
 BYTES_MAX = 12 << 20  # maximum raw size of the cached transactions; their decoded form doubles the memory use
 # The state object caches every sender's account. To limit its memory, it is replaced after this many transactions.
 STATE_USES_MAX = 65_536
+# Call data is cheap to decode, but other fields are not: the access lists of one request could take seconds. After this
+# many bytes of those fields, a submission queues for a later pass of the event loop.
+STRUCTURE_BYTES_AT_ONCE = 256 << 10
 
 
 class Recovery:
@@ -150,6 +153,12 @@ class KnownTransactions:
         return transaction
 
 
+def _without_frames(refusal: InvalidTransaction) -> InvalidTransaction:
+    """Drop a refusal's tracebacks, which would keep its whole submission in memory until a garbage collection."""
+    refusal.__context__ = None
+    return refusal.with_traceback(None)
+
+
 class GarbledTransaction(PeerError):
     """A peer passed on bytes that no honest node accepts."""
 
@@ -186,6 +195,7 @@ class Intake:
         self._ledger = ledger
         self._mempool = mempool
         self.known = KnownTransactions()
+        self._decoding = FairLock()
         self._recover_senders = recover_senders
         self._check_ballots = check_ballots
         self._on_added = on_added
@@ -213,13 +223,19 @@ class Intake:
         garbled = ""
         outcomes: list[bytes | InvalidTransaction] = []
         fresh: list[tuple[int, Transaction]] = []
+        structure_bytes = 0
         for raw in raws:
+            if structure_bytes > STRUCTURE_BYTES_AT_ONCE:
+                structure_bytes = 0
+                await self._decoding.pass_through()
+            structure_bytes += len(raw)
             try:
                 transaction = self.known.decode(raw)
             except InvalidTransaction as refusal:
-                outcomes.append(refusal)
+                outcomes.append(_without_frames(refusal))
                 garbled = garbled or str(refusal)
                 continue
+            structure_bytes -= len(transaction.data)
             if transaction.hash in self._mempool:
                 outcomes.append(InvalidTransaction(NotAdmitted.ALREADY_KNOWN))
             else:
@@ -237,7 +253,7 @@ class Intake:
                     raise refusals[transaction.hash]
                 self._mempool.add(transaction, state=state)
             except InvalidTransaction as refusal:
-                outcomes[position] = refusal
+                outcomes[position] = _without_frames(refusal)
                 if not transaction.is_sender_known:
                     garbled = garbled or str(refusal)
             else:

@@ -1,12 +1,12 @@
 """Answers one JSON-RPC message: finds the method, reads its parameters, calls it, and encodes the result or error."""
 
 import asyncio
-import inspect
 import io
 import logging
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import nullcontext
+from types import CoroutineType
 
 from chain.errors import InvalidTransaction, NotAdmitted
 from chain.hexes import parse_data
@@ -38,6 +38,7 @@ UNKNOWN = "unknown"  # replaces unknown method names in metrics, to keep the num
 _PARSED_VALUE_BYTES = 100  # the usual memory of a parsed value, beside its text
 _TINY_BYTES = 256  # the values of a message up to this size fit into what every Holder counts
 _ITEM_BYTES = 400  # the memory of a Request, or of an Invalid with its error
+_WIDE_CHARACTER_BYTES = 4  # the most memory that a character of a string takes (PEP 393)
 _POLL = b'"poa_getBlocks"'
 
 
@@ -110,8 +111,8 @@ class Dispatcher:
         ANSWER_STARTED.set(False)
         untrusted = self._untrusted if self._untrusted is not None and self._untrusted.is_calling else None
         is_submission = any(map(body.__contains__, self._bulk_names))
-        is_poll = len(body) <= DENSE_BYTES and body.startswith(b"{") and _POLL in body
-        holder = Holder(self._memory, len(body), is_trusted=untrusted is None, is_urgent=is_submission or is_poll)
+        is_poll = len(body) <= DENSE_BYTES and _POLL in body and body.startswith(b"{")
+        holder = Holder(self._memory, len(body), untrusted is None, is_submission or is_poll)
         reply = _Reply(holder)
         try:
             with holder:
@@ -121,15 +122,21 @@ class Dispatcher:
                     async with untrusted.submissions() if is_submission else nullcontext():
                         return await self._answer_in_turn(untrusted, body, reply, is_connected)
                 await untrusted.wait()
-                return await untrusted.charge(self._answer(body, reply, is_connected))
+                work = untrusted.charge(self._answer(body, reply, is_connected))
+                return work.result if work.is_done else await work
         except Shed:
-            return self._answer_shed(body, reply)
+            pass  # leave this block first, since the exception keeps all that the cancelled work has built
+        return await self._answer_shed(body, reply)
 
-    def _answer_shed(self, body: bytes, reply: _Reply) -> bytes | None:
+    async def _answer_shed(self, body: bytes, reply: _Reply) -> bytes | None:
         """Complete the response to a message that was shed: each call without an outcome gets the error."""
         error = Shed()
-        if reply.message is None and len(body) > LARGE_BYTES:  # finding its ids would take a turn, and memory
-            return jsonrpc.write_error(None, error)
+        if reply.message is None and len(body) > DENSE_BYTES:
+            # Finding the ids takes time that no budget counts, and the message must not queue while it holds memory.
+            # So only one such message is parsed in each pass of the event loop. The others get an error without an id.
+            if len(body) > LARGE_BYTES or self._memory.shed_parsing.locked():
+                return jsonrpc.write_error(None, error)
+            await self._memory.shed_parsing.pass_through()
         items, is_batch = reply.message or self._read(body)
         for position in range(reply.answered_count, len(items)):
             response = _write(items[position], reply.bulk.get(position, error), self._limits.response_bytes_max)
@@ -171,20 +178,31 @@ class Dispatcher:
 
     def _read_and_hold(self, body: bytes) -> tuple[jsonrpc.RpcMessage, int]:
         """Parse a message. Also returns how many values it has taken from the allowance."""
-        values_max = self._limits.json_values_max
-        values = count_values(body, values_max) if len(body) > DENSE_BYTES else 0
-        if len(body) > _TINY_BYTES:
-            hold(_PARSED_VALUE_BYTES * min(values or body.count(b","), values_max))
-        if values * VALUE_BYTES <= len(body):
+        if len(body) <= DENSE_BYTES:
+            if len(body) > _TINY_BYTES:
+                hold(_PARSED_VALUE_BYTES * body.count(b","))
             return self._read(body), 0
+        if not body.isascii() or b"\\" in body:
+            # One emoji makes Python store a whole string with four bytes for each character, and escapes are slow to
+            # scan. No method takes long free text: large parameters are hex.
+            bytes_max = max(LARGE_BYTES, self._limits.body_bytes_max // _WIDE_CHARACTER_BYTES)
+            if len(body) > bytes_max:
+                text = f"too large: a message with escapes or non-ASCII text may have {bytes_max} bytes"
+                return jsonrpc.refused(jsonrpc.INVALID_REQUEST, text + setting("body_bytes_max")), 0
+            hold(_WIDE_CHARACTER_BYTES * len(body))
+        values_max = self._limits.json_values_max
+        values = count_values(body, values_max)
         if values > values_max:
             return jsonrpc.refused(
                 jsonrpc.INVALID_REQUEST, str(too_many_values(values_max)) + setting("json_values_max")
             ), 0
+        hold(_PARSED_VALUE_BYTES * values)
+        if values * VALUE_BYTES <= len(body):
+            values = 0
         if not self._values.take(values):
             text = "too many large messages are in progress: try again" + setting("json_values_max")
             return jsonrpc.refused(jsonrpc.LIMIT_EXCEEDED, text), 0
-        return self._read(body), values
+        return self._read(body, is_counted=True), values
 
     def read_bulk_call(self, body: bytes) -> Request | None:
         """Return the request in `body` if it calls a bulk method.
@@ -207,13 +225,14 @@ class Dispatcher:
         outcomes = await self._bulk_outcomes(requests, deadline_s, is_batch=False)
         return [_write(request, outcomes[at], self._limits.response_bytes_max) for at, request in enumerate(requests)]
 
-    def _read(self, body: bytes) -> jsonrpc.RpcMessage:
+    def _read(self, body: bytes, *, is_counted: bool = False) -> jsonrpc.RpcMessage:
+        """Parse a message. If its values are counted already, a limit that it cannot reach saves a second count."""
         limits = self._limits
         return jsonrpc.read(
             body,
             batch_items_max=limits.batch_items_max,
             depth_max=limits.json_depth_max,
-            values_max=limits.json_values_max,
+            values_max=len(body) if is_counted else limits.json_values_max,
         )
 
     async def _answer_one(
@@ -221,7 +240,8 @@ class Dispatcher:
     ) -> bytes | None:
         if isinstance(item, Invalid):
             return jsonrpc.write_error(item.id, item.error)
-        await self._memory.wait_to_build()
+        if self._memory.is_pass_full:
+            await self._memory.wait_to_build()
         holder.result_bytes = 0
         holder.result_bytes_max = bytes_max
         began_s = time.perf_counter()
@@ -273,7 +293,7 @@ class Dispatcher:
             if asyncio.get_running_loop().time() >= deadline_s:
                 raise TimeoutError
             result = method.handler(*arguments)
-            return await run_until(deadline_s, result) if inspect.iscoroutine(result) else result
+            return await run_until(deadline_s, result) if isinstance(result, CoroutineType) else result
         except Exception as error:
             # A traceback would keep the method's frames, with all that they have built, until a garbage collection.
             return _as_rpc_error(error, request.method).with_traceback(None)

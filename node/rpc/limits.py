@@ -12,7 +12,7 @@ class Limits:
     """The settings of the `[rpc.limits]` table. The defaults are safe for a publicly reachable node."""
 
     body_bytes_max: Annotated[int, "Maximum size of an HTTP body or WebSocket message."] = 16 << 20
-    requests_bytes_max: Annotated[int, "Maximum total size of pending requests and unread responses."] = 128 << 20
+    requests_bytes_max: Annotated[int, "Total size of pending requests and unread responses: half each."] = 128 << 20
     working_bytes_max: Annotated[int, "Total memory of calls in progress. Above it, the largest are shed."] = 128 << 20
     sender_timeout_s: Annotated[float, "Time limit for headers, and idle timeout of a body or a response."] = 9.0
     idle_timeout_s: Annotated[float, "How long an idle connection is kept open."] = 75.0

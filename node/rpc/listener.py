@@ -103,7 +103,8 @@ class RpcListener:
             per_address_max=limits.connections_per_address_max,
             sender_s=limits.sender_timeout_s,
             idle_s=limits.idle_timeout_s,
-            bytes_max=max(limits.requests_bytes_max, limits.body_bytes_max),
+            # The guard applies this limit twice: to pending requests, and to unread responses.
+            bytes_max=max(limits.requests_bytes_max // 2, limits.body_bytes_max),
             stop=stop,
         )
         self.app = web.Application(client_max_size=limits.body_bytes_max, middlewares=[self._admit])

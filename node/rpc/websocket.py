@@ -37,12 +37,15 @@ class WebSocketCaller:
         self._limits = limits
         self._guard = guard
         self._memory = memory
-        self._socket = web.WebSocketResponse(max_msg_size=limits.body_bytes_max, timeout=CLOSING_S, compress=False)
+        # Text stays encoded: as a string, a message with a single emoji would take four times its size.
+        self._socket = web.WebSocketResponse(
+            max_msg_size=limits.body_bytes_max, timeout=CLOSING_S, compress=False, decode_text=False
+        )
         self._call_slots = asyncio.Semaphore(limits.calls_at_once_max)
         self._calls: set[asyncio.Task[None]] = set()
         self._end: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
 
-    async def serve(self, request: web.Request) -> web.WebSocketResponse:
+    async def serve(self, request: web.Request) -> web.StreamResponse:
         """Upgrade the request to a WebSocket, and serve it until either side ends the connection."""
         await self._socket.prepare(request)
         reader = asyncio.create_task(self._read(request))
@@ -72,7 +75,6 @@ class WebSocketCaller:
         kind, body, _ = await self._socket.receive()
         if kind not in (WSMsgType.TEXT, WSMsgType.BINARY):
             return False
-        body = body if isinstance(body, bytes) else body.encode()
         if self._call_slots.locked():
             with Holder(self._memory, len(body)):
                 await self._wait_for_slot(request.transport)

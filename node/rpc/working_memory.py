@@ -56,11 +56,15 @@ class WorkingMemory:
     Attributes:
         bytes_max: the budget.
         bytes_count: what all holders have counted, without those that were shed.
+        is_pass_full: whether this pass of the event loop has built more than PASS_BYTES.
+        shed_parsing: held for a pass by a message that was shed, and is parsed only to find its ids.
     """
 
     def __init__(self, limits: Limits) -> None:
         self.bytes_max = limits.working_bytes_max
         self.bytes_count = 0
+        self.is_pass_full = False
+        self.shed_parsing = FairLock()
         self._holders: dict[Holder, None] = {}  # the oldest first
         self._built_bytes = 0  # set to 0 in the pass after it has exceeded PASS_BYTES
         self._readers_gate = FairLock()
@@ -73,7 +77,7 @@ class WorkingMemory:
 
     async def wait_to_build(self) -> None:
         """Queue for a later pass of the event loop, if this one has built enough. Gateways have their own queue."""
-        if self._built_bytes > PASS_BYTES:
+        if self.is_pass_full:
             holder = _HOLDER.get()
             is_gateway = holder is not None and holder.is_trusted and holder.is_urgent
             async with self._members_gate if is_gateway else self._readers_gate:
@@ -81,12 +85,14 @@ class WorkingMemory:
 
     def note_built(self, bytes_count: int) -> None:
         """Count bytes that were built in this pass of the event loop."""
-        if self._built_bytes <= PASS_BYTES < self._built_bytes + bytes_count:
-            asyncio.get_running_loop().call_soon(self._begin_pass)
         self._built_bytes += bytes_count
+        if self._built_bytes > PASS_BYTES and not self.is_pass_full:
+            self.is_pass_full = True
+            asyncio.get_running_loop().call_soon(self._begin_pass)
 
     def _begin_pass(self) -> None:
         self._built_bytes = 0
+        self.is_pass_full = False
 
     def _release(self, holder: "Holder") -> None:
         if holder in self._holders:
@@ -133,24 +139,26 @@ class Holder:
     """
 
     def __init__(
-        self, memory: WorkingMemory, body_bytes: int = 0, *, is_trusted: bool = False, is_urgent: bool = False
+        self, memory: WorkingMemory, body_bytes: int = 0, is_trusted: bool = False, is_urgent: bool = False
     ) -> None:
         self._memory = memory
-        self._body_bytes = body_bytes
         self._task: asyncio.Task[object] | None = None  # set during the `with` block
         self._is_cancelled = False
         self.client = CLIENT.get()
         self.is_trusted = is_trusted
         self.is_urgent = is_urgent
-        self.bytes_count = 0
+        self.bytes_count = _TASK_BYTES + _BODY_COPIES * body_bytes
         self.result_bytes = 0  # of the current call, as far as `encoded` has seen it
         self.result_bytes_max = math.inf
 
     def __enter__(self) -> Self:
         self._task = asyncio.current_task()
         self._token = _HOLDER.set(self)
-        self._memory._holders[self] = None
-        self.resize(_TASK_BYTES + _BODY_COPIES * self._body_bytes)
+        memory = self._memory
+        memory._holders[self] = None
+        memory.bytes_count += self.bytes_count
+        if memory.bytes_count > memory.bytes_max:
+            memory._shed_excess()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_error: object) -> None:

@@ -26,6 +26,7 @@ from serving.http.handler import HEADER_BYTES_MAX, ConnectionHandler, header_byt
 
 JSON = "application/json"
 _REASONS = {200: "OK", 202: "Accepted", 204: "No Content", 503: "Service Unavailable"}
+_COPIED_BYTES_MAX = 1 << 20  # a longer response is not joined to its headers, which would double its memory
 _UNMEASURED_BYTES = 1 << 10  # allows for a request's first line, and saves measuring the usual vote
 # A header of five bytes takes fifty times as much once it is parsed. A test compares these figures with the real ones.
 _PARSED_REQUEST_BYTES = 2 << 10
@@ -278,7 +279,10 @@ class FastHandler(ConnectionHandler):
             if status != web.HTTPNoContent.status_code:
                 headers = f"Content-Type: {media_type}\r\n{headers}Content-Length: {len(body)}\r\n"
             head = f"HTTP/1.1 {status} {_REASONS[status]}\r\n{headers}{_final_headers(int(time.time()))}"
-            self.transport.write(head.encode() + body)
+            if len(body) <= _COPIED_BYTES_MAX:
+                self.transport.write(head.encode() + body)
+            else:
+                self.transport.writelines((head.encode(), body))
         self._request_in_progress = False
         self._next_keepalive_close_time = self._loop.time() + self._keepalive_timeout
         if self._handler_waiter is not None:

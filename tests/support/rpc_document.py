@@ -91,7 +91,8 @@ Both listeners are protected against:
 - **Overload**: the node limits the size and nesting depth of messages, and the length and duration of batches. It also
   limits the number of connections, both in total and per IP address. The node closes a connection that takes longer
   than `sender_timeout_s` to send its headers. A body or an answer may take longer, unless it stops for that long,
-  or falls that far behind a rate of 3.9 kB/s.
+  or falls that far behind a rate of 3.9 kB/s. A message with escapes or non-ASCII text may have a quarter of
+  `body_bytes_max`.
 - **Too many large answers at once**: all calls in progress share `working_bytes_max`. Above it, the IP address that
   holds the most loses its largest message. A batch keeps the results that it has, and its other calls get the error
   `-32005 too much memory is in use: ask for less at a time`. A subscriber is disconnected with that reason. Gateways

@@ -26,7 +26,7 @@ PACKED = gzip.compress(WAITING.ljust(1 << 20))
 async def test_requests_that_grow_are_refused_while_others_fill_the_memory(
     content: bytes, coding: str, room: int, refusal: str
 ) -> None:
-    limits = Limits(json_values_max=4_100, body_bytes_max=1 << 20, requests_bytes_max=2 << 20)
+    limits = Limits(json_values_max=4_100, body_bytes_max=1 << 20, requests_bytes_max=4 << 20)
     headers = JSON | {"Content-Encoding": coding} if coding else JSON
     node = LoneNode()
     async with served(limits, node) as server, httpx.AsyncClient(trust_env=False, timeout=60) as client:

@@ -200,3 +200,36 @@ async def test_access_lists_do_not_multiply_the_memory_of_the_mempool() -> None:
     node.mine()
     node.mine()
     assert node.mempool.bytes_count == 0
+
+
+async def test_long_access_lists_are_decoded_in_separate_passes_of_the_event_loop() -> None:
+    node = LoneNode()
+    access_list = ((bytes(20), (bytes(32),) * 8_000),)
+    raws = [node.sign(ALICE, BOB.address, access_list=access_list).raw for _ in range(2)]
+    submission = asyncio.create_task(node.submit(raws))
+    await asyncio.sleep(0)
+    assert len(node._intake.known) == 1
+    assert len(await submission) == 2
+
+
+@pytest.mark.parametrize(
+    ("ending", "expected"),
+    [("\N{BALLOT BOX WITH BALLOT}", b"may have 4194304"), (r"\u20ac", b"may have 4194304"), ('","id":"', b"twice")],
+)
+async def test_long_hostile_text_is_refused_and_short_text_is_parsed(ending: str, expected: bytes) -> None:
+    server = Server(Limits())
+    template = b'{"jsonrpc":"2.0","method":"eth_chainId","id":"%s' + ending.encode() + b'"}'
+    refusal = await server.ask("a", template % (b"a" * 4 * MIB))
+    assert expected in refusal
+    assert b"'id'" not in refusal  # finding the repeated name would take a second parse
+    answer = await server.ask("a", template % (b"a" * MIB))
+    assert b'"result"' in answer or b"twice: 'id'" in answer
+
+
+async def test_a_crowd_that_is_shed_is_not_parsed_all_at_once() -> None:
+    server = Server(Limits(working_bytes_max=MIB))
+    body = call().ljust(LARGE_BYTES)
+    answers = await asyncio.gather(*(server.ask(str(number), body) for number in range(20)))
+    shed = [orjson.loads(answer) for answer in answers if b"ask for less" in answer]
+    assert len(shed) >= 18  # at most one has begun, and one more fits
+    assert sum(answer["id"] is not None for answer in shed) == 1
