@@ -49,14 +49,15 @@ def _lasting_calls(trial: Trial, chain_id: int) -> Iterator[dict[str, Any]]:
 def _hostile_messages(chain_id: int, heights: range) -> list[bytes]:
     """Messages that take much memory or time to parse, to decode or to answer."""
     blocks = [rpc_call("eth_getBlockByNumber", hex(height), True) for height in heights]
-    access_list = ((bytes(20), ()),) * 40_000
+    (call,) = _transfers(chain_id, 1, access_list=((b"\xaa" * 20, ()),) * 40_000)
+    (raw,) = call["params"]  # signing is slow, and an altered copy is as good: it just has another sender
     documents = [
         *[blocks * 3] * 3,
         rpc_call("eth_chainId") | {"id": "a" * MESSAGE_BYTES},  # the response repeats the id
         rpc_call("web3_sha3", "0x" + "a" * MESSAGE_BYTES + "\N{BALLOT BOX WITH BALLOT}"),  # 4 bytes for each character
         rpc_call("web3_sha3", ":" + '"' * (MESSAGE_BYTES // 2)),
         rpc_call("poa_getBlocks", 1 << 40, 1, 30_000) | {"padding": [{"a": "b"}] * 90_000},
-        list(_transfers(chain_id, 8, access_list=access_list)),
+        [call | {"params": [raw.replace("aa" * 20, os.urandom(20).hex(), 1)]} for _ in range(8)],
     ]
     named_twice = b'{"id":1,"id":%s}' % orjson.dumps([":" * 75] * 190_000)
     return [*map(orjson.dumps, documents), named_twice]
