@@ -77,7 +77,7 @@ class WebSocketCaller:
             return False
         if self._call_slots.locked():
             with Holder(self._memory, len(body)):
-                await self._wait_for_slot(request.transport)
+                await self._wait_for_slot(request)
         else:
             await self._call_slots.acquire()
         call = asyncio.create_task(self._answer(body))
@@ -85,8 +85,11 @@ class WebSocketCaller:
         call.add_done_callback(self._on_call_done)
         return True
 
-    async def _wait_for_slot(self, transport: asyncio.Transport | None) -> None:
+    async def _wait_for_slot(self, request: web.Request) -> None:
         """Apply back-pressure at once. aiohttp would first buffer one more whole message, which no limit counts."""
+        if (connection := self._guard.connection_of(request)) is not None:
+            connection.end_yield()
+        transport = request.transport
         with contextlib.ExitStack() as paused:
             if transport is not None and transport.is_reading():
                 transport.pause_reading()

@@ -38,6 +38,7 @@ LINES_AT_ONCE = 128
 SLICE_BYTES = 2 << 10
 SLICES_SHARE = 0.02
 SLICES_BURST_S = 0.02
+LARGE_READ_BYTES = 64 << 10  # after a read of this size, a WebSocket waits for the next pass of the event loop
 LINE_S = 1e-6  # about what a line costs the parser and the reader of the body together
 
 # Passes bytes to a protocol. If they begin a body of declared length, it returns how many of its bytes are to come.
@@ -56,6 +57,7 @@ class GuardedConnection(asyncio.Protocol):
         "_body_bytes_left", "_feed", "_guard", "_inner", "_parsing", "_unread_peak_bytes", "_unsent_bytes", "address",
         "cancel_read", "carried_bytes", "frames", "heard_at", "is_aborted", "is_queued", "is_uploading", "paused_at",
         "pipelined_bytes", "received_bytes", "requests", "since", "started", "transport", "unpacked_bytes", "unparsed",
+        "yields_to_loop",
     )  # fmt: skip
 
     def __init__(self, guard: "ConnectionGuard", inner: asyncio.Protocol, feed: Feed) -> None:
@@ -85,6 +87,7 @@ class GuardedConnection(asyncio.Protocol):
         self.cancel_read: Callable[[], None] | None = None  # set while it is served a read: `serving.admission.reads`
         # Set only for a WebSocket. Slow readers of a WebSocket are disconnected by its handler, not by this guard.
         self.frames: Frames | None = None
+        self.yields_to_loop = False  # see `_yield_to_loop`
         self.heard_at = self.since  # when a WebSocket's client last sent anything, or had read all that waited here
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -103,6 +106,23 @@ class GuardedConnection(asyncio.Protocol):
         if data and not self.is_aborted:
             self.unparsed += data
             self._parsing = self._parsing or asyncio.create_task(self._parse_in_slices())
+
+    def _yield_to_loop(self) -> None:
+        """Stop reading until the next pass of the event loop.
+
+        libuv reads up to 8 MB from each socket in one pass. aiohttp interrupts that for an HTTP body, but not within a
+        WebSocket's message. A few fast senders could thus make every pass last for tenths of a second.
+        """
+        if self.transport is not None and not self.transport.is_closing() and self.transport.is_reading():
+            self.transport.pause_reading()
+            self.yields_to_loop = True
+            asyncio.get_running_loop().call_soon(self.end_yield)
+
+    def end_yield(self) -> None:
+        """Read again after `_yield_to_loop`. Call this before you pause the transport, or that pause would end too."""
+        if self.yields_to_loop and self.transport is not None and not self.transport.is_closing():
+            self.transport.resume_reading()
+        self.yields_to_loop = False
 
     def _parse_cheap_part(self, data: bytes) -> bytes:
         """Parse a read of few lines, or else one request's headers and its body of declared length. Return the rest."""
@@ -150,6 +170,8 @@ class GuardedConnection(asyncio.Protocol):
             self.since = time.monotonic()
         if self._guard.is_admitted(self) and not self.is_aborted:
             self._body_bytes_left = max(self._feed(self._inner, data), self._body_bytes_left - len(data))
+            if self.frames is not None and len(data) >= LARGE_READ_BYTES:
+                self._yield_to_loop()
 
     def upgrade(self, early: bytes) -> None:
         """Treat the connection as a WebSocket from now on. `early` is the data that followed the upgrade request."""

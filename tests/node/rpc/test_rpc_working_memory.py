@@ -10,6 +10,7 @@ from typing import Any
 import aiohttp
 import orjson
 import pytest
+import uvloop
 
 from chain.hexes import data
 from node.rpc.anonymous_budget import UntrustedClients
@@ -233,3 +234,21 @@ async def test_a_crowd_that_is_shed_is_not_parsed_all_at_once() -> None:
     shed = [orjson.loads(answer) for answer in answers if b"ask for less" in answer]
     assert len(shed) >= 18  # at most one has begun, and one more fits
     assert sum(answer["id"] is not None for answer in shed) == 1
+
+
+def test_a_large_websocket_message_is_read_over_many_passes_of_the_event_loop() -> None:
+    async def most_bytes_in_a_pass() -> int:
+        async with served() as server, aiohttp.ClientSession() as session:
+            assert server.address is not None
+            guard = server._public._guard
+            async with session.ws_connect(f"http://127.0.0.1:{server.address[1]}") as socket:
+                exchange = asyncio.gather(socket.send_bytes(call().ljust(8 * MIB)), socket.receive_json(timeout=60))
+                most = 0
+                while not exchange.done():
+                    before = guard.received_bytes
+                    await asyncio.sleep(0)
+                    most = max(most, guard.received_bytes - before)
+                assert "result" in exchange.result()[1]
+                return most
+
+    assert 0 < uvloop.run(most_bytes_in_a_pass()) < MIB // 2
