@@ -38,6 +38,7 @@ def test_every_code_block_of_the_research_guide_runs(cluster: Cluster, tmp_path:
         for body in commands:
             run(["bash", "-euo", "pipefail", "-c", with_cluster_ports(cluster, body)], tmp_path)
         (observer,) = require(tmp_path / "observed").of_kind("observer")
+        assert f'"{observer.url}"' in (tmp_path / "observed" / "gateway" / "gateway.toml").read_text()
         until(lambda: has_proposed(observer), 120, "the former observer proposes a block")
     finally:
         run(["bash", "-euo", "pipefail", "-c", stop], tmp_path)
