@@ -11,6 +11,7 @@ from gateway.answers import ROOT, AnchorPlace, BuiltTree, ProofVerdict, TreeAlgo
 from gateway.api.common import GATEWAY, Json, answer, read_raw
 from gateway.api.operations import Admission, operation
 from gateway.bodies import Body
+from gateway.outbox.entry import Entry
 from gateway.problems import Problem
 from gateway.requests import (
     BULK_BYTES_MAX,
@@ -31,6 +32,7 @@ from light.checking.receipt import InvalidReceipt, Receipt, parse
 from light.checking.receipt_check import verify_receipt
 from light.checking.records import UNSPECIFIED, Anchor
 from light.checking.strictjson import Malformed, loads
+from light.reading.reads import ChainRecord
 from merkle import trees
 from merkle.errors import InvalidProof
 from merkle.leaves import leaf_of
@@ -279,10 +281,10 @@ async def _anchors(body: ProofBody, request: web.Request) -> list[_Anchored]:
     if body.batch_id is not None:
         batch_id = request.app[GATEWAY].anchors.batch_id(parse_batch_id(body.batch_id))
         await take_place()
-        on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
+        on_chain = await _final_anchor(gateway, batch_id)
         leave_place()
         if on_chain is None or not isinstance(on_chain.record, Anchor):
-            raise InvalidProof(_why_not_anchored(gateway, batch_id))
+            raise InvalidProof(f"there is no anchor of batch {show_batch_id(batch_id)}")
         number = on_chain.location.block_number
         words = f"the anchor of batch {show_batch_id(batch_id)}, final in block {number}"
         place: AnchorPlace = {"block_number": number, "transaction_id": "0x" + on_chain.location.transaction_hash.hex()}
@@ -290,13 +292,21 @@ async def _anchors(body: ProofBody, request: web.Request) -> list[_Anchored]:
     return found
 
 
-def _why_not_anchored(gateway: Gateway, batch_id: bytes) -> str:
-    """Explain that the chain has no anchor of a batch. If this gateway still has one, the product may be genuine."""
-    batch = show_batch_id(batch_id)
-    entry = gateway.anchors.entry(batch_id)
-    if entry is not None and gateway.anchors.status(entry) != "failed":
-        return f"the anchor of batch {batch} is still pending, so the proof cannot be checked yet: ask again later"
-    return f"there is no anchor of batch {batch}"
+async def _final_anchor(gateway: Gateway, batch_id: bytes) -> ChainRecord | None:
+    """The chain's anchor of a batch; None if a quorum of validators says that it has none.
+
+    Raises InvalidProof if the anchor still waits in this gateway, since the product may then be genuine. That answer
+    needs no quorum: a lost quorum is the usual reason why an anchor waits.
+    """
+    known = await gateway.anchors.find(batch_id)
+    if not isinstance(known, Entry):
+        return known
+    if gateway.anchors.status(known) == "failed":  # another gateway may have succeeded
+        return await gateway.chain.anchor(batch_id, by_quorum=True)
+    raise InvalidProof(
+        f"the anchor of batch {show_batch_id(batch_id)} is still pending, so the proof cannot be checked yet: "
+        "ask again later"
+    )
 
 
 def _leaf_hash(body: ProofBody, how: trees.Algorithm) -> bytes:

@@ -213,11 +213,14 @@ async def test_the_tree_of_blockcerts_holds_only_if_it_is_named(network: Network
         assert (named["valid"], named["safe"]) == (True, False)
 
 
-async def test_a_pending_anchor_is_not_called_absent(network: Network) -> None:
+@pytest.mark.parametrize("has_quorum", [True, False])
+async def test_a_pending_anchor_is_not_called_absent(network: Network, has_quorum: bool) -> None:
     body = {"leaf": "a", "proof": [], "batch_id": BATCH}
     async with network.gateway() as (_, api):
         assert "there is no anchor" in (await verdict(api, body))["reason"]
         network.mining = False
+        if not has_quorum:
+            network.kill_all()
         batch = {"batch_id": BATCH, "merkle_root": SAFE.leaf_hash(b"a").hex(), "product_count": 1}
         assert (await api.post("/v1/anchor", batch)).status_code == 202
         told = await verdict(api, body)
