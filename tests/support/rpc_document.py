@@ -110,7 +110,11 @@ Both listeners are protected against:
 | `admin_nodeInfo`, `admin_peers` | need a token, except on a development network. A node has an address, and no enode |
 | `txpool_besuTransactions` | geth's `txpool_status` and `txpool_content` |
 | `trace_` | geth's `debug_trace…` ([traces](CONTRACTS.md#traces)) |
-| Quorum Explorer | its page of nodes needs `"client": "goquorum"`, and that of validators `"client": "besu"` |
+
+For Quorum Explorer, set `"algorithm": "qbft"`, and list a node twice, under two names. With `"client": "goquorum"` it
+gets the node's details and peers (on a development network, and without enode and IP address). With `"client": "besu"`
+it gets the validators and the pending votes. It cannot cast or discard votes. We ran the server's handlers for these
+two pages against `psephos up --observer`, but not the pages themselves.
 
 ## Conventions
 
