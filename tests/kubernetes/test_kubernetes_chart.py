@@ -279,6 +279,8 @@ def test_observers_are_admitted_once_and_scaling_changes_nothing_else(
     assert fixed["StatefulSet", "observer"]["spec"]["replicas"] == 2
     assert "replicas" not in scaled["StatefulSet", "observer"]["spec"]
     assert set(scaled) - set(fixed) == {("HorizontalPodAutoscaler", "observer")}
+    assert scaled["HorizontalPodAutoscaler", "observer"]["spec"]["scaleTargetRef"]["name"] == "observer"
+    assert set(scaled["StatefulSet", "observer"]["spec"]["persistentVolumeClaimRetentionPolicy"].values()) == {"Retain"}
     with monkeypatch.context() as patch:
         validator = settings_in(pod_of(none["StatefulSet", "validator"]), "validator-1", none, tmp_path, patch)
     assert validator.p2p.observers == OBSERVERS
@@ -299,6 +301,8 @@ def test_observers_have_their_own_services_secret_and_policy(network: Path) -> N
                 selecting.add(name)
     assert selecting == {"rpc", "observers", "psephos-observer"}
     assert objects["Service", "rpc"]["spec"]["sessionAffinity"] == "ClientIP"
+    assert "publishNotReadyAddresses" not in objects["Service", "rpc"]["spec"]
+    assert pod["spec"]["containers"][0]["readinessProbe"]["httpGet"]["path"] == "/ready"
     assert [volume["secret"]["secretName"] for volume in pod["spec"]["volumes"] if "secret" in volume] == [
         "observer-keys"
     ]

@@ -129,6 +129,7 @@ async def test_metrics_page_has_samples_for_every_metric(tmp_path: Path) -> None
     metrics.record_progress(1, "proposed")
     metrics.syncs.observe("block", 0.01)
     metrics.calls.note("eth_call", 0.01)
+    node.dropped.count = 7
     page = Page(METRICS)
     with patch.object(node, "peers", return_value=[peer]):
         await metrics.fill(page, node, database)
@@ -143,6 +144,7 @@ async def test_metrics_page_has_samples_for_every_metric(tmp_path: Path) -> None
         return float(sample.value)
 
     assert value("psephos_height") == head.number
+    assert value("psephos_dropped_transactions") == 7
     assert value("psephos_validators_within_reach") == 2
     assert value("psephos_quorum") == 2
     assert value("psephos_ballots", outcome="accepted") == 3

@@ -6,7 +6,7 @@ import pytest
 
 from chain.errors import InvalidTransaction
 from chain.evm.settings import EvmSettings
-from node.mempool.dropped import LOG_EVERY_MS, REMEMBERED_MAX, DroppedTransactions
+from node.mempool.dropped import EXECUTION_TIMEOUT, LOG_EVERY_MS, DroppedTransactions
 from node.runtime.block_building import BuildTimeLimit
 from tests.support.runtime_network import KEYS, RuntimeNetwork, network
 
@@ -41,11 +41,31 @@ async def test_slow_code_gets_three_attempts(monkeypatch: pytest.MonkeyPatch, bu
     assert runtime.dropped.count == (busy_attempts == 3)
 
 
+async def test_an_observer_offers_a_dropped_transaction_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    net = RuntimeNetwork(replace(network(1).genesis, evm=EvmSettings()), KEYS[:2])
+    attempts = 0
+
+    def time_out_five_times(_limit: BuildTimeLimit) -> None:
+        nonlocal attempts
+        if attempts < 5:
+            attempts += 1
+            raise InvalidTransaction(EXECUTION_TIMEOUT)
+
+    monkeypatch.setattr(BuildTimeLimit, "refuse_slow_code", time_out_five_times)
+    net.start()
+    validator, observer = net.running()
+    await net.send(KEYS[5], b"", SLOW_CODE)
+    following = await net.send(KEYS[5], KEYS[6].address)
+    assert await net.run(lambda: observer.ledger.locate(following.hash) is not None)
+    assert validator.runtime is not None
+    assert validator.runtime.dropped.count == 3, "after the first drop, each offer gets a single attempt"
+
+
 def test_all_drops_are_counted_but_memory_and_log_are_bounded() -> None:
     now_ms = 0
     lines: list[str] = []
     dropped = DroppedTransactions(lambda: now_ms, lines.append)
-    hashes = [number.to_bytes(32) for number in range(REMEMBERED_MAX + 1)]
+    hashes = [number.to_bytes(32) for number in range(1_001)]
     for digest in hashes:
         assert dropped.note_refusal(digest, InvalidTransaction("insufficient funds"))
     assert dropped.count == len(hashes)

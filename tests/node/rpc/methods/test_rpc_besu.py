@@ -25,6 +25,9 @@ async def test_validators_by_number_and_hash_follow_a_change(rpc: Caller, node: 
     assert await rpc("qbft_getValidatorsByBlockNumber", "pending") == sorted([*VALIDATORS, data(ALICE.address)])
     assert await rpc("qbft_getValidatorsByBlockNumber", "0x9") is None
     assert await rpc("qbft_getValidatorsByBlockHash", data(bytes(32))) is None
+    parent = node.mine().block.header.parent_hash
+    assert data(ALICE.address) in await rpc("qbft_getValidatorsByBlockNumber", "latest")
+    assert await rpc("qbft_getValidatorsByBlockHash", data(parent)) == VALIDATORS
 
 
 async def test_signer_metrics_count_besus_range(rpc: Caller, node: LoneNode) -> None:

@@ -400,6 +400,8 @@ async def test_every_trace_ignores_unknown_keys_but_no_override(rpc: Caller, nod
         assert await rpc(method, *params, calls(diffMode=True)) == await rpc(method, *params, calls())
         for config in ({"tracer": "prestateTracer"}, {"blockOverrides": {"time": "0x1"}}):
             assert (await failure(rpc, method, *params, config)).code == -32602
+    overrides = {"stateOverrides": {counter: {"balance": "0x1"}}}
+    assert "not supported" in (await failure(rpc, "debug_traceTransaction", sent, overrides)).message
 
 
 async def test_waiting_behind_other_code_is_not_charged_to_a_timeout(
@@ -431,5 +433,7 @@ async def test_a_drop_is_explained_until_the_transaction_is_final(rpc: Caller, n
         node.dropped.note_refusal(sent.hash, InvalidTransaction("insufficient funds"))
         told = await rpc("poa_getFailure", "0x" + sent.hash.hex())
         assert told == {"reason": "insufficient funds", "revertData": "0x", "dropped": True}
+        await node.submit([sent.raw])
+        assert await rpc("poa_getFailure", "0x" + sent.hash.hex()) is None, "it is pending again"
         node.include(sent)
         assert await rpc("poa_getFailure", "0x" + sent.hash.hex()) == outcome
