@@ -18,6 +18,7 @@ Invariants:
   drag a call out for hours. `light.following.hedging` defends against that, not this module.
 - An upload that is aborted early is followed by one that gets its full time. So a wrong guess cannot stop progress.
 - A pause of our own process is not blamed on the validator (once for each call).
+- Nor is the time for which we leave an answer unread, because there is no memory for it (`Transfer.paused`).
 
 Example: the idle timeout is 2 s, and a long poll lets the validator wait 2 s for a block. If nothing comes, the call
 fails after 4 s. If 5 MB arrive at 1 Mbit/s, it succeeds after 40 s. If that answer stops halfway, it fails 2 s later.
@@ -27,7 +28,7 @@ import asyncio
 import contextlib
 import math
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
 from serving.link_estimate import (
@@ -61,6 +62,8 @@ class Transfer:
         self.wait_s = wait_s
         self._is_short = is_short
         self._timeout: asyncio.Timeout | None = None  # set while the call is under way
+        self._is_paused = False
+        self.paused_s = 0.0  # the length of the last pause: see `paused`
         self.began_s = time.monotonic()
         self.answered_s: float | None = None  # when the answer began
         self.ended_s: float | None = None
@@ -77,7 +80,9 @@ class Transfer:
         def check(due_s: float, may_excuse: bool) -> None:
             nonlocal timer
             now_s = time.monotonic()
-            if may_excuse and now_s - due_s > OWN_STALL_S:  # the answer may have come while this process was paused
+            if self._is_paused:
+                self._idle_since_s = now_s
+            elif may_excuse and now_s - due_s > OWN_STALL_S:  # the answer may have come while this process was paused
                 self._idle_since_s = now_s
                 may_excuse = False
             if (end_s := self._idle_since_s + idle_timeout_s) > now_s + 0.001:
@@ -88,6 +93,8 @@ class Transfer:
         loop = asyncio.get_running_loop()
         excused_s = self.wait_s + sent_bytes / UPLOAD_BYTES_PER_S
         self.sent_bytes = sent_bytes
+        self.received_bytes = 0  # a call may be repeated after a pause
+        self.paused_s = 0.0
         self._idle_since_s = time.monotonic() + excused_s
         async with asyncio.timeout(None) as self._timeout:
             timer = loop.call_later(excused_s + idle_timeout_s, check, self._idle_since_s + idle_timeout_s, True)
@@ -96,6 +103,19 @@ class Transfer:
             finally:
                 timer.cancel()
                 self._timeout = None
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Stop the idle timer during a `with` block in which we do not read. A short answer keeps its deadline."""
+        began_s = time.monotonic()
+        self._is_paused = not self._is_short
+        try:
+            yield
+        finally:
+            if self._is_paused:
+                self._is_paused = False
+                self._idle_since_s = time.monotonic()
+                self.paused_s = self._idle_since_s - began_s
 
     def abort(self) -> None:
         """Let the call time out now, if it is still under way."""

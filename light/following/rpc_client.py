@@ -1,6 +1,7 @@
 """A JSON-RPC 2.0 client with pools of connections, in which every call has an idle timeout."""
 
 import asyncio
+import contextlib
 import itertools
 import logging
 import re
@@ -15,8 +16,8 @@ import aiohttp
 import orjson
 
 from chain.errors import NotAdmitted, describe, short_repr
-from light.following.call_meter import UPLOAD_BYTES_MIN, Transfer
-from serving.admission.fairness import Allowance
+from light.following.call_meter import IDLE_TIMEOUT_S_MIN, UPLOAD_BYTES_MIN, Transfer
+from serving.admission.fairness import Allowance, FairLock
 from serving.admission.reads import is_for_reader
 from serving.authorities import HTTPS
 from serving.bounded_json import BadDocument, parse_json
@@ -38,6 +39,10 @@ class IdleTimeout(RpcFailure):
 
 class TooManyBytes(RpcFailure):
     """The answers that were arriving from one server were too long together."""
+
+
+class _LeftUnread(Exception):
+    """An answer broke off after a long wait for memory. Servers hang up on clients who do not read, so we ask again."""
 
 
 class ValidatorRefusal(RuntimeError):
@@ -119,6 +124,7 @@ class RpcClient:
         # The bytes of answers that are arriving, by URL and by whether they are for readers. Each server has its own
         # limit, or a Byzantine one could use up the memory for the answers of honest ones.
         self._arriving: dict[tuple[str, bool], Allowance] = {}
+        self._parsing = FairLock()  # see `_content`
         self._is_closed = False
         self._name = uuid.uuid4().hex[:8]
         self._numbers = itertools.count(1)
@@ -183,8 +189,10 @@ class RpcClient:
         request_id = REQUEST_ID.get() or f"{self._name}-{next(self._numbers)}"
         sent = orjson.dumps(body)
         try:
-            async with transfer.limit(len(sent), idle_timeout_s):
-                return await self._exchange(url, sent, request_id, transfer)
+            while True:
+                with contextlib.suppress(_LeftUnread):
+                    async with transfer.limit(len(sent), idle_timeout_s):
+                        return await self._exchange(url, sent, request_id, transfer)
         except TimeoutError:
             self._invalidate_connections(url)
             stopped = f"its answer stopped or trickled after {transfer.received_bytes} bytes"
@@ -202,11 +210,15 @@ class RpcClient:
         try:
             async with session.post(url, data=body, headers=headers, allow_redirects=False) as answer:
                 status = answer.status
-                content = await _content(answer, self._answer_bytes_max, self._arriving_from(url), transfer)
+                content = await _content(
+                    answer, self._answer_bytes_max, self._arriving_from(url), self._parsing, transfer
+                )
         except aiohttp.ClientConnectorError as error:
             reason = f"cannot connect: {error.os_error.strerror or error.os_error}"
             raise RpcFailure(_without_address(reason, url)) from None
         except (aiohttp.ClientError, OSError) as error:
+            if transfer.paused_s > IDLE_TIMEOUT_S_MIN:
+                raise _LeftUnread from None
             self._invalidate_connections(url)
             raise RpcFailure(_without_address(describe(error), url)) from None
         if status != 200:
@@ -261,11 +273,16 @@ def _is_plain(content: bytes) -> bool:
     return content.isascii() and b"\\" not in content and b"\x7f" not in content
 
 
-async def _content(response: aiohttp.ClientResponse, bytes_max: int, arriving: Allowance, transfer: Transfer) -> bytes:
+async def _content(
+    response: aiohttp.ClientResponse, bytes_max: int, arriving: Allowance, parsing: FairLock, transfer: Transfer
+) -> bytes:
     """The body of an answer. Raises RpcFailure if it is longer than `bytes_max`.
 
-    A long answer is not read until `arriving` has room for its declared length. That wait counts as idle time. An
+    A long answer is not read until `arriving` has room for its declared length. That wait is not idle time. An
     answer without a length cannot wait, since it already holds bytes: it raises TooManyBytes if there is no room.
+
+    Parsing and checking a full block takes about 0.15 s, and answers that share a link end together. So long answers
+    for readers pass through `parsing`, one in a pass of the event loop, and votes and `/health` are served in between.
     """
     declared = response.content_length
     transfer.note_answer(declared)
@@ -273,7 +290,8 @@ async def _content(response: aiohttp.ClientResponse, bytes_max: int, arriving: A
     borrowed = 0
     try:
         if declared is not None and declared > SMALL_ANSWER_BYTES:
-            await arriving.wait(min(declared, bytes_max))
+            with transfer.paused():
+                await arriving.wait(min(declared, bytes_max))
             borrowed = min(declared, bytes_max)
         while part := await response.content.readany():
             transfer.note_bytes(len(part))
@@ -284,6 +302,9 @@ async def _content(response: aiohttp.ClientResponse, bytes_max: int, arriving: A
                     raise TooManyBytes(f"sent answers of more than {arriving.total} bytes at once")
                 borrowed += len(part)
             parts.append(part)
+        if borrowed > SMALL_ANSWER_BYTES and is_for_reader():
+            with transfer.paused():
+                await parsing.pass_through()
         return b"".join(parts)
     except RpcFailure:
         response.close()

@@ -13,8 +13,9 @@ from aiohttp.typedefs import Handler
 from eth_abi.abi import encode
 
 from light.following import rpc_client
+from light.following.call_meter import Transfer
 from light.following.pool import Pool, ValidatorNode
-from light.following.rpc_client import RpcClient, RpcFailure, TooManyBytes
+from light.following.rpc_client import IdleTimeout, RpcClient, RpcFailure, TooManyBytes
 from light.reading.reads import ChainReader
 from tests.support.gateway_network import until
 
@@ -78,6 +79,54 @@ async def test_long_answers_wait_for_room_and_short_ones_pass(monkeypatch: pytes
         released.set()
         assert await asyncio.gather(*calls) == [1] * 4
         assert room.left == room.total
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hangs_up", [False, True])
+async def test_a_long_wait_for_room_fails_only_a_call_whose_answer_should_be_short(hangs_up: bool) -> None:
+    async def answer(request: web.Request) -> web.StreamResponse:
+        asked.append(method := (await request.json())["method"])
+        response = web.StreamResponse(headers={"Content-Length": "100000"})
+        await response.prepare(request)
+        await response.write(b'{"result": 1}'.ljust(99_999))
+        if method == "broken" or (hangs_up and len(asked) == 1):
+            response.force_close()
+        else:
+            await response.write(b" ")
+        return response
+
+    asked: list[str] = []
+    async with serving(answer, 100_000) as (client, root):
+        room = client._arriving_from(url := root + "honest")
+        async with room.borrow(room.total, None):
+            block = asyncio.create_task(client.call(url, "block", (), 1.5, Transfer()))
+            await until(lambda: room._waiting, "it waits")
+            broken = asyncio.create_task(client.call(url, "broken", (), 1.5, Transfer()))
+            with pytest.raises(IdleTimeout):
+                await client.call(url, "status", (), 3.5, Transfer(is_short=True))
+        assert await block == 1
+        assert asked.count("block") == 1 + hangs_up
+        with pytest.raises(RpcFailure):
+            await broken
+        assert room.left == room.total
+
+
+async def test_the_event_loop_runs_between_the_long_answers_of_readers(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def answer(_: web.Request) -> web.Response:
+        await all_asked.wait()
+        return web.Response(body=b'{"result": 1}'.ljust(70_000))
+
+    async def read() -> None:
+        await client.call(root + "honest", "block", (), 60, Transfer())
+        events.append("parsed")
+        asyncio.get_running_loop().call_soon(events.append, "next pass")
+
+    monkeypatch.setattr(rpc_client, "is_for_reader", lambda: True)
+    all_asked = asyncio.Barrier(8)
+    events: list[str] = []
+    async with serving(answer, 100_000) as (client, root):
+        await asyncio.gather(*(read() for _ in range(8)))
+    assert events == ["parsed", "next pass"] * 8
 
 
 @pytest.mark.parametrize("odd", ["\N{BALLOT BOX WITH BALLOT}", r"\ud83d\uddf3", "\x7f"])
