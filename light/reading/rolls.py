@@ -34,9 +34,9 @@ class Voters:
         """Whether a key was listed and then revoked. It can never return."""
         return self._weights.get(key) == 0
 
-    def packed(self, entries: int) -> bytes:
-        """The first `entries` entries, packed: the roll as it was when `Roll.entries` had this value."""
-        return bytes(self._packed[: entries * ENTRY.size])
+    def packed(self, entries: int, first: int = 0) -> bytes:
+        """The roll as it was when `Roll.entries` had the value `entries`, packed, from the entry `first` on."""
+        return bytes(memoryview(self._packed)[first * ENTRY.size : entries * ENTRY.size])
 
     def listed(self) -> Iterator[tuple[bytes, int]]:
         """Yield the key and the weight of each voter who is not revoked, in the order in which they were added."""

@@ -8,7 +8,7 @@ from pydantic import Field
 
 from chain.contracts import trustees
 from chain.contracts.elections import board
-from chain.contracts.elections.roll import ENTRY, unpack_entries
+from chain.contracts.elections.roll import unpack_entries
 from chain.election.content import tracker
 from chain.secret.group import point_text, read_point
 from gateway.answers import Answer
@@ -119,7 +119,7 @@ async def voters(request: web.Request) -> Json[RollPage]:
     election = await _election(request)
     total = election.roll.entries
     listed = await request.app[GATEWAY].chain.voters(election.id, election.roll)
-    part = listed.packed(min(first + ENTRIES_AT_ONCE, total))[first * ENTRY.size :]
+    part = listed.packed(min(first + ENTRIES_AT_ONCE, total), first)
     entries: list[RollEntry] = [
         {"credential": point_text(key), "weight": weight} for key, weight in unpack_entries(part)
     ]

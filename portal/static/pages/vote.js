@@ -136,25 +136,26 @@ async function admitted({ uuid }, given) {
       tell('bad', said('code_wrong'), said('compare'))
       continue
     }
-    const lookup = ask(`${path}/voters/${publicCredentials(uuid, [code])[0]}`).catch(() => null)
-    const voter = await Promise.race([lookup, pause(1000 * WAIT_S).then(() => null)]) // it may queue behind a flood
+    const voter = await optional(ask(`${path}/voters/${publicCredentials(uuid, [code])[0]}`))
     if (!voter || voter.weight) return { code, standing: voter?.tracker, weight: voter?.weight ?? 1 }
     if (voter.revoked) tell('bad', said('code_void'))
     else tell('bad', said('code_unknown'), said('compare'))
   }
 }
 
+/** The result of a read that voting can do without; null if it fails, or is slow, as behind a flood of other reads.
+ * @template T @param {Promise<T>} read @returns {Promise<T | null>} */
+function optional(read) {
+  return Promise.race([read.catch(() => null), pause(1000 * WAIT_S).then(() => null)])
+}
+
 /** Whether to warn that weights can reveal secret votes. Reads the roll only if its sums do not tell; in doubt, warns.
  * @param {Paper} paper @param {number} weight this voter's */
 async function weightsDiffer({ definition, election: { roll } }, weight) {
   if (definition.kinds !== 'secret' || !roll || roll.weight === roll.voters) return false
-  return (
-    roll.weight !== weight * roll.voters ||
-    entriesOf(id).then(
-      (all) => areUnequal(weightsOf(all)),
-      () => true,
-    )
-  )
+  if (roll.weight !== weight * roll.voters) return true
+  const all = await optional(entriesOf(id))
+  return !all || areUnequal(weightsOf(all))
 }
 
 /** Ask the questions, and let the voter review the answers. Returns each question's answer, as `makeBallot` takes it.
