@@ -407,10 +407,11 @@ class Casting:
 
 
 async def cast_votes(
-    gateway: Gateway, votes: Sequence[VoteRequest], admit: Admit, wait_s: Callable[[], float]
+    gateway: Gateway, votes: Sequence[VoteRequest], admit: Admit, wait_s: Callable[[int], float]
 ) -> list[Casting]:
-    """Cast a batch of votes: store their ballots durably, and then wait up to `wait_s()` seconds for the outcomes.
+    """Cast a batch of votes: store their ballots durably, and then wait for the outcomes.
 
+    `wait_s` takes the number of votes that were refused, and returns the longest wait in seconds.
     Raises what `WorkQueue.wait` raises, but only before any ballot is stored.
     """
     ids = list({vote.election_id: None for vote in votes})
@@ -429,7 +430,8 @@ async def cast_votes(
     async with gateway.overload.threads(sum(weights), is_batch=True):
         castings = await _store_ballots(boxed, at_once=max(1, THREAD_WEIGHT_MAX // max(weights, default=1)))
     await _find_late(gateway, castings)
-    await wait_until_final([casting.cast.entry for casting in castings if casting.cast is not None], wait_s())
+    if entries := [casting.cast.entry for casting in castings if casting.cast is not None]:
+        await wait_until_final(entries, wait_s(len(castings) - len(entries)))
     seen: set[bytes] = set()
     for casting in castings:
         if casting.cast is not None:

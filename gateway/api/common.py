@@ -125,7 +125,7 @@ def _caller(headers: CIMultiDictProxy[str], connection: GuardedConnection | None
     return subscriber_of(address_of(peer, headers, gateway.config.trusted_proxies))
 
 
-def _hold_bytes(request: web.Request, budget: web.AppKey[FairSlots], count: int) -> bool:
+def hold_bytes(request: web.Request, budget: web.AppKey[FairSlots], count: int) -> bool:
     """Charge bytes to the caller's share of a budget until the request has ended. Returns False if that is used up.
 
     Small bodies and answers are free: the limit on connections bounds their sum.
@@ -137,7 +137,6 @@ def _hold_bytes(request: web.Request, budget: web.AppKey[FairSlots], count: int)
     gateway = request.app[GATEWAY]
     caller = _caller(request.headers, request.app[GUARD].connection_of(request), gateway)
     if not slots.take(caller, count):
-        gateway.overload.refused_count += 1
         return False
     task.add_done_callback(lambda _: slots.give_back(caller, count))
     return True
@@ -194,7 +193,8 @@ async def _receive(request: web.Request, model: type[Body]) -> bytes:
                 await skip_body(request, guard)
                 raise Overloaded
             raw = await read_body_bytes(request, guard, bytes_max)
-        if not _hold_bytes(request, BODIES, len(raw)):
+        if not hold_bytes(request, BODIES, len(raw)):
+            request.app[GATEWAY].overload.refused_count += 1
             raise Overloaded
         return raw
     except BodyTooLarge as refused:
@@ -375,7 +375,8 @@ async def _serve_in_turn(request: web.Request, handler: Handler) -> web.StreamRe
         if admission is not Admission.READ:
             await take_place(is_bulk=admission is Admission.BULK_READ)
         response = await handler(request)
-    if not response.prepared and not _hold_bytes(request, ANSWERS, response.content_length or 0):
+    if not response.prepared and not hold_bytes(request, ANSWERS, response.content_length or 0):
+        request.app[GATEWAY].overload.refused_count += 1
         detail = "The gateway is still sending too many answers to this caller. Read those first, or ask for less."
         raise Unavailable("overloaded", detail, retry_after_s=RETRY_AFTER_S)
     return response

@@ -3,13 +3,13 @@
 import asyncio
 import contextlib
 from collections.abc import Sequence
-from functools import partial
 from typing import Any
 
 from aiohttp import web
 
 from gateway import answers
 from gateway.api.common import (
+    BODIES,
     GATEWAY,
     LOGS,
     Json,
@@ -17,6 +17,7 @@ from gateway.api.common import (
     as_read,
     election_id_of,
     hash_in,
+    hold_bytes,
     read_body,
     read_raw,
     wait_left_s,
@@ -40,6 +41,7 @@ from light.following.pool import NoValidator
 from serving.admission.overload import TICKET, Overloaded
 from serving.admission.reads import take_place
 
+PROBLEM_BYTES = 1 << 10  # about the memory that the error of one vote in a batch takes
 _ID = "7d0c4b1e-6d0f-4a36-9a53-0b6f9b1f2f11"
 ELECTION_QUERY = election_in("query")
 _TRANSACTION = Parameter(
@@ -172,7 +174,12 @@ async def batch(request: web.Request) -> Json[answers.VoteBatch]:
     gateway = request.app[GATEWAY]
     rows = read_votes(VoteBatchBody.parse(await read_raw(request)))
     votes = [row for row in rows if isinstance(row, VoteRequest)]
-    left_s = partial(wait_left_s, request.headers, gateway, TICKET.get())
+
+    def left_s(refused_count: int) -> float:
+        # A row of three bytes can become an error that is kept during the wait. Without room for those, answer now.
+        has_room = hold_bytes(request, BODIES, PROBLEM_BYTES * (refused_count + len(rows) - len(votes)))
+        return wait_left_s(request.headers, gateway, TICKET.get()) if has_room else 0.0
+
     castings = await cast_votes(gateway, votes, gateway.gatekeeper.admit_voter, left_s)
     results = await _outcomes(gateway, rows, castings)
     summary: answers.VoteSummary = {

@@ -195,6 +195,8 @@ class Elections:
 
     def is_recent(self, id_: int) -> bool:
         """Whether the `known` election was up to date at most STALE_S ago. Unlike `cached`, this starts no read."""
+        if self._heights.get(id_) == self._follower.head.header.number:
+            return True
         return asyncio.get_running_loop().time() - self._read_at.get(id_, -math.inf) <= STALE_S
 
     def cached(self, id_: int) -> ProvenElection | None:

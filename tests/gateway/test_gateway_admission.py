@@ -220,6 +220,20 @@ async def test_a_voter_is_served_while_lookups_are_shed_and_hold_all_their_conne
             assert status.json()["status"] == "confirmed"
 
 
+async def test_an_election_that_was_read_at_the_head_needs_no_place_however_old(
+    network: Network, send: Send, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with network.gateway(rpc=NO_TIMEOUT) as (gateway, api):
+        await api.vote("first", wait=20)
+        network.mining = False
+        assert await gateway.follower.wait_for(await gateway.chain.reported_height(), 30)
+        shown = (await api.get("/api/elections/1")).json()
+        monkeypatch.setattr("gateway.elections.registry.STALE_S", 0)
+        with unanswered(network, "eth_call"):
+            await fill_lookups(gateway, api, send)
+            assert (await api.get("/api/elections/1")).json() == shown
+
+
 async def test_status_lookups_have_more_places_and_do_not_wait_behind_others(network: Network, send: Send) -> None:
     async with network.gateway(rpc=NO_TIMEOUT) as (gateway, api):
         await api.vote("first")
@@ -321,6 +335,27 @@ async def test_bodies_count_until_their_request_ends_and_only_against_their_call
         await api.vote("last")
         writer.write(batch("c", "Prefer: wait=30\r\n"))
         assert (await read_answer(reader))[2]["summary"]["confirmed"] == 1, "on the connection that was refused"
+
+
+@pytest.mark.parametrize("row", [0, {"voter_id": "x", "election_id": 1, "choice": 99}], ids=["invalid", "refused"])
+async def test_a_batch_does_not_wait_for_its_block_without_room_for_its_errors(
+    network: Network, send: Send, monkeypatch: pytest.MonkeyPatch, row: object
+) -> None:
+    def batch(voter: str) -> bytes:
+        body = orjson.dumps({"votes": [{"voter_id": voter, "election_id": 1, "choice": 0}, *[row] * 50]})
+        return post("/api/votes/batch", body, "Prefer: wait=30\r\n")
+
+    monkeypatch.setattr(server, "BODIES_BYTES", 50_000)
+    async with network.gateway() as (gateway, api):
+        await api.vote("first")
+        await until(lambda: not gateway.outbox.pending_count, "all is final")
+        network.mining = False
+        waiting, _ = await send(api, batch("a"))
+        await until(lambda: gateway.outbox.pending_count, "it waits for a block")
+        hurried, _ = await send(api, batch("b"))
+        assert (await read_answer(hurried))[2]["summary"]["pending"] == 1
+        network.mining = True
+        assert (await read_answer(waiting))[2]["summary"]["confirmed"] == 1
 
 
 async def test_unread_answers_count_against_their_caller(network: Network, send: Send) -> None:
