@@ -20,7 +20,10 @@ from uuid import UUID
 import httpx
 import pytest
 
+from cluster.network import require
+from light.checking.records import election_call
 from serving.version import VERSION
+from tests.support import client_tour
 from tests.support.kept_network import CHOOSE, TREES, done
 from tests.support.organiser import Organiser, in_process
 from tests.support.processes import ROOT, Cluster, until
@@ -32,6 +35,7 @@ NEEDS_OLDER_PYTHON = pytest.mark.skipif(
     sys.version_info >= (3, 14), reason="NOT RUN: release 1.0.0 needs Python 3.11 to 3.13"
 )
 
+LAST_RELEASE = "1.3.0"
 LOAD, BACKEND, RANKED, EARLIER, LATER, LARGE = range(11, 17)
 SEALED_BYTES, SEALED_AT_ONCE = 4_000, 1_000
 LARGE_BLOCK_BYTES = 1 << 20
@@ -67,7 +71,9 @@ class Upgrade:
         self.services, self.api = Services(self.data / "logs"), Organiser(cluster, LOAD)
         self.votes = self.anchors = self.rankings = 0
         self.first_rules = 1 if old.name == "1.0.0" else 2  # the version in its genesis
-        self._has_inherited: set[Release] = set()  # the releases that have taken over a journal with pending records
+        self.small_elections: dict[int, int] = {}  # the number of ballots in each, by its id
+        self.delivering: list[int] = []  # those of them that wait for the other registrar
+        self.client_anchors = 0
         self.documents: list[tuple[str, ...]] = []  # the commands that verify them
         self.nodes = dict(zip(VALIDATORS, cluster.rpc_urls, strict=True)) | {"trustee": cluster.rpc_url(16)}
 
@@ -186,19 +192,93 @@ class Upgrade:
         """Replace processes one at a time, each followed by a ranked ballot."""
         for name in names:
             say(f"{name} goes to {release.name}")
-            if name == "gateway" and release not in self._has_inherited:
-                self._has_inherited.add(release)
-                self.stop_with_pending_ballots()
+            if name == "gateway":
+                self.replace_gateway(release)
             else:
                 self.services.stop(name)
-            self.services.start(name, release)
+                self.services.start(name, release)
             self.await_work(name, release)
             self.rank()
 
-    def stop_with_pending_ballots(self) -> None:
+    def replace_gateway(self, release: Release) -> None:
+        """Hand a journal with pending records to `release`. With the last release, two elections also end meanwhile.
+
+        Each of them has a pending ballot. The `close` of one is in the journal, too. The other is closed by a second
+        registrar while no gateway runs, and stays `delivering` until `end_delivery`.
+        """
+        if self.old.name != LAST_RELEASE:
+            self.stop_with_pending_ballots()
+            self.services.start("gateway", release)
+            return
+        gateway = require(self.data).of_kind("gateway")[0].address
+        closing_here = self.create_small_election(revote=True)
+        closing_elsewhere = self.create_small_election(registrars=[gateway, self.other_registrar])
+
+        def add_records() -> None:
+            for election in (closing_here, closing_elsewhere):
+                assert done(self.vote(election.id, 1, choice=1), 202)["status"] == "pending"
+            assert done(self.acknowledge(f"{closing_here.path}/close"), 202)["status"] == "pending"
+
+        self.stop_with_pending_ballots(add_records)
+        self.call_as_other_registrar("close", closing_elsewhere.id)
+        self.delivering.append(closing_elsewhere.id)
+        self.services.start("gateway", release)
+        wait("the pending `close` ends its election", lambda: closing_here.results().get("state") == "closed")
+        for id_ in self.delivering:
+            wait(f"the gateway has delivered election {id_}", partial(self.awaits_only_other_registrar, id_))
+        assert [closing_here.results()["total"], closing_elsewhere.results()["total"]] == [2, 2]
+
+    def expect_small_election(self, ballots: int) -> int:
+        """Return an unused id. `check_counts` will expect that many ballots in its election."""
+        id_ = LARGE + 1 + len(self.small_elections)
+        self.small_elections[id_] = ballots
+        return id_
+
+    def create_small_election(self, **settings: Any) -> Organiser:
+        """Create an election for two ballots, and cast the first."""
+        election = Organiser(self.cluster, self.expect_small_election(2))
+        done(election.post("/api/elections", election_id=election.id, **CHOOSE, **settings), 201)
+        confirm(election, "ada")
+        return election
+
+    @property
+    def other_registrar(self) -> str:
+        """A development account. It plays a second gateway, which never says that it has delivered."""
+        return str(self.cluster.call(1, "eth_accounts")[0]).lower()
+
+    def call_as_other_registrar(self, function: str, *arguments: object) -> None:
+        call = election_call(function, *arguments)
+        fields = {"from": self.other_registrar, "to": "0x" + call.to.hex(), "data": "0x" + call.data.hex()}
+        sent = self.cluster.call(1, "eth_sendTransaction", fields)
+        receipt = partial(self.cluster.call, 1, "eth_getTransactionReceipt", sent)
+        wait(f"`{function}` is final", receipt)
+        assert receipt()["status"] == "0x1"
+
+    def awaits_only_other_registrar(self, id_: int) -> bool:
+        results = Organiser(self.cluster, id_).results()
+        return results.get("state") == "delivering" and results["waiting_for_gateways"] == [self.other_registrar]
+
+    def end_delivery(self) -> None:
+        """The other registrar declares that it has no journal. The gateway must then repeat its `delivered`.
+
+        That includes the election which release 1.3.0 delivered, and then forgot.
+        """
+        self.call_as_other_registrar("markClient", True)
+        elections = [Organiser(self.cluster, id_) for id_ in self.delivering]
+        wait("no election waits", lambda: all(election.results()["state"] == "closed" for election in elections))
+
+    def use_client(self, release: Release) -> None:
+        """Hold an election and anchor a batch with the `psephos_client` of `release`."""
+        say(f"the client of {release.name} calls the gateway of {self.services.releases['gateway'].name}")
+        election = self.expect_small_election(client_tour.BALLOTS)
+        release.run_python(client_tour.__file__, release.source, self.cluster.gateway_url, election)
+        self.client_anchors += 1
+
+    def stop_with_pending_ballots(self, add_records: Callable[[], None] = lambda: None) -> None:
         """Stop the gateway with records that only its journal has. A validator that ran would have them, too."""
         for name in VALIDATORS:
             self.services.stop(name)
+        add_records()
         anchors = self.anchors
         assert done(self.rank(), 202)["status"] == "pending"
         wait("more records are pending", lambda: self.anchors > anchors + 1)
@@ -260,23 +340,25 @@ class Upgrade:
         (self.folder / "confirmed.stop").touch()
         assert self.services.running["backend"].wait(WITHIN_S) == 0
         totals = {LOAD: self.votes, BACKEND: self.confirmed(), RANKED: self.rankings, EARLIER: 1, LATER: 1}
+        totals |= self.small_elections
+        anchors = self.anchors + self.client_anchors
         for id_, total in totals.items():
             election = Organiser(self.cluster, id_)
             result = election.final()
-            assert (result["total"], result["verified"]) == (total, True), result
+            assert (result["total"], result["verified"], result["delivery"]) == (total, True, "complete"), result
             assert election.show()["rules_version"] == (2 if id_ == LATER else self.first_rules)
             self.keep(f"{election.path}/record", "election", "verify")
         assert [row["count"] for row in self.api.results()["results"]] == [self.votes // 3] * 3
         (question,) = Organiser(self.cluster, RANKED).results()["questions"]
         assert (question["order"], question["invalid_count"]) == ([["elm"], ["ash"], ["birch"]], 0)
-        wait("all anchors are final", lambda: self.mirrored("SELECT count(*) FROM anchors") == [(self.anchors,)])
+        wait("all anchors are final", lambda: self.mirrored("SELECT count(*) FROM anchors") == [(anchors,)])
         self.cluster.verb("mirror", f"sqlite:///{self.folder}/new.db", "--until", "head")
         wait("the upgraded mirror equals a new one", lambda: self.tables() == self.tables("new.db"))
         assert dict(self.mirrored("SELECT CAST(election AS integer), count(*) FROM ballots GROUP BY 1")) == totals
-        say(f"{sum(totals.values())} ballots and {self.anchors} anchors count once")
+        say(f"{sum(totals.values())} ballots and {anchors} anchors count once")
 
 
-@pytest.mark.parametrize("version", [pytest.param("1.0.0", marks=NEEDS_OLDER_PYTHON), "1.1.0", "1.2.0"])
+@pytest.mark.parametrize("version", [pytest.param("1.0.0", marks=NEEDS_OLDER_PYTHON), "1.1.0", "1.2.0", LAST_RELEASE])
 def test_a_running_network_is_upgraded_and_loses_nothing(
     cluster: Cluster, tmp_path: Path, public_url: str, version: str
 ) -> None:
@@ -292,9 +374,18 @@ def test_a_running_network_is_upgraded_and_loses_nothing(
             network.await_work("backend", old)
 
             # Helm and compose keep no order, so each release meets the other one's validators.
-            network.replace(CHECKOUT, "gateway", "mirror", "publisher", "bootnode", *VALIDATORS, "trustee", "backend")
-            network.replace(old, "validator-1", "gateway", "mirror", "publisher")  # one can still go back
-            network.replace(CHECKOUT, "gateway", "mirror", "publisher", "validator-1")
+            readers = "gateway", "mirror", "publisher"
+            nodes = "bootnode", *VALIDATORS, "trustee"
+            network.replace(CHECKOUT, *readers, *nodes, "backend")
+            if version == LAST_RELEASE:  # the whole network goes back
+                network.use_client(old)
+                network.replace(old, *readers, *nodes, "backend")
+                network.use_client(CHECKOUT)
+                network.replace(CHECKOUT, *nodes, *readers, "backend")  # in the order of docs/OPERATIONS.md
+                network.end_delivery()
+            else:
+                network.replace(old, "validator-1", *readers)  # one can still go back
+                network.replace(CHECKOUT, *readers, "validator-1")
 
             if network.first_rules == 1:
                 network.change_rules()

@@ -1,5 +1,6 @@
 """Runs each process of a network with a release of its own: an earlier one from the history, or this checkout."""
 
+import os
 import shutil
 import subprocess
 import sys
@@ -15,6 +16,7 @@ COMMITS = {
     "1.0.0": "ea1944b77f0014f80d57e5d11bff03f96807aab3",
     "1.1.0": "2c5e5a0841c2e5915642ed4f73b231ce2d1cad5f",
     "1.2.0": "6138e1d137c63a56d045961e67ce2e3ef61f8d8c",
+    "1.3.0": "10ddc0f6d6189bb46e65fcdfd345399b4178cfed",
 }
 WITHIN_S = 180
 
@@ -29,11 +31,15 @@ class Release:
 
     @property
     def environment(self) -> dict[str, str]:
-        return ENVIRONMENT | {"PYTHONPATH": str(self.source)}
+        return ENVIRONMENT | {"PYTHONPATH": f"{self.source}{os.pathsep}{self.source / 'client'}"}
 
     def run(self, *words: object, code: int = 0) -> str:
         """Run `psephos`, check its exit code, and return all that it printed."""
-        line = [str(word) for word in (self.python, "-P", "-m", "psephos", *words)]
+        return self.run_python("-m", "psephos", *words, code=code)
+
+    def run_python(self, *words: object, code: int = 0) -> str:
+        """Run Python with this release's packages, check its exit code, and return all that it printed."""
+        line = [str(word) for word in (self.python, "-P", *words)]
         done = subprocess.run(line, env=self.environment, capture_output=True, text=True, timeout=WITHIN_S, check=False)
         assert done.returncode == code, done.stdout + done.stderr
         return done.stdout + done.stderr
@@ -73,7 +79,10 @@ class Services:
         with (self._logs / f"{name}.log").open("a") as log:
             print(f"--- {release.name}", file=log, flush=True)
             line = [str(word) for word in (release.python, "-P", *self.lines[name])]
-            self.running[name] = subprocess.Popen(line, env=release.environment, stdout=log, stderr=log)
+            # Linux shares the CPU among sessions. In a single one, the whole network would starve on a busy machine.
+            self.running[name] = subprocess.Popen(
+                line, env=release.environment, stdout=log, stderr=log, start_new_session=True
+            )
 
     def stop(self, name: str) -> None:
         assert self.running[name].poll() is None, f"{name} has ended by itself"
