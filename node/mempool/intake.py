@@ -27,6 +27,7 @@ STATE_USES_MAX = 65_536
 # Call data is cheap to decode, but other fields are not: the access lists of one request could take seconds. After this
 # many bytes of those fields, a submission queues for a later pass of the event loop.
 STRUCTURE_BYTES_AT_ONCE = 256 << 10
+PAUSE_PASSES = 16  # a request or a step of consensus needs several passes, and must not wait for decoding in each
 
 
 class Recovery:
@@ -227,7 +228,7 @@ class Intake:
         for raw in raws:
             if structure_bytes > STRUCTURE_BYTES_AT_ONCE:
                 structure_bytes = 0
-                await self._decoding.pass_through()
+                await self._pause_decoding()
             structure_bytes += len(raw)
             try:
                 transaction = self.known.decode(raw)
@@ -263,6 +264,12 @@ class Intake:
         if garbled and not from_client:
             raise GarbledTransaction(f"passed on an invalid transaction: {garbled}")
         return outcomes
+
+    async def _pause_decoding(self) -> None:
+        """Leave some passes of the event loop to other work. Submissions go on one at a time, in turns by client."""
+        async with self._decoding:
+            for _ in range(PAUSE_PASSES):
+                await asyncio.sleep(0)
 
     async def _check_proofs(
         self, transactions: Sequence[Transaction], *, from_client: bool

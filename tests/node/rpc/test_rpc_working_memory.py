@@ -208,7 +208,8 @@ async def test_long_access_lists_are_decoded_in_separate_passes_of_the_event_loo
     access_list = ((bytes(20), (bytes(32),) * 8_000),)
     raws = [node.sign(ALICE, BOB.address, access_list=access_list).raw for _ in range(2)]
     submission = asyncio.create_task(node.submit(raws))
-    await asyncio.sleep(0)
+    for _ in range(10):
+        await asyncio.sleep(0)
     assert len(node._intake.known) == 1
     assert len(await submission) == 2
 
