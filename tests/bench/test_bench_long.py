@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from bench import gateways
 from bench.__main__ import main
 from bench.age import NEW_BLOCKS, NEW_ELECTIONS, ROWS
 
@@ -68,6 +69,12 @@ def test_ranked_benchmark_times_the_count_and_the_votes_beside_it(tmp_path: Path
     assert median["other_votes"] == pytest.approx(50 * median["verified_s"], abs=1)
     assert median["latency_ms"]["p99"] > 0
     assert picture.read_bytes().startswith(b"\x89PNG")
+
+
+@pytest.mark.e2e
+async def test_gateways_benchmark_measures_validators_and_gateways() -> None:
+    cost = await gateways.measure(gateways=2, gather_ms=50, rate=100, seconds=1)
+    assert min(cost) > 0
 
 
 @pytest.mark.long
