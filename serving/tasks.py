@@ -118,6 +118,12 @@ async def cancel_and_wait(*tasks: asyncio.Task[Any] | None) -> None:
     await asyncio.gather(*started, return_exceptions=True)
 
 
+def mark_retrieved(shared: asyncio.Future[Any]) -> None:
+    """Call this when a task that outlives its callers is done. If all have left, asyncio would log its error."""
+    if not shared.cancelled():
+        shared.exception()
+
+
 async def in_thread(function: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
     """Run a function in a thread, and return its result. If the caller is cancelled, it still waits for the function.
 

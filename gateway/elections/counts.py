@@ -29,7 +29,7 @@ from light.reading.recount import ROW_BYTES, VOTER_BYTES, rows_bytes
 from merkle.log import Frontier
 from serving.admission.fairness import CLIENT, Allowance, Budget, FairSlots
 from serving.admission.reads import without_place
-from serving.tasks import cancel_and_wait
+from serving.tasks import cancel_and_wait, mark_retrieved
 
 WAIT_S = 8.0  # for a count. It goes on if it takes longer
 SMALL_BALLOTS_MAX = 20_000
@@ -188,8 +188,7 @@ class Counts:
             self._slots.give_back(client)
             self._tasks.discard(task)
             kept.task = None
-            if not task.cancelled():
-                task.exception()  # its callers get it, or have left
+            mark_retrieved(task)
 
         task = kept.task = asyncio.create_task(self._count_within_budget(kept))
         task.add_done_callback(forget)

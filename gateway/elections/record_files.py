@@ -25,7 +25,7 @@ from light.reading.record_writer import RecordWriter, Snapshot, content_hash
 from serving.admission.fairness import Allowance
 from serving.admission.reads import leave_place, take_place
 from serving.files import sync_file
-from serving.tasks import cancel_and_wait, in_thread
+from serving.tasks import cancel_and_wait, in_thread, mark_retrieved
 
 SMALL_BYTES_MAX = 4 << 20  # of the ballots and the roll of a record in the lane for small ones
 PART_BYTES = 1 << 18
@@ -132,8 +132,7 @@ class RecordFiles:
 
     def _forget(self, task: asyncio.Task[RecordFile]) -> None:
         self._tasks.discard(task)
-        if not task.cancelled():
-            task.exception()  # its callers have got it, or have left
+        mark_retrieved(task)
 
     async def _take_turn(self, id_: int, lane: bool, memory_bytes: int) -> RecordFile:
         memory = self._memory.borrow(memory_bytes, None) if lane and memory_bytes else contextlib.nullcontext()

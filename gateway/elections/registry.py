@@ -38,7 +38,7 @@ from light.reading.rolls import Voters
 from light.reading.state import ELECTIONS_KEPT, VerifiedState
 from serving.admission.reads import keep_place_for
 from serving.batcher import Batcher
-from serving.tasks import cancel_and_wait, wait_at_most
+from serving.tasks import cancel_and_wait, mark_retrieved, wait_at_most
 
 log = logging.getLogger(__name__)
 
@@ -217,6 +217,7 @@ class Elections:
         if reading is None:
             reading = self._reading[id_] = asyncio.create_task(self._read(id_))
             reading.add_done_callback(lambda _: self._reading.pop(id_, None))
+            reading.add_done_callback(mark_retrieved)
             keep_place_for(reading)
         return reading
 
@@ -423,6 +424,7 @@ class Elections:
         if making is None:
             making = self._making[id_] = asyncio.create_task(self._make(id_))
             making.add_done_callback(lambda _: self._making.pop(id_, None))
+            making.add_done_callback(mark_retrieved)
         return await asyncio.shield(making)
 
     async def make_demos(self) -> None:

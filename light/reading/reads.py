@@ -58,6 +58,7 @@ from light.reading.rolls import Voters
 from merkle.keccak import keccak256
 from serving.admission.fairness import Allowance
 from serving.admission.reads import is_for_reader, keep_place_for, without_place
+from serving.tasks import mark_retrieved
 from serving.workers import compute
 
 log = logging.getLogger(__name__)
@@ -412,6 +413,7 @@ class ChainReader:
         if reading is None:
             reading = self._reads[key] = asyncio.ensure_future(read())
             reading.add_done_callback(lambda _: self._reads.pop(key))
+            reading.add_done_callback(mark_retrieved)
             keep_place_for(reading)
             return await asyncio.shield(reading)
         async with without_place():  # any number of readers may join a read
@@ -633,8 +635,7 @@ class ChainReader:
 
     def _end_fetch(self, height: int, fetch: asyncio.Task[FinalBlock]) -> None:
         del self._fetches[height]
-        if not fetch.cancelled():
-            fetch.exception()  # or asyncio would log it if every caller has left
+        mark_retrieved(fetch)
 
     async def _fetch(self, height: int) -> FinalBlock:
         block = await self._follower.fetch(height)

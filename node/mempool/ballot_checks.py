@@ -9,6 +9,7 @@ from chain.contracts.elections.proofs import SignedBallots, check_ballots
 from chain.election.content import Paper
 from chain.secret import edwards
 from chain.secret.batch import FAST_SUM_BALLOTS_MIN
+from serving.tasks import mark_retrieved
 from serving.workers import compute
 
 # A job of a worker thread takes about 0.1 s, and other work can run between jobs. The time of a secret ballot grows
@@ -45,8 +46,7 @@ class BallotChecks:
 
     def _on_check_done(self, key: tuple[bytes, str], task: asyncio.Task[None]) -> None:
         del self._running[key]
-        if not task.cancelled():
-            task.exception()  # stops asyncio from logging the error if no caller awaits the task any more
+        mark_retrieved(task)
 
 
 def _check_part(election: Paper, ballots: tuple[bytes, ...]) -> None:

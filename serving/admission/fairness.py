@@ -45,6 +45,8 @@ from contextvars import ContextVar
 from itertools import chain
 from typing import Generic, TypeVar
 
+from serving.tasks import mark_retrieved
+
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 SLICE_S = 0.002  # after this many seconds of work, a Budget yields to the event loop
@@ -319,8 +321,7 @@ class Budget(FairLock):
 
         def end(done: asyncio.Future[Result]) -> None:
             self.release()
-            if not done.cancelled():
-                done.exception()  # or asyncio would log it if the caller has left
+            mark_retrieved(done)
 
         await self.acquire()
         running = asyncio.get_running_loop().run_in_executor(thread, timed)

@@ -1,5 +1,7 @@
 """Tests that one lying validator cannot prevent a reader from getting the data from another validator."""
 
+import asyncio
+import gc
 import json
 from typing import Any, cast
 
@@ -16,6 +18,7 @@ from light.following.pool import REVERTED, NoValidator, Pool, ValidatorNode
 from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from light.reading import reads
 from light.reading.reads import ChainReader
+from serving.tasks import cancel_and_wait
 from tests.support.chain import ELECTIONS, Chain, create_election
 from tests.support.held_meeting import Meeting, served
 from tests.support.lone_node import LoneNode
@@ -110,3 +113,25 @@ async def test_no_validator_can_change_the_trustees(monkeypatch: pytest.MonkeyPa
             with pytest.raises(NoValidator, match="shares belong"):
                 await chain.trustees(1)
         assert await chain.trustees(1) == (group, text)
+
+
+async def test_a_shared_read_that_fails_after_its_callers_have_left_logs_no_error(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    chain = ChainReader(cast(Any, None), cast(Any, None))
+    may_fail = asyncio.Event()
+    begun: asyncio.Queue[Any] = asyncio.Queue()
+
+    async def read() -> None:
+        begun.put_nowait(asyncio.current_task())
+        await may_fail.wait()
+        raise NoValidator("no validator answers")
+
+    caller = asyncio.create_task(chain.read_once("key", read))
+    shared = await begun.get()
+    await cancel_and_wait(caller)
+    may_fail.set()
+    await asyncio.wait([shared])
+    del caller, shared
+    gc.collect()  # asyncio logs such an error when it frees the task
+    assert "never retrieved" not in caplog.text
