@@ -164,16 +164,17 @@ def local_network(
     containers: bool = False,
     observer: bool = False,
     gateways: int = 1,
+    gateways_max: int = GATEWAYS_MAX,
 ) -> NetworkLayout:
     """Describe a network with a bootnode, validators, gateways and an optional observer. It has no accounts yet.
 
     All processes use 127.0.0.1. With `containers`, each has its own host, named like the process, and listens on
-    all interfaces.
+    all interfaces. A caller that has reserved ports for more gateways may raise `gateways_max`.
     """
     if not 1 <= validators <= VALIDATORS_MAX:
         raise CommandError(f"--validators {validators}: must be from 1 to {VALIDATORS_MAX}")
-    if not 1 <= gateways <= GATEWAYS_MAX:
-        raise CommandError(f"--gateways {gateways}: must be from 1 to {GATEWAYS_MAX}")
+    if not 1 <= gateways <= gateways_max:
+        raise CommandError(f"--gateways {gateways}: must be from 1 to {gateways_max}")
     ports.check(validators + observer + gateways - 1, hosts_apart=containers)
     names: list[tuple[str, ProcessKind]] = [("bootnode", "bootnode")]
     names += [(f"validator-{number}", "validator") for number in range(1, validators + 1)]

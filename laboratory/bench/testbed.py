@@ -121,7 +121,13 @@ async def fresh_network(
     first = free_ports() if first_port is None else first_port
     ports = Ports(gateway=first, rpc=first + 1, p2p=first + 8, bootnode=first + 15)
     planned = local_network(
-        validators, ports, chain_id=CHAIN_ID, dev=True, block_interval_ms=block_interval_ms, gateways=gateways
+        validators,
+        ports,
+        chain_id=CHAIN_ID,
+        dev=True,
+        block_interval_ms=block_interval_ms,
+        gateways=gateways,
+        gateways_max=ports.p2p - ports.rpc - validators + 1,  # all but the first follow the JSON-RPC ports
     )
     with tempfile.TemporaryDirectory(prefix="psephos-bench-", dir=folder, ignore_cleanup_errors=True) as place:
         data_dir = Path(place) / "data"

@@ -73,7 +73,7 @@ def test_ranked_benchmark_times_the_count_and_the_votes_beside_it(tmp_path: Path
 
 @pytest.mark.e2e
 async def test_gateways_benchmark_measures_validators_and_gateways() -> None:
-    cost = await gateways.measure(gateways=2, gather_ms=50, rate=100, seconds=1)
+    cost = await gateways.measure(*max(gateways.CASES), rate=100, seconds=1)
     assert min(cost) > 0
 
 
