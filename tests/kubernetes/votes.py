@@ -47,7 +47,7 @@ class Voting:
                 except (httpx.HTTPError, KeyError, ValueError):
                     continue  # the gateway stopped during this call
         assert total == count, f"{count} ballots were cast, and {total} counted"
-        moments = [0.0, *sorted(self.confirmed_s)]
+        moments = sorted([0.0, *self.confirmed_s, self.seconds])  # an outage may last beyond the last ballot
         pause_s = max(later - earlier for earlier, later in itertools.pairwise(moments))
         return f"{count} counted | {pause_s:.1f} s | {self.sent_again}"
 
