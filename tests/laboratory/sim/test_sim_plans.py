@@ -88,12 +88,12 @@ def test_a_failure_writes_a_smaller_plan_that_fails_too() -> None:
     assert main(["sim", "--plan", "shrunk.toml"]) == 1
 
 
-@pytest.mark.parametrize("first", ["drawn", "liar-among-four"])
+@pytest.mark.parametrize("first", ["generated", "liar-among-four"])
 def test_a_written_plan_gives_the_same_bytes_in_a_process_without_test_libraries(first: str) -> None:
     assert len(play(first)[1]) > 10
     absent = ("tests", "hypothesis", "pytest", "matplotlib")
     script = f"import sys; sys.modules.update(dict.fromkeys({absent})); from psephos.cli import main; sys.exit(main())"
-    again = [word.replace("drawn", first) for word in commands("sim")[-1]]
+    again = [word.replace("generated", first) for word in commands("sim")[-1]]
     subprocess.run([sys.executable, "-c", script, *again], env={**os.environ, "PYTHONHASHSEED": "12345"}, check=True)
     for name in ("plan.toml", "history.jsonl"):
         assert Path(first, name).read_bytes() == Path("again", name).read_bytes(), name
