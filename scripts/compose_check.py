@@ -186,7 +186,9 @@ def check_profiles(project: Project) -> None:
     assert (
         project.call("observer", "poa_status")["address"] not in project.call("observer", "poa_getValidators")["next"]
     )
-    assert {"guard", "chain"} & set(project.shell("observer", "ls observer").split()) == {"chain"}
+    # On a development network, it has a sign guard, so that it can be voted in.
+    guard = compose("exec", "-T", "observer", "psephos", "guard", "show", "observer")
+    assert "has never signed" in guard, guard
     assert all("Health" in project.inspect(name)["State"] for name in EXTRAS)  # so `up --wait` has waited for that
     compose("rm", "--stop", "--force", *EXTRAS)
 
