@@ -160,6 +160,8 @@ class KubernetesHarness:
         with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE) as reader:
             if not by_load:
                 self.shell(f"{FIXED_OBSERVERS},observers.count={count}")
+            elif count == 1:
+                self.shell(SCALE_IN_SOON)  # only now, or pods could be removed while nobody reads
             for field in ("replicas", "readyReplicas"):
                 self.shell(f"kubectl wait statefulset/observer --for=jsonpath={{.status.{field}}}={count} --timeout=6m")
         assert reader.returncode == 0, "the reads failed"
@@ -202,7 +204,6 @@ async def scale_observers(harness: KubernetesHarness) -> None:
     by_load = bool(harness.shell("kubectl get apiservice v1beta1.metrics.k8s.io --ignore-not-found"))
     how = "by load" if by_load else "by hand"
     harness.page("Observers")
-    harness.shell(SCALE_IN_SOON)
     lives = harness.shell(VALIDATORS_LIVES)
     await harness.votes(
         f"observers scaled to three, {how}", 90, partial(harness.scale_observers, 3, 2_000, by_load=by_load)
