@@ -164,6 +164,9 @@ class PeerNetwork:
 
         The observer with the longest queue is disconnected. To refuse the newest message instead would let one that
         never reads shut out the others. Validators do not count, so no observer can cost a validator its session.
+
+        Among equal queues, the newest session loses. Otherwise observers that fetch the same large block on slow links
+        would disconnect each other in turn, and no transfer would end.
         """
         queued = {
             connection: connection.fetches_bytes()
@@ -171,7 +174,7 @@ class PeerNetwork:
             if not self._is_validator(peer)
         }
         while sum(queued.values()) > self.policy.session.lane_bytes_max:
-            longest = max(queued, key=queued.__getitem__)
+            longest = max(reversed(queued), key=queued.__getitem__)
             longest.end(f"the send queues of observers are full, and this is the longest ({queued.pop(longest)} bytes)")
 
     def broadcast(self, kind: FrameKind, payload: bytes) -> None:

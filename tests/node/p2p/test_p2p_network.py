@@ -119,6 +119,14 @@ async def test_observers_share_one_limit_and_the_longest_queue_loses(peer_group:
     assert {peer.address for peer in hub.network.peers()} == {validator, modest}
 
 
+async def test_among_equal_queues_the_oldest_sessions_go_on(peer_group: PeerGroup) -> None:
+    hub, _ = await hub_of_three(peer_group)
+    by_age = [event.peer for event in hub.events if isinstance(event, Connected)]
+    for peer in by_age:
+        hub.network.send(peer, FrameKind.BLOCKS, bytes(400_000))
+    assert {peer.address for peer in hub.network.peers()} == set(by_age[:2])
+
+
 async def test_peers_share_one_copy_of_a_proposal(peer_group: PeerGroup) -> None:
     hub, peers = await hub_of_three(peer_group)
     proposal = bytes(500_000)
