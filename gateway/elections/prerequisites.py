@@ -40,14 +40,15 @@ class Prerequisites:
         """Wait while another gateway may bring what is missing. Returns a refusal if the election does not exist.
 
         So `auto_create` never puts another election in its place. If somebody else has, that is refused, too: there
-        the marks would count for other options, or the voters could vote again. Raises NoValidator.
+        the marks would count for other options, or the voters could vote again. Records that were still pending at the
+        loss are only judged if this gateway's own `create` was lost, and is now refused. Raises NoValidator.
         """
         record = entries[0].record
         if isinstance(record, CallRecord):
             id_ = election_of(record, *CHANGES)
         else:
             id_ = record.election if isinstance(record, Ballot) else None
-        if id_ is None:
+        if id_ is None or not (entries[0].is_rewound or self._refused(id_, "create")):
             return None
         if not await self._is_ready(id_, entries) and self._left_s > 0 and await self._may_come(id_):
             log.warning(

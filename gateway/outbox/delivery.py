@@ -4,7 +4,7 @@ import asyncio
 import logging
 import math
 import time
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -30,7 +30,7 @@ REPLAY_POLL_S = 0.005
 WOKEN_AT_ONCE = 32
 WORDS_CHARS_MAX = 500  # the words of a refusal are truncated to this length for the journal
 
-# Waits until the chain is ready for rewound entries of one kind and group, or returns why it never will be.
+# After a rewind, waits until the chain is ready for entries of one kind and group, or returns why it never will be.
 Prepare = Callable[[Sequence[Entry[Any]]], Awaitable[Refusal | None]]
 
 
@@ -57,7 +57,7 @@ class Delivery:
         self._queries = Queries(chain)
         self._ended: deque[Entry[Any]] = deque()  # entries with an outcome, whose callers are still to be notified
         self._has_ended = asyncio.Event()
-        self.newer: list[Entry[Any]] | None = None  # during `replay`: the entries that wait for its end
+        self.newer: list[Entry[Any]] | None = None  # during `_replay`: the entries that wait for its end
         self.held_groups = 0  # how many groups of all kinds are held: see `Hold`
         self._wake = asyncio.Event()  # set to have `Kind.due` asked again
         self.tasks = BackgroundTasks()
@@ -82,13 +82,22 @@ class Delivery:
     def _kind_of(self, entry: Entry[Any]) -> Kind[Any]:
         return self._kinds[entry.kind.name]
 
-    def replay(self, rewound: Sequence[Entry[Any]], prepare: Prepare | None) -> None:
-        """Deliver the records of lost blocks in this order, and before all others. Call this before `enqueue`."""
-        self.newer = []
-        self.tasks.spawn(self._replay(rewound, prepare))
+    def resume(self, waiting: Sequence[Entry[Any]], prepare: Prepare | None) -> None:
+        """Deliver a journal's pending records in order, those of lost blocks first. Call this before `enqueue`."""
+        rewound = [entry for entry in waiting if entry.is_rewound]
+        others = [entry for entry in waiting if not entry.is_rewound]
+        if rewound:
+            self.newer = []
+            self.tasks.spawn(self._replay(rewound, others, prepare))
+        self.enqueue(others)
 
-    async def _replay(self, rewound: Sequence[Entry[Any]], prepare: Prepare | None) -> None:
-        """Queue one kind and group at a time. Nonces then keep the order, unless a transaction is sent again."""
+    async def _replay(
+        self, rewound: Sequence[Entry[Any]], others: Sequence[Entry[Any]], prepare: Prepare | None
+    ) -> None:
+        """Queue one kind and group at a time. Nonces then keep the order, unless a transaction is sent again.
+
+        `others` were still pending when the blocks were lost. They too were accepted for the lost history.
+        """
         log.info("delivering %d records of lost blocks again, before all others", len(rewound))
         sent: deque[Entry[Any]] = deque()
         for _, run in groupby(rewound, self._run_key):
@@ -97,9 +106,7 @@ class Delivery:
             follows_barrier = bool(sent) and self._kind_of(sent[-1]).is_barrier
             if kind.is_barrier or follows_barrier:
                 await self._drain(sent)
-            refusal = None if prepare is None else await self._queries.ask(partial(prepare, entries))
-            if refusal is not None:
-                self._take([Reject(entries, refusal)])
+            if not await self._prepare_or_reject(entries, prepare):
                 continue
             self.enqueue(entries)
             kind.queues[entries[0].group].since_s = -math.inf  # no others will join them
@@ -110,9 +117,21 @@ class Delivery:
         final = sum(entry.location is not None for entry in rewound)
         refused = sum(entry.refusal is not None or entry.failed is not None for entry in rewound)
         log.info("of the records of lost blocks, %d are final again and %d are refused", final, refused)
-        newer = self.newer or []
+        runs: defaultdict[object, list[Entry[Any]]] = defaultdict(list)
+        for entry in others:
+            runs[self._run_key(entry)].append(entry)
+        for entries in runs.values():
+            await self._prepare_or_reject(entries, prepare)
+        newer = [entry for entry in self.newer or () if entry.pending]
         self.newer = None
         self.enqueue(newer)
+
+    async def _prepare_or_reject(self, entries: Sequence[Entry[Any]], prepare: Prepare | None) -> bool:
+        """Whether the chain is ready for these entries. If it never will be, reject them."""
+        refusal = None if prepare is None else await self._queries.ask(partial(prepare, entries))
+        if refusal is not None:
+            self._take([Reject(entries, refusal)])
+        return refusal is None
 
     async def _drain(self, entries: deque[Entry[Any]]) -> None:
         """Remove each entry once it is final, is refused, has failed, or is held."""

@@ -71,7 +71,7 @@ class Outbox:
     async def recover(self, prepare: Prepare | None = None) -> None:
         """Take over the records that the journal has loaded. Call this once, before `add`. Raises JournalCorrupt.
 
-        `prepare` is asked before records of lost blocks are sent again.
+        `prepare` is asked before records of lost blocks, and those that were pending beside them, are sent.
         """
         if self._journal is None:
             return
@@ -82,9 +82,7 @@ class Outbox:
                 await asyncio.sleep(0)
         if waiting := [entry for entry in entries if entry.pending]:
             log.info("the journal holds %d records that are not final yet", len(waiting))
-            if rewound := [entry for entry in waiting if entry.is_rewound]:
-                self.delivery.replay(rewound, prepare)
-            self.delivery.enqueue([entry for entry in waiting if not entry.is_rewound])
+            self.delivery.resume(waiting, prepare)
         self._journal.start(self._on_durable, self._on_lost)
 
     def add(self, record: R) -> Entry[R]:

@@ -413,6 +413,29 @@ async def test_ballots_go_to_no_other_election_with_their_id(
     assert network.node.chain.ballots_count == counted
 
 
+@pytest.mark.parametrize(("options", "status"), [(["b", "a"], "rejected"), (["a", "b"], "confirmed")])
+async def test_records_that_were_pending_at_the_loss_go_to_no_other_election(
+    network: Network, options: list[str], status: str
+) -> None:
+    async with network.gateway() as (_, api):
+        await create(api, 2)
+        network.kill_all()
+        assert (await vote(api, "a", 2, wait=0))["status"] == "pending"
+        assert (await vote(api, "b", 1, wait=0))["status"] == "pending"
+        assert (await api.post("/api/elections/2/close", Prefer="wait=0")).status_code == 202
+    await network.lose_blocks(0)
+    network.revive_all()
+    async with network.gateway("fresh") as (_, api):
+        await create(api, 2, options=options, description="made again")
+    await rewind(network)
+    async with network.gateway() as (gateway, api):
+        await delivers(gateway)
+        told = await api.get("/api/votes/transaction-status", election_id=2, transaction_id="a")
+        assert told.json()["status"] == status
+    assert network.node.chain.ballots_count == 1 + (status == "confirmed")
+    assert ("closeAt" in calls(network, 0)) == (status == "confirmed")
+
+
 async def test_rewound_ballots_of_a_gateway_that_is_voted_out_block_no_newer_records(network: Network) -> None:
     address = "0x" + GATEWAY_KEY.address.hex()
     async with network.gateway() as (_, api):
