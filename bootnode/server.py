@@ -160,10 +160,11 @@ class Bootnode:
 
     def _load(self) -> None:
         try:
-            self._table.load(orjson.loads(self._config.data.read_bytes()))
+            saved = self._config.data.read_bytes()
+            self._table.load(parse_json(saved, len(saved)))
         except FileNotFoundError:
             return
-        except (orjson.JSONDecodeError, InvalidRecordTable) as error:  # recoverable: peers will resend their records
+        except (BadDocument, InvalidRecordTable) as error:  # recoverable: peers will resend their records
             _log.warning("%s cannot be used; starting without records: %s", self._config.data, error)
 
     async def _save(self) -> None:

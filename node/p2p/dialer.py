@@ -17,6 +17,7 @@ from node.p2p.connection import PeerConnection, monotonic_ms
 from node.p2p.dialplan import DialPlan
 from node.p2p.policy import NetworkPolicy
 from node.p2p.tls import Credentials
+from serving.bounded_json import BadDocument, parse_json
 from serving.files import SHARED, make_folder, write_atomically
 from serving.tasks import BackgroundTasks, in_thread, spawn
 
@@ -137,10 +138,10 @@ def _load_peers(path: Path, book: AddressBook) -> None:
     try:
         if path.stat().st_size > FILE_BYTES_MAX:
             raise InvalidAddressBook(f"larger than {FILE_BYTES_MAX} bytes")
-        book.load(orjson.loads(path.read_bytes()))
+        book.load(parse_json(path.read_bytes(), FILE_BYTES_MAX))
     except FileNotFoundError:
         return
-    except (OSError, orjson.JSONDecodeError, InvalidAddressBook) as error:
+    except (OSError, BadDocument, InvalidAddressBook) as error:
         _log.warning("%s cannot be used, so peers will be discovered again: %s", path, error)
 
 

@@ -18,7 +18,7 @@ class Limits:
     idle_timeout_s: Annotated[float, "How long an idle connection is kept open."] = 75.0
     connections_max: Annotated[int, "Maximum number of open connections per listener."] = 1_024
     connections_per_address_max: Annotated[int, "Maximum number of open connections per IP address."] = 512
-    json_depth_max: Annotated[int, "How deeply a message may nest arrays and objects."] = 64
+    json_depth_max: Annotated[int, "How deeply a message may nest arrays and objects; 200 at most."] = 64
     json_values_max: Annotated[int, "Maximum number of JSON values in a message, counted before parsing."] = VALUES_MAX
     batch_items_max: Annotated[int, "Maximum number of requests in a batch."] = 2_000
     call_timeout_s: Annotated[float, "Time limit of a call or a whole batch; keep it above poll_wait_ms_max."] = 45.0

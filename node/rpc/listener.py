@@ -1,11 +1,11 @@
 """One listening socket for JSON-RPC over HTTP and WebSocket, with its access checks, time limits and methods."""
 
+import json
 import logging
 import time
 from collections.abc import Collection
 from functools import partial
 
-import orjson
 from aiohttp import WSCloseCode, hdrs, web
 from aiohttp.typedefs import Handler
 
@@ -211,7 +211,7 @@ class RpcListener:
 
     async def _page(self) -> web.Response:
         """The status page, for people with a browser."""
-        answers = orjson.loads(await self._dispatcher.answer(_STATUS) or b"[]")
+        answers = json.loads(await self._dispatcher.answer(_STATUS) or b"[]")
         status, validators = (answer.get("result") for answer in answers)
         if status is None or validators is None:
             return refusal(503, "this node's status is not available")

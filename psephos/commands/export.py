@@ -23,6 +23,7 @@ from psephos.commands.inspect import Document, block_line, head_of
 from psephos.helpers.offline import StoppedNode, open_stopped_node
 from psephos.helpers.options import add_database_options
 from psephos.helpers.progress import progress
+from serving.bounded_json import parse_json
 from serving.files import writing_output
 
 KINDS = ("blocks", "elections", "roll", "ballots", "anchors")
@@ -120,7 +121,7 @@ def _events(receipt: TransactionReceipt, name: str) -> Iterator[tuple[Any, ...]]
 def _elections(state: State, receipt: TransactionReceipt, place: Document) -> Iterator[Document]:
     for id_, *_ in _events(receipt, "ElectionCreated"):
         document = state.record(storage.document_key(storage.require_election(state, id_))) or b""
-        yield {"type": "election", **place, "election": str(id_), "definition": orjson.loads(document)}
+        yield {"type": "election", **place, "election": str(id_), "definition": parse_json(document, len(document))}
 
 
 def _roll(state: State, receipt: TransactionReceipt, place: Document) -> Iterator[Document]:

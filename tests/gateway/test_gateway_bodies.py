@@ -10,7 +10,8 @@ from pydantic import ValidationError
 
 from gateway.requests import VoteBody
 from light.following.rpc_client import ANSWER_VALUES_MAX, RpcClient, RpcFailure
-from tests.support.gateway_network import Network
+from tests.support.gateway_network import Network, until
+from tests.support.json_names import COLLIDING
 from tests.support.rpc_requests import post
 
 VOTE = orjson.dumps({"voter_id": "ann", "election_id": 1, "choice": 0})
@@ -32,6 +33,27 @@ async def test_compressed_bodies_are_read_and_broken_ones_refused(
             taken = await network.client.post(api.url + "/api/votes/submit", content=content, headers=headers)
             assert taken.status_code == 200, taken.text
     assert "a request failed" not in caplog.text
+
+
+async def test_names_with_the_same_hash_harm_nobody(network: Network) -> None:
+    """In 1.3.0, a caller got 500 for them, and a validator could end the gateway's process."""
+    hostile = dict.fromkeys(COLLIDING, 0)
+    lies = []
+
+    def lie(method: str, result: object) -> object:
+        if method != "eth_sendRawTransaction":
+            return result
+        lies.append(hostile)
+        return hostile
+
+    network.proxies[0].tamper = lie
+    async with network.gateway() as (_, api):
+        network.mining = False
+        await api.vote("ann", wait=0)
+        await until(lambda: bool(lies), "the Byzantine validator answers a transaction")
+        network.mining = True
+        assert (await api.vote("bob", wait=20)).json()["status"] == "confirmed"
+        assert (await api.post("/api/votes/submit", hostile)).json()["code"] == "not-valid"
 
 
 async def test_a_field_named_twice_is_refused_in_the_fast_lane(network: Network, fast_lane: list[str]) -> None:

@@ -3,11 +3,13 @@
 import json
 from typing import Any
 
+import orjson
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from serving.bounded_json import BadDocument, NotJson, count_values, parse_json
+from serving.bounded_json import BadDocument, NotJson, TooDeep, count_values, parse_json
+from tests.support.json_names import COLLIDING
 
 TEXTS = st.text('ab:,"\\[{é', max_size=4)
 SPELLINGS = st.tuples(TEXTS, st.booleans()).map(
@@ -61,9 +63,42 @@ def test_values_are_counted_before_parsing() -> None:
         parse_json(b"[1,2,3 and the rest is not JSON", 4)
 
 
-@pytest.mark.parametrize("depth", [64, 1_020])
+@pytest.mark.parametrize("depth", [64, 198, 199, 200, 1_020, 5_000])
 def test_deep_nesting_is_refused_even_in_a_field_that_is_named_again(depth: int) -> None:
     deep = b"[" * depth + b"]" * depth
     for text in (b'{"a":%s}' % deep, b'{"a":%s,"a":1}' % deep):
         with pytest.raises(BadDocument, match=r"nested too deeply|same name twice"):
             parse_json(text, 10_000)
+
+
+@pytest.mark.parametrize(("depth_max", "deepest"), [(1, 1), (64, 64), (200, 200), (1_000, 200)])
+def test_the_limit_on_depth_is_exact(depth_max: int, deepest: int) -> None:
+    parse_json(b"[" * deepest + b"0" + b"]" * deepest, 10_000, depth_max)
+    with pytest.raises(TooDeep, match=f"limit is {deepest} levels"):
+        parse_json(b"[" * (deepest + 1) + b"0" + b"]" * (deepest + 1), 10_000, depth_max)
+
+
+def test_names_with_the_same_hash_stay_apart() -> None:
+    first, second = COLLIDING
+    for document in ({first: 0, second: 1}, {first: 0}, {second: 1}):
+        assert parse_json(orjson.dumps(document), 256) == document
+
+
+@given(
+    st.integers().map(str)
+    | st.sampled_from([-(2**63), 2**64, 2**1024 - 2**970]).flatmap(lambda at: st.integers(at - 2, at + 2)).map(str)
+    | st.from_regex(r"-?[1-9][0-9]{0,30}(\.[0-9]{1,30})?(e-?[0-9]{1,3})?", fullmatch=True),
+    st.sampled_from(["%s", "[true, %s]", '{"a": null, "b": [{"c": %s}]}']),
+)
+@example("9" * 5_000, "%s")
+@example("1e999", "[%s]")
+@example("NaN", "%s")
+def test_numbers_are_read_as_by_the_parser_of_earlier_releases(number: str, form: str) -> None:
+    text = (form % number).encode()
+    try:
+        expected = orjson.loads(text)
+    except orjson.JSONDecodeError:
+        with pytest.raises(NotJson):
+            parse_json(text, 256)
+    else:
+        assert repr(parse_json(text, 256)) == repr(expected)
