@@ -40,6 +40,7 @@ from serving.histogram import Calls
 from serving.http.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused, BodyTooLarge, skip_body
 from serving.http.bodies import read_body as read_body_bytes
 from serving.http.connections import ConnectionGuard, GuardedConnection
+from serving.http.content_length import declared_bytes
 from serving.http.fast_requests import bytes_after
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
 
@@ -186,7 +187,7 @@ def _announced(request: web.Request, count: int) -> Iterator[bool]:
 async def _receive(request: web.Request, model: type[Body]) -> bytes:
     guard = request.app[GUARD]
     bytes_max = min(model.bytes_max, request.client_max_size)
-    declared = request.content_length or 0
+    declared = declared_bytes(request.headers) or 0
     try:
         with _announced(request, declared if declared <= bytes_max else 0) as has_room:
             if not has_room:

@@ -60,7 +60,7 @@ _OVERLOADED = (
     "attempt is kept. Send it again after `Retry-After`."
 )
 _CODES = {
-    400: ("not-json", "The body is not JSON: unexpected end of data."),
+    400: ("not-json", "The body is not JSON: EOF while parsing a value at line 1 column 12."),
     401: ("no-api-key", "Send an API key: `Authorization: Bearer KEY`, or `X-API-Key`."),
     403: ("scope-missing", "This API key lacks the scope 'vote'."),
     404: ("unknown-election", "There is no election 7."),

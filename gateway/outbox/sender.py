@@ -458,8 +458,11 @@ class Sender:
                 due = await self._still_needed(validator, due)
                 calls = [("eth_sendRawTransaction", (sent.text,)) for sent in due]
                 answers = await self._pool.batch(validator, calls)
-            except RpcFailure as failure:
-                log.debug("%s: %s", validator.node.node_id, failure)
+            except Exception as failure:
+                if isinstance(failure, RpcFailure):
+                    log.debug("%s: %s", validator.node.node_id, failure)
+                else:  # our own bug, but an odd answer may trigger it, and one validator must not end this process
+                    log.exception("internal error while sending to %s", validator.node.node_id)
                 queue.restart(self._in_flight.values())
                 await asyncio.sleep(BUSY_PAUSE_S)
                 continue

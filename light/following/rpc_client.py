@@ -21,6 +21,7 @@ from serving.admission.fairness import Allowance, FairLock
 from serving.admission.reads import is_for_reader
 from serving.authorities import HTTPS
 from serving.bounded_json import BadDocument, parse_json
+from serving.http.content_length import declared_bytes
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
 from serving.relays import Relays
 
@@ -284,7 +285,7 @@ async def _content(
     Parsing and checking a full block takes about 0.15 s, and answers that share a link end together. So long answers
     for readers pass through `parsing`, one in a pass of the event loop, and votes and `/health` are served in between.
     """
-    declared = response.content_length
+    declared = declared_bytes(response.headers)
     transfer.note_answer(declared)
     parts: list[bytes] = []
     borrowed = 0

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable
 from aiohttp import hdrs, web
 
 from serving.http.connections import ConnectionGuard
+from serving.http.content_length import declared_bytes
 from serving.link_estimate import LEAST_BYTES_PER_S
 from serving.tasks import wait_at_most
 
@@ -88,7 +89,7 @@ async def read_body(request: web.Request, guard: ConnectionGuard, bytes_max: int
 
 
 async def _receive(request: web.Request, guard: ConnectionGuard, bytes_max: int) -> bytes:
-    if (request.content_length or 0) > bytes_max:
+    if (declared_bytes(request.headers) or 0) > bytes_max:
         raise BodyTooLarge(bytes_max)
     body = bytearray()
     chunks = 0

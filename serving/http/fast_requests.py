@@ -11,7 +11,7 @@ import asyncio
 import inspect
 import time
 from abc import abstractmethod
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from email.utils import formatdate
 from functools import lru_cache
 from itertools import islice
@@ -22,6 +22,7 @@ from aiohttp.http import SERVER_SOFTWARE, HttpVersion11, RawRequestMessage
 from aiohttp.typedefs import RawHeaders
 
 from serving.http.connections import ConnectionGuard, GuardedConnection
+from serving.http.content_length import declared_bytes
 from serving.http.handler import HEADER_BYTES_MAX, ConnectionHandler, header_bytes
 
 JSON = "application/json"
@@ -66,17 +67,13 @@ def feed_handler(handler: asyncio.Protocol, data: bytes) -> int:
         return 0
     if message.chunked or message.upgrade or message.method == hdrs.METH_CONNECT:
         return 0
-    return max(_declared_bytes(message.headers) - payload.total_bytes, 0)
-
-
-def _declared_bytes(headers: Mapping[str, str]) -> int:
-    return int(headers.get(hdrs.CONTENT_LENGTH, "").strip().lstrip("0") or 0)  # `int` refuses thousands of digits
+    return max((declared_bytes(message.headers) or 0) - payload.total_bytes, 0)
 
 
 def bytes_after(request: web.Request, connection: GuardedConnection | None) -> int:
     """About how many bytes of later requests aiohttp holds behind this one, for `ConnectionGuard.end_request`."""
     # A request that the fast lane has handed over may have lost its body.
-    body_bytes = request.content.total_bytes or _declared_bytes(request.headers)
+    body_bytes = request.content.total_bytes or declared_bytes(request.headers) or 0
     return _later_bytes(request.protocol, connection, request.raw_headers, body_bytes)
 
 

@@ -35,6 +35,19 @@ async def test_compressed_bodies_are_read_and_broken_ones_refused(
     assert "a request failed" not in caplog.text
 
 
+@pytest.mark.parametrize("more", ["", "Connection: close\r\n"], ids=["fast lane", "router"])
+async def test_a_length_may_have_thousands_of_leading_zeros(network: Network, more: str) -> None:
+    async with network.gateway() as (_, api):
+        await api.vote("fills the caches")
+        request = post(VOTE, more, line="POST /api/votes/submit HTTP/1.1")
+        reader, writer = await asyncio.open_connection("127.0.0.1", int(api.url.rpartition(":")[2]))
+        writer.write(request.replace(b"Content-Length: ", b"Content-Length: " + b"0" * 5_000))
+        status = await reader.readline()
+        writer.close()
+    assert b" 20" in status
+
+
+@pytest.mark.slow
 async def test_names_with_the_same_hash_harm_nobody(network: Network) -> None:
     """In 1.3.0, a caller got 500 for them, and a validator could end the gateway's process."""
     hostile = dict.fromkeys(COLLIDING, 0)

@@ -57,6 +57,18 @@ async def serving(answer: Handler, bytes_max: int) -> AsyncIterator[tuple[RpcCli
         yield client, str(server.make_url("/"))
 
 
+async def test_a_length_may_have_thousands_of_leading_zeros() -> None:
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"}")
+        writer.write(b'HTTP/1.1 200 OK\r\nContent-Length: %05000d\r\n\r\n{"result":1}' % 12)
+        writer.close()
+
+    async with await asyncio.start_server(answer, "127.0.0.1", 0) as server, contextlib.AsyncExitStack() as stack:
+        client = RpcClient(connections_max=9, answer_bytes_max=1_000)
+        stack.push_async_callback(client.close)
+        assert await client.call(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", "any", (), 60) == 1
+
+
 async def test_long_answers_wait_for_room_and_short_ones_pass(monkeypatch: pytest.MonkeyPatch) -> None:
     async def answer(request: web.Request) -> web.StreamResponse:
         if (await request.json())["method"] == "short":

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from light.checking.proofs import NotProven, check_final
-from light.following.pool import OWN_ERROR, NoValidator
+from light.following.pool import OWN_ERROR, NoValidator, Pool, Validator
 from light.following.rpc_client import RpcClient
 from light.reading.logs import Logs
 from tests.support.lost_records import assert_confirmed, vote
@@ -61,6 +61,28 @@ def test_our_own_bug_is_logged_with_its_traceback_and_blamed_on_nobody(
                     assert validator.faults == 0
                     assert validator.last_error in (None, OWN_ERROR)
             assert_confirmed(world, await vote(gateway, "afterwards"))
+
+    play(tmp_path, story)
+    assert set(tracebacks(caplog)) == {bug}
+
+
+def test_our_own_bug_does_not_end_the_sending(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """A validator's answer may trigger it."""
+    bug = KeyError("a bug")
+    batch = Pool.batch
+    failed: set[Validator] = set()
+
+    async def fail_once(pool: Pool, validator: Validator, requests: Any) -> Any:
+        if requests[0][0] == "eth_sendRawTransaction" and validator not in failed:
+            failed.add(validator)
+            raise bug
+        return await batch(pool, validator, requests)
+
+    async def story(world: TwoHistories) -> None:
+        async with world.gateway() as gateway:
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(Pool, "batch", fail_once)
+                assert_confirmed(world, await vote(gateway, "ann"))
 
     play(tmp_path, story)
     assert set(tracebacks(caplog)) == {bug}
