@@ -51,12 +51,17 @@ async def test_id_of_an_invalid_type_is_an_invalid_request(rpc: Caller, id_: Any
         b"",
         b"\xff\xfe",
         b"nope",
-        b"[" * 5_000,
+        b"[" * 50,
         b'{"jsonrpc":"2.0","method":"eth_chainId","id":NaN}',
     ],
 )
 async def test_invalid_json_is_a_parse_error(rpc: Caller, body: bytes) -> None:
     assert await error_of(rpc, body) == (-32700, None)
+
+
+async def test_very_deep_nesting_exceeds_a_limit_however_the_text_goes_on(rpc: Caller) -> None:
+    for body in (b"[" * 5_000, b"[" * 5_000 + b"]" * 5_000):
+        assert await error_of(rpc, body) == (-32600, None)
 
 
 @pytest.mark.slow
