@@ -27,6 +27,7 @@ def test_a_row_that_restarts_processes_is_refused_under_compose(capsys: pytest.C
 
 @pytest.mark.e2e
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:Sending a large body directly:ResourceWarning")  # the attackers do, on purpose
 @pytest.mark.parametrize("row", ROWS)
 def test_a_row_runs_at_a_small_scale(row: str, capsys: pytest.CaptureFixture[str]) -> None:
     main(["limits", "--row", row, "--scale", "0.02", "--json"])  # its exit code also judges times
