@@ -59,12 +59,15 @@ async def test_names_with_the_same_hash_harm_nobody(network: Network) -> None:
         lies.append(hostile)
         return hostile
 
-    network.proxies[0].tamper = lie
+    byzantine, *others = network.proxies
+    byzantine.tamper = lie
+    for other in others:  # all share one mempool, and only the first to add a transaction has a result to falsify
+        other.drops_transactions = True
     async with network.gateway() as (_, api):
-        network.mining = False
         await api.vote("ann", wait=0)
         await until(lambda: bool(lies), "the Byzantine validator answers a transaction")
-        network.mining = True
+        for other in others:
+            other.drops_transactions = False
         assert (await api.vote("bob", wait=20)).json()["status"] == "confirmed"
         assert (await api.post("/api/votes/submit", hostile)).json()["code"] == "not-valid"
 
