@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import closing
 from itertools import product
 
@@ -245,36 +245,44 @@ class Chaos:
     async def _await_recovery(self, name: str, sampler: NetworkSampler, record: ChaosRecord) -> bool:
         """Wait for the network to recover, and return whether it has. `name` names the test ballot.
 
-        The network has recovered once a new ballot is final on every validator, and no gateway has pending records.
         If that takes longer than SETTLE_S, record a violation.
         """
         load = record.load
         began_s = load.now_s()
-        gateways = range(len(load.gateway_urls))
-        votes = [load.vote(f"{name} {gateway}", f"voter {name} {gateway}", 0) for gateway in gateways]
-        validators = self.network.of_kind("validator")
-        lacking = "no state was read"
-        confirmed = False
         self.print_progress(f"{began_s:6.1f} s  waiting up to {SETTLE_S:.0f} s for the network to recover …")
-        while load.now_s() - began_s < SETTLE_S:
-            confirmed = confirmed or {await load.submit(votes[one], 5, one) for one in gateways} == {"ok"}
-            needed = max(
-                (request.place.block_number for request in load.requests if request.place is not None), default=0
-            )
-            waiting = [await load.read_tally(gateway) for gateway in gateways]
-            heights = await asyncio.gather(*(sampler.height(validator) for validator in validators))
-            behind = [
-                validator.name
-                for validator, height in zip(validators, heights, strict=True)
-                if height is None or height < needed
-            ]
-            if confirmed and set(waiting) == {0} and not behind:
-                return True
-            lacking = f"test ballot confirmed: {confirmed}; pending records: {waiting}; "
-            lacking += f"validators below height {needed}: {behind}"
-            await asyncio.sleep(0.2)
-        record.violations.append(Violation(RECOVERS, f"after {SETTLE_S:.0f} s: {lacking}"))
-        return False
+        async for obstacle in self._obstacles_to_recovery(name, sampler, load):
+            if load.now_s() - began_s >= SETTLE_S:
+                record.violations.append(Violation(RECOVERS, f"after {SETTLE_S:.0f} s: {obstacle}"))
+                return False
+            await asyncio.sleep(READY_POLL_S)
+        return True
+
+    async def _obstacles_to_recovery(self, name: str, sampler: NetworkSampler, load: Load) -> AsyncIterator[str]:
+        """Yield the current obstacle, again and again, until the network has recovered.
+
+        It has recovered once each gateway has confirmed a new ballot, has no pending record, and gives a tally, and
+        each validator has the blocks of all those records. The ballot alone would not show that: it can overtake
+        anchors and the ballots of other elections, which would then be missing from the disks without being lost.
+        """
+        needed = 0
+        for number, gateway in enumerate(self.network.of_kind("gateway")):
+            vote = load.vote(f"{name} {number}", f"voter {name} {number}", 0)
+            while (outcome := await load.submit(vote, 5, number)) != "ok":
+                yield f"{gateway.name} has not confirmed a new ballot: its outcome is `{outcome}`"
+            while True:
+                backlog = await load.read_backlog(number)
+                if backlog is None:
+                    yield f"{gateway.name} does not answer, or is not ready"
+                elif backlog.pending:
+                    yield f"{gateway.name} has {backlog.pending} pending records"
+                else:
+                    break
+            needed = max(needed, backlog.height)
+            while not await load.read_tally(number):
+                yield f"{gateway.name} gives no tally"
+        for validator in self.network.of_kind("validator"):
+            while (await sampler.height(validator) or 0) < needed:
+                yield f"{validator.name} does not answer, or has not reached height {needed}"
 
     async def _read_disks(self, election: int, record: ChaosRecord) -> None:
         for validator in self.network.of_kind("validator"):

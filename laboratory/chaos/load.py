@@ -45,6 +45,14 @@ class SentBallot:
     record_id: bytes
 
 
+@dataclass(frozen=True, slots=True)
+class Backlog:
+    """A gateway's number of pending records of all kinds, and a height that includes all its final records."""
+
+    pending: int
+    height: int
+
+
 @dataclass(slots=True)
 class Load:
     """Simulates clients that send a total of `rate` new records per second. Times are seconds since `began`.
@@ -214,8 +222,8 @@ class Load:
             self.requests.append(BallotRequest(kind, *sent, started_s, self.now_s(), outcome, place, detail, gateway))
         return outcome
 
-    async def read_tally(self, gateway: int) -> int | None:
-        """Read and record the tally. Return the gateway's number of pending ballots, or None if the request fails."""
+    async def read_tally(self, gateway: int) -> bool:
+        """Read and record the tally. Returns whether the gateway has given one."""
         started_s = self.now_s()
         with contextlib.suppress(*FAILURES):
             status, reply = await self._ask(
@@ -227,7 +235,15 @@ class Load:
                 self.tallies.append(
                     TallyRead(started_s, self.now_s(), int(reply["block_number"]), block_hash, counts, gateway)
                 )
-                return int(reply["pending"])
+                return True
+        return False
+
+    async def read_backlog(self, gateway: int) -> Backlog | None:
+        """Read a gateway's backlog; None if it does not answer, or is not ready."""
+        with contextlib.suppress(*FAILURES):
+            status, reply = await self._ask(gateway, "GET", "/ready")
+            if status == 200:
+                return Backlog(int(reply["journal_depth"]), int(reply["height"]))
         return None
 
 

@@ -5,6 +5,7 @@ import hashlib
 import json
 import random
 import shlex
+import signal
 import subprocess
 import sys
 from collections import defaultdict
@@ -16,6 +17,7 @@ from rich.console import Console
 
 from cluster.network import require
 from cluster.processes import ProcessTable, stop_all
+from gateway.config import BatchConfig
 from laboratory.chaos.attacks.retries import EXACT
 from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.injector import Injector
@@ -25,6 +27,7 @@ from laboratory.chaos.sampler import Usage
 from laboratory.history import ACKNOWLEDGED
 from laboratory.plan import Fault, Plan
 from laboratory.planfile import dump_plan, read_plan
+from serving.link_faults import LinkFault
 from tests.support.laboratory import check_low_bandwidth_links, check_split, commands, fault_times, read_run
 from tests.support.processes import Cluster
 
@@ -113,6 +116,34 @@ def test_last_ballot_counts_with_two_gateways_outages_and_replayed_journals(clus
     assert {request.gateway for request in result.load.requests if request.outcome in ACKNOWLEDGED} == {0, 1}
     disk = result.contents[0]
     assert len(disk.ballots) > sum(disk.counts) > 10, "many voters have voted, and some again"
+
+
+@pytest.mark.e2e
+async def test_power_is_cut_only_once_each_validator_has_the_last_anchors(cluster: Cluster) -> None:
+    """A ballot can overtake anchors, so its confirmation does not show that they are final, or on every validator."""
+    await asyncio.to_thread(cluster.up)
+    network, table = require(cluster.data_dir), ProcessTable(cluster.data_dir)
+    # The last ballot overtakes the anchors that are not in flight yet. So many of those take several more blocks.
+    backlog = 4 * BatchConfig().in_flight_max
+
+    async def disturb(injector: Injector, load: Load) -> None:
+        paused = ("validator-1", "validator-2")
+        # Unlike a fault, this delay stays, so validator-3 gets the last block later than the gateway.
+        await asyncio.to_thread(table.set_link_faults, network, [LinkFault("delay", ("validator-3",), ms=300)])
+        for name in paused:
+            injector._signal(name, signal.SIGSTOP)
+        for _ in range(backlog // 4):
+            await asyncio.gather(*(load._anchor() for _ in range(4)))
+        for name in paused:
+            injector._signal(name, signal.SIGCONT)
+
+    try:
+        chaos = Chaos(network, table, Console(quiet=True))
+        result = await chaos.run(disturb, Plan(seed=1, duration_s=0, rate=1), clients=4, waits_s=(0,))
+    finally:
+        await asyncio.to_thread(stop_all, table, network)
+    assert not result.violations, f"{len(result.violations)} violations, the first: {result.violations[0]}"
+    assert min(len(disk.anchors) for disk in result.contents) >= backlog
 
 
 @pytest.mark.e2e
