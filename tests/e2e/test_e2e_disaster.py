@@ -100,6 +100,7 @@ class Disaster:
 
     def settle(self) -> None:
         until(lambda: not self.api.get("/ready").json()["journal_depth"], WITHIN_S, "nothing is pending")
+        self.cluster.catch_up(WITHIN_S, 1, 2, 3)
 
     def is_published(self) -> bool:
         return self.api.get(f"/v1/anchor/{self.records[-1]}/receipt?checkpoint=published").status_code == 200

@@ -122,6 +122,7 @@ class Recovered:
         cluster.up()
         assert self.vote("kept")["status"] == "confirmed"
         self.settle()
+        cluster.catch_up(WITHIN_S, 1)
         backup = self.folder / "backup"
         in_process(None, "backup", str(backup), "--node", str(data / "validator-1"))
         assert self.vote("rewound")["status"] == "confirmed"
@@ -132,7 +133,7 @@ class Recovered:
             self.vote(name)
             self.anchor(name)
         self.settle()
-        records_end = cluster.height(1)
+        records_end = cluster.catch_up(WITHIN_S, 1)
         self.grow_to(records_end + 60)  # so the lost head stays above the true one
         cluster.verb("down")
         shutil.copytree(data / "validator-4", self.folder / "stale")

@@ -149,8 +149,7 @@ def test_votes_held_only_in_the_journal_survive_a_gateway_crash(cluster: Cluster
     for name in ("gateway", "validator-1", "validator-2", "validator-3"):
         cluster.verb("start", name)
     wait_confirmed(cluster, numbers)
-    height = cluster.height(1)
-    until(lambda: min(map(cluster.height, (1, 2, 3))) >= height, 30, "all validators have the last ballot")
+    cluster.catch_up(30, 1, 2, 3)
     for validator in (1, 2, 3):
         found = ballots_in_log(cluster, validator, ELECTION)
         assert len(found) == len({nullifier for nullifier, *_ in found}) == len(numbers)
@@ -169,8 +168,7 @@ def check(cluster: Cluster, voters: Voters) -> None:
         (key.nullifier(f"voter-{number}"), key.record_id(f"transaction-{number}"), 0, one_of(number % OPTIONS, OPTIONS))
         for number in numbers
     }
-    height = cluster.height(1)
-    until(lambda: min(map(cluster.height, (1, 2, 3))) >= height, 30, "all validators have the last ballot")
+    height = cluster.catch_up(30, 1, 2, 3)
 
     counts = [sum(number % OPTIONS == option for number in numbers) for option in range(OPTIONS)]
     seen = []

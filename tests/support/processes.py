@@ -68,6 +68,15 @@ class Cluster(Network):
         except (httpx.HTTPError, ValueError):
             return -1
 
+    def catch_up(self, within_s: float, *numbers: int) -> int:
+        """Wait until these validators have the gateway's newest block; return its height.
+
+        A confirmation shows only that one validator has the block, and that may be any of them.
+        """
+        height = int(self.http.get(f"{self.gateway_url}/health").json()["height"])
+        until(lambda: min(map(self.height, numbers)) >= height, within_s, f"validators {numbers} have block {height}")
+        return height
+
     def pids(self) -> list[int]:
         """The process ids that this network has recorded."""
         return [json.loads(path.read_text())["pid"] for path in (self.data_dir / "run").glob("*.json")]
