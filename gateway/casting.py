@@ -1,4 +1,36 @@
-"""Accepts votes: checks that the election takes them now, tells a retry from another vote, and stores the ballots."""
+"""Accepts votes: checks that the election takes them now, tells a retry from another vote, and stores the ballots.
+
+A vote arrives alone (`cast_vote`), in a batch (`cast_votes`) or in the fast lane (`cast_at_once`). The same rules
+decide in all three cases. They are checked in this order, and the first row that applies gives the response.
+
+| step              | if                                                                  | then                  |
+|-------------------|---------------------------------------------------------------------|-----------------------|
+| `_election`       | the gateway is catching up (*)                                      | 503 no-validator      |
+|                   | the election is being created again after a rewind                  | 503 rewinding         |
+|                   | the election needs a newer program                                  | 503 no-validator      |
+|                   | the election does not exist, and `auto_create` is off               | 404 unknown-election  |
+|                   | the gateway is voted out (*)                                        | 403 not-gateway       |
+| `_check_election` | the gateway has another key than the election                       | 409 key-mismatch      |
+|                   | the election names registrars, but not this gateway                 | 403 not-registrar     |
+|                   | the election has not opened, or waits for its trustees' key         | 409 election-not-open |
+| `plain`, `signed` | the vote does not fit the election, or the voter is not on the roll | 422                   |
+|                   | the voter has exceeded the rate limit                               | 429                   |
+| `store`           | the gateway is voted out, and does not know the vote's id           | 403 not-gateway       |
+|                   | the vote is a retry of a ballot that the gateway knows              | that ballot's outcome |
+|                   | the voter has another ballot, and may not vote again                | 409 already-cast      |
+|                   | the gateway is catching up                                          | 503 no-validator      |
+|                   | the election has ended, and the chain has this ballot               | 200 confirmed         |
+|                   | the election has ended, and the chain has the voter's other ballot  | 409 already-cast      |
+|                   | the election has ended                                              | 409 election-not-open |
+|                   | the transaction id belongs to another voter's ballot                | 409 record-id-taken   |
+|                   | a caller without a key repeats the content of a ballot              | that ballot's outcome |
+|                   | a caller without a key has too many ballots (`voter_limits`)        | 429                   |
+|                   | the gateway is voted out                                            | 403 not-gateway       |
+|                   | none of the above                                                   | the ballot is stored  |
+
+(*) Unless a ballot of the election is pending in this gateway. The vote may be a retry of that ballot, so `store`
+decides. `cast_at_once` skips the step `_election`, and so takes only the votes that this step would pass at once.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -92,11 +124,16 @@ def cast_at_once(gateway: Gateway, vote: VoteRequest, admit: Admit = _admit_all)
     Returns None if a validator or a worker thread may be needed, to accept the vote or to answer it. Raises Problem,
     which only `cast_vote` may report, since it may have to be confirmed. In both cases, nothing is stored.
     """
+    if gateway.is_catching_up:
+        return None
     election = gateway.elections.cached(vote.election_id)
     if election is None or not _is_open(election, gateway.follower.now_s()):
         return None
     definition = election.definition
-    if definition.has_credentials or definition.revote or not (gateway.membership.is_gateway or definition.registrars):
+    if definition.has_credentials or definition.revote:
+        return None
+    membership = gateway.membership
+    if not (membership.is_gateway or (definition.registrars and membership.may_send)):
         return None
     if definition.roll and gateway.elections.known_voters(election) is None:
         return None
