@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from typing import Literal
 
 from gateway.config import ApiKeyConfig, RatesConfig
-from gateway.problems import Forbidden, RateLimited, Unauthenticated
+from gateway.messages.problems import Forbidden, RateLimited, Unauthenticated
 from serving.admission.rate_limit import RateLimiter
 
 # The scope that a call requires. The scopes `open` (monitoring) and `code` (voters with a code) need no API key.

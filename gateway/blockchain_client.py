@@ -10,7 +10,7 @@ records are kept only in this process's memory, and sent again until they are fi
 this process, use the gateway, which has a journal. A client marks its account on the chain as one without a journal, so
 no election waits for its votes: wait for their confirmation before you close an election.
 
-The methods return what the HTTP API returns, as the types of `gateway.answers`. Only `warning` differs: a vote's answer
+The methods return what the HTTP API returns, with the same types. Only `warning` differs: a vote's answer
 always has it, and it is None unless the vote is at risk.
 
 A client works in a thread of its own. So one client serves every event loop and thread of a process. It goes on
@@ -29,19 +29,27 @@ from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, Self, TypedDict, TypeVar
 
-from gateway import election_changes
-from gateway.answers import ChainAudit, ElectionChanged, Results, ShownElection, ValidatorHealth, VoteAnswer, VoteStatus
-from gateway.casting import answer_for, cast_vote
 from gateway.config import GatewayConfig, LimitsConfig, ValidatorConfig
-from gateway.election_results import read_results
 from gateway.elections.calls import CHANGES, election_of
 from gateway.embedded.config import CONFIG_VARIABLE, ClientConfig, load_client_config
 from gateway.embedded.thread import LoopEnded, LoopThread
+from gateway.extensions.organising import changes
+from gateway.messages.problems import Conflict, Forbidden, Invalid, NotFound, Problem, Unavailable
+from gateway.messages.requests import ElectionBody, ExtendBody, RollBody, VoteRequest, read_vote
+from gateway.messages.responses import (
+    ChainAudit,
+    ElectionChanged,
+    Results,
+    ShownElection,
+    ValidatorHealth,
+    VoteAnswer,
+    VoteStatus,
+)
 from gateway.outbox.entry import Entry, wait_until_final
-from gateway.problems import Conflict, Forbidden, Invalid, NotFound, Problem, Unavailable
-from gateway.requests import ElectionBody, ExtendBody, RollBody, VoteRequest, read_vote
 from gateway.service import Gateway
-from gateway.views import audit_view, shown_election, validators_view, vote_status
+from gateway.votes.casting import answer_for, cast_vote
+from gateway.votes.results import read_results
+from gateway.votes.views import audit_view, shown_election, validators_view, vote_status
 from light.checking.completeness import DeliveryOutcome
 from light.checking.identifiers import show_election_id
 from light.checking.records import Ballot, CallRecord
@@ -421,7 +429,7 @@ class BlockchainClient:
         """
         body = ElectionBody.read(dict(election))
         gateway = await self._ensure_gateway()
-        return (await election_changes.create(gateway, body, self._wait_s(gateway)))[0]
+        return (await changes.create(gateway, body, self._wait_s(gateway)))[0]
 
     @_in_its_thread
     async def change_roll(
@@ -435,26 +443,26 @@ class BlockchainClient:
         """Add and revoke up to 1,000 voters, such as `{"voter_id": "v17", "weight": 3}`. Raises Problem."""
         body = RollBody.read({"add": list(add), "revoke": list(revoke), "freeze": freeze})
         gateway = await self._ensure_gateway()
-        return await election_changes.change_roll(gateway, _election_id(election_id), body, self._wait_s(gateway))
+        return await changes.change_roll(gateway, _election_id(election_id), body, self._wait_s(gateway))
 
     @_in_its_thread
     async def extend_election(self, election_id: int | str, closes_at: int) -> ElectionChanged:
         """Move an election's end to a later time, in seconds since 1970. Raises Problem."""
         end = ExtendBody.read({"closes_at": closes_at}).closes_at
         gateway = await self._ensure_gateway()
-        return await election_changes.extend(gateway, _election_id(election_id), end, self._wait_s(gateway))
+        return await changes.extend(gateway, _election_id(election_id), end, self._wait_s(gateway))
 
     @_in_its_thread
     async def close_election(self, election_id: int | str) -> ElectionChanged:
         """End the voting now. Raises Problem."""
         gateway = await self._ensure_gateway()
-        return await election_changes.end(gateway, _election_id(election_id), "close", self._wait_s(gateway))
+        return await changes.end(gateway, _election_id(election_id), "close", self._wait_s(gateway))
 
     @_in_its_thread
     async def cancel_election(self, election_id: int | str) -> ElectionChanged:
         """Cancel an election while nobody can know its result. Raises Problem."""
         gateway = await self._ensure_gateway()
-        return await election_changes.end(gateway, _election_id(election_id), "cancel", self._wait_s(gateway))
+        return await changes.end(gateway, _election_id(election_id), "cancel", self._wait_s(gateway))
 
     @_in_its_thread
     async def get_election(self, election_id: int | str) -> ShownElection:

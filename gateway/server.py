@@ -16,30 +16,19 @@ from aiohttp import hdrs, web
 
 from chain.errors import OperatorError
 from chain.genesis import domain_of
-from gateway.api import (
-    admin,
-    anchors,
-    ballots,
-    documentation,
-    elections,
-    health,
-    logs,
-    merkle,
-    publications,
-    records,
-    verification,
-    votes,
-)
-from gateway.api import genesis as genesis_route
+from gateway.api import admin, anchors, elections, health, merkle, verification, votes
 from gateway.api.common import ANSWERS, BODIES, CALLS, GATEWAY, GUARD, LOGS, UPLOADS
 from gateway.api.common import OPERATIONS as BY_HANDLER
 from gateway.api.csrf import CORS, HOSTS
-from gateway.api.documentation import DOCUMENTATION, Documentation
 from gateway.api.fast_records import FastRecordHandler, FastRecords, handle_or_finish
+from gateway.api.metrics import METRICS, fill
 from gateway.api.operations import Operation, operations_of
 from gateway.api.unreadable import RequestHandler
 from gateway.config import PUBLIC, GatewayConfig, load_config
-from gateway.metrics import METRICS, fill
+from gateway.extensions.evidence import ballots, logs, publications, records
+from gateway.extensions.evidence import genesis as genesis_route
+from gateway.extensions.reference import documentation
+from gateway.extensions.reference.documentation import DOCUMENTATION, Documentation
 from gateway.outbox.disk import FileLock, InUse
 from gateway.outbox.format import JournalCorrupt
 from gateway.outbox.journal import open_journal

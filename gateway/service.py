@@ -16,10 +16,7 @@ from gateway.access import Gatekeeper
 from gateway.anchors.callbacks import Callbacks
 from gateway.anchors.publications import Publications
 from gateway.anchors.service import AnchorService
-from gateway.answers import Degradation
-from gateway.concerns import Concerns
 from gateway.config import GatewayConfig
-from gateway.diagnosis import CAUSES, Diagnosis
 from gateway.elections.ballots import BallotKind
 from gateway.elections.boards import Boards
 from gateway.elections.calls import CallKind
@@ -29,10 +26,13 @@ from gateway.elections.endings import Endings, mark_account
 from gateway.elections.keys import ElectionKeys
 from gateway.elections.prerequisites import Prerequisites
 from gateway.elections.registry import Elections
-from gateway.membership import Membership
+from gateway.health.cause import CAUSES, Diagnosis
+from gateway.health.conditions import Concerns
+from gateway.messages.responses import Degradation
 from gateway.outbox.disk import FileLock, shut_out_first_release
 from gateway.outbox.entry import end_short_waits
 from gateway.outbox.journal import Journal, Storage
+from gateway.outbox.membership import Membership
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import Sender
 from gateway.outbox.shared_key import warn_of_shared_key

@@ -5,7 +5,7 @@ import re
 from importlib import resources
 
 from chain.domain import Domain
-from gateway.elections.texts import ENGLISH, TRANSLATIONS
+from gateway.messages.texts import ENGLISH, TRANSLATIONS
 from portal.onefile import bundle_page, bundle_script
 
 

@@ -8,5 +8,5 @@
 
 `callback_files` keeps each callback across a restart.
 
-Errors are the subclasses of `gateway.problems.Problem`. Begin with `service.AnchorService.submit`.
+Errors are the subclasses of `gateway.messages.problems.Problem`. Begin with `service.AnchorService.submit`.
 """

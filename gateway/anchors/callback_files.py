@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from gateway.answers import CallbackStatus
+from gateway.messages.responses import CallbackStatus
 from light.checking.records import Anchor
 from serving.files import make_folder, write_atomically
 

@@ -14,10 +14,10 @@ from urllib.parse import urlsplit
 from chain.errors import describe
 from gateway.anchors import callback_files as files
 from gateway.anchors.callback_files import Callback, Ended
-from gateway.answers import CallbackAnswer
 from gateway.config import CallbacksConfig
-from gateway.problems import Forbidden, Invalid, Problem, Unavailable
-from gateway.requests import show_batch_id
+from gateway.messages.problems import Forbidden, Invalid, Problem, Unavailable
+from gateway.messages.requests import show_batch_id
+from gateway.messages.responses import CallbackAnswer
 from light.checking.records import Anchor
 from serving.authorities import HTTPS
 from serving.keyfiles import read_or_make_secret

@@ -10,10 +10,10 @@ from functools import partial
 from chain.block import Header
 from chain.contracts.addresses import ANCHORS
 from gateway.config import AnchorsConfig
-from gateway.membership import Membership
 from gateway.outbox.delivery import WORDS_CHARS_MAX
 from gateway.outbox.entry import Entry
 from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue
+from gateway.outbox.membership import Membership
 from gateway.outbox.queries import ASK_AGAIN_S
 from gateway.outbox.sender import Included, PendingTransaction
 from gateway.outbox.steps import Enqueue, FindRefusal, Hold, Reject, Settle, Step

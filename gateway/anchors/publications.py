@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from chain.domain import Domain
-from gateway.problems import Conflict, Invalid
+from gateway.messages.problems import Conflict, Invalid
 from light.checking.publication import (
     Publication,
     Published,

@@ -15,14 +15,14 @@ from gateway.anchors.callbacks import Callbacks
 from gateway.anchors.kind import AnchorKind, anchor_order, conflict_of, has_lost
 from gateway.anchors.lookups import LOOKUPS_MAX, AnchorLookups
 from gateway.anchors.publications import Publications
-from gateway.answers import AnchorAnswer, AnchorStats, AnchorStatus, CallbackAnswer, RefusedAnchor
 from gateway.config import AnchorsConfig
-from gateway.membership import Membership
+from gateway.messages.problems import Invalid, anchor_exists, refused
+from gateway.messages.requests import show_batch_id
+from gateway.messages.responses import AnchorAnswer, AnchorStats, AnchorStatus, CallbackAnswer, RefusedAnchor
+from gateway.messages.timestamps import format_time
 from gateway.outbox.entry import Entry
+from gateway.outbox.membership import Membership
 from gateway.outbox.outbox import Outbox
-from gateway.problems import Invalid, anchor_exists, refused
-from gateway.requests import show_batch_id
-from gateway.timestamps import format_time
 from light.checking.identifiers import anchor_id, job_id
 from light.checking.publication import network_name
 from light.checking.records import UNSPECIFIED, Anchor, Location, anchor_difference, anchor_fields

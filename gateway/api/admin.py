@@ -4,21 +4,21 @@ import time
 
 from aiohttp import web
 
-from gateway import answers
 from gateway.api.common import GATEWAY, Json, answer
 from gateway.api.operations import Admission, operation
-from gateway.timestamps import format_time
-from gateway.views import validators_view
+from gateway.messages import responses
+from gateway.messages.timestamps import format_time
+from gateway.votes.views import validators_view
 from light.following.pool import ValidatorStatus
 
 
-@operation("GET /api/admin/validators/health", "admin", "admin", answers.ValidatorsHealth, admission=Admission.READ)
-async def validators_health(request: web.Request) -> Json[answers.ValidatorsHealth]:
+@operation("GET /api/admin/validators/health", "admin", "admin", responses.ValidatorsHealth, admission=Admission.READ)
+async def validators_health(request: web.Request) -> Json[responses.ValidatorsHealth]:
     """The health of each validator, from the probes of the last half second."""
     pool = request.app[GATEWAY].pool
     healthy = sum(validator.status is ValidatorStatus.HEALTHY for validator in pool.validators)
     total = len(pool.validators)
-    summary: answers.HealthSummary = {
+    summary: responses.HealthSummary = {
         "healthy": healthy,
         "total": total,
         "health_percentage": round(100 * healthy / total, 2),
@@ -26,8 +26,8 @@ async def validators_health(request: web.Request) -> Json[answers.ValidatorsHeal
     return answer({"timestamp": format_time(time.time()), "validators": validators_view(pool), "summary": summary})
 
 
-@operation("POST /api/admin/validators/refresh-status", "admin", "admin", answers.ValidatorsRefreshed)
-async def refresh_status(request: web.Request) -> Json[answers.ValidatorsRefreshed]:
+@operation("POST /api/admin/validators/refresh-status", "admin", "admin", responses.ValidatorsRefreshed)
+async def refresh_status(request: web.Request) -> Json[responses.ValidatorsRefreshed]:
     """Probe every validator now."""
     pool = request.app[GATEWAY].pool
     await pool.probe_all()

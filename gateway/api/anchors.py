@@ -4,14 +4,14 @@ from collections.abc import Sequence
 
 from aiohttp import web
 
-from gateway import answers
 from gateway.anchors.kind import has_lost
 from gateway.anchors.service import CURSOR_PATTERN, STATUSES, status_of
 from gateway.api.common import GATEWAY, Json, answer, number_of, read_body
 from gateway.api.operations import Admission, Parameter, Reply, in_path, in_query, number, operation
+from gateway.messages import responses
+from gateway.messages.problems import Problem, not_valid
+from gateway.messages.requests import AnchorBody, parse_batch_id, show_batch_id
 from gateway.outbox.entry import Entry
-from gateway.problems import Problem, not_valid
-from gateway.requests import AnchorBody, parse_batch_id, show_batch_id
 from gateway.service import Gateway
 from light.checking.identifiers import UUID_PATTERN, anchor_id, job_id, parse_hash
 from light.checking.records import Anchor
@@ -19,28 +19,33 @@ from light.reading.reads import ChainRecord
 
 LOOK_UP_S = 0.03  # timeout of the chain lookup: a new anchor must be acknowledged within 60 ms
 _ON_ITS_WAY = "Anchor request received. Processing in background."
-_MESSAGES: dict[answers.AnchorStatus, str] = {
+_MESSAGES: dict[responses.AnchorStatus, str] = {
     "pending": _ON_ITS_WAY,
     "processing": _ON_ITS_WAY,
     "completed": "This anchor is completed already. Nothing has changed.",
     "failed": "This anchor has failed. It is tried again later, or at once by its `retry`.",
 }
 
-BATCH_PATH = in_path("batch_id", UUID_PATTERN, answers.BATCH, "the batch")
-_ANCHOR_PATH = in_path("anchor_id", UUID_PATTERN, answers.BATCH, "the anchor id or the batch id")
+BATCH_PATH = in_path("batch_id", UUID_PATTERN, responses.BATCH, "the batch")
+_ANCHOR_PATH = in_path("anchor_id", UUID_PATTERN, responses.BATCH, "the anchor id or the batch id")
 _STATUS = Parameter("status", {"type": "string", "enum": list(STATUSES)}, "completed", "filter anchors by status")
 _LIMIT = number("limit", (1, 100), 20, "maximum number of anchors to return")
 _CURSOR = in_query("cursor", CURSOR_PATTERN, "c.42", "`next_cursor` of the previous page")
 _RECEIVED = {
     200: Reply(
-        answers.AnchorReceived,
+        responses.AnchorReceived,
         "The same anchor is already known.",
         {"status": "completed", "message": _MESSAGES["completed"]},
     ),
-    202: Reply(answers.AnchorReceived, "The anchor is durable, and on its way to the chain."),
+    202: Reply(responses.AnchorReceived, "The anchor is durable, and on its way to the chain."),
 }
-_EXAMPLE = {"batch_id": answers.BATCH, "merkle_root": answers.ROOT, "product_count": 250, "algorithm": "rfc6962-sha256"}
-_PAGE = Reply(answers.AnchorPage, "One page.")
+_EXAMPLE = {
+    "batch_id": responses.BATCH,
+    "merkle_root": responses.ROOT,
+    "product_count": 250,
+    "algorithm": "rfc6962-sha256",
+}
+_PAGE = Reply(responses.AnchorPage, "One page.")
 
 
 @operation(
@@ -53,7 +58,7 @@ _PAGE = Reply(answers.AnchorPage, "One page.")
     example=_EXAMPLE,
     admission=Admission.RECORD,
 )
-async def submit(request: web.Request) -> Json[answers.AnchorReceived]:
+async def submit(request: web.Request) -> Json[responses.AnchorReceived]:
     """Submit an anchor. The status is 202 if the anchor is new, and 200 if the same anchor is already known.
 
     If the batch already has a different anchor, the status is 409, and the answer includes the existing anchor.
@@ -85,7 +90,7 @@ async def look_up(gateway: Gateway, batch_ids: Sequence[bytes]) -> set[bytes]:
 
 async def store(
     gateway: Gateway, anchor: Anchor, is_reported: bool, callback_url: str | None = None
-) -> tuple[answers.AnchorReceived, int]:
+) -> tuple[responses.AnchorReceived, int]:
     """Store an anchor after its batch has been looked up, unless it is known. Returns the answer and its HTTP status.
 
     Set `is_reported` if `look_up` returned this batch's id.
@@ -94,7 +99,7 @@ async def store(
     return acknowledgement(anchor, status), 202 if is_new else 200
 
 
-def acknowledgement(anchor: Anchor, status: answers.AnchorStatus) -> answers.AnchorReceived:
+def acknowledgement(anchor: Anchor, status: responses.AnchorStatus) -> responses.AnchorReceived:
     """The body of the answer to a submitted anchor."""
     batch_id = anchor.batch_id
     return {
@@ -121,8 +126,8 @@ def unknown_anchor(batch_id: bytes) -> Problem:
     return Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
 
 
-@operation("GET /v1/anchor/{batch_id}", "read", "anchors", answers.AnchorAnswer, BATCH_PATH, problems=(404, 503))
-async def show(request: web.Request) -> Json[answers.AnchorAnswer]:
+@operation("GET /v1/anchor/{batch_id}", "read", "anchors", responses.AnchorAnswer, BATCH_PATH, problems=(404, 503))
+async def show(request: web.Request) -> Json[responses.AnchorAnswer]:
     """Show an anchor by its batch id. The anchor id also works if this gateway has seen the anchor recently."""
     gateway = request.app[GATEWAY]
     batch_id = batch_in(request, "batch_id")
@@ -133,9 +138,9 @@ async def show(request: web.Request) -> Json[answers.AnchorAnswer]:
 
 
 @operation(
-    "POST /v1/anchor/{anchor_id}/retry", "anchor", "anchors", answers.AnchorRetried, _ANCHOR_PATH, problems=(404, 503)
+    "POST /v1/anchor/{anchor_id}/retry", "anchor", "anchors", responses.AnchorRetried, _ANCHOR_PATH, problems=(404, 503)
 )
-async def retry(request: web.Request) -> Json[answers.AnchorRetried]:
+async def retry(request: web.Request) -> Json[responses.AnchorRetried]:
     """Retry a failed anchor, or its failed callback, now. The status is 400 if neither has failed."""
     gateway = request.app[GATEWAY]
     batch_id = batch_in(request, "anchor_id")
@@ -170,7 +175,7 @@ async def retry(request: web.Request) -> Json[answers.AnchorRetried]:
     problems=(503,),
     admission=Admission.BULK_READ,
 )
-async def listing(request: web.Request) -> Json[answers.AnchorPage]:
+async def listing(request: web.Request) -> Json[responses.AnchorPage]:
     """List anchors in pages, newest first. Anchors that are not on the chain come before final anchors.
 
     Each final anchor is checked against its block.
@@ -184,7 +189,7 @@ async def listing(request: web.Request) -> Json[answers.AnchorPage]:
     return answer({"anchors": shown, "next_cursor": cursor})
 
 
-@operation("GET /v1/anchors/stats", "read", "anchors", answers.AnchorStats, admission=Admission.BULK_READ)
-async def stats(request: web.Request) -> Json[answers.AnchorStats]:
+@operation("GET /v1/anchors/stats", "read", "anchors", responses.AnchorStats, admission=Admission.BULK_READ)
+async def stats(request: web.Request) -> Json[responses.AnchorStats]:
     """Get anchor statistics: the count for each status, the time to finality, and the throughput."""
     return answer(await request.app[GATEWAY].anchors.stats())

@@ -19,8 +19,8 @@ from gateway.access import Need
 from gateway.api.callers import address_of, api_key_of, subscriber_of
 from gateway.api.csrf import CORS, refuse_cross_site, require_json
 from gateway.api.operations import Admission, Handler, Operation, Parameter
-from gateway.bodies import Body
-from gateway.problems import SHOWN_MAX, Problem, Unavailable, not_valid, unknown_name
+from gateway.messages.bodies import Body
+from gateway.messages.problems import SHOWN_MAX, Problem, Unavailable, not_valid, unknown_name
 from gateway.service import Gateway
 from light.checking.identifiers import ELECTION_ID_EXPECTED, HASH_EXPECTED, election_id_of_text, parse_hash
 from light.following.pool import NoValidator

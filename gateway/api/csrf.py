@@ -11,7 +11,7 @@ would need CORS permission, which the gateway gives only to the origins in its s
 from aiohttp import hdrs, web
 from multidict import CIMultiDictProxy, istr
 
-from gateway.problems import Problem
+from gateway.messages.problems import Problem
 from serving.http.cors import Cors
 from serving.http.hosts import Hosts
 

@@ -7,18 +7,19 @@ import time
 from aiohttp import web
 from pydantic import Field
 
-from gateway import answers, election_changes
 from gateway.api.callers import api_key_of
 from gateway.api.common import GATEWAY, Json, answer, election_id_of, number_of, read_body, wait_s
 from gateway.api.operations import Admission, Reply, election_in, in_query, number, operation
-from gateway.bodies import Body
 from gateway.config import ApiKeyConfig
 from gateway.elections.contents import voter_key
 from gateway.elections.registry import state_name
-from gateway.problems import Conflict, Invalid, key_mismatch, not_valid
-from gateway.requests import ElectionBody, ExtendBody, RollBody, TextId
+from gateway.extensions.organising import changes
+from gateway.messages import responses
+from gateway.messages.bodies import Body
+from gateway.messages.problems import Conflict, Invalid, key_mismatch, not_valid
+from gateway.messages.requests import ElectionBody, ExtendBody, RollBody, TextId
 from gateway.service import Gateway
-from gateway.views import election_view, shown_election
+from gateway.votes.views import election_view, shown_election
 from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
 from serving.admission.reads import take_place
@@ -29,16 +30,16 @@ ELECTION_PARAMETER = election_in("path")
 _LIMIT = number("limit", (1, 100), 20, "maximum number of elections to return")
 _CURSOR_PARAMETER = in_query("cursor", r"^[0-9]{1,10}$", "0", "`next_cursor` of the previous page")
 _WAITS = Reply(
-    answers.ElectionChange,
+    responses.ElectionChange,
     "The change is stored durably, but is not final yet.",
     {"status": "pending", "transaction_hash": None, "block_number": None, "block_hash": None},
 )
 _CREATED = {
-    200: Reply(answers.ElectionChanged, "A gateway has already created the same election."),
-    201: Reply(answers.ElectionChanged, "The election was created in a final block."),
+    200: Reply(responses.ElectionChanged, "A gateway has already created the same election."),
+    201: Reply(responses.ElectionChanged, "The election was created in a final block."),
     202: _WAITS,
 }
-_CHANGED = {200: Reply(answers.ElectionChanged, "The change (by this or an earlier call) is final."), 202: _WAITS}
+_CHANGED = {200: Reply(responses.ElectionChanged, "The change (by this or an earlier call) is final."), 202: _WAITS}
 _EXAMPLE = {"election_id": 1, "title": "Board 2026", "options": ["Ada", "Grace"], "kinds": "both"}
 
 
@@ -73,7 +74,7 @@ async def election_for_voter(gateway: Gateway, id_: int) -> ProvenElection:
     return await elections.require(id_)
 
 
-def _change(shown: answers.ElectionChanged, status: int = 200) -> Json[answers.ElectionChanged]:
+def _change(shown: responses.ElectionChanged, status: int = 200) -> Json[responses.ElectionChanged]:
     return answer(shown, 202 if shown["status"] == "pending" else status)
 
 
@@ -87,11 +88,11 @@ def _change(shown: answers.ElectionChanged, status: int = 200) -> Json[answers.E
     example=_EXAMPLE,
     waits=True,
 )
-async def create(request: web.Request) -> Json[answers.ElectionChanged]:
+async def create(request: web.Request) -> Json[responses.ElectionChanged]:
     """Create an election. The status is 201 if it is final, 202 if it is pending, and 200 if it already exists."""
     gateway = request.app[GATEWAY]
     body = await read_body(request, ElectionBody)
-    shown, is_new = await election_changes.create(gateway, body, wait_s(request.headers, gateway), _caller(request))
+    shown, is_new = await changes.create(gateway, body, wait_s(request.headers, gateway), _caller(request))
     return _change(shown, 201 if is_new else 200)
 
 
@@ -99,13 +100,13 @@ async def create(request: web.Request) -> Json[answers.ElectionChanged]:
     "GET /api/elections",
     "read",
     "elections",
-    answers.ElectionPage,
+    responses.ElectionPage,
     _LIMIT,
     _CURSOR_PARAMETER,
     problems=(503,),
     admission=Admission.BULK_READ,
 )
-async def listing(request: web.Request) -> Json[answers.ElectionPage]:
+async def listing(request: web.Request) -> Json[responses.ElectionPage]:
     """Elections in the order of creation, in pages."""
     limit = number_of(request, _LIMIT, 20)
     cursor = request.query.get("cursor", "0")
@@ -123,12 +124,12 @@ async def listing(request: web.Request) -> Json[answers.ElectionPage]:
     "GET /api/elections/{election_id}",
     "read",
     "elections",
-    answers.ShownElection,
+    responses.ShownElection,
     ELECTION_PARAMETER,
     problems=(404, 503),
     admission=Admission.READ,
 )
-async def show(request: web.Request) -> Json[answers.ShownElection]:
+async def show(request: web.Request) -> Json[responses.ShownElection]:
     """One election's definition and state, and its translated texts for voters."""
     gateway, id_ = _named(request)
     return answer(shown_election(gateway, await election_for_voter(gateway, id_)))
@@ -145,7 +146,7 @@ async def show(request: web.Request) -> Json[answers.ShownElection]:
     example={"add": [{"voter_id": "voter-17", "weight": 3}], "revoke": [], "freeze": False},
     waits=True,
 )
-async def roll(request: web.Request) -> Json[answers.ElectionChanged]:
+async def roll(request: web.Request) -> Json[responses.ElectionChanged]:
     """Add and revoke voters, before or during the vote: all of them or none. A repeat changes nothing.
 
     A voter who has voted cannot be revoked, a revoked one never returns, and a weight never changes. `freeze` ends all
@@ -153,9 +154,7 @@ async def roll(request: web.Request) -> Json[answers.ElectionChanged]:
     """
     gateway, id_ = _named(request)
     body = await read_body(request, RollBody)
-    return _change(
-        await election_changes.change_roll(gateway, id_, body, wait_s(request.headers, gateway), _caller(request))
-    )
+    return _change(await changes.change_roll(gateway, id_, body, wait_s(request.headers, gateway), _caller(request)))
 
 
 @operation(
@@ -169,12 +168,12 @@ async def roll(request: web.Request) -> Json[answers.ElectionChanged]:
     example={"closes_at": int(time.time()) + 365 * 86_400},  # a fixed time would be refused once it has passed
     waits=True,
 )
-async def extend(request: web.Request) -> Json[answers.ElectionChanged]:
+async def extend(request: web.Request) -> Json[responses.ElectionChanged]:
     """Move an election's end later, before that end has come. The chain records the move."""
     gateway, id_ = _named(request)
     body = await read_body(request, ExtendBody)
     return _change(
-        await election_changes.extend(gateway, id_, body.closes_at, wait_s(request.headers, gateway), _caller(request))
+        await changes.extend(gateway, id_, body.closes_at, wait_s(request.headers, gateway), _caller(request))
     )
 
 
@@ -187,12 +186,10 @@ async def extend(request: web.Request) -> Json[answers.ElectionChanged]:
     problems=(404, 409, 503),
     waits=True,
 )
-async def close(request: web.Request) -> Json[answers.ElectionChanged]:
+async def close(request: web.Request) -> Json[responses.ElectionChanged]:
     """Close an election now. It is final once all gateways have delivered their ballots, or after the grace period."""
     gateway, id_ = _named(request)
-    return _change(
-        await election_changes.end(gateway, id_, "close", wait_s(request.headers, gateway), _caller(request))
-    )
+    return _change(await changes.end(gateway, id_, "close", wait_s(request.headers, gateway), _caller(request)))
 
 
 @operation(
@@ -204,28 +201,26 @@ async def close(request: web.Request) -> Json[answers.ElectionChanged]:
     problems=(404, 409, 503),
     waits=True,
 )
-async def cancel(request: web.Request) -> Json[answers.ElectionChanged]:
+async def cancel(request: web.Request) -> Json[responses.ElectionChanged]:
     """Cancel an election: its ballots stay on the chain, but do not count.
 
     This is possible until voting ends; for a secret election, until its trustees may decrypt.
     """
     gateway, id_ = _named(request)
-    return _change(
-        await election_changes.end(gateway, id_, "cancel", wait_s(request.headers, gateway), _caller(request))
-    )
+    return _change(await changes.end(gateway, id_, "cancel", wait_s(request.headers, gateway), _caller(request)))
 
 
 @operation(
     "POST /api/elections/{election_id}/credential",
     "vote",
     "elections",
-    answers.Credential,
+    responses.Credential,
     ELECTION_PARAMETER,
     problems=(404, 409, 503),
     body=CredentialBody,
     example={"voter_id": "voter-17"},
 )
-async def credential(request: web.Request) -> Json[answers.Credential]:
+async def credential(request: web.Request) -> Json[responses.Credential]:
     """Get the code that a voter's device needs to encrypt a ballot. Available only while the election is open."""
     gateway, id_ = _named(request)
     body = await read_body(request, CredentialBody)

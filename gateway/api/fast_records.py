@@ -18,7 +18,6 @@ from multidict import CIMultiDictProxy, istr
 
 from gateway.access import CALLER, Need
 from gateway.anchors.lookups import LOOKUPS_MAX
-from gateway.answers import AnchorReceived, VoteAnswer
 from gateway.api import anchors
 from gateway.api.callers import api_key_of
 from gateway.api.common import (
@@ -36,12 +35,13 @@ from gateway.api.csrf import HOSTS, is_from_web_page
 from gateway.api.operations import Handler
 from gateway.api.unreadable import RequestHandler
 from gateway.api.votes import with_status
-from gateway.casting import Cast, answer_for, cast_at_once
+from gateway.messages.problems import Problem
+from gateway.messages.requests import BALLOT_BODY_BYTES_MAX, AnchorBody, VoteBody, read_plain_vote
+from gateway.messages.responses import AnchorReceived, VoteAnswer
 from gateway.outbox.entry import Entry, NotDurable
-from gateway.problems import Problem
-from gateway.requests import BALLOT_BODY_BYTES_MAX, AnchorBody, VoteBody, read_plain_vote
 from gateway.service import Gateway
-from gateway.views import vote_answer
+from gateway.votes.casting import Cast, answer_for, cast_at_once
+from gateway.votes.views import vote_answer
 from light.checking.records import Anchor
 from serving.admission.overload import RETRY_AFTER_S, Ticket, WaitOutcome
 from serving.batcher import UNLIMITED, Batcher, BatchFailed

@@ -2,26 +2,26 @@
 
 from aiohttp import web
 
-from gateway import answers
 from gateway.api.common import GATEWAY, Json, answer, number_of
 from gateway.api.operations import Admission, Reply, number, operation
+from gateway.messages import responses
 from gateway.service import CATCHING_UP, LEVELS
 from serving.conditions import Code, Condition
 
 _LEVEL = number("max_level", (1, 4), 4, "the highest level of degradation that counts as ready")
 _NOT_READY = {"ready": False, "status": "not_ready", "level": 5, "meaning": LEVELS[5], "journal_depth": 12}
 _REPLIES = {
-    200: Reply(answers.ReadyAnswer, "The gateway accepts records."),
+    200: Reply(responses.ReadyAnswer, "The gateway accepts records."),
     503: Reply(
-        answers.ReadyAnswer,
+        responses.ReadyAnswer,
         "The gateway is starting, stopping or catching up, or its level is above `max_level`.",
         _NOT_READY,
     ),
 }
 
 
-@operation("GET /health", "open", "operation", answers.HealthAnswer, admission=Admission.HEALTH)
-async def health(request: web.Request) -> Json[answers.HealthAnswer]:
+@operation("GET /health", "open", "operation", responses.HealthAnswer, admission=Admission.HEALTH)
+async def health(request: web.Request) -> Json[responses.HealthAnswer]:
     """Answer 200, to show that the process is running."""
     gateway = request.app[GATEWAY]
     height = gateway.follower.head.header.number
@@ -29,7 +29,7 @@ async def health(request: web.Request) -> Json[answers.HealthAnswer]:
 
 
 @operation("GET /ready", "open", "operation", _REPLIES, _LEVEL, admission=Admission.HEALTH)
-async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
+async def ready(request: web.Request) -> Json[responses.ReadyAnswer]:
     """Answer 200 if the degradation level is at most `max_level` (default: 4), and 503 otherwise.
 
     By default, the gateway is ready even without a quorum, because it can still accept records. After a stop signal,
@@ -51,7 +51,7 @@ async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
         conditions = [Condition(Code.STARTING, meaning)]
     elif gateway.is_catching_up:
         conditions.append(Condition(Code.STARTING, meaning))
-    shown: answers.ReadyAnswer = {
+    shown: responses.ReadyAnswer = {
         "ready": is_ready,
         "status": gateway.pool.verdict.status or ("ready" if is_ready else "not_ready"),
         "level": level,

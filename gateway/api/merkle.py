@@ -7,13 +7,11 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeVar
 from aiohttp import web
 from pydantic import Field, model_validator
 
-from gateway.answers import ROOT, AnchorPlace, BuiltTree, ProofVerdict, TreeAlgorithm, TreeStep
 from gateway.api.common import GATEWAY, Json, answer, read_raw
 from gateway.api.operations import Admission, operation
-from gateway.bodies import Body
-from gateway.outbox.entry import Entry
-from gateway.problems import Problem
-from gateway.requests import (
+from gateway.messages.bodies import Body
+from gateway.messages.problems import Problem
+from gateway.messages.requests import (
     BULK_BYTES_MAX,
     BULK_VALUES_MAX,
     AlgorithmName,
@@ -25,6 +23,8 @@ from gateway.requests import (
     parse_batch_id,
     show_batch_id,
 )
+from gateway.messages.responses import ROOT, AnchorPlace, BuiltTree, ProofVerdict, TreeAlgorithm, TreeStep
+from gateway.outbox.entry import Entry
 from gateway.service import Gateway
 from light.checking.identifiers import parse_hash
 from light.checking.product import explain_mismatch, steps_for

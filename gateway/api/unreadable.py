@@ -5,7 +5,7 @@ import logging
 from aiohttp import web
 
 from gateway.api.common import problem_answer
-from gateway.problems import Problem
+from gateway.messages.problems import Problem
 from serving.http.handler import ConnectionHandler
 from serving.logs import REQUEST_ID_HEADER, new_request_id
 

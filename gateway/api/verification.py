@@ -5,7 +5,6 @@ from typing import Any
 from aiohttp import web
 
 from chain.finality import quorum, sealers
-from gateway import answers
 from gateway.anchors.service import anchor_in
 from gateway.api.anchors import BATCH_PATH, batch_in
 from gateway.api.common import (
@@ -20,12 +19,13 @@ from gateway.api.common import (
     wait_s,
 )
 from gateway.api.operations import Admission, Parameter, Reply, election_in, in_path, in_query, operation
+from gateway.messages import responses
+from gateway.messages.problems import Problem
+from gateway.messages.requests import VerifyChainBody, show_batch_id
+from gateway.messages.timestamps import format_time
 from gateway.outbox.entry import Entry
-from gateway.problems import Problem
-from gateway.requests import VerifyChainBody, show_batch_id
 from gateway.service import Gateway
-from gateway.timestamps import format_time
-from gateway.views import audit_view, confirmations
+from gateway.votes.views import audit_view, confirmations
 from light.checking.identifiers import HASH_PATTERN, show_election_id
 from light.checking.proofs import receipt_at
 from light.checking.publication import Published, network_name
@@ -42,8 +42,8 @@ _JOB = Parameter(
     where="path",
 )
 _ELECTION = election_in("query", "the election; needed unless the body names it", required=False)
-_ROOT = in_query("merkle_root", HASH_PATTERN, answers.ROOT, "a root to compare with the one on the chain")
-_TRANSACTION = in_path("tx_id", HASH_PATTERN, answers.HASH, "the transaction's hash")
+_ROOT = in_query("merkle_root", HASH_PATTERN, responses.ROOT, "a root to compare with the one on the chain")
+_TRANSACTION = in_path("tx_id", HASH_PATTERN, responses.HASH, "the transaction's hash")
 _RUNNING: dict[str, Any] = {
     "status": "running",
     "valid": None,
@@ -55,11 +55,11 @@ _RUNNING: dict[str, Any] = {
     "block_hash": None,
 }
 _CHECKED = {
-    200: Reply(answers.ChainCheck, "The check's result."),
-    202: Reply(answers.ChainCheck, "The check is still running: see `progress_url`.", _RUNNING),
+    200: Reply(responses.ChainCheck, "The check's result."),
+    202: Reply(responses.ChainCheck, "The check is still running: see `progress_url`.", _RUNNING),
 }
-_PROGRESS = Reply(answers.ChainCheck, "The progress of the check, or its result.", _RUNNING)
-_VERDICT = Reply(answers.BatchVerification, "Whether the batch is anchored; if not, why.")
+_PROGRESS = Reply(responses.ChainCheck, "The progress of the check, or its result.", _RUNNING)
+_VERDICT = Reply(responses.BatchVerification, "Whether the batch is anchored; if not, why.")
 
 
 @operation(
@@ -74,7 +74,7 @@ _VERDICT = Reply(answers.BatchVerification, "Whether the batch is anchored; if n
     waits=True,
     admission=Admission.READ,
 )
-async def verify_chain(request: web.Request) -> Json[answers.ChainCheck]:
+async def verify_chain(request: web.Request) -> Json[responses.ChainCheck]:
     """Recount an election, and continue the check of the whole chain.
 
     This checks the certificates and roots of the blocks that the election's log names, and compares the recount with
@@ -123,7 +123,7 @@ async def _election_named(request: web.Request) -> int:
     problems=(404, 503),
     admission=Admission.READ,
 )
-async def verify_chain_progress(request: web.Request) -> Json[answers.ChainCheck]:
+async def verify_chain_progress(request: web.Request) -> Json[responses.ChainCheck]:
     """Get the progress of a chain verification, or its result if it has finished."""
     audit = request.app[GATEWAY].auditor.get(request.match_info["job_id"])
     if audit is None:
@@ -135,13 +135,13 @@ def _progress_url(audit: Audit) -> str:
     return f"/api/votes/verify-blockchain/{audit.id}"
 
 
-def _audit(request: web.Request, audit: Audit) -> answers.ChainCheck:
+def _audit(request: web.Request, audit: Audit) -> responses.ChainCheck:
     request.app[GATEWAY].pool.require()
     return {**audit_view(audit, request.app[GATEWAY].auditor.whole_chain), "progress_url": _progress_url(audit)}
 
 
 @operation("GET /v1/verify/{batch_id}", "read", "anchors", _VERDICT, BATCH_PATH, _ROOT, problems=(503,))
-async def verify_anchor(request: web.Request) -> Json[answers.BatchVerification]:
+async def verify_anchor(request: web.Request) -> Json[responses.BatchVerification]:
     """Verify an anchor: its Merkle root on the chain, its block's certificate, and its inclusion proof.
 
     If the batch is unknown, `valid` is false.
@@ -163,7 +163,7 @@ async def verify_anchor(request: web.Request) -> Json[answers.BatchVerification]
     elif gateway.anchors.entry(batch_id) is not None and shown["refused"] is None:
         fits = True  # it is the root that this gateway was given
     reason = "The chain has a different Merkle root." if fits is False else None
-    verdict: answers.AnchorVerification = {
+    verdict: responses.AnchorVerification = {
         **shown,
         "valid": reason is None,
         "reason": reason,
@@ -175,7 +175,7 @@ async def verify_anchor(request: web.Request) -> Json[answers.BatchVerification]
     return answer(verdict)
 
 
-def _not_in_a_block(shown: answers.AnchorAnswer) -> answers.AnchorVerification:
+def _not_in_a_block(shown: responses.AnchorAnswer) -> responses.AnchorVerification:
     return {
         **shown,
         "valid": False,
@@ -191,11 +191,11 @@ def _not_in_a_block(shown: answers.AnchorAnswer) -> answers.AnchorVerification:
     "GET /v1/verify/transaction/{tx_id}",
     "read",
     "anchors",
-    answers.TransactionVerification,
+    responses.TransactionVerification,
     _TRANSACTION,
     problems=(503,),
 )
-async def verify_transaction(request: web.Request) -> Json[answers.TransactionVerification]:
+async def verify_transaction(request: web.Request) -> Json[responses.TransactionVerification]:
     """Check whether a transaction is final, and report its block and the validators that sealed that block.
 
     The transaction of a publication that this gateway has is valid, too. The answer then names the public chain in
@@ -234,7 +234,7 @@ async def verify_transaction(request: web.Request) -> Json[answers.TransactionVe
     )
 
 
-def _published(gateway: Gateway, published: Published) -> answers.TransactionVerification:
+def _published(gateway: Gateway, published: Published) -> responses.TransactionVerification:
     """A publication proves that its transaction is in the public block, but not its receipt.
 
     `confirmations` are those of our block that it names.
@@ -257,7 +257,7 @@ def _published(gateway: Gateway, published: Published) -> answers.TransactionVer
     }
 
 
-def _not_final(transaction_hash: bytes) -> answers.TransactionVerification:
+def _not_final(transaction_hash: bytes) -> responses.TransactionVerification:
     return {
         "valid": False,
         "final": False,

@@ -7,7 +7,6 @@ from typing import Any
 
 from aiohttp import web
 
-from gateway import answers
 from gateway.api.common import (
     BODIES,
     GATEWAY,
@@ -25,12 +24,13 @@ from gateway.api.common import (
 )
 from gateway.api.elections import ELECTION_PARAMETER
 from gateway.api.operations import Admission, Parameter, Reply, election_in, in_query, operation
-from gateway.casting import Cast, Casting, answer_for, cast_vote, cast_votes, rejection, repetition
-from gateway.election_results import FinalResults
-from gateway.problems import Problem, not_valid, unknown_election
-from gateway.requests import BallotBody, VoteBatchBody, VoteBody, VoteRequest, read_vote, read_votes
+from gateway.messages import responses
+from gateway.messages.problems import Problem, not_valid, unknown_election
+from gateway.messages.requests import BallotBody, VoteBatchBody, VoteBody, VoteRequest, read_vote, read_votes
 from gateway.service import Gateway
-from gateway.views import (
+from gateway.votes.casting import Cast, Casting, answer_for, cast_vote, cast_votes, rejection, repetition
+from gateway.votes.results import FinalResults
+from gateway.votes.views import (
     standing_view,
     vote_status,
     vote_view,
@@ -50,7 +50,7 @@ _TRANSACTION = Parameter(
     _ID,
     "the caller's own id, the record_id of a ballot, or the hash of a chain transaction",
 )
-RECORD_QUERY = in_query("record_id", HASH_PATTERN, answers.HASH, "the ballot, if no `transaction_id` is given")
+RECORD_QUERY = in_query("record_id", HASH_PATTERN, responses.HASH, "the ballot, if no `transaction_id` is given")
 _FINAL = Parameter("final", {"type": "boolean"}, False, "whether to wait until the results can no longer change")
 FINAL_RESULTS: web.AppKey[FinalResults] = web.AppKey("final_results", FinalResults)
 PENDING = {
@@ -63,14 +63,14 @@ PENDING = {
     "warning": "no quorum of validators: records wait in the journal",
 }
 _CAST = {
-    200: Reply(answers.VoteAnswer, "The ballot is in a final block, which the gateway has verified."),
-    202: Reply(answers.VoteAnswer, "The ballot is durable and not final yet: ask again.", PENDING),
+    200: Reply(responses.VoteAnswer, "The ballot is in a final block, which the gateway has verified."),
+    202: Reply(responses.VoteAnswer, "The ballot is durable and not final yet: ask again.", PENDING),
 }
 _CAST_BY_CODE = {
-    200: Reply(answers.CodedVoteAnswer, "The ballot is in a final block, which the gateway has verified."),
-    202: Reply(answers.CodedVoteAnswer, "The ballot is stored but not final. Resend it to get its outcome.", PENDING),
+    200: Reply(responses.CodedVoteAnswer, "The ballot is in a final block, which the gateway has verified."),
+    202: Reply(responses.CodedVoteAnswer, "The ballot is stored but not final. Resend it to get its outcome.", PENDING),
 }
-_OUTCOMES = Reply(answers.VoteBatch, "An outcome for each vote.")
+_OUTCOMES = Reply(responses.VoteBatch, "An outcome for each vote.")
 _VOTE = {"voter_id": "voter-17", "election_id": 1, "choice": 0, "transaction_id": _ID}
 
 
@@ -85,7 +85,7 @@ _VOTE = {"voter_id": "voter-17", "election_id": 1, "choice": 0, "transaction_id"
     waits=True,
     admission=Admission.RECORD,
 )
-async def submit(request: web.Request) -> Json[answers.VoteAnswer]:
+async def submit(request: web.Request) -> Json[responses.VoteAnswer]:
     """Cast one vote. The answer is 200 `confirmed`, 202 `pending`, or an error that says why the vote was refused."""
     vote = read_vote(VoteBody.parse(await read_raw(request)))
     return answer(*await cast(request, vote))
@@ -103,7 +103,7 @@ async def submit(request: web.Request) -> Json[answers.VoteAnswer]:
     waits=True,
     admission=Admission.RECORD,
 )
-async def ballot(request: web.Request) -> Json[answers.CodedVoteAnswer]:
+async def ballot(request: web.Request) -> Json[responses.CodedVoteAnswer]:
     """Cast the ballot of a voter who has a code. This needs no API key. A retry returns that ballot's outcome."""
     id_ = election_id_of(request.match_info["election_id"])
     body = await read_body(request, BallotBody)
@@ -129,7 +129,7 @@ async def _exists(request: web.Request, election: int) -> bool:
         return await elections.get(election) is not None
 
 
-async def _receipt(request: web.Request, election: int, place: answers.BallotPlace) -> dict[str, Any] | None:
+async def _receipt(request: web.Request, election: int, place: responses.BallotPlace) -> dict[str, Any] | None:
     """The receipt of a ballot that its voter has just cast, with its content; None if the lookup is shed."""
     logs = request.app[LOGS]
     transaction = place["transaction_hash"]
@@ -145,7 +145,9 @@ async def _receipt(request: web.Request, election: int, place: answers.BallotPla
         return None
 
 
-async def cast(request: web.Request, body: VoteRequest, *, is_keyless: bool = False) -> tuple[answers.VoteAnswer, int]:
+async def cast(
+    request: web.Request, body: VoteRequest, *, is_keyless: bool = False
+) -> tuple[responses.VoteAnswer, int]:
     """Cast one vote. Returns the answer and its HTTP status. Raises Problem if the vote does not count."""
     gateway = request.app[GATEWAY]
     made = await cast_vote(gateway, body, gateway.gatekeeper.admit_voter, is_keyless=is_keyless)
@@ -153,7 +155,7 @@ async def cast(request: web.Request, body: VoteRequest, *, is_keyless: bool = Fa
     return with_status(await answer_for(gateway, made))
 
 
-def with_status(shown: answers.VoteAnswer) -> tuple[answers.VoteAnswer, int]:
+def with_status(shown: responses.VoteAnswer) -> tuple[responses.VoteAnswer, int]:
     """A vote's answer and its HTTP status."""
     return shown, 202 if shown["status"] == "pending" else 200
 
@@ -169,7 +171,7 @@ def with_status(shown: answers.VoteAnswer) -> tuple[answers.VoteAnswer, int]:
     waits=True,
     admission=Admission.RECORD,
 )
-async def batch(request: web.Request) -> Json[answers.VoteBatch]:
+async def batch(request: web.Request) -> Json[responses.VoteBatch]:
     """Cast up to 1,000 votes. Each is accepted or refused on its own, and the answer has an outcome for each."""
     gateway = request.app[GATEWAY]
     rows = read_votes(VoteBatchBody.parse(await read_raw(request)))
@@ -182,7 +184,7 @@ async def batch(request: web.Request) -> Json[answers.VoteBatch]:
 
     castings = await cast_votes(gateway, votes, gateway.gatekeeper.admit_voter, left_s)
     results = await _outcomes(gateway, rows, castings)
-    summary: answers.VoteSummary = {
+    summary: responses.VoteSummary = {
         "total": len(results),
         "confirmed": 0,
         "pending": 0,
@@ -199,13 +201,13 @@ async def batch(request: web.Request) -> Json[answers.VoteBatch]:
 
 async def _outcomes(
     gateway: Gateway, rows: Sequence[VoteRequest | Problem], castings: Sequence[Casting]
-) -> list[answers.VoteOutcome]:
+) -> list[responses.VoteOutcome]:
     """The answers for all rows of a batch, in order. `castings` has one item for each row that is a valid vote."""
-    results: list[answers.VoteOutcome] = []
+    results: list[responses.VoteOutcome] = []
     additions = []
     remaining = iter(castings)
     for index, row in enumerate(rows):
-        result: answers.VoteOutcome
+        result: responses.VoteOutcome
         if isinstance(row, Problem):
             result = {"index": index, "transaction_id": None, "election_id": None, "status": "rejected"}
             _add_problem(result, row)
@@ -230,14 +232,14 @@ async def _outcomes(
     return results
 
 
-async def _add_repetition(gateway: Gateway, made: Cast, result: answers.VoteOutcome) -> None:
+async def _add_repetition(gateway: Gateway, made: Cast, result: responses.VoteOutcome) -> None:
     found = await repetition(gateway, made)
     for name in ("repeated", "superseded"):
         if name in found:
             result[name] = True
 
 
-async def _add_refusal(gateway: Gateway, casting: Casting, result: answers.VoteOutcome) -> None:
+async def _add_refusal(gateway: Gateway, casting: Casting, result: responses.VoteOutcome) -> None:
     problem = casting.problem
     if casting.cast is not None:
         problem = await rejection(gateway, casting.cast.entry, {})
@@ -246,7 +248,7 @@ async def _add_refusal(gateway: Gateway, casting: Casting, result: answers.VoteO
     _add_problem(result, problem)
 
 
-def _add_problem(result: answers.VoteOutcome, problem: Problem) -> None:
+def _add_problem(result: responses.VoteOutcome, problem: Problem) -> None:
     result["code"] = problem.code
     result["reason"] = problem.detail
     if problem.status in (429, 503):
@@ -260,14 +262,14 @@ def _add_problem(result: answers.VoteOutcome, problem: Problem) -> None:
     "GET /api/votes/transaction-status",
     "read",
     "votes",
-    answers.VoteStatus,
+    responses.VoteStatus,
     ELECTION_QUERY,
     _TRANSACTION,
     RECORD_QUERY,
     problems=(409, 503),
     admission=Admission.READ,
 )
-async def transaction_status(request: web.Request) -> Json[answers.VoteStatus]:
+async def transaction_status(request: web.Request) -> Json[responses.VoteStatus]:
     """Get a ballot's status by its transaction id or record id, or get a chain transaction's status by its hash.
 
     The status is `unknown` only if a quorum of validators says so. If no quorum can be asked, the answer is 503.
@@ -287,14 +289,14 @@ async def transaction_status(request: web.Request) -> Json[answers.VoteStatus]:
     "GET /api/votes/results",
     "read",
     "votes",
-    answers.Results,
+    responses.Results,
     ELECTION_QUERY,
     _FINAL,
     problems=(404, 503),
     waits=True,
     admission=Admission.READ,
 )
-async def results(request: web.Request) -> Json[answers.Results]:
+async def results(request: web.Request) -> Json[responses.Results]:
     """Get an election's tally, proven at the latest verified block. Pending ballots are counted separately.
 
     With `final=true`, the answer comes as soon as nothing can change any more: the result is final and verified, the

@@ -15,5 +15,5 @@
 `prerequisites` holds rewound records back until their election exists again, `overdue` names late trustees, and `demos`
 has the elections of a development network.
 
-Errors are the subclasses of `gateway.problems.Problem`; nothing here knows HTTP. Begin with `ballots`.
+Errors are the subclasses of `gateway.messages.problems.Problem`; nothing here knows HTTP. Begin with `ballots`.
 """

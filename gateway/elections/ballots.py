@@ -19,14 +19,14 @@ from gateway.elections.calls import placeholder
 from gateway.elections.contents import KIND_CHOICE, completed
 from gateway.elections.registry import Elections
 from gateway.elections.secret_pace import SecretPace
-from gateway.membership import Membership
+from gateway.messages.problems import refused
 from gateway.outbox.entry import Entry
 from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue
 from gateway.outbox.linger import Linger
+from gateway.outbox.membership import Membership
 from gateway.outbox.queries import ASK_AGAIN_S
 from gateway.outbox.sender import Included, PendingTransaction
 from gateway.outbox.steps import Amend, Enqueue, FindRefusal, Hold, Later, Reject, Resend, Settle, Split, Step
-from gateway.problems import refused
 from light.checking.records import (
     Ballot,
     Location,

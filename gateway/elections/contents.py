@@ -13,8 +13,8 @@ from chain.secret.codes import public_credential, read_code
 from chain.secret.group import multiply_base
 from chain.secret.packed import check_and_pack, decode_packed, encrypt_and_pack, unpack_ballot
 from gateway.elections.nullifier import ElectionKey
-from gateway.problems import Invalid, Problem, Unavailable
-from gateway.requests import VoteRequest
+from gateway.messages.problems import Invalid, Problem, Unavailable
+from gateway.messages.requests import VoteRequest
 from light.checking.records import Ballot
 from light.reading.definitions import option_number
 from serving.admission.overload import JOB_WEIGHT

@@ -19,7 +19,7 @@ from chain.election.definition import Definition
 from chain.election.result import Result, rows_of
 from chain.election.state import ElectionState
 from gateway.elections.registry import TallyResult
-from gateway.problems import Unavailable
+from gateway.messages.problems import Unavailable
 from light.following.follower import Follower
 from light.following.pool import NoValidator, Pool
 from light.reading.definitions import ProvenTally

@@ -15,10 +15,10 @@ from chain.contracts.elections import storage
 from chain.election.state import ElectionState
 from chain.receipt import bloom_bits, decode_receipt
 from gateway.elections.registry import CANCELLED_BITS, CLOSED_BITS, Elections, election_bits
-from gateway.membership import DECIDED_BITS
+from gateway.messages.problems import Problem
 from gateway.outbox.entry import Entry
+from gateway.outbox.membership import DECIDED_BITS
 from gateway.outbox.outbox import Outbox
-from gateway.problems import Problem
 from light.checking.proofs import FinalBlock
 from light.checking.records import CallRecord, election_call
 from light.following.follower import JUMP_HEIGHTS, Follower

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from chain.domain import Domain
 from gateway.elections.nullifier import MASTER_SECRET_BYTES, ElectionKey, election_key
-from gateway.problems import Unavailable
+from gateway.messages.problems import Unavailable
 from serving.files import delete, exists, make_folder, write_atomically
 from serving.keyfiles import read_secret
 from serving.tasks import in_thread

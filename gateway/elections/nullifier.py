@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.hmac import HMAC
 
 from chain.domain import Domain
 from chain.secret.codes import CODES, write_code
-from gateway.problems import Invalid
+from gateway.messages.problems import Invalid
 
 ID_BYTES_MAX = 256
 MASTER_SECRET_BYTES = 32

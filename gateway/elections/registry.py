@@ -16,7 +16,6 @@ from chain.election.state import ElectionState
 from chain.receipt import bloom_bits
 from chain.rules import NEWEST, Rules, rules
 from chain.secret.trustees import InvalidDecryption
-from gateway.answers import ElectionStateName, VoterKey
 from gateway.config import ElectionsConfig
 from gateway.elections.boards import Boards
 from gateway.elections.contents import PackedChecks, PlainContents
@@ -24,9 +23,10 @@ from gateway.elections.demos import demo_elections
 from gateway.elections.keys import ElectionKeys
 from gateway.elections.nullifier import ElectionKey
 from gateway.elections.overdue import OverdueTrustees
+from gateway.messages.problems import Conflict, Invalid, Problem, election_exists, key_mismatch, unknown_election
+from gateway.messages.requests import ElectionBody
+from gateway.messages.responses import ElectionStateName, VoterKey
 from gateway.outbox.outbox import Outbox
-from gateway.problems import Conflict, Invalid, Problem, election_exists, key_mismatch, unknown_election
-from gateway.requests import ElectionBody
 from light.checking.completeness import DeliveryOutcome, delivery_outcome
 from light.checking.proofs import FinalBlock
 from light.checking.records import Ballot, CallRecord, create_call

@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 
 from gateway.elections.ballots import REPEATS
+from gateway.messages.problems import RateLimited
 from gateway.outbox.entry import Entry
-from gateway.problems import RateLimited
 from light.checking.records import Ballot
 
 PENDING_MAX = 4

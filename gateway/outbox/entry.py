@@ -5,8 +5,8 @@ from collections.abc import Hashable, Sequence
 from typing import Any, Generic, Protocol, TypeVar
 from weakref import WeakKeyDictionary
 
+from gateway.messages.problems import Unavailable
 from gateway.outbox.queries import Queries
-from gateway.problems import Unavailable
 from light.checking.records import Location, Refusal
 from serving.batcher import Batch
 from serving.tasks import call_later

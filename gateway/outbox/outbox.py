@@ -9,13 +9,13 @@ from typing import Any, TypeVar
 
 from gateway.access import CALLER
 from gateway.config import LimitsConfig
+from gateway.messages.problems import Unavailable
 from gateway.outbox.delivery import Delivery, Prepare
 from gateway.outbox.entry import Entry
 from gateway.outbox.journal import Journal
 from gateway.outbox.kind import ENTRY_BYTES, Kind
 from gateway.outbox.replay import RECENT_MAX
 from gateway.outbox.sender import Sender
-from gateway.problems import Unavailable
 from light.reading.reads import ChainReader
 from serving.tasks import in_thread
 

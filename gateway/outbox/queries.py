@@ -5,7 +5,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from gateway.problems import Problem
+from gateway.messages.problems import Problem
 from light.following.pool import NoValidator
 from light.reading.reads import ChainReader
 

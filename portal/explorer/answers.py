@@ -1,11 +1,11 @@
-"""The types of the answers about the network and its blocks. `gateway.answers` has the others."""
+"""The types of the answers about the network and its blocks. `gateway.messages.responses` has the others."""
 
 from typing import Annotated, Literal, NotRequired
 
 from pydantic import Field
 
-from gateway.answers import ADDRESS, Answer, BlockHash, CauseOfWaiting, Hash, Height, Level
 from gateway.config import StartedBy
+from gateway.messages.responses import ADDRESS, Answer, BlockHash, CauseOfWaiting, Hash, Height, Level
 
 Address = Annotated[str, Field(pattern="^0x[0-9a-f]{40}$", examples=[ADDRESS])]
 Wei = Annotated[str, Field(pattern="^[0-9]+$", description="in wei, as decimal digits", examples=["0"])]

@@ -11,11 +11,11 @@ from chain.contracts.elections import board
 from chain.contracts.elections.roll import unpack_entries
 from chain.election.content import tracker
 from chain.secret.group import point_text, read_point
-from gateway.answers import Answer
 from gateway.api.common import GATEWAY, Json, answer, election_id_of, number_of
 from gateway.api.elections import ELECTION_PARAMETER, election_for_voter
 from gateway.api.operations import Admission, election_in, in_path, number, operation
-from gateway.problems import Problem, not_valid
+from gateway.messages.problems import Problem, not_valid
+from gateway.messages.responses import Answer
 from gateway.service import Gateway
 from light.checking.records import Ballot
 from light.reading.definitions import ProvenElection

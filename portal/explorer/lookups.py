@@ -7,10 +7,10 @@ from collections.abc import Iterable
 from aiohttp import web
 
 from gateway.access import charge
-from gateway.answers import ADDRESS, HASH
 from gateway.api.common import GATEWAY, LOGS, Json, answer, hash_of, may_read, number_of
 from gateway.api.operations import Admission, Parameter, in_path, number, number_or_name, operation
-from gateway.problems import Problem, not_valid
+from gateway.messages.problems import Problem, not_valid
+from gateway.messages.responses import ADDRESS, HASH
 from light.checking.identifiers import ADDRESS_PATTERN, HASH_PATTERN, hash_or_none, number_of_text
 from light.checking.proofs import FinalBlock
 from light.reading.logs import UnknownBlock

@@ -8,7 +8,7 @@ from aiohttp import WSCloseCode, WSMsgType, web
 from gateway.api.common import GATEWAY, GUARD, Json, answer, has_scope
 from gateway.api.csrf import refuse_cross_origin
 from gateway.api.operations import Admission, Reply, operation
-from gateway.problems import Problem
+from gateway.messages.problems import Problem
 from portal.explorer import answers
 from portal.explorer.live import Live, network_view
 from serving.admission.fairness import CLIENT

@@ -12,7 +12,7 @@ from chain.hexes import data
 from gateway.access import charge
 from gateway.api.common import GATEWAY, Json
 from gateway.api.operations import Admission, number_or_name, operation
-from gateway.problems import Problem, not_valid
+from gateway.messages.problems import Problem, not_valid
 from gateway.service import Gateway
 from light.following.call_meter import Transfer
 from light.following.pool import Validator

@@ -24,7 +24,7 @@ from chain.errors import CommandError
 from chain.finality import sealers
 from chain.state import State
 from cluster.console import make_console
-from gateway.timestamps import format_time
+from gateway.messages.timestamps import format_time
 from light.checking.completeness import TIMEOUT_WARNING, delivery_outcome
 from light.reading.contents import read_anchored, read_cast
 from node.storage.store import KEY_CLASSES

@@ -9,9 +9,9 @@ from chain.genesis import domain_of
 from cluster.network import CONFIG_FILES
 from gateway.config import GatewayConfig
 from gateway.elections.ballots import BallotKind
-from gateway.holdings import Holdings, read_holdings
 from gateway.outbox.check import JournalCheck, check_journal, folders_of
 from gateway.outbox.format import JournalCorrupt
+from psephos.helpers.holdings import Holdings, read_holdings
 from psephos.helpers.output import Document, add_json, result
 from serving.settings import ConfigError, load_genesis, load_settings
 

@@ -13,10 +13,9 @@ from connectors.publish.config import PublishConfig
 from connectors.publish.rewind import rewind_publisher
 from connectors.publish.state import load_state
 from gateway.config import load_config
+from gateway.messages.timestamps import format_time
 from gateway.outbox.disk import FileLock, InUse
 from gateway.outbox.format import JournalCorrupt
-from gateway.rewind import RewindResult, rewind_gateway
-from gateway.timestamps import format_time
 from light.checking.identifiers import show_election_id
 from light.following.agreed import Loss, NeededPoint
 from light.following.pool import NoValidator
@@ -25,6 +24,7 @@ from node.storage.restoring import unused
 from psephos.helpers.follow import add_source_options, open_source
 from psephos.helpers.output import add_json, result
 from psephos.helpers.rewind_report import UntoldReport
+from psephos.helpers.rewinding import RewindResult, rewind_gateway
 from serving.forks import Forks
 from serving.keyfiles import load_key
 from serving.settings import load_settings

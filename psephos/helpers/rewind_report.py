@@ -6,8 +6,8 @@ from typing import Any
 
 from chain.errors import CommandError
 from chain.fork import fork_document, parse_fork
-from gateway.rewind import RewindResult
 from light.following.agreed import Loss, NeededPoint
+from psephos.helpers.rewinding import RewindResult
 from serving.files import delete_leftovers, write_atomically
 
 FILE_NAME = "rewind.json"

@@ -21,11 +21,11 @@ from connectors.mirror.mirror import HEAD, Mirror
 from connectors.mirror.sqlite import SqliteStore
 from connectors.publish.service import publish
 from gateway.anchors.service import status_of
-from gateway.election_results import read_results
 from gateway.outbox.entry import Entry
-from gateway.rewind import rewind_gateway
-from gateway.views import vote_status
+from gateway.votes.results import read_results
+from gateway.votes.views import vote_status
 from light.following.publication_files import published_blocks
+from psephos.helpers.rewinding import rewind_gateway
 from serving.tasks import cancel_and_wait, spawn
 from tests.support.lost_records import (
     ANCHOR,

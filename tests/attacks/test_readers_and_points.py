@@ -19,12 +19,12 @@ from connectors.publish.rewind import rewind_publisher
 from connectors.publish.service import publish
 from connectors.publish.state import PublisherState, load_state
 from gateway.blockchain_client import ClientError
-from gateway.rewind import rewind_gateway
 from light.checking.proofs import NotProven
 from light.checking.records import ELECTIONS_ABI, Refusal
 from light.following.pool import NoValidator
 from light.source import TIMEOUT_S, Source
 from portal.explorer.live import network_view
+from psephos.helpers.rewinding import rewind_gateway
 from serving.tasks import cancel_and_wait, spawn
 from tests.support.lost_records import (
     BOUND_S,

@@ -10,7 +10,7 @@ from chain.contracts.elections.records import Outcome
 from chain.election.definition import TIME_MAX
 from chain.election.state import ElectionState
 from chain.rules import rules, rules_of
-from gateway.requests import AHEAD_MAX_S
+from gateway.messages.requests import AHEAD_MAX_S
 from tests.support.chain import (
     ELECTIONS,
     GATEWAY,

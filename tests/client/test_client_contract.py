@@ -17,8 +17,8 @@ import grimp
 import pytest
 
 from gateway.anchors.callbacks import sign
-from gateway.api.documentation import openapi
 from gateway.blockchain_client import BlockchainClient
+from gateway.extensions.reference.documentation import openapi
 from gateway.server import OPERATIONS
 from psephos_client import AsyncClient, Client, InvalidCallback, answers, bodies, calls, overloads, verify_callback
 from serving.keyfiles import read_or_make_secret

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from gateway.api.documentation import openapi
+from gateway.extensions.reference.documentation import openapi
 from tests.support.gateway_network import OPERATIONS
 
 FILE = Path(__file__).resolve().parent / "node_modules" / "answers.d.ts"

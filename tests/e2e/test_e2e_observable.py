@@ -16,8 +16,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from bootnode.server import METRICS as BOOTNODE
 from connectors.metrics import AFFORDABLE, MIRRORED
-from gateway.metrics import DELIVERY_LEFT
-from gateway.metrics import METRICS as GATEWAY
+from gateway.api.metrics import DELIVERY_LEFT
+from gateway.api.metrics import METRICS as GATEWAY
 from node.monitoring.metrics import METRICS as NODE
 from tests.support.processes import ENVIRONMENT, Cluster, until
 from tests.support.promql import metrics_in_use

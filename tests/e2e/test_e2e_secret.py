@@ -12,8 +12,8 @@ import pytest
 
 from chain.secret.codes import CODES, public_credential, write_code
 from chain.secret.group import point_text
-from gateway.answers import VoteAnswer
 from gateway.blockchain_client import BlockchainClient
+from gateway.messages.responses import VoteAnswer
 from tests.support.organiser import COUNTED_S, Organiser, in_process
 from tests.support.processes import ROOT, Cluster, command, run, until, with_cluster_ports
 

@@ -26,7 +26,7 @@ from chain.contracts.elections import storage
 from chain.election.question import marks_of
 from gateway.api.operations import Operation
 from gateway.elections.contents import voter_key
-from gateway.requests import show_batch_id
+from gateway.messages.requests import show_batch_id
 from light.checking.records import Ballot
 from light.reading.contents import read_anchored, read_cast
 from light.reading.definitions import ProvenElection

@@ -17,9 +17,9 @@ from chain.election.box import Counted, LastBallots
 from chain.election.definition import Definition, InvalidDefinition, question_document, write_definition
 from chain.election.question import Question
 from chain.election.result import METHODS, QuestionResult, Result, result_of
-from gateway.election_changes import require_sound
-from gateway.problems import Invalid, Problem
-from gateway.requests import ElectionBody, OptionBody, QuestionBody
+from gateway.extensions.organising.changes import require_sound
+from gateway.messages.problems import Invalid, Problem
+from gateway.messages.requests import ElectionBody, OptionBody, QuestionBody
 from light.checking.records import create_call
 from psephos.commands.election.working import rows_beside_options
 from tests.support.gateway_meetings import answer, final_results

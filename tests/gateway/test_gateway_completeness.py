@@ -22,7 +22,7 @@ import pytest
 from chain.election.state import ElectionState
 from gateway.elections.ballots import BallotKind
 from gateway.elections.endings import read_awaited
-from gateway.membership import Membership
+from gateway.outbox.membership import Membership
 from tests.support.fake_time import run_on_fake_time
 from tests.support.histories import oracle
 from tests.support.histories.backends import Backend, plain_http, through_client

@@ -14,17 +14,17 @@ from chain.contracts.elections.storage import Flag
 from chain.contracts.proposals import NOBODY, ProposalKind
 from chain.genesis import genesis_document
 from chain.override import Override, override_document
-from gateway import rewind as rewinding
 from gateway.blockchain_client import BlockchainClient, ClientError
 from gateway.elections.calls import placeholder
 from gateway.outbox.disk import InUse
 from gateway.outbox.format import Accepted
 from gateway.outbox.rewinding import StoppedJournal
-from gateway.rewind import RewindResult, rewind_gateway
 from gateway.service import Gateway
 from light.checking.records import ELECTIONS_ABI, Ballot, election_call
 from light.following.pool import NoValidator
 from light.reading.state import VerifiedState
+from psephos.helpers import rewinding
+from psephos.helpers.rewinding import RewindResult, rewind_gateway
 from serving.forks import Forks
 from tests.support.gateway_network import Caller, Network, client_settings, until
 from tests.support.lone_node import BOB, GATEWAY_KEY, VALIDATOR_KEYS

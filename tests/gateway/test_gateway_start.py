@@ -9,7 +9,7 @@ from uuid import uuid4
 import pytest
 
 from chain.genesis import domain_of
-from gateway.api import documentation
+from gateway.extensions.reference import documentation
 from gateway.outbox.disk import Disk
 from gateway.outbox.journal import open_journal
 from gateway.server import _start_and_listen, make_app, make_server

@@ -21,11 +21,11 @@ from connectors.mirror.mirror import HEAD, Mirror
 from connectors.mirror.sqlite import SqliteStore
 from connectors.mirror.store import MirrorError
 from connectors.publish.endpoints import Endpoints
-from gateway.casting import cast_vote
-from gateway.problems import Forbidden
-from gateway.requests import read_vote
+from gateway.messages.problems import Forbidden
+from gateway.messages.requests import read_vote
 from gateway.service import Gateway
-from gateway.views import vote_status
+from gateway.votes.casting import cast_vote
+from gateway.votes.views import vote_status
 from light.following.call_meter import PORTION_S
 from light.following.hedging import TRUST_S_MAX
 from light.following.pool import STRAGGLER_S, NoValidator

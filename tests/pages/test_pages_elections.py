@@ -14,7 +14,7 @@ from playwright.sync_api import Route, expect
 
 from chain.secret.codes import public_credential, write_code
 from chain.secret.group import point_text
-from gateway.elections.texts import ENGLISH, our_texts
+from gateway.messages.texts import ENGLISH, our_texts
 from tests.support.browser import PHONE, OpenPage
 from tests.support.election_pages import (
     COUNTED,

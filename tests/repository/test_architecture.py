@@ -235,7 +235,14 @@ def test_private_names_of_a_dependency_are_in_one_file_and_its_version_is_bounde
 
 def test_services_know_no_status_code() -> None:
     """They raise a subclass of `Problem`, whose type says what went wrong."""
-    may_know = ("gateway/api/", "gateway/problems.py", "gateway/answers.py", "gateway/config.py")
+    may_know = (
+        "gateway/api/",
+        "gateway/extensions/evidence/",
+        "gateway/extensions/reference/",
+        "gateway/messages/problems.py",
+        "gateway/messages/responses.py",
+        "gateway/config.py",
+    )
     for path in MODULES:
         if not shown(path).startswith("gateway/") or shown(path).startswith(may_know):
             continue

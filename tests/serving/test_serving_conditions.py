@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from gateway.concerns import OVERLOADED
+from gateway.health.conditions import OVERLOADED
 from node.trustee.concerns import describe_missing, describe_refusal
 from serving.conditions import Code, Condition, ConditionLog, read_conditions
 

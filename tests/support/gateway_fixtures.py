@@ -12,9 +12,9 @@ import pytest
 
 from chain.domain import Domain
 from chain.rules import NEWEST
-from gateway import casting
 from gateway.api.fast_records import FastRecords
 from gateway.elections import registry
+from gateway.votes import casting
 from tests.support.gateway_network import Network
 from tests.support.peers import DOMAIN
 

@@ -27,12 +27,12 @@ from chain.rules import NEWEST
 from chain.signing import SigningKey
 from gateway import server as gateway_server
 from gateway.access import new_api_key
-from gateway.api import documentation
 from gateway.blockchain_client import (
     ClientConfig,
     ValidatorNode,
 )
 from gateway.config import ElectionsConfig, GatewayConfig, ValidatorCallsConfig, ValidatorConfig
+from gateway.extensions.reference import documentation
 from gateway.outbox.disk import Disk
 from gateway.outbox.journal import Journal, open_journal
 from gateway.server import make_app, make_server

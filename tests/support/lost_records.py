@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator
 from typing import NamedTuple
 
 from connectors.publish.config import PublishConfig
-from gateway.answers import VoteAnswer
-from gateway.casting import answer_for, cast_vote
-from gateway.requests import read_vote
+from gateway.messages.requests import read_vote
+from gateway.messages.responses import VoteAnswer
 from gateway.service import Gateway
+from gateway.votes.casting import answer_for, cast_vote
 from light.checking.records import Anchor
 from light.following.follower import Follower
 from light.following.pool import Pool, ValidatorStatus

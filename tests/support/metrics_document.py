@@ -10,7 +10,7 @@ from pathlib import Path
 
 from bootnode.server import METRICS as BOOTNODE
 from connectors.metrics import AFFORDABLE, MIRRORED
-from gateway.metrics import METRICS as GATEWAY
+from gateway.api.metrics import METRICS as GATEWAY
 from node.monitoring.metrics import METRICS as NODE
 from serving.metrics import COMMON, FORK_DETECTED, Metric
 

@@ -8,7 +8,7 @@ from email.utils import formatdate, make_msgid
 from hashlib import sha256
 from typing import Any, NamedTuple
 
-from gateway.elections.texts import our_texts
+from gateway.messages.texts import our_texts
 from psephos.commands.election.times import date_text
 from psephos.helpers.output import printable
 

@@ -5,7 +5,7 @@ from contextlib import suppress
 from datetime import datetime
 
 from chain.errors import CommandError
-from gateway.timestamps import format_time
+from gateway.messages.timestamps import format_time
 
 WHEN = "a local time like 2027-03-01T18:00, one with a zone like 2027-03-01T18:00+01:00, or a delay: 90m, 12h, 7d"
 _SECONDS = {"m": 60, "h": 3_600, "d": 86_400}

@@ -1,0 +1,296 @@
+"""Creates, extends, closes and cancels elections, and changes their rolls. Each returns the answer for its caller."""
+
+import contextlib
+import unicodedata
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Literal
+
+from chain.contracts.elections.storage import Flag
+from chain.election.definition import Definition, write_definition
+from chain.election.state import ElectionState
+from chain.rules import NEWEST, UnknownRules
+from chain.secret.group import read_point
+from gateway.access import Need
+from gateway.config import ApiKeyConfig
+from gateway.elections.calls import election_of
+from gateway.elections.contents import voter_key
+from gateway.elections.registry import state_name
+from gateway.extensions.organising.organisers import is_anothers, organiser_for, require_organiser
+from gateway.messages import responses
+from gateway.messages.problems import (
+    Conflict,
+    Invalid,
+    Problem,
+    Unavailable,
+    election_exists,
+    key_mismatch,
+    not_valid,
+    refused,
+)
+from gateway.messages.requests import ElectionBody, RollBody
+from gateway.outbox.entry import Entry
+from gateway.service import Gateway
+from gateway.votes.views import election_view, location_view
+from light.checking.identifiers import show_election_id
+from light.checking.records import CallRecord, Refusal, create_call, election_call, roll_call
+from light.following.pool import NoValidator
+from light.reading.definitions import ProvenElection
+from serving.workers import compute
+
+RARE_BELOW = 5  # a weight that fewer voters share is rare
+# The refusals whose first argument is the place of an entry in the call.
+_OF_AN_ENTRY = (
+    "InvalidCredential",
+    "NotOnRoll",
+    "VoterHasVoted",
+    "VoterNamedTwice",
+    "VoterRevoked",
+    "WeightFixed",
+    "WeightNotAllowed",
+)
+_ENDED = {"close": (ElectionState.DELIVERING, ElectionState.CLOSED), "cancel": (ElectionState.CANCELLED,)}
+
+
+async def create(
+    gateway: Gateway, body: ElectionBody, wait_s: float, caller: ApiKeyConfig | None = None
+) -> tuple[responses.ElectionChanged, bool]:
+    """Create an election. Returns the answer, and False if the same election existed already. Raises Problem.
+
+    The answer says `repeated` if an earlier request has made the same election, even if that is not final yet.
+    """
+    elections = gateway.elections
+    id_ = body.election_id
+    await gateway.membership.await_proof()
+    if elections.rules.version < NEWEST:
+        with contextlib.suppress(NoValidator):
+            await elections.get(id_, fresh=True)  # also learns whether newer rules are in force by now
+    definition = elections.definition_of(body, organiser_for(caller, elections.rules))
+    key = await elections.random_key(id_) if body.voter_key == "random" else elections.keys.derived(id_)
+    definition = replace(definition, key_check=key.check)
+    with contextlib.suppress(NoValidator):  # if no validator answers, the chain refuses a duplicate later
+        if await elections.get(id_, fresh=True) is not None:
+            return await _existing(gateway, body, definition, caller), False  # in doubt, this raises NoValidator
+        if body.closes_at and body.closes_at <= gateway.follower.now_s():
+            raise not_valid("closes_at", body.closes_at, "a time in the future")
+        if (version := await gateway.chain.rules_version()) > NEWEST:
+            raise Unavailable("no-validator", f"This gateway could not serve a new election: {UnknownRules(version)}.")
+    call = create_call(id_, definition)
+    earlier = gateway.outbox.find(call)
+    is_repeat = elections.known(id_) is not None or (earlier is not None and earlier.refusal is None)
+    if not is_repeat:
+        require_sound(definition)
+    if not gateway.may_create:
+        raise refused(Refusal.of_error("NotAllowedToCreate", gateway.address), election_id=show_election_id(id_))
+    entry = gateway.outbox.add(call)
+    await entry.final(wait_s)
+    if entry.refusal is None:
+        return await _changed(gateway, id_, entry, is_repeat=is_repeat), entry.outcome != "repeated"
+    if entry.refusal.name == "ElectionExists":
+        return await _existing(gateway, body, definition, caller), False
+    raise refused(entry.refusal, election_id=show_election_id(id_))
+
+
+def require_sound(definition: Definition) -> None:
+    """Refuse settings that are sound alone, and elect the wrong option together. Raises Invalid.
+
+    Only new elections are held to this. The chain accepts these settings, and release 1.1.0 has created such elections.
+    """
+    for number, question in enumerate(definition.questions):
+        if question.unranked == "ignored" and question.none_of_the_above is not None:
+            raise Invalid(
+                "not-valid",
+                f"The body is not valid: questions[{number}].unranked: 'ignored', expected 'last', since the question "
+                'has none_of_the_above. Ballots that leave out "none of the above" would not count against it, so a '
+                "single ballot could drop the option that all others rank first.",
+            )
+
+
+async def _existing(
+    gateway: Gateway, body: ElectionBody, wanted: Definition, caller: ApiKeyConfig | None
+) -> responses.ElectionChanged:
+    """Answer a request to create an election whose id is taken. Raises Conflict unless it repeats a gateway's."""
+    election = await gateway.elections.get(body.election_id, fresh=True)
+    if election is None:
+        raise election_exists(body.election_id, final=False)  # it cannot be read yet, and may be this one
+    found = election.definition
+    # What the request leaves to a gateway's defaults is not compared.
+    defaults = {
+        name: getattr(found, name) for name in ("delivery_grace_s", "ballots_min") if getattr(body, name) is None
+    }
+    if not is_anothers(caller, found.organiser):
+        defaults["organiser"] = found.organiser
+    is_ours = Flag.BY_GATEWAY in election.stored.flags or election.stored.creator == gateway.address
+    if is_ours and wanted.kinds == found.kinds and _comparable(replace(wanted, **defaults)) == _comparable(found):
+        if found.key_check in (bytes(32), wanted.key_check):
+            return _confirmed(gateway, election, {}, is_repeat=True)
+        if not gateway.elections.key_fits(election):
+            raise key_mismatch()
+    raise election_exists(body.election_id, election_view(gateway, election))
+
+
+def _comparable(definition: Definition) -> str:
+    """A definition's document, without its key, the order of its registrars, and the Unicode form of its letters."""
+    plain = replace(definition, key_check=bytes(32), registrars=tuple(sorted(definition.registrars)))
+    return unicodedata.normalize("NFC", write_definition(plain).decode())
+
+
+async def end(
+    gateway: Gateway, id_: int, how: Literal["close", "cancel"], wait_s: float, caller: ApiKeyConfig | None = None
+) -> responses.ElectionChanged:
+    """Close or cancel an election. A repeat changes nothing. Raises Problem or NoValidator."""
+    election = await _own(gateway, id_, caller, "vote")
+    is_sure = gateway.pool.verdict.may_confirm()  # else the block that has ended it may be lost: the chain decides
+    if is_sure and election.state in _ENDED[how]:
+        return _confirmed(gateway, election, {})
+    last = ElectionState.DELIVERING if election.stored.is_secret else ElectionState.OPEN
+    if is_sure and election.state > last:
+        told = {"final": True} if how == "cancel" else {}  # an earlier `close` may have come before a `cancel`
+        raise _refusal(gateway, election, Refusal.of_error("ElectionNotOpen", id_, election.state), **told)
+    call = election_call(how, id_)
+    if how == "close":  # `CallKind` holds it until a final block has reached this second
+        call = election_call("closeAt", id_, int(gateway.follower.now_s()))
+        pending = (entry.record for entry in gateway.outbox.kind(CallRecord).pending())
+        call = next((call for call in pending if election_of(call, "closeAt") == id_), call)  # a repeat keeps its time
+    entry = await _send(gateway, election, call, wait_s)
+    if entry.refusal is None:
+        return await _changed(gateway, id_, entry)
+    election = await gateway.elections.require(id_)
+    if election.state in _ENDED[how] and entry.refusal.name == "ElectionNotOpen":  # another request came first
+        return _confirmed(gateway, election, {})
+    raise _refusal(gateway, election, entry.refusal)
+
+
+async def extend(
+    gateway: Gateway, id_: int, closes_at: int, wait_s: float, caller: ApiKeyConfig | None = None
+) -> responses.ElectionChanged:
+    """Move an election's end to a later Unix second. A repeat changes nothing. Raises Problem or NoValidator."""
+    election = await _own(gateway, id_, caller, "vote")
+    if election.state > ElectionState.OPEN:
+        raise _refusal(gateway, election, Refusal.of_error("ElectionNotOpen", id_, election.state))
+    if not 0 < election.stored.closes_at <= closes_at:
+        raise _refusal(gateway, election, Refusal.of_error("EndNotLater", id_, election.stored.closes_at))
+    entry = await _send(gateway, election, election_call("extend", id_, closes_at), wait_s)
+    if entry.refusal is not None:
+        raise _refusal(gateway, await gateway.elections.require(id_), entry.refusal)
+    return await _changed(gateway, id_, entry)
+
+
+async def change_roll(
+    gateway: Gateway, id_: int, body: RollBody, wait_s: float, caller: ApiKeyConfig | None = None
+) -> responses.ElectionChanged:
+    """Add and revoke voters, all or none, and perhaps freeze the roll. Raises Problem or NoValidator."""
+    election = await _own(gateway, id_, caller, "admin")
+    if not election.definition.roll:
+        raise Conflict("no-roll", 'This election has no roll. To get one, create an election with "roll": true.')
+    if not election.definition.has_codes and not gateway.elections.key_fits(election):
+        raise key_mismatch()
+    fields = [f"{name}.{place}" for name in ("add", "revoke") for place in range(len(getattr(body, name)))]
+    key = gateway.elections.key(id_)
+    needed = "credential" if election.definition.has_codes else "voter_id"
+    names = [getattr(voter, needed) for voter in (*body.add, *body.revoke)]
+    if None in names:
+        how = "by their codes" if election.definition.has_codes else "by their ids"
+        raise Invalid(
+            "not-valid", f"{fields[names.index(None)]}: expected '{needed}': this election knows voters {how}."
+        )
+    if election.definition.has_codes:
+        keys = list(map(read_point, names))
+    else:
+        keys = await compute(lambda: [voter_key(key, election.paper, name) for name in names])
+    weights = [voter.weight for voter in body.add]
+    call = roll_call(id_, zip(keys, weights + [0] * len(body.revoke), strict=True), freeze=body.freeze)
+    entry = await _send(gateway, election, call, wait_s)
+    if (refusal := entry.refusal) is not None:
+        place = refusal.arguments[0] if refusal.name in _OF_AN_ENTRY and refusal.arguments else None
+        named = {"field": fields[place]} if isinstance(place, int) and place < len(fields) else {}
+        raise _refusal(gateway, await gateway.elections.require(id_), refusal, **named)
+    shown = await _changed(gateway, id_, entry)
+    if election.definition.kinds != "sealed" and (
+        warning := _rare_weights(await _weights(gateway, entry, id_, weights))
+    ):
+        shown["warning"] = "; ".join(filter(None, (shown.get("warning"), warning)))
+    return shown
+
+
+async def _weights(gateway: Gateway, entry: Entry[CallRecord], id_: int, added: list[int]) -> Iterable[int]:
+    """The weights on the roll after a change; if these cannot be read yet, those that it adds."""
+    election = gateway.elections.known(id_)
+    if entry.location is not None and election is not None:
+        with contextlib.suppress(NoValidator):  # votes can now be checked against the roll, even in an outage
+            voters = await gateway.elections.voters(election)
+            return () if election.roll.weight == election.roll.voters else (weight for _, weight in voters.listed())
+    return added
+
+
+def _rare_weights(weights: Iterable[int]) -> str | None:
+    counts = Counter(weights)
+    rare = sorted((weight for weight, count in counts.items() if count < RARE_BELOW), reverse=True)
+    if len(counts) < 2 or not rare:
+        return None
+    listed = ", ".join(map(str, rare[:5])) + ", …" * (len(rare) > 5)
+    return (
+        f"a rare weight can reveal its voter's choice, even in a secret election: fewer than {RARE_BELOW} voters "
+        f"share each of these weights: {listed}"
+    )
+
+
+async def _own(gateway: Gateway, id_: int, caller: ApiKeyConfig | None, otherwise: Need) -> ProvenElection:
+    """An election that this gateway and the caller may change, by its definition. Raises Problem or NoValidator."""
+    election = await gateway.elections.require(id_)
+    require_organiser(caller, election.definition.organiser, otherwise)
+    await gateway.membership.await_proof(election.definition.registrars)
+    if election.definition.registrars and gateway.address not in election.definition.registrars:
+        raise _refusal(gateway, election, Refusal.of_error("NotRegistrar", gateway.address))
+    return election
+
+
+async def _send(gateway: Gateway, election: ProvenElection, call: CallRecord, wait_s: float) -> Entry[CallRecord]:
+    if not gateway.membership.allows(election.definition.registrars):
+        raise _refusal(gateway, election, Refusal.of_error("NotRegistrar", gateway.address))
+    entry = gateway.outbox.add(call)
+    await entry.final(wait_s)
+    return entry
+
+
+def _refusal(gateway: Gateway, election: ProvenElection, refusal: Refusal, **extra: object) -> Problem:
+    state = state_name(election, gateway.follower.now_s())
+    return refused(refusal, election_id=show_election_id(election.id), state=state, **extra)
+
+
+async def _changed(
+    gateway: Gateway, id_: int, entry: Entry[CallRecord], *, is_repeat: bool = False
+) -> responses.ElectionChanged:
+    """The answer to a call that was not refused. It shows the election if the call is final."""
+    location = entry.proven
+    place: responses.BlockPlace = {} if location is None or entry.outcome == "repeated" else location_view(location)
+    with contextlib.suppress(NoValidator):  # the change is final all the same
+        if location is not None and (election := await gateway.elections.get(id_, fresh=True)) is not None:
+            return _confirmed(gateway, election, place, is_repeat=is_repeat)
+    change: responses.ElectionChange = {
+        "status": "pending" if location is None else "confirmed",
+        "election_id": show_election_id(id_),
+        **place,
+        **_repetition(is_repeat),
+        **gateway.level_fields(),
+    }
+    return change
+
+
+def _confirmed(
+    gateway: Gateway, election: ProvenElection, place: responses.BlockPlace, *, is_repeat: bool = False
+) -> responses.ChangedElection:
+    """The answer to a change that is final. `place` is empty if an earlier call has made it. Raises NoValidator."""
+    gateway.pool.require()
+    return {
+        "status": "confirmed",
+        **place,
+        **_repetition(is_repeat),
+        **gateway.level_fields(),
+        **election_view(gateway, election),
+    }
+
+
+def _repetition(is_repeat: bool) -> responses.RepeatedCreation:
+    return {"repeated": True} if is_repeat else {}

@@ -1,0 +1,73 @@
+"""Finds the faults that a gateway's operator should fix, although the gateway can serve requests."""
+
+import asyncio
+from collections import Counter
+
+from gateway.elections.deadlines import OverdueGateway, find_overdue
+from gateway.elections.endings import Endings
+from gateway.elections.overdue import OVERDUE_S
+from gateway.outbox.membership import Membership
+from light.following.follower import Follower
+from light.following.pool import Pool
+from serving.admission.overload import Overload
+from serving.conditions import Code, Condition, ConditionLog
+
+INTERVAL_S = 2.0
+OVERLOADED = Condition(
+    Code.OVERLOADED,
+    "this gateway is overloaded: requests come faster than its CPU can take them, so it answers some with "
+    "`overloaded`. Add a gateway or CPU, and let callers obey `Retry-After`",
+)
+
+
+class Concerns:
+    """The `conditions` of `/ready`."""
+
+    def __init__(
+        self, pool: Pool, follower: Follower, membership: Membership, overload: Overload, endings: Endings
+    ) -> None:
+        self._overload = overload
+        self._pool = pool
+        self._follower = follower
+        self._membership = membership
+        self._endings = endings
+        self.overdue_gateways: list[OverdueGateway] = []  # as of the last interval, so that `/ready` stays cheap
+
+    def conditions(self) -> list[Condition]:
+        """The conditions that hold now. This asks no validator."""
+        found = [OVERLOADED] if self._overload.is_on else []
+        if not self._membership.allows():
+            message = (
+                "this gateway is not voted in, so it cannot anchor, and casts ballots only where it is a registrar: "
+                f"let the validators run `psephos gateways propose add 0x{self._membership.address.hex()}`"
+            )
+            found.append(Condition(Code.NOT_VOTED_IN, message))
+        listed = [validator.address for validator in self._pool.validators]
+        missing = [f"0x{address.hex()}" for address in self._follower.head.validators if address not in listed]
+        if len(missing) > listed.count(b""):  # one that has never answered may be any of them
+            message = (
+                f"this gateway does not know all validators: none of its URLs has answered as {', '.join(missing)}. "
+                "List every validator under [[validators]] in its configuration, and restart it"
+            )
+            found.append(Condition(Code.VALIDATOR_NOT_LISTED, message))
+        for address, count in Counter(listed).items():
+            if address and count > 1:
+                names = " and ".join(
+                    validator.node.node_id for validator in self._pool.validators if validator.address == address
+                )
+                message = (
+                    f"{names} claim the same address, 0x{address.hex()}: one node is listed twice under "
+                    "[[validators]], or one is an impostor. Remove the wrong entry, and restart this gateway"
+                )
+                found.append(Condition(Code.VALIDATOR_LISTED_TWICE, message, f"0x{address.hex()}"))
+        return found + [gateway.condition(self._follower.now_s()) for gateway in self.overdue_gateways]
+
+    async def run(self) -> None:
+        """Look for overdue gateways, and log the conditions, until cancelled."""
+        condition_log = ConditionLog()
+        while True:
+            now_s = self._follower.now_s()
+            usual_s = OVERDUE_S + 2 * self._pool.block_time_s  # one block shows the end, and another has `delivered`
+            self.overdue_gateways = find_overdue(self._endings.awaited, self._membership.address, now_s, usual_s)
+            condition_log.update(self.conditions())
+            await asyncio.sleep(INTERVAL_S)

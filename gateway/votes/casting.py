@@ -1,0 +1,585 @@
+"""Accepts votes: checks that the election takes them now, tells a retry from another vote, and stores the ballots.
+
+A vote arrives alone (`cast_vote`), in a batch (`cast_votes`) or in the fast lane (`cast_at_once`). The same rules
+decide in all three cases. They are checked in this order, and the first row that applies gives the response.
+
+| step              | if                                                                  | then                  |
+|-------------------|---------------------------------------------------------------------|-----------------------|
+| `_election`       | the gateway is catching up (*)                                      | 503 no-validator      |
+|                   | the election is being created again after a rewind                  | 503 rewinding         |
+|                   | the election needs a newer program                                  | 503 no-validator      |
+|                   | the election does not exist, and `auto_create` is off               | 404 unknown-election  |
+|                   | the gateway is voted out (*)                                        | 403 not-gateway       |
+| `_check_election` | the gateway has another key than the election                       | 409 key-mismatch      |
+|                   | the election names registrars, but not this gateway                 | 403 not-registrar     |
+|                   | the election has not opened, or waits for its trustees' key         | 409 election-not-open |
+| `plain`, `signed` | the vote does not fit the election, or the voter is not on the roll | 422                   |
+|                   | the voter has exceeded the rate limit                               | 429                   |
+| `store`           | the gateway is voted out, and does not know the vote's id           | 403 not-gateway       |
+|                   | the vote is a retry of a ballot that the gateway knows              | that ballot's outcome |
+|                   | the voter has another ballot, and may not vote again                | 409 already-cast      |
+|                   | the gateway is catching up                                          | 503 no-validator      |
+|                   | the election has ended, and the chain has this ballot               | 200 confirmed         |
+|                   | the election has ended, and the chain has the voter's other ballot  | 409 already-cast      |
+|                   | the election has ended                                              | 409 election-not-open |
+|                   | the transaction id belongs to another voter's ballot                | 409 record-id-taken   |
+|                   | a caller without a key repeats the content of a ballot              | that ballot's outcome |
+|                   | a caller without a key has too many ballots (`voter_limits`)        | 429                   |
+|                   | the gateway is voted out                                            | 403 not-gateway       |
+|                   | none of the above                                                   | the ballot is stored  |
+
+(*) Unless a ballot of the election is pending in this gateway. The vote may be a retry of that ballot, so `store`
+decides. `cast_at_once` skips the step `_election`, and so takes only the votes that this step would pass at once.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+from chain.contracts.elections.records import Outcome
+from chain.election.content import KIND_OPEN, KIND_SECRET, KIND_SIGNED
+from chain.election.state import ElectionState
+from gateway.elections.ballots import REPEATS
+from gateway.elections.contents import KIND_CHOICE, Admit, Content, signed_content, weight_of
+from gateway.elections.registry import READ_S, state_name, state_now
+from gateway.elections.voter_limits import require_room
+from gateway.messages.problems import Conflict, Invalid, Problem, Unavailable, key_mismatch, refused, unknown_election
+from gateway.messages.requests import VoteRequest
+from gateway.messages.responses import Repetition, VoteAnswer
+from gateway.messages.timestamps import format_time
+from gateway.outbox.entry import Entry, wait_until_final
+from gateway.service import CATCHING_UP, Gateway
+from gateway.votes.views import is_superseded, standing_view, vote_answer
+from light.checking.identifiers import show_election_id
+from light.checking.records import Ballot, Refusal, same_ballot
+from light.following.pool import NewerElection, NoValidator
+from light.reading.definitions import ProvenElection
+from light.reading.reads import ChainRecord
+from serving.admission.overload import THREAD_WEIGHT_MAX
+
+T = TypeVar("T")
+
+# If `auto_create` is set, a ballot waits this long for its election to be created. If the wait times out, the
+# ballot is accepted without being checked against the election's definition.
+CREATE_S = 1.0
+ROLL_S = 5.0  # a vote waits at most this long for the roll. After that, only the chain checks a `voter_id`
+VOTE_BYTES = 100  # what storing a vote of a batch costs, in the weights of `serving.admission.overload`
+ALREADY_CAST = "This voter has already cast a different ballot in this election; only the first counts."
+MAY_BE_THIS = (
+    "A ballot of this voter stands in this election, and only that counts. It is encrypted: without a transaction_id "
+    "that matches, the gateway cannot tell whether this is it."
+)
+NOT_FINAL = " That ballot is not final yet, and one at another gateway may still overtake it."
+MAY_REVOTE = " The election cannot be read now: if it lets voters vote again, send this vote again later."
+MAY_BE_HELD = (
+    " If this vote was sent to another gateway before the end, that gateway may hold it, and it may still count: send "
+    "it again once the election's state is `closed`."
+)
+
+
+class Cast(NamedTuple):
+    """A vote whose ballot is in the outbox. If it `is_retry`, `entry` is that of the first attempt."""
+
+    entry: Entry[Ballot]
+    transaction_id: str
+    is_retry: bool
+
+
+def _admit_all(nullifier: bytes, signature: bytes) -> None:
+    """Admit every voter."""
+
+
+async def cast_vote(
+    gateway: Gateway, vote: VoteRequest, admit: Admit = _admit_all, *, is_keyless: bool = False
+) -> Cast:
+    """Add a vote's ballot to the outbox. Await the entry before answering the client. `admit` may refuse the voter.
+
+    A vote that `is_keyless` is subject to `voter_limits`. Raises Problem if the vote is certain not to count, or
+    what `WorkQueue.wait` raises. Then nothing is stored.
+    """
+    try:
+        try:
+            return cast_at_once(gateway, vote, admit) or await _cast(gateway, vote, admit, is_keyless, doubt_roll=False)
+        except NotListed:  # another gateway may just have added the voter
+            return await _cast(gateway, vote, admit, is_keyless, doubt_roll=True)
+    except ElectionOver as late:
+        return await _find_recorded_ballot(gateway, late)
+    except EarlierBallot as conflict:
+        raise await conflict.confirm() from None
+
+
+async def _cast(gateway: Gateway, vote: VoteRequest, admit: Admit, is_keyless: bool, *, doubt_roll: bool) -> Cast:
+    box = _BallotBox(gateway, vote.election_id, await _election(gateway, vote.election_id, doubt_roll), admit)
+    if not box.is_signed:
+        return box.store(box.plain(vote), is_keyless)
+    async with gateway.overload.threads(box.weight(vote), is_batch=False):
+        return box.store(await box.signed(vote), is_keyless)
+
+
+def cast_at_once(gateway: Gateway, vote: VoteRequest, admit: Admit = _admit_all) -> Cast | None:
+    """Cast a vote that needs no waiting, for `cast_vote` and for the fast lane.
+
+    Returns None if a validator or a worker thread may be needed, to accept the vote or to answer it. Raises Problem,
+    which only `cast_vote` may report, since it may have to be confirmed. In both cases, nothing is stored.
+    """
+    if gateway.is_catching_up:
+        return None
+    election = gateway.elections.cached(vote.election_id)
+    if election is None or not _is_open(election, gateway.follower.now_s()):
+        return None
+    definition = election.definition
+    if definition.has_credentials or definition.revote:
+        return None
+    membership = gateway.membership
+    if not (membership.is_gateway or (definition.registrars and membership.may_send)):
+        return None
+    if definition.roll and gateway.elections.known_voters(election) is None:
+        return None
+    box = _BallotBox(gateway, vote.election_id, election, admit)
+    return box.store(box.plain(vote))
+
+
+def _is_open(election: ProvenElection, now_s: float) -> bool:
+    if election.state is ElectionState.OPEN:  # the usual case, and quicker
+        return not 0 < election.stored.closes_at <= now_s
+    return state_now(election, now_s) is ElectionState.OPEN
+
+
+async def _election(gateway: Gateway, id_: int, doubt_roll: bool) -> ProvenElection | None:
+    """Fetch an election and its roll. If it would refuse votes, or with `doubt_roll`, catch up with the chain first.
+
+    Returns None if no validator can provide it now. Ballots are then journaled without a check against the definition.
+    """
+    elections = gateway.elections
+    if gateway.is_catching_up:
+        if not elections.pending_ballots(id_):
+            _require_caught_up(gateway)
+        return elections.known(id_)  # enough to recognise the retry of a pending vote; `store` refuses all others
+    try:
+        election = await elections.get(id_)
+        if election is None and gateway.outbox.delivery.newer is not None and elections.pending_ballots(id_):
+            raise Unavailable("rewinding", "The election is being created again after a loss of blocks: try again.")
+        if election is None and elections.auto_create:
+            async with asyncio.timeout(CREATE_S):
+                await elections.ensure(id_)
+            election = await elections.get(id_)
+    except NewerElection as error:  # a stored ballot would wait for an upgrade, while another gateway can take it now
+        raise Unavailable("no-validator", f"This gateway cannot read the election: {error}.") from None
+    except (NoValidator, TimeoutError):
+        return None
+    if election is None:
+        if elections.auto_create:
+            return None  # the election is being created
+        raise unknown_election(id_)
+    is_refusing = election.awaits_key or not _is_open(election, gateway.follower.now_s())
+    may_grow = doubt_roll and election.definition.roll and not election.is_frozen
+    if (is_refusing or may_grow) and election.state <= ElectionState.OPEN:
+        election = await elections.catch_up(election)
+    await _check_membership(gateway, election)
+    if election.definition.roll:
+        await elections.read_voters(election, READ_S if gateway.pool.level() == 3 else ROLL_S)
+    return election
+
+
+async def _check_membership(gateway: Gateway, election: ProvenElection) -> None:
+    """Raise Forbidden if this gateway is voted out, unless the vote may be a retry: `_BallotBox.store` tells that."""
+    await gateway.membership.await_proof(election.definition.registrars)
+    if not gateway.elections.pending_ballots(election.stored.id):
+        gateway.membership.require(election.definition.registrars)
+
+
+class _BallotBox:
+    """Makes and stores the ballots that one request casts in one election."""
+
+    __slots__ = ("_admit", "_election", "_gateway", "_id", "_key", "_plain", "_voters", "is_signed")
+
+    def __init__(self, gateway: Gateway, id_: int, election: ProvenElection | None, admit: Admit) -> None:
+        """`election` is None if it cannot be read now. Raises Problem if this gateway cannot cast ballots in it yet."""
+        elections = gateway.elections
+        self._gateway = gateway
+        self._id = id_
+        self._election = election
+        self._admit = admit
+        self._key = elections.key(id_)
+        self._plain = elections.plain_contents(self._key, election)
+        self._voters = None
+        self.is_signed = False
+        if election is not None:
+            _check_election(gateway, election)
+            self.is_signed = election.definition.has_credentials
+            if election.definition.roll:  # a backend vouches for its voter, but anybody can invent a code
+                self._voters = elections.known_voters(election, whole=not election.definition.has_codes)
+
+    def plain(self, vote: VoteRequest) -> Content:
+        """The content of a vote in an election that is not `is_signed`. Raises Problem."""
+        return self._plain.make(vote, self._admit if self._voters is None else partial(self._admit_listed, vote))
+
+    async def signed(self, vote: VoteRequest) -> Content:
+        """The content of a vote in an election that `is_signed`. Raises Problem."""
+        assert self._election is not None
+        checks = self._gateway.elections.packed_checks
+        return await signed_content(self._key, self._election.paper, checks, vote, partial(self._admit_listed, vote))
+
+    def weight(self, vote: VoteRequest) -> int:
+        """The work that `signed` gives the worker threads, as `weight_of` counts it."""
+        assert self._election is not None
+        return weight_of(self._election.paper, vote)
+
+    def _admit_listed(self, vote: VoteRequest, key: bytes, signature: bytes) -> None:
+        if self._voters is not None and not self._voters.weight_of(key):
+            assert self._election is not None
+            if len(self._voters) < self._election.roll.entries:
+                raise Unavailable("no-validator", "No validator can provide the election's roll now: try again.")
+            _require_caught_up(self._gateway)
+            raise NotListed(vote, is_revoked=self._voters.is_revoked(key))
+        self._admit(key, signature)
+
+    def store(self, made: Content, is_keyless: bool = False) -> Cast:
+        """Accept a ballot now, unless it is stored already. Raises Problem, such as EarlierBallot or ElectionOver.
+
+        Nothing is awaited between reading the election's state and storing. So no ballot can follow `delivered`.
+        """
+        gateway = self._gateway
+        ballots = self._gateway.ballots
+        nullifier, transaction_id, kind, content = made
+        election = gateway.elections.known(self._id) or self._election
+        now_s = gateway.follower.now_s()
+        cast_at = max(int(1000 * now_s), ballots.last_cast_at(self._id, nullifier) + 1)
+        ballot = Ballot(self._id, nullifier, self._key.record_id(transaction_id), kind, content, cast_at)
+        revote = election is not None and election.definition.revote
+        # A gateway that is voted out still answers the retries of its ballots. They may yet count, and a refusal would
+        # send the caller to another gateway, where the copy could replace the voter's newer vote.
+        if not gateway.membership.is_gateway and ballots.by_alias(ballot.record_id) is None:
+            _require_right_to_cast(gateway, election)
+        if (earlier := _earlier_attempt(gateway, ballot, revote)) is not None:
+            return Cast(earlier, transaction_id, is_retry=True)
+        _require_caught_up(gateway)
+        if election is not None and not _is_open(election, cast_at / 1000):
+            raise ElectionOver(election, state_name(election, cast_at / 1000), ballot, transaction_id)
+        other = ballots.by_record_id.get(ballot.record_id)
+        if other is not None and other.refusal is None:
+            if election is None and other.record.kind in (KIND_SECRET, KIND_SIGNED):  # its voter has another name there
+                raise Unavailable("no-validator", "No validator can provide the election now: try again.")
+            raise EarlierBallot(other, "record-id-taken", "This transaction_id belongs to another voter's ballot.")
+        if is_keyless:
+            known = [entry for entry in ballots.all_of(self._id, nullifier) if entry.refusal is None]
+            if (original := next((entry for entry in known if entry.record.has_content(content)), None)) is not None:
+                ballots.alias(ballot.record_id, original)  # a copy is free, so it must take no room
+                return Cast(original, transaction_id, is_retry=True)
+            require_room(ballot, known, has_own_rate=gateway.config.rates.voter_per_minute > 0)
+        if not gateway.membership.is_gateway:  # the id may be that of a rejected ballot, so this is no retry
+            _require_right_to_cast(gateway, election)
+        gateway.touched.add(self._id)
+        return Cast(gateway.outbox.add(ballot), transaction_id, is_retry=False)
+
+
+def _require_caught_up(gateway: Gateway) -> None:
+    if gateway.is_catching_up:
+        raise Unavailable("no-validator", f"The vote was not accepted: {CATCHING_UP}. Try again, or another gateway.")
+
+
+def _require_right_to_cast(gateway: Gateway, election: ProvenElection | None) -> None:
+    """Raise Problem if this gateway is not voted in, unless the election is known not to need that."""
+    if election is not None:
+        gateway.membership.require(election.definition.registrars)
+    elif not gateway.membership.allows():
+        detail = "This gateway is not voted in, and cannot read whether the election names it as a registrar."
+        raise Unavailable("no-validator", detail)
+
+
+def _check_election(gateway: Gateway, election: ProvenElection) -> None:
+    """Raise Problem if this gateway may not cast ballots in the election, or not yet."""
+    if not gateway.elections.key_fits(election):
+        raise key_mismatch()
+    registrars = election.definition.registrars
+    if registrars and gateway.address not in registrars:
+        raise refused(Refusal.of_error("NotRegistrar", gateway.address))
+    if election.state is ElectionState.SCHEDULED and gateway.follower.now_s() < (opens_at := election.stored.opens_at):
+        detail = f"The election has not opened yet: it opens at {format_time(opens_at)}."
+        raise Conflict("election-not-open", detail, state="scheduled", opens_at=opens_at)
+    if election.definition.is_secret and election.awaits_key:
+        state = state_name(election, gateway.follower.now_s())
+        detail = "The election opens once the trustees have made their key."
+        raise Conflict("election-not-open", detail if state == "scheduled" else _why_over(state), state=state)
+
+
+def _earlier_attempt(gateway: Gateway, ballot: Ballot, revote: bool) -> Entry[Ballot] | None:
+    """The entry of which `ballot` is a retry. Raises EarlierBallot if the voter has another, and only that counts."""
+    ballots = gateway.ballots
+    last = ballots.last_of(ballot.election, ballot.nullifier)
+    if last is None and not revote:  # the usual case
+        return None
+    named = ballots.by_alias(ballot.record_id)
+    if named is not None and named.refusal is None and named.record.nullifier == ballot.nullifier:
+        if revote:
+            return named
+        last = named  # not the latest, if the voter has sent others while the election could not be read
+    if last is None or last.refusal is not None:
+        return None
+    first = ballots.as_sent(last.record)
+    second = ballots.as_sent(ballot)
+    is_unread = gateway.elections.known(ballot.election) is None
+    if is_unread and (first.kind, second.kind) == (KIND_OPEN, KIND_CHOICE):
+        if first.record_id != second.record_id:
+            return None  # they cannot be compared, so the chain decides
+        # Which choice the first one's marks stand for depends on `blank`, so even a true retry cannot be recognised.
+        raise Unavailable("no-validator", "No validator can provide the election now: try again.")
+    if same_ballot(first, second, revote=revote):
+        if is_unread and last is not named:
+            # The election may have `revote`. Then the same choice with a new id is a new vote, which must outrank one
+            # that the voter has cast at another gateway in between. So store it, and let the chain decide.
+            return None
+        ballots.alias(ballot.record_id, last)
+        return last
+    if revote:
+        return None
+    raise EarlierBallot(last, "already-cast", MAY_REVOTE if is_unread else "")
+
+
+class NotListed(Invalid):
+    """A voter is not on the roll, as far as this gateway has read it."""
+
+    def __init__(self, vote: VoteRequest, *, is_revoked: bool) -> None:
+        if vote.voter_id is not None:
+            why = "was revoked from" if is_revoked else "is not on"
+            super().__init__("not-on-roll", f"This voter {why} the election's roll.")
+        else:
+            why = "it was revoked, so ask the organiser for another" if is_revoked else "look for a mistyped letter"
+            code = "unlisted-code" if vote.code is None else "unknown-code"
+            super().__init__(code, f"This code is not valid for this election: {why}.")
+        if is_revoked:  # such a voter has no ballot, and never returns
+            self.extra["final"] = True
+
+
+class EarlierBallot(Conflict):
+    """A ballot conflicts with an earlier one, which may not be durable yet.
+
+    Do not report this error directly. Report the Problem that `confirm` returns. For the code `already-cast`, that
+    finds its own words, and `detail` only has advice to append.
+    """
+
+    def __init__(self, earlier: Entry[Ballot], code: str, detail: str) -> None:
+        super().__init__(code, detail)
+        self._earlier = earlier
+
+    async def confirm(self) -> Problem:
+        """Wait until the earlier ballot is durable, and return the Problem to report.
+
+        Without this wait, the voter could be told that the earlier ballot counts, and a crash could then lose it.
+        Raises Unavailable if the earlier ballot could not be stored.
+        """
+        await self._earlier.durable()
+        # Build the error only now, since the earlier ballot may have become final during the wait.
+        if self.code == "already-cast":
+            return _already_cast(self._earlier, self.detail)
+        return Conflict(self.code, self.detail + NOT_FINAL, final=False) if self._earlier.waits else self
+
+
+def _already_cast(first: Entry[Ballot] | ChainRecord, advice: str = "") -> Problem:
+    """Build the error for a voter's second ballot. It shows where the first one is, but not its choice."""
+    assert isinstance(first.record, Ballot)
+    standing = {name: value for name, value in standing_view(first).items() if value is not None}
+    detail = _why_second(first.record)
+    if standing["status"] == "pending":
+        detail += NOT_FINAL
+    is_final = standing["status"] == "confirmed" and advice != MAY_REVOTE
+    return Conflict("already-cast", detail + advice, standing=standing, final=is_final)
+
+
+def _why_second(ballot: Ballot) -> str:
+    """The words for a second ballot of this kind. Encrypting the same choice again gives other bytes."""
+    return MAY_BE_THIS if ballot.kind == KIND_SECRET else ALREADY_CAST
+
+
+def _why_over(state: str) -> str:
+    if state == "cancelled":
+        return "The election was cancelled."
+    return "The election has closed." + (MAY_BE_HELD if state == "delivering" else "")
+
+
+class ElectionOver(Conflict):
+    """The election has ended. `_find_recorded_ballot` checks whether an earlier attempt recorded this ballot."""
+
+    def __init__(self, election: ProvenElection, state: str, ballot: Ballot, transaction_id: str) -> None:
+        is_final = election.state >= ElectionState.CLOSED  # by a block: `state` also goes by this gateway's clock
+        super().__init__("election-not-open", _why_over(state), state=state, final=is_final)
+        self.election = election
+        self.ballot = ballot
+        self.transaction_id = transaction_id
+
+
+async def _find_recorded_ballot(gateway: Gateway, late: ElectionOver) -> Cast:
+    """Check whether a late ballot is on the chain. The voter may be retrying because the first answer was lost.
+
+    Raises Conflict if the voter has no recorded ballot or a different one, and Unavailable without a quorum.
+    """
+    ballot = gateway.ballots.as_sent(late.ballot)
+    revote = late.election.definition.revote
+    try:
+        async with gateway.late_lookup_slots.borrow(1, None):
+            on_chain = await gateway.ballots.recorded(late.election, ballot)
+    except NoValidator as error:
+        detail = f"The election has ended, and no validator can confirm whether this ballot was recorded: {error}."
+        raise Unavailable("no-validator", detail) from None
+    if on_chain is None:
+        raise late
+    if not isinstance(on_chain.record, Ballot) or not same_ballot(on_chain.record, ballot, revote=revote):
+        raise late if revote else _already_cast(on_chain)
+    entry = Entry(gateway.ballots, on_chain.record, on_chain.timestamp * 1000)
+    entry.location = on_chain.location
+    entry.index = on_chain.index
+    return Cast(entry, late.transaction_id, is_retry=True)
+
+
+@dataclass(slots=True)
+class Casting:
+    """The result of one vote in a batch: a ballot that is durable, or a problem."""
+
+    transaction_id: str | None
+    cast: Cast | None = None
+    problem: Problem | None = None
+    repeats: bool = False  # True if this vote repeats an earlier vote in the same request
+
+
+async def cast_votes(
+    gateway: Gateway, votes: Sequence[VoteRequest], admit: Admit, wait_s: Callable[[int], float]
+) -> list[Casting]:
+    """Cast a batch of votes: store their ballots durably, and then wait for the outcomes.
+
+    `wait_s` takes the number of votes that were refused, and returns the longest wait in seconds.
+    Raises what `WorkQueue.wait` raises, but only before any ballot is stored.
+    """
+    ids = list({vote.election_id: None for vote in votes})
+    found = await asyncio.gather(*(_or_problem(_election, gateway, id_, True) for id_ in ids))
+    # Without a second turn, all batches that have waited for the same election would be stored in one pass.
+    await gateway.overload.wait_for_loop(VOTE_BYTES * len(votes), is_begun=True)
+    boxes: dict[int, _BallotBox | Problem] = {}
+    # Do not `await` anything while creating the boxes: an election's key could change during the wait.
+    for id_, election in zip(ids, found, strict=True):
+        try:
+            boxes[id_] = election if isinstance(election, Problem) else _BallotBox(gateway, id_, election, admit)
+        except Problem as problem:
+            boxes[id_] = problem
+    boxed = [(boxes[vote.election_id], vote) for vote in votes]
+    weights = [box.weight(vote) for box, vote in boxed if isinstance(box, _BallotBox) and box.is_signed]
+    async with gateway.overload.threads(sum(weights), is_batch=True):
+        castings = await _store_ballots(boxed, at_once=max(1, THREAD_WEIGHT_MAX // max(weights, default=1)))
+    await _find_late(gateway, castings)
+    if entries := [casting.cast.entry for casting in castings if casting.cast is not None]:
+        await wait_until_final(entries, wait_s(len(castings) - len(entries)))
+    seen: set[bytes] = set()
+    for casting in castings:
+        if casting.cast is not None:
+            entry = casting.cast.entry
+            casting.repeats = entry.key in seen
+            seen.add(entry.key)
+            # Ballots are synced in groups, so one wait here usually covers the remaining ballots, too.
+            if not entry.is_durable and (failure := await _or_problem(entry.durable)) is not None:
+                casting.cast = None
+                casting.problem = failure
+        elif isinstance(casting.problem, EarlierBallot):
+            casting.problem = await _or_problem(casting.problem.confirm)
+    return castings
+
+
+async def _store_ballots(votes: Sequence[tuple[_BallotBox | Problem, VoteRequest]], at_once: int) -> list[Casting]:
+    """Store the ballots in request order, which decides between those of one voter.
+
+    Signed and secret ballots are made or checked in parallel, `at_once` at a time.
+    """
+    castings = []
+    places = asyncio.Semaphore(at_once)
+
+    async def make(box: _BallotBox, vote: VoteRequest) -> Content | Problem:
+        async with places:
+            return await _or_problem(box.signed, vote)
+
+    async with asyncio.TaskGroup() as tasks:
+        signed = {
+            place: tasks.create_task(make(box, vote))
+            for place, (box, vote) in enumerate(votes)
+            if isinstance(box, _BallotBox) and box.is_signed
+        }
+        for place, (box, vote) in enumerate(votes):
+            transaction_id = vote.transaction_id
+            try:
+                if isinstance(box, Problem):
+                    raise box
+                made = await signed[place] if box.is_signed else box.plain(vote)
+                if isinstance(made, Problem):
+                    raise made
+                transaction_id = made[1]
+                castings.append(Casting(transaction_id, box.store(made)))
+            except Problem as problem:
+                castings.append(Casting(transaction_id, None, problem))
+    return castings
+
+
+async def _or_problem(function: Callable[..., Awaitable[T]], *arguments: object) -> T | Problem:
+    """Call a function, and return its Problem instead of raising it, so that the other votes of a batch go on."""
+    try:
+        return await function(*arguments)
+    except Problem as problem:
+        return problem
+
+
+async def _find_late(gateway: Gateway, castings: Sequence[Casting]) -> None:
+    """For each vote that arrived after its election ended, check whether the same ballot was recorded earlier."""
+
+    async def find(casting: Casting, late: ElectionOver) -> None:
+        try:
+            casting.cast = await _find_recorded_ballot(gateway, late)
+            casting.problem = None
+        except Problem as problem:
+            casting.problem = problem
+
+    await asyncio.gather(
+        *(find(casting, casting.problem) for casting in castings if isinstance(casting.problem, ElectionOver))
+    )
+
+
+async def answer_for(gateway: Gateway, cast: Cast) -> VoteAnswer:
+    """Wait until a ballot is durable, and build the vote's answer. Raises Problem if the ballot was refused."""
+    entry, transaction_id, _ = cast
+    await entry.durable()
+    found = await repetition(gateway, cast)
+    if entry.refusal is not None:
+        named = {"transaction_id": transaction_id, "election_id": show_election_id(entry.record.election)}
+        raise await rejection(gateway, entry, named)
+    return {**vote_answer(gateway, entry, transaction_id), **found}
+
+
+async def repetition(gateway: Gateway, cast: Cast) -> Repetition:
+    """Whether a vote is a retry, and whether a later ballot counts instead.
+
+    A retry is marked only where its content may differ from that of the ballot which stands.
+    """
+    entry, _, is_retry = cast
+    election = gateway.elections.known(entry.record.election)
+    shown = Repetition()
+    revote = election is not None and election.definition.revote
+    is_retry = is_retry or entry.outcome in REPEATS
+    if is_retry and (revote or entry.record.kind in (KIND_SECRET, KIND_SIGNED)):
+        shown["repeated"] = True
+    if revote and await is_superseded(gateway, entry, ask_chain=is_retry):
+        shown["superseded"] = True
+    return shown
+
+
+async def rejection(gateway: Gateway, entry: Entry[Ballot], shown: dict[str, Any]) -> Problem:
+    """Build the Problem for a rejected ballot. If the voter has already voted, say where the earlier ballot is."""
+    assert entry.refusal is not None
+    if entry.refusal.name == "ElectionNotOpen":  # a repeat tells whether it came too early or too late
+        shown["final"] = False
+    if entry.refusal.name != Outcome.NULLIFIER_USED.name:
+        return refused(entry.refusal, **shown)
+    try:
+        async with gateway.late_lookup_slots.borrow(1, None):  # a batch has up to 1,000, and each may fetch a block
+            on_chain = await gateway.chain.ballot(entry.record.election, nullifier=entry.record.nullifier)
+        if on_chain is not None:
+            shown["standing"] = standing_view(on_chain)
+    except NoValidator as error:
+        shown["warning"] = f"The voter's earlier ballot counts, but cannot be shown now: {error}."
+    return Conflict("already-cast", _why_second(entry.record), **shown)
