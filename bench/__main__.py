@@ -23,7 +23,7 @@ from laboratory.bench.testbed import Testbed, fresh_network
 from psephos.helpers import benchmarks
 from psephos.helpers.benchmarks import COUNT_MAX, add_common_options, check_range
 from psephos.parser import Parser
-from serving.interrupts import run_interruptibly
+from serving.process.interrupts import run_interruptibly
 
 
 class Benchmark(NamedTuple):

@@ -27,7 +27,7 @@ from light.checking.records import cast_batch
 from node.rpc.methods.common.dev_accounts import MNEMONIC, derive
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
-from serving.keyfiles import load_key, random_scalar
+from serving.disk.keyfiles import load_key, random_scalar
 from serving.settings import load_genesis
 
 QUESTION = Question("Benchmark", (Option("yes"), Option("no")))

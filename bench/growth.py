@@ -16,7 +16,7 @@ from laboratory.bench import machine
 from laboratory.bench.chart import COLOURS, Curve, Panel, draw
 from laboratory.bench.follower import FinalityWatcher, log_reader
 from laboratory.bench.testbed import Testbed
-from serving.conditions import Code, has_code, read_conditions
+from serving.monitoring.conditions import Code, has_code, read_conditions
 
 COUNT = 2_000_000
 CHUNKS_MIN = 10

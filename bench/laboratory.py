@@ -16,7 +16,7 @@ from laboratory.chaos.chaos import Chaos
 from laboratory.plan import Plan
 from laboratory.record import RunRecord
 from laboratory.sim.run import record_plan
-from serving.interrupts import run_interruptibly
+from serving.process.interrupts import run_interruptibly
 
 DOCUMENT = Path(__file__).resolve().parent.parent / "docs" / "LABORATORY.md"
 SIZES = (4, 7, 16, 31)

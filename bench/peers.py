@@ -31,7 +31,7 @@ from laboratory.bench.wire import RpcFailed
 from node.rpc.methods.common.dev_accounts import COUNT as ACCOUNTS
 from node.rpc.methods.common.dev_accounts import MNEMONIC
 from psephos.helpers.output import add_json, result
-from serving.interrupts import run_interruptibly
+from serving.process.interrupts import run_interruptibly
 
 ROOT = Path(__file__).resolve().parents[1]
 FOLDER = ROOT / "bench" / "peers"

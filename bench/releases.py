@@ -22,7 +22,7 @@ from laboratory.bench.run import SendingPace, measure, reserve_files
 from laboratory.bench.testbed import Testbed
 from laboratory.bench.workloads import SIZES, workload_of
 from psephos.testing import Network
-from serving.interrupts import run_interruptibly
+from serving.process.interrupts import run_interruptibly
 
 ROOT = Path(__file__).resolve().parents[1]
 START = "a start"

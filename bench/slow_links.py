@@ -18,7 +18,7 @@ from chain.errors import CommandError
 from cluster.console import make_console
 from psephos.helpers.benchmarks import check_range
 from psephos.helpers.output import add_json
-from serving.tasks import wait_at_most
+from serving.process.tasks import wait_at_most
 
 TABLE_LOADS = [name for name in LOADS if name != "election"]
 TIMED_ROUND_TRIP_MS_MAX = 100  # beyond it, a backlog has no goal for its time

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from laboratory.bench import machine, report
-from serving.files import write_atomically
+from serving.disk.files import write_atomically
 
 
 def replace_between_markers(path: Path, begins: str, ends: str, text: str) -> None:

@@ -22,7 +22,7 @@ from typing import Any
 from bench import tables
 from bench.speed import Speed, SpeedProbe
 from laboratory.bench.report import OTHER_LOAD_CORES_MAX
-from serving.interrupts import run_interruptibly
+from serving.process.interrupts import run_interruptibly
 
 ROOT = Path(__file__).resolve().parents[1]
 OUT = ROOT / "build" / "targets"

@@ -1,8 +1,8 @@
 """Parses the endpoints that peers announce. An invalid `host:port` raises a PeerError."""
 
 from chain.errors import PeerError
-from serving import endpoint
-from serving.endpoint import Endpoint
+from serving.network import endpoint
+from serving.network.endpoint import Endpoint
 
 
 class InvalidEndpoint(PeerError):

@@ -19,18 +19,18 @@ from chain.address import parse_address
 from chain.errors import OperatorError, PeerError
 from chain.genesis import domain_of
 from serving.admission.fairness import CLIENT, FairLock
-from serving.bounded_json import BadDocument, parse_json
-from serving.endpoint import parse_bind
-from serving.files import write_atomically
+from serving.disk.files import write_atomically
 from serving.http.bodies import BodyRefused, read_body
 from serving.http.connections import ConnectionGuard
 from serving.http.fast_requests import bytes_after
 from serving.http.server import HttpServer
-from serving.logs import Format, configure
-from serving.metrics import COMMON, DISK_FREE, INFO, Metric, MetricsServer, Page, disk_free_bytes
+from serving.monitoring.metrics import COMMON, DISK_FREE, INFO, Metric, MetricsServer, Page, disk_free_bytes
+from serving.network.endpoint import parse_bind
+from serving.process.logs import Format, configure
+from serving.process.stopping import StopSignal
+from serving.process.tasks import in_thread, supervise, wait_at_most
 from serving.settings import ConfigError, load_genesis, make_folders, with_sources
-from serving.stopping import StopSignal
-from serving.tasks import in_thread, supervise, wait_at_most
+from serving.text.bounded_json import BadDocument, parse_json
 from serving.version import VERSION
 
 RECORDS = Metric("psephos_bootnode_records", "gauge", "Stored peer records, including expired ones.", ("state",))

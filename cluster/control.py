@@ -16,8 +16,8 @@ from typing import Literal
 from chain.errors import CommandError
 from cluster.fault_injection import LinkFault, dump_faults, parse_faults
 from cluster.network import NetworkLayout, Process
-from serving.files import SHARED, make_folder
-from serving.link_faults import READ_EVERY_MS
+from serving.disk.files import SHARED, make_folder
+from serving.experiments.link_faults import READ_EVERY_MS
 
 STOP_GRACE_S = 10.0
 

@@ -23,8 +23,8 @@ from node import config as node_config
 from node.rpc.methods.common.dev_accounts import COUNT, MNEMONIC, derive
 from node.storage.guardfile import create as create_guard
 from node.storage.leveldb import DatabaseError
-from serving.files import SHARED, delete, make_folder, rename, write_atomically
-from serving.keyfiles import create_key
+from serving.disk.files import SHARED, delete, make_folder, rename, write_atomically
+from serving.disk.keyfiles import create_key
 from serving.settings import ConfigError, load_genesis
 
 KEY_FILES = {"validator": "node.key", "observer": "node.key", "gateway": "gateway.key"}

@@ -1,10 +1,10 @@
-"""Cuts, delays and throttles the links of a development network, without root (`serving.link_faults`)."""
+"""Cuts, delays and throttles the links of a development network, without root (`serving.experiments.link_faults`)."""
 
 from collections.abc import Sequence
 
 from chain.errors import CommandError
 from cluster.network import NODES, NetworkLayout
-from serving.link_faults import FILE, SLOWING_KINDS, LinkFault, decode_faults, encode_faults
+from serving.experiments.link_faults import FILE, SLOWING_KINDS, LinkFault, decode_faults, encode_faults
 
 __all__ = ["FILE", "LinkFault", "check_faults", "dump_faults", "parse_faults"]
 

@@ -13,7 +13,7 @@ from cluster.network import ANYWHERE, CONFIG_FILES, Process
 from cluster.processes import ENVIRONMENT_FILE, environment
 from gateway.access import hash_api_key, new_api_key
 from gateway.config import load_config
-from serving.files import delete, write_atomically
+from serving.disk.files import delete, write_atomically
 
 KEY_FILE = "admin.key"
 KEY_NAME = "lan"

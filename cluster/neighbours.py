@@ -14,7 +14,7 @@ from cluster.compose import FRESH_S, LINKS, ROOT, VERBS, places_in_container
 from cluster.control import STOP_GRACE_S, Control, State, read_if_any
 from cluster.network import NetworkLayout, Process
 from cluster.probe import Prober
-from serving.files import delete, write_atomically
+from serving.disk.files import delete, write_atomically
 
 
 def is_compose_volume(data_dir: Path) -> bool:

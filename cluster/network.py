@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 from chain.errors import CommandError
 from chain.formats import FORMAT, check_format
-from serving.files import exists
+from serving.disk.files import exists
 
 FILE = "cluster.json"
 VALIDATORS_MAX = 7

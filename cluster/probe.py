@@ -15,9 +15,9 @@ from chain.finality import quorum
 from cluster.fault_injection import LinkFault
 from cluster.network import NODES, NetworkLayout, Process
 from cluster.processes import POLL_S, ProcessTable
-from serving.authorities import HTTPS
-from serving.conditions import Code, Condition, has_code, read_conditions
-from serving.link_faults import delay_ms
+from serving.experiments.link_faults import delay_ms
+from serving.monitoring.conditions import Code, Condition, has_code, read_conditions
+from serving.network.authorities import HTTPS
 
 TIMEOUT_S = 1.0
 

@@ -26,8 +26,8 @@ from cluster.fault_injection import FILE as LINKS
 from cluster.network import COMMANDS, CONFIG_FILES, LOCAL, NetworkLayout, Process, ProcessKind
 from cluster.ownership import Home, is_locked, was_started_for, works_in, works_in_twin_of
 from cluster.ports import describe_pids, listeners, port_is_free
-from serving.files import SHARED, delete, make_folder, write_atomically
-from serving.shell import shell_word
+from serving.disk.files import SHARED, delete, make_folder, write_atomically
+from serving.text.shell import shell_word
 
 log = logging.getLogger(__name__)
 

@@ -22,11 +22,11 @@ from cluster.probe import Health, Prober, can_sign
 from cluster.processes import SUPERVISOR, SUPERVISOR_LOCK, ProcessTable, identify, setting_variables, stop_all
 from gateway.config import load_config
 from gateway.elections.demos import DEMO_ELECTION, SECRET_ELECTION, demo_elections
-from serving.authorities import HTTPS
-from serving.conditions import Code, has_code
-from serving.interrupts import hangups_are_ignored
+from serving.monitoring.conditions import Code, has_code
+from serving.network.authorities import HTTPS
+from serving.process.interrupts import hangups_are_ignored
 from serving.settings import load_genesis
-from serving.shell import shell_word
+from serving.text.shell import shell_word
 
 TICK_S = 1.0
 SIGNAL_POLL_S = 0.05

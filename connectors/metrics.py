@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 
-from serving.metrics import FORK_DETECTED, INFO, LOOP_LAG, Metric, MetricsServer, Page
+from serving.monitoring.metrics import FORK_DETECTED, INFO, LOOP_LAG, Metric, MetricsServer, Page
 from serving.version import VERSION
 
 AFFORDABLE = Metric(

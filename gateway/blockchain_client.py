@@ -54,8 +54,8 @@ from light.checking.completeness import DeliveryOutcome
 from light.checking.identifiers import show_election_id
 from light.checking.records import Ballot, CallRecord
 from light.following.pool import DEFAULT_VALIDATORS, NoValidator, ValidatorNode, ValidatorStatus
-from serving.fallbacks import report_fallbacks
-from serving.keyfiles import SecretError, load_key, read_master_secret
+from serving.disk.keyfiles import SecretError, load_key, read_master_secret
+from serving.monitoring.fallbacks import report_fallbacks
 from serving.settings import ConfigError, load_genesis
 
 __all__ = [

@@ -10,9 +10,9 @@ from pydantic_settings import SettingsConfigDict
 from chain.contracts.elections.records import RECORDS_MAX
 from chain.transaction import TRANSACTION_BYTES_MAX
 from gateway.outbox.disk import check_journal_format
-from serving import link_faults
-from serving.endpoint import parse_bind, parse_endpoint
+from serving.experiments import link_faults
 from serving.http.hosts import is_loopback
+from serving.network.endpoint import parse_bind, parse_endpoint
 from serving.settings import (
     Bind,
     ConfigError,

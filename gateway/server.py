@@ -36,20 +36,20 @@ from gateway.outbox.replay import RECENT_MAX
 from gateway.service import Gateway
 from light.reading.logs import Logs
 from serving.admission.fairness import FairSlots
-from serving.endpoint import parse_bind
-from serving.fallbacks import check_libraries
-from serving.histogram import Calls
+from serving.disk.keyfiles import load_key, read_master_secret
 from serving.http.connections import ConnectionGuard, fit_connections
 from serving.http.cors import Cors
 from serving.http.hosts import DOCKER_HOST, Hosts
 from serving.http.server import HttpServer
-from serving.interpreter import collect_garbage_on_growth, tune_interpreter
-from serving.keyfiles import load_key, read_master_secret
-from serving.logs import Format, configure
-from serving.metrics import MetricsServer
+from serving.monitoring.fallbacks import check_libraries
+from serving.monitoring.histogram import Calls
+from serving.monitoring.metrics import MetricsServer
+from serving.network.endpoint import parse_bind
+from serving.process.interpreter import collect_garbage_on_growth, tune_interpreter
+from serving.process.logs import Format, configure
+from serving.process.stopping import StopSignal
+from serving.process.tasks import cancel_and_wait, spawn, supervise, wait_at_most
 from serving.settings import ConfigError, load_genesis, make_folders, with_sources
-from serving.stopping import StopSignal
-from serving.tasks import cancel_and_wait, spawn, supervise, wait_at_most
 
 log = logging.getLogger(__name__)
 

@@ -48,13 +48,13 @@ from light.reading.recount import Auditor
 from light.reading.state import VerifiedState, genesis_state, load_state
 from serving.admission.fairness import Allowance, Budget
 from serving.admission.overload import Overload
-from serving.conditions import ConditionLog
-from serving.forks import Forks
-from serving.logs import fields
-from serving.relays import Relays
-from serving.stopping import StopSignal
-from serving.switch import Switch
-from serving.tasks import BackgroundTasks, in_thread, wait_at_most
+from serving.experiments.relays import Relays
+from serving.experiments.switch import Switch
+from serving.monitoring.conditions import ConditionLog
+from serving.monitoring.forks import Forks
+from serving.process.logs import fields
+from serving.process.stopping import StopSignal
+from serving.process.tasks import BackgroundTasks, in_thread, wait_at_most
 
 log = logging.getLogger(__name__)
 

@@ -14,7 +14,7 @@ from laboratory import page, report
 from laboratory.plan import Plan
 from laboratory.planfile import dump_plan
 from laboratory.record import InjectedFault, RunRecord, SkippedFault
-from serving.files import make_folder, write_atomically
+from serving.disk.files import make_folder, write_atomically
 
 PLAN = "plan.toml"
 SHRUNK = "shrunk.toml"

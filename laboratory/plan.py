@@ -8,7 +8,7 @@ from typing import Annotated, Any, Literal
 from pydantic import Field
 
 from chain.finality import tolerance
-from serving.link_faults import DELAY_MS_MAX, MBIT_S_MAX, MBIT_S_MIN
+from serving.experiments.link_faults import DELAY_MS_MAX, MBIT_S_MAX, MBIT_S_MIN
 
 Runner = Literal["sim", "chaos"]
 VALIDATORS_MAX = 31

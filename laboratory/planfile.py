@@ -11,7 +11,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from chain.errors import CommandError, short_repr
 from laboratory.plan import ANY_PROCESS, KINDS, LIES, NAMES_EXPECTED, Fault, Hardware, LinkQuality, Plan, Runner
-from serving.link_faults import SLOWING_KINDS
+from serving.experiments.link_faults import SLOWING_KINDS
 
 SHIPPED = {path.stem: path for path in sorted(Path(__file__).with_name("plans").glob("*.toml"))}
 SIMULATED_RATE_MAX = 1_000

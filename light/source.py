@@ -14,7 +14,7 @@ from light.following.pool import NoValidator, Pool, ValidatorNode
 from light.following.rpc_client import RpcClient
 from light.reading.reads import ChainReader
 from light.reading.state import genesis_state
-from serving.forks import Forks
+from serving.monitoring.forks import Forks
 
 TIMEOUT_S = 10.0  # the idle timeout: a validator may take long to read many large blocks on a busy machine
 PROBE_INTERVAL_S = 1.0

@@ -8,5 +8,5 @@
 - `storage/` is the disk, and `p2p/` the connections to other nodes.
 - `consensus/` is QBFT, without I/O.
 
-Begin with `runtime.loop`, then read `service`.
+`memory` makes the process return what it has freed. Begin with `runtime.loop`, then read `service`.
 """

@@ -18,8 +18,8 @@ from node.rpc.limits import Limits
 from node.storage.guardfile import check_guard_format
 from node.storage.leveldb import check_database_format
 from node.storage.pruning import KEEP_MIN
-from serving import link_faults
-from serving.endpoint import is_wildcard, parse_bind
+from serving.experiments import link_faults
+from serving.network.endpoint import is_wildcard, parse_bind
 from serving.settings import (
     BLOCK_TIME_S_MAX,
     Address,

@@ -21,6 +21,7 @@ from chain.rules import NEWEST
 from chain.signing import SigningKey
 from chain.transaction import Transaction
 from light.following.overrides import read_overrides
+from node import memory
 from node.config import NodeConfig, load_config
 from node.consensus import events as consensus
 from node.consensus.evidence import Evidence
@@ -64,19 +65,18 @@ from node.storage.pruning import prune
 from node.storage.recovery_checks import refuse_lost_chain, refuse_lost_guard
 from node.storage.restoring import finish_restore
 from node.trustee.role import AbsentTrustee, Trustee
-from serving import memory
-from serving.conditions import Code, Condition, ConditionLog, has_code
-from serving.endpoint import Endpoint, parse_bind
-from serving.fallbacks import check_libraries
-from serving.forks import Forks
+from serving.disk.keyfiles import load_key, read_or_make_secret
 from serving.http.connections import fit_connections
-from serving.interpreter import collect_garbage_on_growth, tune_interpreter
-from serving.keyfiles import load_key, read_or_make_secret
-from serving.logs import Format, configure, fields
-from serving.metrics import FORK_DETECTED, MetricsServer, Page
+from serving.monitoring.conditions import Code, Condition, ConditionLog, has_code
+from serving.monitoring.fallbacks import check_libraries
+from serving.monitoring.forks import Forks
+from serving.monitoring.metrics import FORK_DETECTED, MetricsServer, Page
+from serving.network.endpoint import Endpoint, parse_bind
+from serving.process.interpreter import collect_garbage_on_growth, tune_interpreter
+from serving.process.logs import Format, configure, fields
+from serving.process.stopping import StopSignal
+from serving.process.tasks import BackgroundTasks, call_later, cancel_and_wait, in_thread, supervise
 from serving.settings import load_genesis, make_folders, with_sources
-from serving.stopping import StopSignal
-from serving.tasks import BackgroundTasks, call_later, cancel_and_wait, in_thread, supervise
 from serving.version import VERSION
 
 log = logging.getLogger(__name__)

@@ -19,9 +19,9 @@ from importlib import import_module
 from chain.errors import CommandError, OperatorError, describe
 from psephos.helpers.variables import warnings_about
 from psephos.parser import Parser
-from serving.interrupts import run_interruptibly
-from serving.logs import EARLY_WARNINGS
-from serving.outputs import outlive_outputs
+from serving.process.interrupts import run_interruptibly
+from serving.process.logs import EARLY_WARNINGS
+from serving.process.outputs import outlive_outputs
 from serving.version import VERSION
 
 DESCRIPTION = "Psephos: a proof-of-authority validator network for ballots and Merkle anchors, and its gateway."

@@ -20,7 +20,7 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from cluster.network import load
 from cluster.processes import ProcessTable
-from serving.link_faults import LinkFault
+from serving.experiments.link_faults import LinkFault
 
 FOLDER = Path(__file__).resolve().parent.parent / "docs" / "pictures"
 BYTES_MAX = 60_000

@@ -1,22 +1,15 @@
-"""Code that all listening processes share: validators, gateways and bootnodes.
+"""Code that all listening processes share: validators, gateways and bootnodes. Commands use some of it, too.
 
-A process uses it in this order:
+- `settings` reads a process's TOML file and the environment. `version` names the release.
+- `process/` runs a process: its log, its background tasks and threads, and its orderly end.
+- `http/` is the HTTP server and its guards.
+- `admission/` has the queues and limits that keep one caller from taking everything, and sheds load.
+- `monitoring/` tells the operator how a process is doing, in metrics and conditions.
+- `network/` has what a process needs to reach others: addresses, trust, and time limits that suit the link.
+- `disk/` writes files that survive a power cut, and loads keys.
+- `text/` parses and quotes text that somebody else has written.
+- `experiments/` cuts, delays and throttles the links of a development network.
 
-- **Starting.** `settings` reads a TOML file and the environment. `keyfiles` and `keystore` load keys and secrets.
-  `logs` sets up log lines, and `interpreter` the garbage collector. `fallbacks` warns of unfit libraries.
-- **Listening.** `http/` is the HTTP server and its guards. `admission/` has the queues and limits that keep one
-  caller from taking everything, and sheds load.
-- **Working.** `tasks` and `workers` run things in the background, `files` writes durably, and `memory` returns what is
-  freed. `histogram` and `metrics` measure. `forks` names and remembers forks, and `warnings` slow links and disks.
-  `conditions` is the form in which a process reports such problems.
-  `csv_escaping` keeps formulas out of CSV files, and `shell` quotes values in suggested commands.
-- **Asking others.** `fetching` bounds an answer's size and idle time, and `bounded_json` the work of parsing it.
-  `authorities` says whose certificates HTTPS clients trust. `link_estimate` derives time limits and sizes.
-- **Experiments.** `link_faults` describes cuts, delays and throttles. `switch` plays them; for a gateway, in `relays`.
-- **Stopping.** `stopping` turns a signal into a server's orderly end, and `interrupts` into a command's. `outputs`
-  keeps a closed terminal from causing one.
-
-The small parts are `batcher` (many callers, one call), `endpoint` (parses `host:port`) and `version`.
-
-Nothing here knows ballots, anchors or consensus. Begin with `http/`.
+Nothing here knows ballots, anchors or consensus. Code that only one package uses belongs in that package.
+Begin with `http/`.
 """

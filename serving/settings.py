@@ -19,11 +19,11 @@ from chain.address import parse_address
 from chain.errors import OperatorError
 from chain.formats import FORMAT, UNNUMBERED, check_format
 from chain.genesis import Genesis, parse_genesis
-from serving.endpoint import parse_bind, parse_endpoint
-from serving.files import SHARED, make_folder
+from serving.disk.files import SHARED, make_folder
 from serving.http.cors import parse_origin
 from serving.http.hosts import parse_host
-from serving.logs import Format, Level
+from serving.network.endpoint import parse_bind, parse_endpoint
+from serving.process.logs import Format, Level
 
 NAME_CHARACTERS_MAX = 64
 _SECRET_TABLES = frozenset(("api_keys", "headers"))  # error messages never show values from these tables

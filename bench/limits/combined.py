@@ -18,7 +18,7 @@ from chain.signing import SigningKey
 from chain.transaction import sign_transaction
 from laboratory.bench.votes import OPTIONS, create_election
 from light.following.rpc_client import rpc_call
-from serving.tasks import cancel_and_wait
+from serving.process.tasks import cancel_and_wait
 
 ATTACK_S = 25
 RECONNECT_S = 8  # just below the time for which a node lets a client stall

@@ -16,7 +16,7 @@ from bench.limits.trial import POLL_S, Row, Trial, session_from
 from cluster.network import CONFIG_FILES, NetworkLayout
 from gateway.access import new_api_key
 from laboratory.bench.votes import OPTIONS
-from serving.tasks import cancel_and_wait
+from serving.process.tasks import cancel_and_wait
 
 FLOOD_ADDRESS = "127.0.0.3"
 FLOOD_S = 20

@@ -16,7 +16,7 @@ from cluster.network import NetworkLayout, Process
 from cluster.probe import wait_for_start
 from laboratory.bench import machine
 from laboratory.bench.testbed import Testbed, is_ready
-from serving.tasks import cancel_and_wait
+from serving.process.tasks import cancel_and_wait
 
 RESIDENT_BYTES_MAX = 768 << 20  # three quarters of what compose and Helm give a process
 HEALTH_S_MAX = 2.0

@@ -14,7 +14,7 @@ from light.checking.publication import Published
 from light.following.pool import NoValidator
 from light.following.walk import Walk
 from light.source import Source
-from serving.forks import Forks
+from serving.monitoring.forks import Forks
 
 log = logging.getLogger(__name__)
 

@@ -10,9 +10,9 @@ from chain.domain import Domain
 from chain.errors import describe
 from light.checking.publication import DOCUMENT_BYTES_MAX, Published, check_publication, parse_publication
 from light.checking.receipt import InvalidReceipt
-from serving.authorities import HTTPS
-from serving.bounded_json import parse_json
-from serving.fetching import fetch_async
+from serving.network.authorities import HTTPS
+from serving.network.fetching import fetch_async
+from serving.text.bounded_json import parse_json
 
 log = logging.getLogger(__name__)
 

@@ -10,9 +10,9 @@ import httpx
 from chain.errors import describe
 from connectors.publish.endpoints import host_of
 from light.checking.identifiers import JSON_SAFE_MAX
-from serving.authorities import HTTPS
-from serving.bounded_json import parse_json
-from serving.fetching import fetch_async
+from serving.network.authorities import HTTPS
+from serving.network.fetching import fetch_async
+from serving.text.bounded_json import parse_json
 
 log = logging.getLogger(__name__)
 

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 from light.following.call_meter import Transfer
 from light.following.rpc_client import RpcClient, RpcFailure, gather_answers, hex_int
-from serving.link_estimate import SLOWEST_BYTES_PER_S
+from serving.network.link_estimate import SLOWEST_BYTES_PER_S
 
 TIMEOUT_S = 10.0
 ANSWER_BYTES_MAX = 32 << 20  # the largest blocks, with their transactions, are a few megabytes in size

@@ -28,7 +28,7 @@ from light.following.pool import NoValidator
 from light.following.publication_files import LOST
 from light.following.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int
 from merkle.keccak import keccak256
-from serving.files import make_folder, write_atomically
+from serving.disk.files import make_folder, write_atomically
 
 log = logging.getLogger(__name__)
 

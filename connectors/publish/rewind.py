@@ -8,8 +8,8 @@ from connectors.publish.state import PublisherState
 from light.following.agreed import Loss
 from light.following.publication_files import newest_published, set_aside
 from light.source import Source
-from serving.files import delete_leftovers
-from serving.forks import FILE_NAME, Forks
+from serving.disk.files import delete_leftovers
+from serving.monitoring.forks import FILE_NAME, Forks
 
 
 async def rewind_publisher(

@@ -17,7 +17,7 @@ from light.following.pool import NoValidator
 from light.following.publication_files import published_blocks
 from light.following.verdict import FinalityVerdict
 from light.source import CATCH_UP_S, Source
-from serving.forks import Forks
+from serving.monitoring.forks import Forks
 
 log = logging.getLogger(__name__)
 

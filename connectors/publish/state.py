@@ -8,7 +8,7 @@ from typing import Any
 from chain.transaction import decode_transaction
 from light.checking.publication import decode_block_name
 from light.following.loss_watch import BlockId
-from serving.files import write_atomically
+from serving.disk.files import write_atomically
 from serving.settings import ConfigError
 
 

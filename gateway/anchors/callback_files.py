@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 from gateway.messages.responses import CallbackStatus
 from light.checking.records import Anchor
-from serving.files import make_folder, write_atomically
+from serving.disk.files import make_folder, write_atomically
 
 log = logging.getLogger(__name__)
 

@@ -19,9 +19,9 @@ from gateway.messages.problems import Forbidden, Invalid, Problem, Unavailable
 from gateway.messages.requests import show_batch_id
 from gateway.messages.responses import CallbackAnswer
 from light.checking.records import Anchor
-from serving.authorities import HTTPS
-from serving.keyfiles import read_or_make_secret
-from serving.tasks import BackgroundTasks, in_thread
+from serving.disk.keyfiles import read_or_make_secret
+from serving.network.authorities import HTTPS
+from serving.process.tasks import BackgroundTasks, in_thread
 
 if TYPE_CHECKING:
     import httpx

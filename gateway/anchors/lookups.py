@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from light.following.pool import NoValidator, Pool
 from light.following.rpc_client import RpcFailure, ValidatorRefusal
-from serving.batcher import Batcher
+from serving.process.batcher import Batcher
 
 LOOKUPS_MAX = 250  # the maximum number of batch ids to look up in one RPC call
 # After an RPC call with n batch ids, pause for (n - 1) * LOOKUP_PAUSE_S, so that more lookups can join the next call.

@@ -24,7 +24,7 @@ from light.checking.publication import (
 from light.checking.receipt import InvalidReceipt
 from light.following.loss_watch import ConfirmedBlocks
 from light.reading.reads import ChainReader
-from serving.files import make_folder, write_atomically
+from serving.disk.files import make_folder, write_atomically
 
 log = logging.getLogger(__name__)
 

@@ -28,7 +28,7 @@ from light.checking.publication import network_name
 from light.checking.records import UNSPECIFIED, Anchor, Location, anchor_difference, anchor_fields
 from light.following.pool import NoValidator, Pool
 from light.reading.reads import ChainReader, ChainRecord
-from serving.tasks import BackgroundTasks
+from serving.process.tasks import BackgroundTasks
 
 log = logging.getLogger(__name__)
 

@@ -36,13 +36,13 @@ from serving.admission.overload import (
     Ticket,
 )
 from serving.admission.reads import reading, take_place
-from serving.histogram import Calls
 from serving.http.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused, BodyTooLarge, skip_body
 from serving.http.bodies import read_body as read_body_bytes
 from serving.http.connections import ConnectionGuard, GuardedConnection
 from serving.http.content_length import declared_bytes
 from serving.http.fast_requests import bytes_after
-from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
+from serving.monitoring.histogram import Calls
+from serving.process.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
 
 log = logging.getLogger(__name__)
 

@@ -44,9 +44,9 @@ from gateway.votes.casting import Cast, answer_for, cast_at_once
 from gateway.votes.views import vote_answer
 from light.checking.records import Anchor
 from serving.admission.overload import RETRY_AFTER_S, Ticket, WaitOutcome
-from serving.batcher import UNLIMITED, Batcher, BatchFailed
 from serving.http.fast_requests import FastHandler, PendingRequest
-from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
+from serving.process.batcher import UNLIMITED, Batcher, BatchFailed
+from serving.process.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
 
 log = logging.getLogger(__name__)
 

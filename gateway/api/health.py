@@ -6,7 +6,7 @@ from gateway.api.common import GATEWAY, Json, answer, number_of
 from gateway.api.operations import Admission, Reply, number, operation
 from gateway.messages import responses
 from gateway.service import CATCHING_UP, LEVELS
-from serving.conditions import Code, Condition
+from serving.monitoring.conditions import Code, Condition
 
 _LEVEL = number("max_level", (1, 4), 4, "the highest level of degradation that counts as ready")
 _NOT_READY = {"ready": False, "status": "not_ready", "level": 5, "meaning": LEVELS[5], "journal_depth": 12}

@@ -5,9 +5,9 @@ import time
 from gateway.health.cause import CAUSES
 from gateway.service import Gateway
 from light.following.pool import ValidatorStatus
-from serving.histogram import Calls
 from serving.http.connections import ConnectionGuard
-from serving.metrics import COMMON, DISK_FREE, FORK_DETECTED, INFO, Metric, Page, disk_free_bytes
+from serving.monitoring.histogram import Calls
+from serving.monitoring.metrics import COMMON, DISK_FREE, FORK_DETECTED, INFO, Metric, Page, disk_free_bytes
 from serving.version import VERSION
 
 LEVEL = Metric(

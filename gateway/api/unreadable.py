@@ -7,7 +7,7 @@ from aiohttp import web
 from gateway.api.common import problem_answer
 from gateway.messages.problems import Problem
 from serving.http.handler import ConnectionHandler
-from serving.logs import REQUEST_ID_HEADER, new_request_id
+from serving.process.logs import REQUEST_ID_HEADER, new_request_id
 
 log = logging.getLogger(__name__)
 

@@ -31,7 +31,7 @@ from light.checking.proofs import receipt_at
 from light.checking.publication import Published, network_name
 from light.reading.recount import Audit, Busy, TooLarge
 from serving.admission.reads import leave_place, take_place
-from serving.tasks import wait_at_most
+from serving.process.tasks import wait_at_most
 
 _JOB = Parameter(
     "job_id",

@@ -21,8 +21,8 @@ from light.reading.board import BoardReader
 from light.reading.definitions import ProvenElection, ProvenTally
 from light.reading.reads import ChainReader
 from serving.admission.reads import without_place
-from serving.files import SHARED, make_folder, write_atomically
-from serving.tasks import cancel_and_wait, in_thread
+from serving.disk.files import SHARED, make_folder, write_atomically
+from serving.process.tasks import cancel_and_wait, in_thread
 
 log = logging.getLogger(__name__)
 

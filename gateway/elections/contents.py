@@ -18,9 +18,9 @@ from gateway.messages.requests import VoteRequest
 from light.checking.records import Ballot
 from light.reading.definitions import option_number
 from serving.admission.overload import JOB_WEIGHT
-from serving.batcher import Batcher
-from serving.keyfiles import random_scalar
-from serving.workers import compute
+from serving.disk.keyfiles import random_scalar
+from serving.process.batcher import Batcher
+from serving.process.workers import compute
 
 # The number of an option, accepted while the election could not be read. It is only in the journal: see `completed`.
 KIND_CHOICE = 255

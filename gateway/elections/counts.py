@@ -29,7 +29,7 @@ from light.reading.recount import ROW_BYTES, VOTER_BYTES, rows_bytes
 from merkle.log import Frontier
 from serving.admission.fairness import CLIENT, Allowance, Budget, FairSlots
 from serving.admission.reads import without_place
-from serving.tasks import cancel_and_wait, mark_retrieved
+from serving.process.tasks import cancel_and_wait, mark_retrieved
 
 WAIT_S = 8.0  # for a count. It goes on if it takes longer
 SMALL_BALLOTS_MAX = 20_000

@@ -12,7 +12,7 @@ from chain.contracts.elections.storage import Election
 from gateway.elections.endings import Awaited
 from gateway.elections.registry import Elections
 from gateway.messages.timestamps import format_time
-from serving.conditions import Code, Condition
+from serving.monitoring.conditions import Code, Condition
 
 NAMED_MAX = 16  # of gateways or elections, only the most urgent are named: organisers can create any number of both
 

@@ -11,9 +11,9 @@ from pathlib import Path
 from chain.domain import Domain
 from gateway.elections.nullifier import MASTER_SECRET_BYTES, ElectionKey, election_key
 from gateway.messages.problems import Unavailable
-from serving.files import delete, exists, make_folder, write_atomically
-from serving.keyfiles import read_secret
-from serving.tasks import in_thread
+from serving.disk.files import delete, exists, make_folder, write_atomically
+from serving.disk.keyfiles import read_secret
+from serving.process.tasks import in_thread
 
 KEPT = 1_024  # size of the cache of derived keys; an evicted key is quick to derive again
 RANDOM_MAX = 10_000

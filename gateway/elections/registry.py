@@ -37,8 +37,8 @@ from light.reading.reads import ChainReader
 from light.reading.rolls import Voters
 from light.reading.state import ELECTIONS_KEPT, VerifiedState
 from serving.admission.reads import keep_place_for
-from serving.batcher import Batcher
-from serving.tasks import cancel_and_wait, mark_retrieved, wait_at_most
+from serving.process.batcher import Batcher
+from serving.process.tasks import cancel_and_wait, mark_retrieved, wait_at_most
 
 log = logging.getLogger(__name__)
 

@@ -7,7 +7,7 @@ from concurrent.futures import Future
 from typing import Any, TypeVar
 
 from chain.errors import describe
-from serving.tasks import supervise
+from serving.process.tasks import supervise
 
 T = TypeVar("T")
 

@@ -12,8 +12,8 @@ from gateway.outbox.journal import Journal
 from gateway.outbox.sender import Sender
 from light.following.follower import Follower
 from light.following.pool import Pool, Validator
-from serving.conditions import Code, Condition
-from serving.warnings import SLOW_ROUND_TRIP_S, disk_figure, link_figures
+from serving.monitoring.conditions import Code, Condition
+from serving.monitoring.warnings import SLOW_ROUND_TRIP_S, disk_figure, link_figures
 
 CAUSES: Mapping[Cause, str] = {
     "no_quorum": "no quorum of validators",

@@ -10,7 +10,7 @@ from gateway.outbox.membership import Membership
 from light.following.follower import Follower
 from light.following.pool import Pool
 from serving.admission.overload import Overload
-from serving.conditions import Code, Condition, ConditionLog
+from serving.monitoring.conditions import Code, Condition, ConditionLog
 
 INTERVAL_S = 2.0
 OVERLOADED = Condition(

@@ -7,7 +7,7 @@ from typing import Any, ClassVar, Self
 from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
 
 from gateway.messages.problems import SHOWN_MAX, Invalid, Problem, Unreadable, shown, unknown_name
-from serving.bounded_json import BadDocument, NotJson, parse_json
+from serving.text.bounded_json import BadDocument, NotJson, parse_json
 
 FAULTS_MAX = 8  # an answer lists at most this many errors of a request body
 _KINDS = {"model_type": "expected an object"}

@@ -20,8 +20,8 @@ from gateway.outbox.steps import Amend, Enqueue, FindRefusal, Hold, Later, Rejec
 from light.checking.records import Location, Refusal
 from light.following.pool import NoValidator
 from light.reading.reads import ChainReader
-from serving.histogram import Histogram
-from serving.tasks import BackgroundTasks, wait_at_most
+from serving.monitoring.histogram import Histogram
+from serving.process.tasks import BackgroundTasks, wait_at_most
 
 log = logging.getLogger(__name__)
 

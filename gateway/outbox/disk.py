@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from gateway.outbox.format import MAGIC, check_segment_format
-from serving.files import make_folder, sync_file, sync_folder, write_atomically
+from serving.disk.files import make_folder, sync_file, sync_folder, write_atomically
 
 
 class Disk:

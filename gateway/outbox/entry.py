@@ -8,8 +8,8 @@ from weakref import WeakKeyDictionary
 from gateway.messages.problems import Unavailable
 from gateway.outbox.queries import Queries
 from light.checking.records import Location, Refusal
-from serving.batcher import Batch
-from serving.tasks import call_later
+from serving.process.batcher import Batch
+from serving.process.tasks import call_later
 
 R = TypeVar("R")
 R_contra = TypeVar("R_contra", contravariant=True)

@@ -30,9 +30,9 @@ from gateway.outbox.kind import Kind
 from gateway.outbox.replay import Replay, Replayed, Selection, segment_name
 from gateway.outbox.segments import Segments
 from light.following.loss_watch import ConfirmedBlocks
-from serving.batcher import Batcher, BatchFailed
-from serving.tasks import call_later
-from serving.warnings import WriteTimer
+from serving.monitoring.warnings import WriteTimer
+from serving.process.batcher import Batcher, BatchFailed
+from serving.process.tasks import call_later
 
 log = logging.getLogger(__name__)
 

@@ -24,7 +24,7 @@ from light.following.pool import NoValidator, Pool
 from light.reading.definitions import ProvenSlots
 from light.reading.reads import ChainReader
 from light.reading.state import VerifiedState
-from serving.tasks import wait_at_most
+from serving.process.tasks import wait_at_most
 
 log = logging.getLogger(__name__)
 

@@ -17,7 +17,7 @@ from gateway.outbox.kind import ENTRY_BYTES, Kind
 from gateway.outbox.replay import RECENT_MAX
 from gateway.outbox.sender import Sender
 from light.reading.reads import ChainReader
-from serving.tasks import in_thread
+from serving.process.tasks import in_thread
 
 log = logging.getLogger(__name__)
 

@@ -17,7 +17,7 @@ from gateway.outbox.replay import Replayed, segment_name
 from gateway.outbox.segments import Segments, copy_events
 from light.checking.records import Refusal
 from light.following.loss_watch import BlockId, ConfirmedBlocks
-from serving.files import write_atomically
+from serving.disk.files import write_atomically
 
 WITHDRAWN = Refusal.unnamed("it was meant for a history that is lost")
 

@@ -23,8 +23,8 @@ from light.following.follower import Follower
 from light.following.pool import NoValidator, Pool, Validator
 from light.following.rpc_client import RpcFailure, ValidatorRefusal, hex_int
 from light.reading.reads import prove_account
-from serving.link_estimate import SAMPLE_BYTES_MIN
-from serving.tasks import call_later, cancel_and_wait, spawn, wait_at_most
+from serving.network.link_estimate import SAMPLE_BYTES_MIN
+from serving.process.tasks import call_later, cancel_and_wait, spawn, wait_at_most
 
 log = logging.getLogger(__name__)
 

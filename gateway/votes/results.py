@@ -19,7 +19,7 @@ from gateway.votes.views import results_view
 from light.following.pool import NoValidator
 from serving.admission.fairness import CLIENT, Budget, FairSlots
 from serving.admission.reads import leave_place, take_place
-from serving.tasks import cancel_and_wait
+from serving.process.tasks import cancel_and_wait
 
 CONNECTIONS_PER_WAITER = 8  # so waiting callers leave most connections to others
 LOOKS_PER_S = 50

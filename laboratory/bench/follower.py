@@ -10,7 +10,7 @@ from typing import Self
 from laboratory.bench.figures import reached_s
 from laboratory.bench.machine import Snapshot, snapshot
 from laboratory.bench.wire import RpcCaller, RpcFailed
-from serving.tasks import cancel_and_wait
+from serving.process.tasks import cancel_and_wait
 
 INTERVAL_S = 0.02  # the least time between two readings of a node
 WAIT_MS = 1_000

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import psutil
 
-from serving.files import sync_file
+from serving.disk.files import sync_file
 
 SYNCS = 15
 SYNC_BYTES = 4096

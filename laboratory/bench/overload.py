@@ -18,8 +18,8 @@ from laboratory.bench.impatient import ACCEPTED, OVERLOADED, SILENT, Caller
 from laboratory.bench.machine import process_usage
 from laboratory.bench.votes import WAIT
 from laboratory.bench.wire import HttpTarget
-from serving.authorities import HTTPS
-from serving.conditions import Code, Condition, has_code, read_conditions
+from serving.monitoring.conditions import Code, Condition, has_code, read_conditions
+from serving.network.authorities import HTTPS
 
 # For each kind of load: the records in a request, and the clients that find the capacity.
 KINDS = {

@@ -17,8 +17,8 @@ from chain.secret.packed import encrypt_and_pack, packed_text
 from gateway.elections.keys import ElectionKeys
 from laboratory.bench.testbed import Testbed
 from laboratory.workers import CORES, workers
-from serving.authorities import HTTPS
-from serving.keyfiles import random_scalar, read_secret
+from serving.disk.keyfiles import random_scalar, read_secret
+from serving.network.authorities import HTTPS
 from serving.settings import load_genesis
 
 OPTIONS = ("red", "green", "blue", "white", "black")

@@ -18,7 +18,7 @@ from laboratory.bench.generator import Requests
 from laboratory.bench.run import Workload
 from laboratory.bench.testbed import Testbed
 from laboratory.bench.wire import HttpTarget, RpcFailed
-from serving.authorities import HTTPS
+from serving.network.authorities import HTTPS
 
 OPTIONS = ("red", "green", "blue")
 BATCH = 500  # the default number of votes in a batch

@@ -26,9 +26,9 @@ from laboratory.history import Violation
 from laboratory.plan import Plan
 from laboratory.planfile import PlanError
 from laboratory.report import RECOVERS
-from serving.keyfiles import read_secret
+from serving.disk.keyfiles import read_secret
+from serving.process.tasks import in_thread
 from serving.settings import load_genesis
-from serving.tasks import in_thread
 
 RATE = 40.0  # records a second, unless the plan says otherwise
 SETTLE_S = 90.0

@@ -9,7 +9,7 @@ import time
 import httpx
 
 from chain.errors import CommandError
-from serving.tasks import wait_at_most
+from serving.process.tasks import wait_at_most
 
 BALLOT_BYTES = 4_000
 BATCH_MAX = 250

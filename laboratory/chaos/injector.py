@@ -26,8 +26,8 @@ from gateway.outbox.check import check_journal
 from gateway.outbox.format import JournalCorrupt
 from laboratory.plan import KINDS, Fault, Plan
 from laboratory.record import NOT_REACHED, InjectedFault, SkippedFault
-from serving.conditions import Code, has_code, read_conditions
-from serving.link_faults import LINK_KINDS, LinkFault
+from serving.experiments.link_faults import LINK_KINDS, LinkFault
+from serving.monitoring.conditions import Code, has_code, read_conditions
 
 START_TRIES_S = 10.0
 STOP_GRACE_S = 15.0

@@ -14,7 +14,7 @@ from laboratory.heights import TracedHeights
 from laboratory.record import HeightSample
 from light.following.rpc_client import RpcClient, RpcFailure, ValidatorRefusal, hex_int
 from light.following.traces import HEIGHTS_KEPT
-from serving.interpreter import resident_bytes
+from serving.process.interpreter import resident_bytes
 
 INTERVAL_S = 0.2
 USAGE_INTERVAL_S = 1.0

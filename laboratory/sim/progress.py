@@ -7,7 +7,7 @@ from chain.transaction import TRANSACTION_BYTES_MAX
 from laboratory.sim.faults import LOST_HISTORY, RESTORE, SEVERAL_GUARDS
 from laboratory.sim.invariants import BrokenInvariant
 from laboratory.sim.node import SimProcess, Stage
-from serving.link_estimate import SLOWEST_BYTES_PER_S, SLOWEST_ROUND_TRIP_S
+from serving.network.link_estimate import SLOWEST_BYTES_PER_S, SLOWEST_ROUND_TRIP_S
 
 CHECK_US = 500_000
 # the longest wait for a block is the sum of these

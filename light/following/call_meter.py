@@ -6,7 +6,7 @@ then retried for ever, or so long that a dead validator holds its callers for mi
 
 The solution is an *idle timeout* with a minimum data rate: a call lives while its answer keeps up about 4 kB/s.
 `Transfer` applies that to one call. `Link` collects the measurements of all calls to one validator, and derives the
-timeout and the size of the next ones (`serving.link_estimate` has the arithmetic).
+timeout and the size of the next ones (`serving.network.link_estimate` has the arithmetic).
 
 An upload shows no progress, because socket buffers and proxies swallow it at once. So the idle timer starts only after
 the time that the request would need on a very slow link: 32 s for 1 MB. If a firewall or NAT has silently forgotten the
@@ -31,7 +31,8 @@ import time
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
-from serving.link_estimate import (
+from serving.monitoring.warnings import LATELY_S
+from serving.network.link_estimate import (
     SAMPLE_BYTES_MIN,
     SLOWEST_ROUND_TRIP_S,
     UPLOAD_BYTES_PER_S,
@@ -39,7 +40,6 @@ from serving.link_estimate import (
     RoundTrips,
     idle_since,
 )
-from serving.warnings import LATELY_S
 
 IDLE_TIMEOUT_S_MIN = 1.0
 # Enough for TCP, TLS 1.2 and the call, also if the link was quick when it was last measured.

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from chain.transaction import TRANSACTION_BYTES_MAX
 from light.following.rpc_client import hex_bytes, hex_int
-from serving.link_estimate import SLOWEST_BYTES_PER_S
+from serving.network.link_estimate import SLOWEST_BYTES_PER_S
 
 FIGURE_MAX = 10**9  # a Byzantine validator's figures must not make a sentence long
 

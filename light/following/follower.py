@@ -25,7 +25,7 @@ from light.following.rpc_client import (
     hex_int,
     hex_list,
 )
-from serving.tasks import cancel_and_wait, spawn
+from serving.process.tasks import cancel_and_wait, spawn
 
 log = logging.getLogger(__name__)
 

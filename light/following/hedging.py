@@ -35,7 +35,7 @@ from collections.abc import Coroutine
 from typing import Any, Generic, Protocol, TypeVar
 
 from light.following.call_meter import Link, Transfer
-from serving.tasks import cancel_and_wait
+from serving.process.tasks import cancel_and_wait
 
 SECOND_AFTER_S = 0.25  # on fast links, an attempt that has received nothing is late after this time
 ROUND_TRIPS_MAX = 8  # an attempt is allowed two round trips for each of its calls, but no more than this in all

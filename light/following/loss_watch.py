@@ -22,8 +22,8 @@ from light.following.follower import Follower
 from light.following.pool import Pool, Validator
 from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from light.following.verdict import Evidence, FinalityVerdict, PointsClaim, Testimony, judge
-from serving.conditions import Code, Condition
-from serving.forks import Forks
+from serving.monitoring.conditions import Code, Condition
+from serving.monitoring.forks import Forks
 
 log = logging.getLogger(__name__)
 

@@ -61,9 +61,9 @@ from light.following.rpc_client import (
 from light.following.verdict import ALL_BLOCKS, FinalityVerdict
 from merkle.errors import InvalidProof
 from serving.admission.reads import is_for_reader
-from serving.link_estimate import SLOWEST_ROUND_TRIP_S
+from serving.network.link_estimate import SLOWEST_ROUND_TRIP_S
+from serving.process.tasks import cancel_and_wait, spawn, wait_at_most
 from serving.settings import BLOCK_TIME_S_MAX
-from serving.tasks import cancel_and_wait, spawn, wait_at_most
 
 log = logging.getLogger(__name__)
 

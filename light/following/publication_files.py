@@ -9,7 +9,7 @@ from light.checking.publication import check_publication, parse_publication
 from light.checking.receipt import InvalidReceipt
 from light.following.agreed import AgreedChain
 from light.following.loss_watch import BlockId
-from serving.files import make_folder, sync_folder
+from serving.disk.files import make_folder, sync_folder
 
 LOST = "lost"  # the folder inside, for publications of lost blocks: they are evidence, and nothing reads them
 

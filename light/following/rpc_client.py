@@ -19,11 +19,11 @@ from chain.errors import NotAdmitted, describe, short_repr
 from light.following.call_meter import IDLE_TIMEOUT_S_MIN, UPLOAD_BYTES_MIN, Transfer
 from serving.admission.fairness import Allowance, FairLock
 from serving.admission.reads import is_for_reader
-from serving.authorities import HTTPS
-from serving.bounded_json import BadDocument, parse_json
+from serving.experiments.relays import Relays
 from serving.http.content_length import declared_bytes
-from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
-from serving.relays import Relays
+from serving.network.authorities import HTTPS
+from serving.process.logs import REQUEST_ID, REQUEST_ID_HEADER
+from serving.text.bounded_json import BadDocument, parse_json
 
 
 class RpcFailure(RuntimeError):

@@ -58,8 +58,8 @@ from light.reading.rolls import Voters
 from merkle.keccak import keccak256
 from serving.admission.fairness import Allowance
 from serving.admission.reads import is_for_reader, keep_place_for, without_place
-from serving.tasks import mark_retrieved
-from serving.workers import compute
+from serving.process.tasks import mark_retrieved
+from serving.process.workers import compute
 
 log = logging.getLogger(__name__)
 

@@ -38,7 +38,7 @@ from light.reading.board import BoardReader
 from light.reading.definitions import ProvenSlots
 from light.reading.logs import Logs
 from light.reading.reads import PROOF_SLOTS_MAX, ChainReader, proof_parameters
-from serving.tasks import in_thread
+from serving.process.tasks import in_thread
 
 PAGE_BYTES = 1 << 18  # how much is written at once
 FREE_BYTES_MIN = 256 << 20  # no record takes the last of a disk: the journal may need it

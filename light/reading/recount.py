@@ -45,7 +45,7 @@ from light.reading.definitions import ProvenElection, ProvenTally
 from light.reading.reads import ChainReader
 from merkle.log import Frontier, leaf_hash
 from serving.admission.fairness import Allowance
-from serving.tasks import BackgroundTasks
+from serving.process.tasks import BackgroundTasks
 
 log = logging.getLogger(__name__)
 

@@ -29,9 +29,9 @@ from light.checking.proofs import VerifiedHead, check_validators
 from light.checking.validator_sets import ValidatorSets
 from light.reading.definitions import ProvenElection, ProvenTally, TrusteeProgress
 from light.reading.rolls import Voters
-from serving.batcher import Batcher
-from serving.files import sync_file, write_atomically
-from serving.tasks import in_thread
+from serving.disk.files import sync_file, write_atomically
+from serving.process.batcher import Batcher
+from serving.process.tasks import in_thread
 
 log = logging.getLogger(__name__)
 

@@ -37,7 +37,7 @@ from node.consensus.peers import PeerTable
 from node.consensus.pool import FutureMessages
 from node.consensus.resumption import NO_START, Position
 from node.consensus.timing import RoundTiming
-from serving.link_estimate import SLOWEST_ROUND_TRIP_S
+from serving.network.link_estimate import SLOWEST_ROUND_TRIP_S
 
 # The longest wait for echoes: two round trips to the bootnode, two to connect, two for hello and echo, and a spare one.
 ECHOES_WAIT_MS_MAX = int(7_000 * SLOWEST_ROUND_TRIP_S)

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from serving.link_estimate import SLOWEST_BYTES_PER_S
+from serving.network.link_estimate import SLOWEST_BYTES_PER_S
 
 SATURATED_MS = 2_000  # a busy process does not hold up transfers for so long without a quick one between them
 LATELY_MS = 60_000  # evidence of a slow link or disk expires after this time

@@ -55,7 +55,7 @@ from chain.finality import quorum, tolerance
 from chain.transaction import TRANSACTION_BYTES_MAX
 from node.consensus.events import LinksMeasured, Policy
 from node.consensus.link_quality import LATELY_MS
-from serving.link_estimate import SLOWEST_BYTES_PER_S
+from serving.network.link_estimate import SLOWEST_BYTES_PER_S
 
 DOUBLINGS_MAX = 3  # a round's number doubles its timeout only so often, so up to eight times the base
 MARGIN = 2  # a round may take this many times as long as its messages should

@@ -9,8 +9,8 @@ from chain.contracts.elections.proofs import SignedBallots, check_ballots
 from chain.election.content import Paper
 from chain.secret import edwards
 from chain.secret.batch import FAST_SUM_BALLOTS_MIN
-from serving.tasks import mark_retrieved
-from serving.workers import compute
+from serving.process.tasks import mark_retrieved
+from serving.process.workers import compute
 
 # A job of a worker thread takes about 0.1 s, and other work can run between jobs. The time of a secret ballot grows
 # with its length, and that of a signed one does not. A ballot is never split.

@@ -21,7 +21,7 @@ from chain.errors import InvalidTransaction, NotAdmitted
 from chain.transaction import Transaction
 from node.mempool.pool import Mempool
 from serving.admission.pacing import Pace
-from serving.conditions import Code, Condition
+from serving.monitoring.conditions import Code, Condition
 
 MEASURE_EVERY_S = 1.0
 _SETTING = "see disk_reserve_bytes in [chain]"

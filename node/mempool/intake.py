@@ -14,7 +14,7 @@ from node.mempool.pool import Mempool
 from node.storage.ledger import Ledger
 from serving.admission.fairness import Budget, FairLock, FairQueue
 from serving.admission.pacing import SMALL_BATCH_MAX, Pace, Turn, Turns
-from serving.tasks import call_later
+from serving.process.tasks import call_later
 
 SMALL_SLICE_S = 0.0001  # time budget for small batches per event loop pass; kept low so consensus is not delayed
 # While transactions from members (validators and gateways) are pending, checking other senders' signatures may use only

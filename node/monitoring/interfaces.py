@@ -14,7 +14,7 @@ from node.mempool.pool import Mempool
 from node.monitoring.trace import Trace
 from node.p2p.events import PeerInfo
 from node.storage.ledger import Ledger
-from serving.conditions import Condition
+from serving.monitoring.conditions import Condition
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,9 +13,9 @@ from chain.receipt import EMPTY_BLOOM, TransactionReceipt
 from node.monitoring.interfaces import NodePort, count_anchors, count_reachable
 from node.storage.leveldb import LevelDB
 from node.storage.store import KEY_CLASSES
-from serving.histogram import Calls, Histogram, Histograms
-from serving.metrics import COMMON, DISK_FREE, FORK_DETECTED, INFO, Metric, Page, disk_free_bytes
-from serving.tasks import in_thread
+from serving.monitoring.histogram import Calls, Histogram, Histograms
+from serving.monitoring.metrics import COMMON, DISK_FREE, FORK_DETECTED, INFO, Metric, Page, disk_free_bytes
+from serving.process.tasks import in_thread
 
 ANCHORED = anchors.ABI.events["Anchored"].id
 _ROUND_BOUNDS = (1, 2, 3, 4, 6, 8, 16)

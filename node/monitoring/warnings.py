@@ -11,9 +11,9 @@ from node.consensus.events import EngineStatus
 from node.consensus.link_quality import Link
 from node.consensus.resumption import ROUNDS_NEAR
 from node.storage.recovery_checks import MANUAL
-from serving.conditions import Code, Condition
-from serving.shell import shell_word
-from serving.warnings import disk_figure, link_figures
+from serving.monitoring.conditions import Code, Condition
+from serving.monitoring.warnings import disk_figure, link_figures
+from serving.text.shell import shell_word
 
 OVERDUE_MS = 15_000  # a block that has been due for so long is a concern: one dead validator costs far less
 

@@ -11,7 +11,7 @@ A connection comes about in this order:
 4. A `connection` runs a `session`: first the hellos, then frames (`framing`, `kinds`). Its send queue is bounded, and
    sends urgent frames first.
 
-On a development network, the `switch` cuts and delays links as a file says (`serving.link_faults`).
+On a development network, the `switch` cuts and delays links as a file says (`serving.experiments.link_faults`).
 
 `outbox` is a peer's send queue, and `policy` has the deadlines and limits. `membership` says who may connect.
 `payloads` has the formats of what peers send besides consensus.

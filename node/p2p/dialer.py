@@ -17,9 +17,9 @@ from node.p2p.connection import PeerConnection, monotonic_ms
 from node.p2p.dialplan import DialPlan
 from node.p2p.policy import NetworkPolicy
 from node.p2p.tls import Credentials
-from serving.bounded_json import BadDocument, parse_json
-from serving.files import SHARED, make_folder, write_atomically
-from serving.tasks import BackgroundTasks, in_thread, spawn
+from serving.disk.files import SHARED, make_folder, write_atomically
+from serving.process.tasks import BackgroundTasks, in_thread, spawn
+from serving.text.bounded_json import BadDocument, parse_json
 
 FILE_BYTES_MAX = 8 << 20  # size limit of the peers file
 _log = logging.getLogger(__name__)

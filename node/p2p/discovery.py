@@ -22,10 +22,10 @@ from chain.domain import Domain
 from chain.errors import PeerError, describe
 from chain.signing import SigningKey
 from node.p2p.policy import NetworkPolicy
-from serving.authorities import HTTPS
-from serving.bounded_json import BadDocument, parse_json
-from serving.link_estimate import SLOWEST_BYTES_PER_S
-from serving.tasks import wait_at_most
+from serving.network.authorities import HTTPS
+from serving.network.link_estimate import SLOWEST_BYTES_PER_S
+from serving.process.tasks import wait_at_most
+from serving.text.bounded_json import BadDocument, parse_json
 
 RECORDS_MAX = 1024
 ANSWER_BYTES_MAX = RECORDS_MAX * RECORD_DOCUMENT_BYTES_MAX  # the longest valid answer of a bootnode

@@ -8,7 +8,7 @@ from collections import deque
 from typing import NamedTuple
 
 from node.consensus.link_quality import LATELY_MS, Link
-from serving.link_estimate import SAMPLE_BYTES_MIN, Rate, RoundTrips
+from serving.network.link_estimate import SAMPLE_BYTES_MIN, Rate, RoundTrips
 
 LARGE_BYTES = SAMPLE_BYTES_MIN  # the transfer of a frame of this size is timed
 # So many bytes may always be under way. They delay a PING by 0.5 s on the slowest supported link.

@@ -9,7 +9,7 @@ from chain.errors import describe
 from node.p2p.connection import PeerConnection, monotonic_ms
 from node.p2p.policy import NetworkPolicy
 from node.p2p.tls import Credentials
-from serving.tasks import BackgroundTasks
+from serving.process.tasks import BackgroundTasks
 
 BACKLOG = 128
 REPORT_EVERY_MS = 10_000

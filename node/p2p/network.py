@@ -26,9 +26,9 @@ from node.p2p.policy import NetworkPolicy
 from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, message_frame
 from node.p2p.switch import SwitchedConnection
 from node.p2p.tls import Credentials, make_credentials
-from serving.endpoint import Endpoint, is_wildcard
-from serving.switch import Switch
-from serving.tasks import call_later, cancel_and_wait, spawn, wait_at_most
+from serving.experiments.switch import Switch
+from serving.network.endpoint import Endpoint, is_wildcard
+from serving.process.tasks import call_later, cancel_and_wait, spawn, wait_at_most
 
 STOP_S_MAX = 2.0
 STOPPING = "we are stopping"
@@ -54,7 +54,8 @@ class PeerNetwork:
         head_height: returns the height to report in our hello message.
         bootnodes: http(s) URLs.
         peers_file: stores the known peers across restarts.
-        faults_file: lists the partitions and delays to play (`serving.link_faults`). None outside of development.
+        faults_file: lists the partitions and delays to play (`serving.experiments.link_faults`). None outside of
+            development.
     """
 
     def __init__(

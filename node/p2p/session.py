@@ -16,7 +16,7 @@ from node.p2p.framing import FrameDecoder, encode_frame
 from node.p2p.kinds import MEBIBYTE, OWN_KINDS, URGENT_KINDS, FrameKind
 from node.p2p.link_meter import LinkMeter
 from node.p2p.outbox import Outbox
-from serving.link_estimate import LEAST_BYTES_PER_S, SLOWEST_ROUND_TRIP_S
+from serving.network.link_estimate import LEAST_BYTES_PER_S, SLOWEST_ROUND_TRIP_S
 
 PROTOCOL_VERSION_MIN = 1
 PROTOCOL_VERSION_MAX = 1

@@ -1,4 +1,4 @@
-"""Plays `serving.link_faults` at a development node, by holding back what arrives. Both ends of a link do so.
+"""Plays `serving.experiments.link_faults` at a development node. Both ends of a link hold back what arrives.
 
 As with TCP across a pulled cable, a cut is silence: even the news that the peer has closed the connection is held back.
 If the cut ends before the session gives up, everything arrives late and in order. A connection that is dialled during
@@ -6,7 +6,7 @@ a cut completes its TLS handshake, which tells who the peer is, and then waits i
 """
 
 from node.p2p.connection import Host, PeerConnection
-from serving.switch import Arrival, DelayLine, OneWayLink, Switch
+from serving.experiments.switch import Arrival, DelayLine, OneWayLink, Switch
 
 CHUNKS_MAX = 65_536  # held for one connection; `lane_bytes_max` limits their bytes
 

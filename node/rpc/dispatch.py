@@ -20,9 +20,9 @@ from node.rpc.stepping import run_until
 from node.rpc.working_memory import Holder, Shed, WorkingMemory, hold
 from serving.admission.fairness import ANSWER_STARTED, Allowance
 from serving.admission.pacing import READ_SLICE_S, Turns
-from serving.bounded_json import count_values, too_many_values
-from serving.histogram import Calls
-from serving.logs import REQUEST_ID
+from serving.monitoring.histogram import Calls
+from serving.process.logs import REQUEST_ID
+from serving.text.bounded_json import count_values, too_many_values
 
 logger = logging.getLogger(__name__)
 

@@ -21,7 +21,7 @@ from serving.http.connections import ConnectionGuard
 from serving.http.cors import Cors
 from serving.http.fast_requests import FastHandler, PendingRequest
 from serving.http.hosts import Hosts
-from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
+from serving.process.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
 
 # Calls above this size are not grouped, because checking a large call could delay the other calls in its group.
 GROUPED_BYTES_MAX = 2_048

@@ -5,7 +5,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 import orjson
 
-from serving.bounded_json import BadDocument, NotJson, TooDeep, parse_json
+from serving.text.bounded_json import BadDocument, NotJson, TooDeep, parse_json
 
 PARSE_ERROR = -32700
 INVALID_REQUEST = -32600

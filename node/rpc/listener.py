@@ -22,15 +22,15 @@ from node.rpc.statuspage import HEADERS, status_page
 from node.rpc.token import SCHEME, BadToken, check_token
 from node.rpc.websocket import WebSocketCaller
 from serving.admission.fairness import CLIENT, Allowance, FairSlots
-from serving.histogram import Calls
 from serving.http.bodies import BodyRefused, BodyTooLarge, read_body
 from serving.http.connections import ConnectionGuard
 from serving.http.cors import Cors
 from serving.http.fast_requests import bytes_after, bytes_after_upgrade
 from serving.http.hosts import Hosts
 from serving.http.server import HttpServer
-from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
-from serving.stopping import StopSignal
+from serving.monitoring.histogram import Calls
+from serving.process.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
+from serving.process.stopping import StopSignal
 
 log = logging.getLogger(__name__)
 

@@ -18,10 +18,10 @@ from node.rpc.listener import JSON, STARTING, RpcListener
 from node.rpc.methods.common.dev_accounts import DevAccounts, dev_accounts
 from node.rpc.snapshot import send_snapshot
 from serving.admission.fairness import FairLock
-from serving.conditions import Code, Condition
-from serving.histogram import Calls
 from serving.http.hosts import DOCKER_HOST, is_loopback
-from serving.stopping import StopSignal
+from serving.monitoring.conditions import Code, Condition
+from serving.monitoring.histogram import Calls
+from serving.process.stopping import StopSignal
 
 logger = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ from node.rpc.limits import Limits
 from node.rpc.methods.eth_subscribe import Subscriptions, TooSlow
 from node.rpc.working_memory import Holder, Shed, WorkingMemory
 from serving.http.connections import ConnectionGuard
-from serving.tasks import cancel_and_wait
+from serving.process.tasks import cancel_and_wait
 
 logger = logging.getLogger(__name__)
 

@@ -49,7 +49,7 @@ from node.runtime.interfaces import DurableDisk, Peers
 from node.runtime.rules_upgrade import is_quorum_ready
 from node.runtime.signer_cache import SignerCache
 from node.storage.ledger import Ledger, Run
-from serving.link_estimate import SLOWEST_BYTES_PER_S
+from serving.network.link_estimate import SLOWEST_BYTES_PER_S
 
 log = logging.getLogger(__name__)
 

@@ -10,8 +10,8 @@ from functools import partial
 from node.consensus.evidence import Evidence
 from node.storage.guardfile import GuardError, GuardFile
 from node.storage.leveldb import LevelDB
-from serving.histogram import Histograms
-from serving.warnings import WriteTimer
+from serving.monitoring.histogram import Histograms
+from serving.monitoring.warnings import WriteTimer
 
 log = logging.getLogger(__name__)
 

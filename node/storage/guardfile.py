@@ -14,7 +14,7 @@ from chain.domain import Domain
 from chain.errors import OperatorError
 from chain.formats import check_format
 from node.consensus.guard import GuardCorrupt, create_records, format_of, replay
-from serving.files import exists, sync_file, sync_folder, write_atomically
+from serving.disk.files import exists, sync_file, sync_folder, write_atomically
 
 log = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ from typing import Any
 from chain.errors import OperatorError
 from chain.formats import FORMAT, UNNUMBERED, check_format
 from node.storage.torntail import cut_torn_tail, without_last_edit
-from serving.files import SHARED, delete, make_folder, sync_folder, write_atomically
+from serving.disk.files import SHARED, delete, make_folder, sync_folder, write_atomically
 
 try:
     import plyvel

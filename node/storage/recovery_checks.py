@@ -8,7 +8,7 @@ from chain.domain import RecoveryPoint
 from chain.errors import OperatorError
 from node.consensus.guard import GuardState
 from node.storage.ledger import Ledger
-from serving.shell import shell_word
+from serving.text.shell import shell_word
 
 MANUAL = "docs/RECOVERY.md, When the newest blocks are lost"
 

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from node.storage.leveldb import DatabaseError
-from serving.files import exists, rename
+from serving.disk.files import exists, rename
 
 
 def beside(data: Path, suffix: str) -> Path:

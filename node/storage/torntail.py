@@ -10,7 +10,7 @@ Formats: github.com/google/leveldb/blob/main/doc/log_format.md, and db/version_e
 from collections.abc import Iterator
 from pathlib import Path
 
-from serving.files import sync_file, write_atomically
+from serving.disk.files import sync_file, write_atomically
 
 _BLOCK_BYTES = 32_768
 _HEADER_BYTES = 7  # masked CRC-32C (u32) ‖ length (u16) ‖ kind (u8). Integers are little-endian.

@@ -1,6 +1,6 @@
 """Says what keeps a trustee from counting: in its log, under `conditions` in /ready, and in `trustee status`."""
 
-from serving.conditions import Code, Condition
+from serving.monitoring.conditions import Code, Condition
 
 
 def describe_missing(key: int) -> Condition:

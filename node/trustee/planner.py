@@ -25,7 +25,7 @@ from node.trustee.concerns import describe_missing, describe_refusal
 from node.trustee.duties import Duty, SecondDecryption, TrusteeSecrets, key_duty, lacks_share, sums_duty
 from node.trustee.search import Search
 from node.trustee.shuffler import Next, Shuffler, Work
-from serving.conditions import Condition, ConditionLog
+from serving.monitoring.conditions import Condition, ConditionLog
 
 log = logging.getLogger(__name__)
 

@@ -25,9 +25,9 @@ from node.trustee.concerns import describe_missing
 from node.trustee.duties import Duty, lacks_share
 from node.trustee.planner import RETRY_AFTER_S, Job, Planner, elections_in, has_only_records
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
-from serving.conditions import Condition
-from serving.keyfiles import random_scalar
-from serving.tasks import BackgroundTasks, call_later, in_thread, wait_at_most
+from serving.disk.keyfiles import random_scalar
+from serving.monitoring.conditions import Condition
+from serving.process.tasks import BackgroundTasks, call_later, in_thread, wait_at_most
 
 log = logging.getLogger(__name__)
 

@@ -7,8 +7,8 @@ from typing import Any
 from chain.secret.ceremony import Secrets
 from chain.secret.group import ORDER
 from node.trustee.duties import TrusteeSecrets
-from serving.files import exists, write_atomically
-from serving.keyfiles import SecretError, read_private
+from serving.disk.files import exists, write_atomically
+from serving.disk.keyfiles import SecretError, read_private
 
 
 def read_trustee_secrets(path: Path) -> TrusteeSecrets:

@@ -16,7 +16,7 @@ from light.following.pool import Validator
 from merkle.patricia import EMPTY_ROOT
 from portal.explorer import answers
 from serving.admission.fairness import FairSlots
-from serving.tasks import spawn
+from serving.process.tasks import spawn
 
 BLOCKS_KEPT = 120
 BEAT_S = 0.5  # the interval between updates to a page; faster updates would be too quick to read

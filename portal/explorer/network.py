@@ -13,7 +13,7 @@ from portal.explorer import answers
 from portal.explorer.live import Live, network_view
 from serving.admission.fairness import CLIENT
 from serving.http.fast_requests import bytes_after_upgrade
-from serving.tasks import cancel_and_wait
+from serving.process.tasks import cancel_and_wait
 
 LIVE: web.AppKey[Live] = web.AppKey("live", Live)
 SOCKETS: web.AppKey[set[web.WebSocketResponse]] = web.AppKey("sockets", set)

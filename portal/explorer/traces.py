@@ -24,8 +24,8 @@ from portal.explorer.lookups import EXPLORER, TRANSACTION_PRICE
 from serving.admission.fairness import FairLock
 from serving.admission.rate_limit import RateLimiter
 from serving.admission.reads import take_place
-from serving.link_estimate import SLOWEST_ROUND_TRIP_S
-from serving.tasks import in_thread
+from serving.network.link_estimate import SLOWEST_ROUND_TRIP_S
+from serving.process.tasks import in_thread
 
 FRESH_S = 1.0  # for so long, all callers get the same drawing of a height
 ANSWER_WITHIN_S = 3.0

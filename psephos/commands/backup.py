@@ -21,9 +21,9 @@ from node.storage.leveldb import LevelDB
 from psephos.helpers.backups import CHAIN, MANIFEST, Manifest, checksum, proven_head
 from psephos.helpers.options import config_file
 from psephos.helpers.progress import progress
-from serving.authorities import HTTPS
-from serving.files import SHARED, make_folder, sync_file, sync_folder, write_atomically
-from serving.keyfiles import read_secret
+from serving.disk.files import SHARED, make_folder, sync_file, sync_folder, write_atomically
+from serving.disk.keyfiles import read_secret
+from serving.network.authorities import HTTPS
 from serving.settings import load_genesis
 
 EXAMPLES = ("psephos backup backups/monday --node data/validator-1",)

@@ -41,10 +41,10 @@ from laboratory.planfile import PlanError, check_names, read_plan
 from psephos.helpers.gatewayclient import read_api_key
 from psephos.helpers.output import add_json
 from psephos.helpers.target import add_target, open_target
-from serving.interrupts import ECHO_S, end_at_next_signal
-from serving.keyfiles import load_key
-from serving.link_faults import LINK_KINDS
-from serving.outputs import drop_refused_output
+from serving.disk.keyfiles import load_key
+from serving.experiments.link_faults import LINK_KINDS
+from serving.process.interrupts import ECHO_S, end_at_next_signal
+from serving.process.outputs import drop_refused_output
 
 DURATION_S = 120.0
 EVERY_S = 4.0

@@ -23,8 +23,8 @@ from psephos.commands.inspect import Document, block_line, head_of
 from psephos.helpers.offline import StoppedNode, open_stopped_node
 from psephos.helpers.options import add_database_options
 from psephos.helpers.progress import progress
-from serving.bounded_json import parse_json
-from serving.files import writing_output
+from serving.disk.files import writing_output
+from serving.text.bounded_json import parse_json
 
 KINDS = ("blocks", "elections", "roll", "ballots", "anchors")
 EXAMPLES = ("psephos export validator-1 --only ballots --out ballots.jsonl",)

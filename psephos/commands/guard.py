@@ -13,9 +13,9 @@ from node.consensus.guard import GuardState, replay
 from node.storage.guardfile import GuardFile
 from psephos.helpers.options import add_stopped_node, config_file
 from psephos.helpers.output import Document, add_json, result
-from serving.keyfiles import load_key
+from serving.disk.keyfiles import load_key
 from serving.settings import load_genesis
-from serving.shell import shell_word
+from serving.text.shell import shell_word
 
 _RISK = """\
 If the guard is lost, there is no record of what this validator has signed. So it could sign two different messages for

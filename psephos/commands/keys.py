@@ -8,8 +8,8 @@ from chain.errors import CommandError
 from chain.signing import SigningKey
 from cluster.creation import KEY_FILES, finish_gateway, join, new_keys
 from psephos.helpers.output import add_json, result
-from serving.files import SHARED, make_folder
-from serving.keyfiles import SecretError, describe_key, key_text, load_key, read_password, store_key
+from serving.disk.files import SHARED, make_folder
+from serving.disk.keyfiles import SecretError, describe_key, key_text, load_key, read_password, store_key
 
 # File name patterns for our key files, geth's keystores, and exported keystores.
 KEY_PATTERNS = ("*.key", "UTC--*", "*.keystore.json")

@@ -15,9 +15,9 @@ from connectors.mirror.sqlite import SqliteStore
 from connectors.mirror.store import MirrorError, MirrorStore, StoreUnavailable
 from psephos.helpers.follow import add_source_options, open_source
 from psephos.helpers.gatewayclient import api_key_in
-from serving.keyfiles import read_private
-from serving.logs import configure
-from serving.stopping import run_until_stopped
+from serving.disk.keyfiles import read_private
+from serving.process.logs import configure
+from serving.process.stopping import run_until_stopped
 
 # Services name their driver in a URL (postgresql+asyncpg://, jdbc:postgresql://). The mirror has its own.
 _SQLITE = re.compile(r"sqlite(?:\+\w+)?:///([^?]+)(?:\?.*)?")

@@ -22,10 +22,10 @@ from merkle.errors import InvalidProof
 from merkle.log import verify_consistency
 from psephos.helpers.output import Document, add_json, result
 from psephos.helpers.trust import add_trust_options, trusted_domain
-from serving.authorities import HTTPS
-from serving.bounded_json import parse_json
-from serving.fetching import fetch
-from serving.files import write_atomically
+from serving.disk.files import write_atomically
+from serving.network.authorities import HTTPS
+from serving.network.fetching import fetch
+from serving.text.bounded_json import parse_json
 
 PROOF_VALUES_MAX = 256  # a consistency proof has at most 65 hashes
 TIMEOUT_S = 20.0

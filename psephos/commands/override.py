@@ -15,9 +15,9 @@ from node.storage.leveldb import LevelDB
 from psephos.commands.keys import open_key
 from psephos.helpers.options import add_stopped_node, config_file
 from psephos.helpers.output import Document, add_json, result
-from serving.files import write_atomically
+from serving.disk.files import write_atomically
 from serving.settings import load_genesis
-from serving.shell import shell_word
+from serving.text.shell import shell_word
 
 _FORK = """\
 Use an override only if the quorum is PERMANENTLY lost. If the replaced validators are merely offline, they may finalise

@@ -14,10 +14,10 @@ from connectors.publish.service import publish
 from gateway.outbox.disk import FileLock, InUse
 from psephos.helpers.follow import add_source_options, open_source, source_words
 from psephos.helpers.output import Document, add_json, result
-from serving.keyfiles import create_key, load_key, read_password, read_private
-from serving.logs import configure
+from serving.disk.keyfiles import create_key, load_key, read_password, read_private
+from serving.process.logs import configure
+from serving.process.stopping import run_until_stopped
 from serving.settings import load_settings, make_folders, with_sources
-from serving.stopping import run_until_stopped
 
 EXAMPLES = ("psephos publish --config publish.toml --check",)
 

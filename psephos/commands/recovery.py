@@ -15,7 +15,7 @@ from chain.genesis import RECOVERIES_MAX, RECOVERY_TIMESTAMP_MAX, Genesis, domai
 from node.config import CLOCK_DRIFT_MAX_S
 from node.storage.recovery_checks import MANUAL
 from psephos.helpers.output import add_json, result
-from serving.files import write_atomically
+from serving.disk.files import write_atomically
 from serving.settings import load_genesis
 
 AHEAD_MAX_S = 3_600

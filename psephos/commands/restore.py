@@ -16,7 +16,7 @@ from node.storage.restoring import beside, finish_restore, unused
 from psephos.helpers.backups import CHAIN, MANIFEST, Manifest, check_network, checksum, proven_head, read_manifest
 from psephos.helpers.options import config_file
 from psephos.helpers.progress import progress
-from serving.files import make_folder, rename, writing
+from serving.disk.files import make_folder, rename, writing
 from serving.settings import load_genesis, load_settings
 
 _IF_LOST = f"If there were newer blocks, and no node has them any more, do not start it yet: see {MANUAL}"

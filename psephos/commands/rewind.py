@@ -25,10 +25,10 @@ from psephos.helpers.follow import add_source_options, open_source
 from psephos.helpers.output import add_json, result
 from psephos.helpers.rewind_report import UntoldReport
 from psephos.helpers.rewinding import RewindResult, rewind_gateway
-from serving.forks import Forks
-from serving.keyfiles import load_key
+from serving.disk.keyfiles import load_key
+from serving.monitoring.forks import Forks
 from serving.settings import load_settings
-from serving.shell import shell_word
+from serving.text.shell import shell_word
 
 EXAMPLES = ("psephos rewind data/gateway", "psephos rewind data/gateway --yes")
 WARNING = (

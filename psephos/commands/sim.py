@@ -18,7 +18,7 @@ from laboratory.sim.run import SeedResult, record_plan, run_plan, shrink
 from laboratory.workers import CORES, workers
 from psephos.helpers.output import add_json
 from psephos.helpers.progress import progress
-from serving.files import write_atomically
+from serving.disk.files import write_atomically
 
 OUT = Path("psephos-sim")
 SEEDS = 100

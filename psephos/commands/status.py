@@ -22,7 +22,7 @@ from cluster.probe import Health, Prober, can_sign
 from cluster.processes import SUPERVISOR
 from psephos.helpers.output import add_json
 from psephos.helpers.target import add_target, open_target
-from serving.conditions import Code, Condition
+from serving.monitoring.conditions import Code, Condition
 
 Row = dict[str, object]
 _NUMBERS = ("height", "behind", "blocks/s", "round", "peers", "mempool", "ballots", "ballots/s", "anchors", "pid")

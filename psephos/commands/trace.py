@@ -14,7 +14,7 @@ from light.following.rpc_client import RpcClient, RpcFailure, gather_answers, he
 from light.following.traces import MESSAGES, OWN_WORD, Event, MergedTrace, event_view, explain, merge
 from psephos.helpers.output import add_json, result
 from psephos.helpers.target import add_target, open_target
-from serving.link_estimate import SLOWEST_ROUND_TRIP_S
+from serving.network.link_estimate import SLOWEST_ROUND_TRIP_S
 
 EXAMPLES = ("psephos trace", "psephos trace pending", "psephos trace 1 --json")
 TIMEOUT_S = 3 * SLOWEST_ROUND_TRIP_S  # the first call also connects

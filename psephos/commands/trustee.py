@@ -20,10 +20,10 @@ from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from psephos.commands.trustees import ROUNDS, CeremonyStatus, ceremonies_document, newest_ceremonies, read_ceremony
 from psephos.helpers.nodeclient import NodeClient
 from psephos.helpers.output import Document, add_json, result
-from serving.conditions import Code, has_code
-from serving.files import make_folder, write_atomically
-from serving.keyfiles import describe_key
-from serving.shell import shell_word
+from serving.disk.files import make_folder, write_atomically
+from serving.disk.keyfiles import describe_key
+from serving.monitoring.conditions import Code, has_code
+from serving.text.shell import shell_word
 
 FOLDER = Path("trustee")
 COPIED = ("genesis.json", CONFIG_FILES["observer"], KEY_FILES["observer"])

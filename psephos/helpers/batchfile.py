@@ -14,7 +14,7 @@ from merkle.leaves import leaf_of
 from psephos.helpers.leaffile import LeafFile
 from psephos.helpers.progress import UpdateBar, progress
 from psephos.helpers.treefile import TreeFile, write_tree
-from serving.files import writing_output
+from serving.disk.files import writing_output
 
 FORMATS = ("lines", "jsonl", "json", "csv")
 SHOWN_CHARS = 80

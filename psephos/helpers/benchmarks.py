@@ -14,7 +14,7 @@ from laboratory.bench import report
 from laboratory.bench.chart import require_library
 from laboratory.bench.testbed import Testbed
 from psephos.helpers.output import add_json
-from serving.files import writing_output
+from serving.disk.files import writing_output
 
 Result = TypeVar("Result")
 

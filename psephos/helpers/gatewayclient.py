@@ -11,9 +11,9 @@ import httpx
 from chain.errors import CommandError, as_command_error, describe
 from cluster.network import require
 from cluster.processes import ProcessTable
-from serving.authorities import HTTPS
-from serving.bounded_json import parse_json
-from serving.fetching import fetch
+from serving.network.authorities import HTTPS
+from serving.network.fetching import fetch
+from serving.text.bounded_json import parse_json
 
 WAIT_S = 30
 FINAL_WITHIN_S = 600  # while the network works, a change may wait so long behind a backlog on slow links

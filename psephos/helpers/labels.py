@@ -19,8 +19,8 @@ from merkle import trees
 from merkle.leaves import leaf_of
 from psephos.helpers.batchfile import Batch
 from psephos.helpers.treefile import TreeFile
-from serving.csv_escaping import inert
-from serving.files import writing_output
+from serving.disk.files import writing_output
+from serving.text.csv_escaping import inert
 
 LENGTH_MAX = 0xFFFF
 _UNESCAPED = "!*'()"  # as in JavaScript's encodeURIComponent

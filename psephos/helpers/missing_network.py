@@ -7,7 +7,7 @@ from pathlib import Path
 from chain.errors import CommandError
 from cluster.compose import ROOT, VERBS, ComposeProject
 from cluster.network import NetworkLayout
-from serving.shell import shell_word
+from serving.text.shell import shell_word
 
 
 def advice_without_network(options: argparse.Namespace) -> str:

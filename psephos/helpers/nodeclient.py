@@ -17,10 +17,10 @@ from chain.transaction import sign_transaction
 from cluster.network import NetworkLayout, load, require
 from cluster.processes import ProcessTable
 from light.following.rpc_client import ANSWER_BYTES_MAX, ANSWER_VALUES_MAX
-from serving.authorities import HTTPS
-from serving.bounded_json import parse_json
-from serving.conditions import Condition, read_conditions
-from serving.fetching import fetch
+from serving.monitoring.conditions import Condition, read_conditions
+from serving.network.authorities import HTTPS
+from serving.network.fetching import fetch
+from serving.text.bounded_json import parse_json
 
 GAS = 5_000_000
 TIMEOUT_S = 10.0

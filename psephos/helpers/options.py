@@ -3,7 +3,7 @@
 import argparse
 from pathlib import Path
 
-from serving.shell import shell_word
+from serving.text.shell import shell_word
 
 
 def add_data_dir(parser: argparse.ArgumentParser) -> None:

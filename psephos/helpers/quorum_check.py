@@ -7,7 +7,7 @@ from typing import Any
 from chain.errors import CommandError
 from chain.finality import quorum
 from psephos.helpers.nodeclient import NodeClient
-from serving.link_estimate import SLOWEST_ROUND_TRIP_S
+from serving.network.link_estimate import SLOWEST_ROUND_TRIP_S
 
 # A validator counts as active if it reaches the queried node's height within this time. It may have to ask for a block.
 SYNCED_S = 3 * SLOWEST_ROUND_TRIP_S

@@ -8,7 +8,7 @@ from chain.errors import CommandError
 from chain.fork import fork_document, parse_fork
 from light.following.agreed import Loss, NeededPoint
 from psephos.helpers.rewinding import RewindResult
-from serving.files import delete_leftovers, write_atomically
+from serving.disk.files import delete_leftovers, write_atomically
 
 FILE_NAME = "rewind.json"
 

@@ -25,9 +25,9 @@ from light.following.publication_files import newest_published, set_aside
 from light.reading.reads import prove_account
 from light.reading.state import genesis_state, load_state
 from light.source import Source
-from serving.files import delete_leftovers, sync_folder
-from serving.forks import FILE_NAME, Forks
-from serving.keyfiles import load_key
+from serving.disk.files import delete_leftovers, sync_folder
+from serving.disk.keyfiles import load_key
+from serving.monitoring.forks import FILE_NAME, Forks
 from serving.settings import load_genesis
 
 

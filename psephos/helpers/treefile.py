@@ -18,7 +18,7 @@ from typing import IO
 from chain.errors import OperatorError
 from merkle.log import HASH_BYTES, Frontier, inclusion_proof
 from merkle.trees import RFC6962
-from serving.files import (
+from serving.disk.files import (
     writing,
 )
 

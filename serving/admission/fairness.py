@@ -45,7 +45,7 @@ from contextvars import ContextVar
 from itertools import chain
 from typing import Generic, TypeVar
 
-from serving.tasks import mark_retrieved
+from serving.process.tasks import mark_retrieved
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")

@@ -55,8 +55,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from serving.admission.fairness import FairQueue
-from serving.tasks import call_later
-from serving.workers import THREADS
+from serving.process.tasks import call_later
+from serving.process.workers import THREADS
 
 if TYPE_CHECKING:  # BlockchainClient imports this module, and must not load aiohttp's server
     from serving.http.connections import GuardedConnection

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 
 from serving.admission.fairness import FairQueue
-from serving.tasks import call_later
+from serving.process.tasks import call_later
 
 ACCEPTS_MAX = 1_024  # in one pass; each takes some microseconds
 SET_UPS_MAX = 48  # in one pass; each costs about as much as a vote

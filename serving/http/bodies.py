@@ -14,8 +14,8 @@ from aiohttp import hdrs, web
 
 from serving.http.connections import ConnectionGuard
 from serving.http.content_length import declared_bytes
-from serving.link_estimate import LEAST_BYTES_PER_S
-from serving.tasks import wait_at_most
+from serving.network.link_estimate import LEAST_BYTES_PER_S
+from serving.process.tasks import wait_at_most
 
 CODINGS = {"gzip": 31, "x-gzip": 31, "deflate": 15}  # names from RFC 9110, section 8.4.1, with zlib's `wbits` for each
 ACCEPTED_ENCODINGS = "gzip, deflate"

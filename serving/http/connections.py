@@ -2,7 +2,7 @@
 
 aiohttp's own timeouts start only once a request's headers have arrived. Without this guard, a client could stay
 connected for ever by sending incomplete headers, or by never reading the response. Headers have a fixed time.
-A body or an answer may take as long as it moves at the least rate of `serving.link_estimate`.
+A body or an answer may take as long as it moves at the least rate of `serving.network.link_estimate`.
 """
 
 import asyncio
@@ -21,9 +21,9 @@ from aiohttp import web
 
 from serving.admission.fairness import CLIENT, Allowance, Budget
 from serving.http.websocket_frames import Frames
-from serving.link_estimate import idle_since
-from serving.stopping import StopSignal
-from serving.tasks import cancel_and_wait, spawn, wait_at_most
+from serving.network.link_estimate import idle_since
+from serving.process.stopping import StopSignal
+from serving.process.tasks import cancel_and_wait, spawn, wait_at_most
 
 log = logging.getLogger(__name__)
 

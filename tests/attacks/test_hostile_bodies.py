@@ -41,7 +41,7 @@ from portal.mount import PORTAL
 from serving.admission.fairness import Budget
 from serving.http.bodies import ANY_RATIO_BYTES
 from serving.http.server import HttpServer
-from serving.metrics import COMMON, MetricsServer, Page
+from serving.monitoring.metrics import COMMON, MetricsServer, Page
 from tests.support.gateway_network import OPERATIONS, Network
 from tests.support.lone_node import SECRET, LoneNode, make_token
 from tests.support.rpc_requests import call, served

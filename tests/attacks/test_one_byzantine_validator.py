@@ -26,7 +26,7 @@ from gateway.votes.results import read_results
 from gateway.votes.views import vote_status
 from light.following.publication_files import published_blocks
 from psephos.helpers.rewinding import rewind_gateway
-from serving.tasks import cancel_and_wait, spawn
+from serving.process.tasks import cancel_and_wait, spawn
 from tests.support.lost_records import (
     ANCHOR,
     BOUND_S,

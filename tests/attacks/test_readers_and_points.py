@@ -25,7 +25,7 @@ from light.following.pool import NoValidator
 from light.source import TIMEOUT_S, Source
 from portal.explorer.live import network_view
 from psephos.helpers.rewinding import rewind_gateway
-from serving.tasks import cancel_and_wait, spawn
+from serving.process.tasks import cancel_and_wait, spawn
 from tests.support.lost_records import (
     BOUND_S,
     Case,

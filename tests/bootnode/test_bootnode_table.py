@@ -24,7 +24,7 @@ from bootnode.table import InvalidRecordTable, OutdatedRecord, RecordRefused, Re
 from chain.domain import Domain
 from chain.signing import SigningKey
 from node.p2p.discovery import ANSWER_BYTES_MAX
-from serving.endpoint import HOST_CHARACTERS_MAX
+from serving.network.endpoint import HOST_CHARACTERS_MAX
 
 DOMAIN = Domain(7770, bytes(range(32)))
 NOW_S = 1_000

@@ -22,7 +22,7 @@ from node.config import load_config
 from node.rpc.methods.common.dev_accounts import MNEMONIC
 from node.storage.guardfile import GuardFile
 from psephos.cli import main
-from serving.keyfiles import load_key, read_secret
+from serving.disk.keyfiles import load_key, read_secret
 from serving.settings import load_genesis, load_settings
 
 

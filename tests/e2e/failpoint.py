@@ -18,7 +18,7 @@ from typing import Any
 from node import service
 from node.storage import guardfile
 from node.storage.leveldb import LevelDB
-from serving.files import sync_folder
+from serving.disk.files import sync_folder
 
 COMPACT_BYTES = 6_000
 

@@ -27,7 +27,7 @@ from laboratory.chaos.sampler import Usage
 from laboratory.history import ACKNOWLEDGED
 from laboratory.plan import Fault, Plan
 from laboratory.planfile import dump_plan, read_plan
-from serving.link_faults import LinkFault
+from serving.experiments.link_faults import LinkFault
 from tests.support.laboratory import check_low_bandwidth_links, check_split, commands, fault_times, read_run
 from tests.support.processes import Cluster
 

@@ -13,7 +13,7 @@ from chain.secret.codes import public_credential, write_code
 from chain.secret.group import point_text
 from psephos.commands.election import codes as votercodes
 from psephos.helpers.gatewayclient import GatewayClient
-from serving import files
+from serving.disk import files
 from tests.support.organiser import Organiser, in_process
 from tests.support.processes import Cluster
 

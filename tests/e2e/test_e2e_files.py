@@ -13,7 +13,7 @@ from cluster.network import require
 from connectors.publish.config import PublishConfig
 from gateway.config import GatewayConfig
 from node.config import NodeConfig
-from serving import forks
+from serving.monitoring import forks
 from tests.support.deployment import BATCH, WITHIN_S, Start, deploy, vote
 from tests.support.manual import TEXT, commands
 from tests.support.organiser import Organiser, in_process

@@ -13,7 +13,7 @@ import pytest
 from aiosmtpd.smtp import AuthResult
 
 from gateway.access import hash_api_key
-from serving.keyfiles import store_key
+from serving.disk.keyfiles import store_key
 from tests.support.election_pages import rows_of
 from tests.support.mailbox import mailbox
 from tests.support.organiser import COUNTED_S, Organiser, in_process

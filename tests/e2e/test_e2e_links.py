@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from cluster.network import require
-from serving.link_faults import FILE, LinkFault, encode_faults
+from serving.experiments.link_faults import FILE, LinkFault, encode_faults
 from tests.support.processes import Cluster, until
 
 pytestmark = pytest.mark.e2e

@@ -21,7 +21,7 @@ from node.p2p.payloads import pack_status
 from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, encode_hello
 from node.p2p.tls import make_credentials
 from node.storage.guardfile import GuardFile
-from serving.keyfiles import load_key
+from serving.disk.keyfiles import load_key
 from serving.settings import load_genesis
 from tests.support.organiser import in_process
 from tests.support.processes import Cluster, until

@@ -24,7 +24,7 @@ from aiohttp import ClientSession, web
 
 from gateway.blockchain_client import BlockchainClient, ValidatorNode, load_client_config
 from gateway.messages.requests import parse_batch_id
-from serving.conditions import Code, has_code, read_conditions
+from serving.monitoring.conditions import Code, has_code, read_conditions
 from tests.support.organiser import in_process
 from tests.support.processes import ENVIRONMENT, Cluster, command, free_ports, until
 

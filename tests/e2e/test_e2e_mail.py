@@ -14,7 +14,7 @@ from aiosmtpd.smtp import AuthResult
 
 from psephos.commands.election import mail as mailing
 from psephos.commands.election import mailserver
-from serving.files import appending
+from serving.disk.files import appending
 from tests.support.election_pages import cast_by_http, rows_of
 from tests.support.mailbox import mailbox
 from tests.support.organiser import in_process

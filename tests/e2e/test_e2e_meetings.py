@@ -22,7 +22,7 @@ from chain.secret.ballot import derive_credential, read_election
 from chain.secret.codes import CODES, public_credential, write_code
 from chain.secret.group import point_text
 from chain.secret.packed import encrypt_and_pack
-from serving.keyfiles import random_scalar
+from serving.disk.keyfiles import random_scalar
 from tests.support.organiser import COUNTED_S, Organiser, in_process
 from tests.support.processes import Cluster, until
 

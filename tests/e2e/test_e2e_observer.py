@@ -7,7 +7,7 @@ from chain.hexes import data
 from chain.transaction import sign_transaction
 from cluster.network import require
 from cluster.processes import ProcessTable
-from serving.keyfiles import create_key
+from serving.disk.keyfiles import create_key
 from tests.support.lone_node import ALICE, BOB, CHAIN_ID
 from tests.support.processes import Cluster, until
 

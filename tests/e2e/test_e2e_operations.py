@@ -12,7 +12,7 @@ from typing import Any
 import httpx
 import pytest
 
-from serving.conditions import Code, has_code, read_conditions
+from serving.monitoring.conditions import Code, has_code, read_conditions
 from tests.support.manual import commands
 from tests.support.processes import ENVIRONMENT, command, free_ports, until, until_it_succeeds
 from tests.support.system import needs_loopback_addresses

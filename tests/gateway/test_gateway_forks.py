@@ -25,7 +25,7 @@ from light.following.pool import NoValidator
 from light.reading.state import VerifiedState
 from psephos.helpers import rewinding
 from psephos.helpers.rewinding import RewindResult, rewind_gateway
-from serving.forks import Forks
+from serving.monitoring.forks import Forks
 from tests.support.gateway_network import Caller, Network, client_settings, until
 from tests.support.lone_node import BOB, GATEWAY_KEY, VALIDATOR_KEYS
 from tests.support.organiser import in_process

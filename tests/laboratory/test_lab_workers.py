@@ -70,7 +70,7 @@ def test_workers_end_with_a_killed_parent(command: list[str], tmp_path: Path) ->
 SIGNALLED = """
 import os, sys, time
 from laboratory.workers import workers
-from serving.interrupts import run_interruptibly
+from serving.process.interrupts import run_interruptibly
 
 def work():
     with workers(1) as pool:

@@ -18,7 +18,7 @@ from light.following.pool import REVERTED, NoValidator, Pool, ValidatorNode
 from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from light.reading import reads
 from light.reading.reads import ChainReader
-from serving.tasks import cancel_and_wait
+from serving.process.tasks import cancel_and_wait
 from tests.support.chain import ELECTIONS, Chain, create_election
 from tests.support.held_meeting import Meeting, served
 from tests.support.lone_node import LoneNode

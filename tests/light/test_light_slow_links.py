@@ -32,7 +32,7 @@ from light.following.pool import STRAGGLER_S, NoValidator
 from light.following.rpc_client import RpcFailure
 from light.following.walk import Walk
 from light.reading.reads import ChainReader
-from serving.warnings import LATELY_S
+from serving.monitoring.warnings import LATELY_S
 from tests.support.lines import Line, Trickle
 from tests.support.lone_node import ALICE
 from tests.support.lost_records import assert_confirmed, vote

@@ -9,8 +9,8 @@ import pytest
 from chain.address import parse_address
 from node.config import load_config
 from node.rpc.limits import Limits
-from serving.endpoint import parse_endpoint
-from serving.keyfiles import SecretError, create_key, load_key
+from serving.disk.keyfiles import SecretError, create_key, load_key
+from serving.network.endpoint import parse_endpoint
 from serving.settings import ConfigError
 
 

@@ -11,7 +11,7 @@ from node.rpc.server import RpcServer
 from node.storage.filedisk import FileDisk
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
-from serving.histogram import Histograms
+from serving.monitoring.histogram import Histograms
 from tests.support.lone_node import ALICE, ANCHOR_CALL, BOB, GATEWAY_KEY, Caller, LoneNode
 
 

@@ -13,7 +13,7 @@ from cluster.ports import free_ports as free_ports
 from node.config import load_config
 from node.p2p.connection import monotonic_ms
 from node.service import Service
-from serving.tasks import cancel_and_wait
+from serving.process.tasks import cancel_and_wait
 from tests.support.gateway_network import until
 from tests.support.organiser import in_process
 from tests.support.rpc_requests import post

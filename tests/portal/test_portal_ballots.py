@@ -19,7 +19,7 @@ from chain.election.signed import sign_ballot
 from chain.secret.ballot import derive_credential
 from chain.secret.group import ORDER, multiply_base, point_text
 from chain.secret.packed import encrypt_and_pack
-from serving import csv_escaping
+from serving.text import csv_escaping
 from tests.support.scripts import NEEDS_NODE, run
 
 pytestmark = NEEDS_NODE

@@ -23,7 +23,7 @@ from laboratory.plan import Plan
 from node.storage.leveldb import LevelDB
 from node.storage.pruning import KEEP_MIN
 from node.storage.store import Store
-from serving.files import write_atomically
+from serving.disk.files import write_atomically
 from tests.power.disk import Disk
 from tests.power.tree import LOSSES, Loss
 from tests.support.organiser import Organiser, in_process

@@ -12,7 +12,7 @@ import pytest
 
 from chain.contracts import trustees
 from psephos.cli import main
-from serving.files import delete, write_atomically
+from serving.disk.files import delete, write_atomically
 from tests.power.disk import Disk
 from tests.power.tree import LOSSES, Loss
 from tests.support.organiser import Organiser, in_process

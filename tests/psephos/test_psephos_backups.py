@@ -27,7 +27,7 @@ from node.storage.restoring import finish_restore
 from psephos.cli import main
 from psephos.helpers.backups import checksum
 from serving.admission.fairness import FairLock
-from serving.keyfiles import read_or_make_secret
+from serving.disk.keyfiles import read_or_make_secret
 from tests.support.disk_chain import KEYS, Chain, number
 
 

@@ -12,7 +12,7 @@ from node.consensus.guard import Resumption, replay
 from node.storage.guardfile import GuardFile
 from psephos.cli import main
 from psephos.commands.validators import describe_fault_tolerance
-from serving.keyfiles import load_key
+from serving.disk.keyfiles import load_key
 from serving.settings import load_genesis
 
 

@@ -8,7 +8,7 @@ import pytest
 from eth_account import Account
 
 from psephos.cli import main
-from serving.keyfiles import load_key
+from serving.disk.keyfiles import load_key
 
 SECRET = bytes(range(1, 33))
 ADDRESS = str(Account.from_key(SECRET).address).lower()

@@ -11,7 +11,7 @@ import pytest
 from chain.errors import CommandError
 from psephos.helpers.gatewayclient import ANSWER_BYTES_MAX, GatewayClient
 from psephos.helpers.nodeclient import NodeClient
-from serving.fetching import fetch
+from serving.network.fetching import fetch
 
 
 def test_the_wait_for_a_receipt_outlasts_a_restart_and_a_rate_limit() -> None:

@@ -26,7 +26,7 @@ from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
 from portal.sources import checker
 from psephos.helpers.backups import Manifest, checksum, proven_head
-from serving.keyfiles import load_key
+from serving.disk.keyfiles import load_key
 from serving.settings import load_genesis
 from tests.support.chain import GENESIS
 from tests.support.disk_chain import Chain, number

@@ -44,7 +44,7 @@ THREADS_ONLY_COMPUTE = {
     "light/reading/recount.py",
     "light/following/walk.py",
     "serving/http/bodies.py",
-    "serving/metrics.py",
+    "serving/monitoring/metrics.py",
 }
 
 
@@ -270,7 +270,7 @@ def test_names_of_test_files_are_unique() -> None:
 
 
 def test_every_http_client_trusts_the_same_authorities() -> None:
-    """They are `serving.authorities.HTTPS`. Chaos is left out: it calls only the plain HTTP of its own network."""
+    """They are `serving.network.authorities.HTTPS`. Chaos is left out: it calls its own network, in plain HTTP."""
     wanted = {f"httpx.{name}": "verify=HTTPS" for name in ("Client", "AsyncClient", "get", "post", "stream", "request")}
     wanted |= {"aiohttp.ClientSession": "connector=", "aiohttp.TCPConnector": "ssl=HTTPS"}
     clients = [
@@ -330,7 +330,7 @@ def test_pages_never_insert_text_as_html_or_load_from_other_hosts(path: Path) ->
 
 
 def test_no_server_closes_a_file_under_a_running_thread() -> None:
-    """Use `serving.tasks.in_thread` for files and databases: it waits for its thread, even if it is cancelled."""
+    """Use `serving.process.tasks.in_thread` for files and databases: it waits for its thread, even if cancelled."""
     users = {shown(path) for path in MODULES if "to_thread(" in path.read_text()}
     assert {
         name for name in users if not name.startswith(("cluster/", "laboratory/", "psephos/"))

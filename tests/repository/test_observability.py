@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 import yaml  # type: ignore[import-untyped]
 
-from serving.conditions import Code
+from serving.monitoring.conditions import Code
 from tests.support.metrics_document import EVERY, PATH, between, render
 from tests.support.promql import FOLDER, GIVEN, alerts, base_of, expressions, names_in, panels
 

@@ -1,4 +1,4 @@
-"""Psephos does without what only Linux has. tests/serving/test_serving_files.py tests the ways to sync a file."""
+"""Psephos does without what only Linux has. tests/serving/disk/test_serving_files.py tests the ways to sync a file."""
 
 import asyncio
 import gc
@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from cluster.processes import ROOT, ask_ps
-from serving import interpreter
 from serving.http.connections import raise_file_limit
+from serving.process import interpreter
 from tests.support.processes import ENVIRONMENT, command
 
 needs_ps = pytest.mark.skipif(shutil.which("ps") is None, reason="this machine has no ps")

@@ -7,7 +7,7 @@ import pytest
 from pydantic import Field
 from pydantic_settings import SettingsConfigDict
 
-from serving.endpoint import Endpoint, parse_bind, parse_endpoint
+from serving.network.endpoint import Endpoint, parse_bind, parse_endpoint
 from serving.settings import (
     Bind,
     ConfigError,

@@ -13,7 +13,7 @@ from typing import Any, ParamSpec, TypeVar
 
 import pytest
 
-from serving.tasks import supervise
+from serving.process.tasks import supervise
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -20,7 +20,7 @@ from chain.election.definition import read_definition
 from chain.election.question import marks_of
 from chain.election.signed import sign_ballot
 from chain.secret.ballot import derive_credential
-from serving.keyfiles import random_scalar
+from serving.disk.keyfiles import random_scalar
 from tests.support.assembler import assemble, creation_of
 from tests.support.organiser import COUNTED_S, Organiser, in_process
 from tests.support.processes import Cluster, until

@@ -9,7 +9,7 @@ import orjson
 
 from light.following.call_meter import Transfer
 from light.following.rpc_client import RpcFailure
-from serving.link_estimate import LEAST_BYTES_PER_S
+from serving.network.link_estimate import LEAST_BYTES_PER_S
 
 PART_S = 0.05
 HEADERS_BYTES = 200

@@ -30,7 +30,7 @@ from node.monitoring.trace import Trace
 from node.p2p.events import PeerInfo
 from node.rpc.methods.common.dev_accounts import MNEMONIC, derive
 from node.storage.ledger import Ledger
-from serving.conditions import Condition
+from serving.monitoring.conditions import Condition
 from tests.support.elections import document
 
 CHAIN_ID = 7770

@@ -13,7 +13,7 @@ from gateway.votes.casting import answer_for, cast_vote
 from light.checking.records import Anchor
 from light.following.follower import Follower
 from light.following.pool import Pool, ValidatorStatus
-from serving.tasks import cancel_and_wait, spawn
+from serving.process.tasks import cancel_and_wait, spawn
 from tests.support.two_histories import PUBLIC_URL, Conduct, TwoHistories, soon
 
 BOUND_S = 30  # of fake time, for anything that a reader does

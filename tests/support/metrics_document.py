@@ -12,7 +12,7 @@ from bootnode.server import METRICS as BOOTNODE
 from connectors.metrics import AFFORDABLE, MIRRORED
 from gateway.api.metrics import METRICS as GATEWAY
 from node.monitoring.metrics import METRICS as NODE
-from serving.metrics import COMMON, FORK_DETECTED, Metric
+from serving.monitoring.metrics import COMMON, FORK_DETECTED, Metric
 
 PATH = Path(__file__).resolve().parents[2] / "docs" / "MONITORING.md"
 BEGIN, END = "<!-- metrics: written by tests/support/metrics_document.py -->\n", "<!-- end of metrics -->\n"

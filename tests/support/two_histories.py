@@ -31,7 +31,7 @@ from light.source import Source
 from node.rpc.api import Api
 from node.rpc.dispatch import Dispatcher
 from node.rpc.limits import Limits
-from serving.tasks import cancel_and_wait, spawn
+from serving.process.tasks import cancel_and_wait, spawn
 from tests.support.fake_time import EPOCH_S, run_on_fake_time
 from tests.support.lines import Line
 from tests.support.lone_node import ALICE, GATEWAY_KEY, LoneNode

@@ -11,7 +11,7 @@ from itertools import groupby
 from chain.election.methods import preferences
 from chain.election.question import Question
 from chain.election.result import Rows
-from serving.csv_escaping import inert
+from serving.text.csv_escaping import inert
 
 PIECE_CHARACTERS = 1 << 14
 

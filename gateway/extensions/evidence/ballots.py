@@ -17,7 +17,7 @@ from gateway.extensions.evidence.ballot_files import PIECE_CHARACTERS, as_blt, a
 from gateway.messages.problems import Conflict, Unavailable, not_valid, unknown_election
 from serving.admission.fairness import CLIENT, Budget, FairSlots
 from serving.admission.reads import leave_place
-from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
+from serving.process.logs import REQUEST_ID, REQUEST_ID_HEADER
 
 DOWNLOADS_AT_ONCE = 8  # each may keep the ballots of a whole election in memory
 DOWNLOADS: web.AppKey[FairSlots] = web.AppKey("ballot_downloads", FairSlots)

@@ -24,8 +24,8 @@ from light.reading.definitions import ProvenElection, ProvenTally
 from light.reading.record_writer import RecordWriter, Snapshot, content_hash
 from serving.admission.fairness import Allowance
 from serving.admission.reads import leave_place, take_place
-from serving.files import sync_file
-from serving.tasks import cancel_and_wait, in_thread, mark_retrieved
+from serving.disk.files import sync_file
+from serving.process.tasks import cancel_and_wait, in_thread, mark_retrieved
 
 SMALL_BYTES_MAX = 4 << 20  # of the ballots and the roll of a record in the lane for small ones
 PART_BYTES = 1 << 18

@@ -18,7 +18,7 @@ from light.reading.definitions import ProvenElection
 from light.reading.record_writer import RecordWriter
 from serving.admission.overload import Overloaded
 from serving.admission.reads import leave_place
-from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
+from serving.process.logs import REQUEST_ID, REQUEST_ID_HEADER
 
 log = logging.getLogger(__name__)
 

@@ -37,7 +37,7 @@ from light.checking.identifiers import show_election_id
 from light.checking.records import CallRecord, Refusal, create_call, election_call, roll_call
 from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
-from serving.workers import compute
+from serving.process.workers import compute
 
 RARE_BELOW = 5  # a weight that fewer voters share is rare
 # The refusals whose first argument is the place of an entry in the call.

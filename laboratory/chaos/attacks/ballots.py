@@ -21,7 +21,7 @@ from chain.transaction import sign_transaction
 from laboratory.chaos.attacks.target import REQUESTS_MAX, RETRY_S, AttackTarget
 from light.checking.records import cast_batch
 from light.following.rpc_client import hex_bytes, hex_int, rpc_call
-from serving.keyfiles import random_scalar
+from serving.disk.keyfiles import random_scalar
 
 BALLOTS = 4  # in each transaction: too few to gain from being checked together
 QUESTION = Question("Chaos", tuple(map(Option, "abcde")))

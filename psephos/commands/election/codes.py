@@ -50,7 +50,7 @@ from psephos.helpers.follow import add_source_options, open_source
 from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
 from psephos.helpers.output import Document, add_json, printable, result
 from psephos.helpers.progress import progress
-from serving.files import rename
+from serving.disk.files import rename
 
 PROVEN_WITHIN_S = 30.0
 POLL_INTERVAL_S = 0.2

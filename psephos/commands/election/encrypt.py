@@ -21,7 +21,7 @@ from light.reading.definitions import option_number
 from psephos.commands.election.verify import ask_credential, check_with_options, network_mark, opened
 from psephos.helpers.output import printable
 from psephos.helpers.trust import add_trust_options
-from serving.keyfiles import random_scalar
+from serving.disk.keyfiles import random_scalar
 
 _MARKED = re.compile(r"(.+)=(\d{1,9})", re.ASCII | re.DOTALL)
 

@@ -29,7 +29,7 @@ from psephos.commands.election.votertable import Row, read_rows, read_table
 from psephos.helpers.gatewayclient import GatewayClient, add_gateway_options, find_gateway
 from psephos.helpers.output import printable
 from psephos.helpers.progress import progress
-from serving.files import appending
+from serving.disk.files import appending
 from serving.http.hosts import LOCAL, is_address
 
 Compose = Callable[[Letter], EmailMessage]

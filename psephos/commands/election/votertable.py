@@ -15,8 +15,8 @@ from typing import NamedTuple
 from chain.contracts.elections.roll import WEIGHT_MAX
 from chain.errors import CommandError, as_command_error
 from psephos.helpers.output import printable
-from serving.csv_escaping import inert, plain
-from serving.files import write_atomically
+from serving.disk.files import write_atomically
+from serving.text.csv_escaping import inert, plain
 
 Row = dict[str, str]
 

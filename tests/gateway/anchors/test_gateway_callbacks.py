@@ -18,7 +18,7 @@ from gateway.api.anchors import anchor_of
 from gateway.config import CallbacksConfig
 from gateway.messages.requests import AnchorBody
 from psephos.helpers.rewinding import rewind_gateway
-from serving.keyfiles import SecretError, read_secret
+from serving.disk.keyfiles import SecretError, read_secret
 from tests.support.gateway_network import Network, client_settings, until
 from tests.support.two_gateways import two_sites
 

@@ -25,7 +25,7 @@ from portal.mount import PORTAL
 from serving.admission import overload
 from serving.admission.overload import BULK_READ_PLACES, LOOKUP_PLACES, SLICE_BYTES, SMALL_LOOKUP_PLACES, WorkQueue
 from serving.http.connections import ConnectionGuard
-from serving.logs import REQUEST_ID
+from serving.process.logs import REQUEST_ID
 from tests.support.gateway_network import Caller, Network, key_for, until
 from tests.support.raw_requests import ROUTED, open_connection, post, read_answer, request
 

@@ -12,8 +12,8 @@ from gateway.api.metrics import METRICS, fill
 from gateway.server import make_app, make_server
 from gateway.service import Gateway
 from node.rpc import fast_calls, listener
-from serving.logs import REQUEST_ID, read_request_id
-from serving.metrics import Page
+from serving.monitoring.metrics import Page
+from serving.process.logs import REQUEST_ID, read_request_id
 from tests.support.gateway_network import Caller, Network, journal_of, until
 
 UNREACHABLE = ("psephos_gateway_validator_status", ("unreachable", "validator-1"))

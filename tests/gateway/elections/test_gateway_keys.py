@@ -20,7 +20,7 @@ from gateway.outbox.disk import InUse
 from gateway.outbox.journal import open_journal
 from gateway.server import open_gateway
 from light.checking.records import create_call
-from serving.keyfiles import SecretError
+from serving.disk.keyfiles import SecretError
 from tests.support.gateway_network import SECRET, Caller, Network, until
 from tests.support.lone_node import ADDRESSES, GATEWAY_KEY
 from tests.support.records import DOMAIN

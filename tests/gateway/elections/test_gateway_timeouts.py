@@ -17,8 +17,8 @@ from gateway.messages.timestamps import format_time
 from gateway.server import make_app
 from light.checking.records import election_call
 from light.following.pool import NoValidator
-from serving.keyfiles import store_key
-from serving.metrics import Page
+from serving.disk.keyfiles import store_key
+from serving.monitoring.metrics import Page
 from tests.support.gateway_network import Network, until
 from tests.support.lone_node import ALICE, VALIDATOR_KEYS
 from tests.support.organiser import in_process

@@ -82,7 +82,7 @@ async def test_slow_links_and_disks_are_named_once_with_their_figures(
     async with network.gateway() as (gateway, api):
         say(network, range(1, 2), peers=peers, slowWriteMs=hex(11_500))
         await until(lambda: link in caplog.text, "the log names the link")
-        monkeypatch.setattr("serving.warnings.SLOW_WRITE_S", 1e-9)
+        monkeypatch.setattr("serving.monitoring.warnings.SLOW_WRITE_S", 1e-9)
         assert (await api.vote("first")).json()["status"] == "confirmed"
         assert journal_of(gateway).writes.slow_s()
         for sentences in (
@@ -94,4 +94,4 @@ async def test_slow_links_and_disks_are_named_once_with_their_figures(
         assert gateway.pool.block_s < 1, "one validator's word lengthens no wait"
         say(network, peers=peers)
         await until(lambda: gateway.pool.block_s > 3, "a block may take the transfer that all of them report")
-    assert caplog.record_tuples.count(("serving.conditions", logging.WARNING, disk)) == 1
+    assert caplog.record_tuples.count(("serving.monitoring.conditions", logging.WARNING, disk)) == 1

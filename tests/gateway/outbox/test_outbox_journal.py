@@ -20,7 +20,7 @@ from gateway.outbox.format import encode_accepted
 from gateway.outbox.journal import Journal, Storage
 from gateway.outbox.segments import Segments
 from light.checking.records import Ballot, Location, Refusal
-from serving.batcher import BatchFailed
+from serving.process.batcher import BatchFailed
 from tests.support.gateway_network import until
 from tests.support.records import (
     BALLOTS,

@@ -7,7 +7,7 @@ import pytest
 from chain.contracts.elections import storage
 from laboratory.chaos.attacks.ballots import send_small_secret_batches
 from laboratory.chaos.attacks.target import AttackTarget, ListenAddress
-from serving.tasks import cancel_and_wait
+from serving.process.tasks import cancel_and_wait
 from tests.support.gateway_fixtures import *  # noqa: F403  # pytest finds fixtures by their names in this module
 from tests.support.gateway_network import Network, until
 from tests.support.lone_node import VALIDATOR_KEYS

@@ -19,7 +19,7 @@ from node.monitoring.metrics import METRICS, NodeMetrics, count_ballots
 from node.p2p.events import PeerInfo
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
-from serving.metrics import Page
+from serving.monitoring.metrics import Page
 from tests.support.elections import document, one_of
 from tests.support.ledgers import CHAIN_ID, GATEWAY_KEY, VALIDATOR_KEYS
 from tests.support.lone_node import VALIDATOR_KEYS as RPC_KEYS

@@ -5,7 +5,7 @@ import logging
 import pytest
 
 from node.monitoring.warnings import describe_failed_round, list_warnings
-from serving.conditions import ConditionLog
+from serving.monitoring.conditions import ConditionLog
 
 OWN, OTHER = b"\x11" * 20, b"\x22" * 20
 

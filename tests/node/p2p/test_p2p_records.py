@@ -22,7 +22,7 @@ from chain.signing import recover
 from merkle import rlp
 from merkle.keccak import keccak256
 from node.p2p.addressbook import PEERS_MAX, AddressBook, InvalidAddressBook
-from serving.endpoint import Endpoint
+from serving.network.endpoint import Endpoint
 from tests.support.peers import DOMAIN, key_of
 
 endpoints = st.builds(

@@ -9,7 +9,7 @@ import pytest
 from node.p2p.kinds import FrameKind
 from node.p2p.policy import NetworkPolicy
 from node.p2p.switch import SwitchedConnection
-from serving.link_faults import READ_EVERY_MS, LinkFault, delay_ms, encode_faults, mbit_s
+from serving.experiments.link_faults import READ_EVERY_MS, LinkFault, delay_ms, encode_faults, mbit_s
 from tests.support.peers import NEVER_MS, QUICK, WITH_TIMEOUTS, Node, PeerGroup, SessionClock, key_of, until
 
 CUT = LinkFault("partition", ("1",))

@@ -15,7 +15,7 @@ from node.rpc.limits import Limits
 from node.rpc.server import RpcServer
 from serving.admission.fairness import CLIENT
 from serving.admission.pacing import SMALL_BATCH_MAX
-from serving.histogram import Calls
+from serving.monitoring.histogram import Calls
 from tests.support.lone_node import BOB, LoneNode
 from tests.support.rpc_requests import SENT, call, post, served
 from tests.support.system import needs_loopback_addresses

@@ -19,7 +19,7 @@ from node.rpc import jsonrpc
 from node.rpc.limits import Limits
 from node.rpc.server import Operators, RpcServer
 from node.rpc.token import BadToken, check_token
-from serving.keyfiles import SecretError, read_or_make_secret
+from serving.disk.keyfiles import SecretError, read_or_make_secret
 from tests.support.gateway_network import until
 from tests.support.lone_node import SECRET, Caller, LoneNode, RpcFailure, make_token
 from tests.support.raw_websocket import HANDSHAKE, frame

@@ -21,7 +21,7 @@ from node.rpc.limits import Limits
 from node.rpc.methods.common.params import LOG_FILTER
 from node.rpc.working_memory import PASS_BYTES, Holder, Shed, WorkingMemory
 from serving.admission.fairness import CLIENT
-from serving.tasks import cancel_and_wait
+from serving.process.tasks import cancel_and_wait
 from tests.support.gateway_network import until
 from tests.support.lone_node import ALICE, BOB, GATEWAY_KEY, LoneNode
 from tests.support.rpc_requests import call, poll, served

@@ -20,8 +20,8 @@ from node.trustee.duties import TrusteeSecrets
 from node.trustee.planner import RETRY_AFTER_S, Planner, elections_in, has_only_records
 from node.trustee.role import LANE_SIZES, AbsentTrustee, Trustee
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
-from serving.conditions import Condition
-from serving.keyfiles import SecretError
+from serving.disk.keyfiles import SecretError
+from serving.monitoring.conditions import Condition
 from tests.support.chain import (
     ELECTIONS,
     GATEWAY,

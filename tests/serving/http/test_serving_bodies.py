@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from serving.http.bodies import ANY_RATIO_BYTES, MEMBERS_MAX, BodyRefused, read_body, unpack
 from serving.http.connections import ConnectionGuard
-from serving.logs import configure
+from serving.process.logs import configure
 
 MAX = 4096
 BODIES = st.binary(max_size=MAX)

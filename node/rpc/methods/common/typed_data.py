@@ -8,7 +8,7 @@ from chain.errors import short_repr
 from merkle.keccak import keccak256
 from node.rpc.definitions import BadValue, JsonType
 from node.rpc.methods.common.params import BOOLEAN
-from serving.bounded_json import BadDocument, parse_json
+from serving.text.bounded_json import BadDocument, parse_json
 
 _ARRAY = re.compile(r"(.+)\[(\d*)\]", re.ASCII)
 _INTEGER = re.compile(r"(u?)int(\d*)", re.ASCII)

@@ -1,0 +1,87 @@
+"""Reads the HTTP answers of servers that are not trusted, within limits of size, idle time and rate."""
+
+import asyncio
+import json
+import time
+
+import httpx
+
+from serving.network.link_estimate import LEAST_BYTES_PER_S, SLOWEST_ROUND_TRIP_S, UPLOAD_BYTES_PER_S, idle_since
+
+CONNECTING_S = 3 * SLOWEST_ROUND_TRIP_S  # TCP and TLS 1.2
+
+
+def fetch(client: httpx.Client, method: str, url: str, bytes_max: int, body: object = None) -> tuple[int, bytes]:
+    """Send a request, with `body` as JSON unless it is None. Returns the answer's status and body.
+
+    The client's timeout is an idle timeout. An answer may take longer while it keeps the least rate.
+    Raises httpx.HTTPError, also if `url` is malformed, or the answer exceeds `bytes_max` or is compressed.
+    """
+    sent = _encoded(body)
+    limit_s = _idle_timeout_s(client, sent)
+    with client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as answer:
+        download = _Download(answer, bytes_max, limit_s)
+        for part in answer.iter_bytes():
+            download.append(part)
+    return answer.status_code, bytes(download.content)
+
+
+async def fetch_async(
+    client: httpx.AsyncClient, method: str, url: str, bytes_max: int, body: object = None
+) -> tuple[int, bytes]:
+    """Like `fetch`, on the event loop. Also raises TimeoutError, if the answer's headers trickle."""
+    sent = _encoded(body)
+    limit_s = _idle_timeout_s(client, sent)
+    async with (
+        asyncio.timeout(CONNECTING_S + limit_s) as for_headers,
+        client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as answer,
+    ):
+        for_headers.reschedule(None)
+        download = _Download(answer, bytes_max, limit_s)
+        async for part in answer.aiter_bytes():
+            download.append(part)
+    return answer.status_code, bytes(download.content)
+
+
+class _Download:
+    """The body of an answer, as far as it has arrived."""
+
+    def __init__(self, answer: httpx.Response, bytes_max: int, idle_timeout_s: float) -> None:
+        if answer.headers.get("Content-Encoding", "identity") != "identity":
+            raise httpx.ReadError("the answer is compressed, which was not asked for")
+        self.content = bytearray()
+        self._bytes_max = bytes_max
+        self._idle_timeout_s = idle_timeout_s
+        self._since_s = time.monotonic()
+
+    def append(self, part: bytes) -> None:
+        self.content += part
+        if len(self.content) > self._bytes_max:
+            raise httpx.ReadError(f"the answer has more than {self._bytes_max} bytes")
+        now_s = time.monotonic()
+        self._since_s = idle_since(self._since_s, len(part), now_s)
+        if now_s - self._since_s > self._idle_timeout_s:
+            raise httpx.ReadTimeout(f"timed out: the answer comes at less than {LEAST_BYTES_PER_S} bytes/s")
+
+
+def _idle_timeout_s(client: httpx.Client | httpx.AsyncClient, sent: str | None) -> float:
+    if client.timeout.read is None:
+        raise ValueError("the client's timeout is None; expected the seconds for which a server may be silent")
+    return client.timeout.read + len(sent or "") / UPLOAD_BYTES_PER_S
+
+
+def _parsed(url: str) -> httpx.URL:
+    try:
+        return httpx.URL(url)
+    except httpx.InvalidURL as error:  # which is no HTTPError
+        raise httpx.UnsupportedProtocol(f"not a valid URL: {error}") from None
+
+
+def _encoded(body: object) -> str | None:
+    # `json.dumps` escapes all non-ASCII characters. So even a string that cannot be encoded as UTF-8 reaches the
+    # server, which answers with a clear error.
+    return None if body is None else json.dumps(body, separators=(",", ":"))
+
+
+def _headers(body: object) -> dict[str, str]:
+    return {"Accept-Encoding": "identity"} | ({} if body is None else {"Content-Type": "application/json"})

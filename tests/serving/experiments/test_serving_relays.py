@@ -1,0 +1,53 @@
+"""A gateway's calls are slowed by the faults that name it, and by no others."""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import BaseTestServer, RawTestServer
+
+from light.following.rpc_client import RpcClient, RpcFailure
+from serving.experiments.link_faults import LinkFault, encode_faults
+from serving.experiments.relays import Relays
+from serving.experiments.switch import Switch
+
+
+def relays_under(folder: Path, *faults: LinkFault) -> Relays:
+    (folder / "links.json").write_text(encode_faults(faults, {"gateway": "0x01", "validator-1": "0x02"}))
+    return Relays(Switch(folder / "links.json", b"\1"))
+
+
+@contextlib.asynccontextmanager
+async def echo(relays: Relays) -> AsyncIterator[tuple[RpcClient, BaseTestServer]]:
+    async def answer(request: web.BaseRequest) -> web.Response:
+        response = web.json_response({"result": (await request.json())["params"]})
+        response.force_close()  # while the relay still holds the answer
+        return response
+
+    client = RpcClient(connections_max=4, relays=relays)
+    async with RawTestServer(answer) as server:
+        try:
+            yield client, server
+        finally:
+            await client.close()
+
+
+async def test_faults_of_validators_leave_the_gateway_alone(tmp_path: Path) -> None:
+    one = ("validator-1",)
+    faults = LinkFault("partition", one), LinkFault("delay", one, 50), LinkFault("throttle", one, mbit_s=1)
+    assert await relays_under(tmp_path, *faults).route("http://validator-1") == "http://validator-1"
+
+
+async def test_calls_share_a_throttled_link_and_are_delayed_each_way(tmp_path: Path) -> None:
+    faults = LinkFault("throttle", ("gateway",), mbit_s=8), LinkFault("delay", ("gateway",), 100)
+    async with echo(relays_under(tmp_path, *faults)) as (client, server):
+        url, sent, began_s = str(server.make_url("/")), [[letter * 50_000] for letter in "abcd"], time.monotonic()
+        assert await asyncio.gather(*(client.call(url, "echo", one, 30) for one in sent)) == sent
+        assert time.monotonic() - began_s > 0.44, "two delays, all four calls, and at least one answer"
+        await server.close()
+        with pytest.raises(RpcFailure):
+            await client.call(url, "echo", [], 30)

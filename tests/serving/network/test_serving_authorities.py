@@ -1,0 +1,131 @@
+"""Whom our HTTPS clients trust, against a real TLS server with a certificate of its own."""
+
+import asyncio
+import shutil
+import ssl
+import subprocess
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from pathlib import Path
+
+import certifi
+import httpx
+import pytest
+from aiohttp import web
+
+from gateway.anchors.callbacks import Callbacks
+from gateway.config import CallbacksConfig
+from light.following.rpc_client import RpcClient, RpcFailure
+from serving.network import authorities
+from serving.network.authorities import HTTPS
+
+pytestmark = pytest.mark.skipif(shutil.which("openssl") is None, reason="NOT RUN: openssl is not installed")
+
+Client = Callable[[str], Awaitable[str | None]]  # posts to a URL, and returns what went wrong
+
+
+@pytest.fixture(autouse=True)
+def unloaded(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[None]:
+    monkeypatch.chdir(tmp_path)
+    for name in ("SSL_CERT_FILE", "SSL_CERT_DIR"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:9")  # no client may use it
+    authorities._load.cache_clear()
+    yield
+    authorities._load.cache_clear()
+
+
+@pytest.fixture
+def company() -> ssl.SSLContext:
+    """A server's context for `localhost`. Its certificate is company/host.pem, in a folder that OpenSSL can search."""
+    Path("company").mkdir()
+    request = "req -x509 -newkey ed25519 -nodes -keyout key.pem -out company/host.pem -subj /CN=company -addext"
+    for command in (f"{request} subjectAltName=DNS:localhost", "rehash company"):
+        subprocess.run(["openssl", *command.split()], check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain("company/host.pem", "key.pem")
+    return context
+
+
+@pytest.fixture
+async def port(company: ssl.SSLContext) -> AsyncIterator[int]:
+    async def answer(request: web.Request) -> web.Response:
+        return web.json_response({"jsonrpc": "2.0", "id": (await request.json())["id"], "result": 1})
+
+    app = web.Application()
+    app.router.add_post("/", answer)
+    runner = web.AppRunner(app)
+    await runner.setup()
+    await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=company).start()
+    yield runner.addresses[0][1]
+    await runner.cleanup()
+
+
+async def callback(url: str) -> str | None:
+    callbacks = Callbacks(CallbacksConfig(hosts=("localhost",), timeout_ms=60_000), lambda: False)
+    try:
+        return await callbacks._post(url, {"id": 1})
+    finally:
+        await callbacks.stop()
+
+
+async def call_of_a_validator(url: str) -> str | None:
+    client = RpcClient(connections_max=2)
+    try:
+        await client.call(url, "eth_chainId", [], idle_timeout_s=60)
+    except RpcFailure as error:
+        return str(error)
+    finally:
+        await client.close()
+    return None
+
+
+async def command(url: str) -> str | None:
+    try:
+        await asyncio.to_thread(httpx.post, url, json={"id": 1}, verify=HTTPS, trust_env=False, timeout=60)
+    except httpx.ConnectError as error:
+        return str(error)
+    return None
+
+
+def pretend_system(monkeypatch: pytest.MonkeyPatch, **paths: str) -> None:
+    system = ssl.get_default_verify_paths()._replace(**paths)
+    monkeypatch.setattr(ssl, "get_default_verify_paths", lambda: system)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("client", [callback, call_of_a_validator, command])
+@pytest.mark.parametrize("source", ["SSL_CERT_FILE", "SSL_CERT_DIR", "openssl_cafile", "openssl_capath"])
+async def test_each_source_of_authorities_is_trusted(
+    port: int, client: Client, source: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SSL_CERT_FILE", certifi.where())  # no source hides another
+    monkeypatch.setenv("SSL_CERT_DIR", "empty")
+    path = "company/host.pem" if source.lower().endswith("file") else "company"
+    if source.isupper():
+        monkeypatch.setenv(source, path)
+    else:
+        pretend_system(monkeypatch, **{source: path})
+    assert await client(f"https://localhost:{port}") is None
+    assert "mismatch" in str(await client(f"https://127.0.0.1:{port}"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("client", [callback, call_of_a_validator, command])
+async def test_authorities_are_loaded_at_the_first_https_call_and_refuse_an_unknown_one(
+    port: int, client: Client
+) -> None:
+    await client("http://127.0.0.1:9")
+    assert authorities._load.cache_info().misses == 0
+    for _ in range(2):
+        assert "CERTIFICATE_VERIFY_FAILED" in str(await client(f"https://localhost:{port}"))
+    assert authorities._load.cache_info().misses == 1
+
+
+def test_a_missing_file_is_named_and_certifi_stays(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    pretend_system(monkeypatch, openssl_cafile="none", openssl_capath="none")
+    monkeypatch.setenv("SSL_CERT_FILE", "mistyped.pem")
+    assert authorities._load().get_ca_certs() == ssl.create_default_context(cafile=certifi.where()).get_ca_certs()
+    (warning,) = caplog.messages
+    assert "mistyped.pem (SSL_CERT_FILE" in warning
