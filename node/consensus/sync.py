@@ -19,9 +19,9 @@ class SyncPolicy:
     range_blocks_max: int = 64  # maximum number of blocks requested from one peer at a time
     window_blocks_max: int = 512  # maximum number of blocks beyond the head that are buffered or requested
     window_bytes_max: int = 64 * 2**20  # once this many bytes are buffered, only the next block is requested
-    # Far behind, blocks are applied only once so many, or so many bytes, have arrived: each run costs a disk sync.
-    run_blocks_min: int = 128
-    run_bytes_min: int = 2 * 2**20
+    # Far behind, blocks are applied only once so many, or so many bytes, have arrived: each batch costs a disk sync.
+    batch_blocks_min: int = 128
+    batch_bytes_min: int = 2 * 2**20
     # Time limit for an answer, beyond two round trips. It counts from when the link last carried a large frame.
     deadline_ms: int = 5_000
     busy_ms_max: int = 600_000  # time limit for an answer on a link that is always busy: the request may have been lost
@@ -96,7 +96,7 @@ class _Peer:
 class Syncer:
     """Plans fetches, keeps the blocks that arrive, and returns them in the order in which they must be applied.
 
-    After each `step`, and while `has_run` is true, call `next_to_apply` with each new head until it returns None.
+    After each `step`, and while `has_batch` is true, call `next_to_apply` with each new head until it returns None.
     Report the last stored block with `HeadAdvanced`. If a block fails to execute, report `FetchFailed`.
     """
 
@@ -161,8 +161,8 @@ class Syncer:
         self._drops = []
         return SyncReady(fetches, drops)
 
-    def has_run(self, validators: Sequence[bytes]) -> bool:
-        """Whether to apply blocks now. Not if only a few have arrived, and the rest of a run is on its way.
+    def has_batch(self, validators: Sequence[bytes]) -> bool:
+        """Whether to apply blocks now. Not if only a few have arrived, and the rest of a batch is on its way.
 
         `validators` are the head's: a single peer that claims more blocks than exist must not hold the others back.
         """
@@ -172,10 +172,10 @@ class Syncer:
         if not heights:
             return False
         return (
-            len(heights) >= policy.run_blocks_min
-            or self.credible_height(validators) < self._head_height + policy.run_blocks_min
+            len(heights) >= policy.batch_blocks_min
+            or self.credible_height(validators) < self._head_height + policy.batch_blocks_min
             or not any(_covers(known.asked, missing) for known in self._peers.values())
-            or sum(self._held[height][1].bytes_count for height in heights) >= policy.run_bytes_min
+            or sum(self._held[height][1].bytes_count for height in heights) >= policy.batch_bytes_min
         )
 
     def next_to_apply(self, head: Head) -> tuple[bytes, Block, Certificate] | None:

@@ -10,7 +10,7 @@ from chain.outcome import Executed
 from node.consensus.events import Validated
 from node.mempool.intake import CheckBallots, RecoverSenders
 from node.runtime.block_building import CodeThrottle
-from node.storage.ledger import Ledger, Run
+from node.storage.ledger import BlockBatch, Ledger
 
 log = logging.getLogger(__name__)
 
@@ -94,12 +94,15 @@ class BlockChecks:
             self._verdicts.append(Validated(block.hash, valid=True))
         self._wake()
 
-    async def execute(self, block: Block, run: Run | None = None) -> Executed:
-        """Execute the block after the head, or after `run`, unless its result is known. Raises PeerError if invalid."""
+    async def execute(self, block: Block, batch: BlockBatch | None = None) -> Executed:
+        """Execute the block after the head, or after `batch`, unless its result is known.
+
+        Raises PeerError if the block is invalid.
+        """
         if (executed := self._ledger.executed(block.hash)) is not None:
             return executed
         await self._recover_senders(block.transactions)
-        steps = (run or self._ledger).execute_in_steps(block)
+        steps = (batch or self._ledger).execute_in_steps(block)
         spent_ms = 0
         yield_at_ms = SLICE_MS
         while True:

@@ -48,7 +48,7 @@ from node.runtime.inbox import InboxEvent, Woken
 from node.runtime.interfaces import DurableDisk, Peers
 from node.runtime.rules_upgrade import is_quorum_ready
 from node.runtime.signer_cache import SignerCache
-from node.storage.ledger import Ledger, Run
+from node.storage.ledger import BlockBatch, Ledger
 from serving.network.link_estimate import SLOWEST_BYTES_PER_S
 
 log = logging.getLogger(__name__)
@@ -418,9 +418,9 @@ class Runtime:
             for block_hash in ready.abandon:
                 self._checks.abandon(block_hash)
             if ready.decided is not None and ready.decided.block.number > self._ledger.head.number:  # not yet applied
-                run = Run(self._ledger)
-                await self._execute(run, ready.decided.block, ready.decided.certificate)
-                await self._finalise(run, pending)
+                batch = BlockBatch(self._ledger)
+                await self._execute(batch, ready.decided.block, ready.decided.certificate)
+                await self._finalise(batch, pending)
             self._report(ready)
             if (told := (self.engine.may_sign, self.engine.awaited_height)) != self._guard_told:
                 self._guard_told = told
@@ -562,21 +562,21 @@ class Runtime:
         """A recovery point whose time has not come, so that this node builds no block yet."""
         return self._ledger.domain.lost_by(self._ledger.head.number + 1, self._next_timestamp())
 
-    async def _execute(self, run: Run, block: Block, certificate: Certificate) -> None:
-        """Execute a final block, and add it to the run. Raises PeerError if it is not valid.
+    async def _execute(self, batch: BlockBatch, block: Block, certificate: Certificate) -> None:
+        """Execute a final block, and add it to the batch. Raises PeerError if it is not valid.
 
         Raises UnknownRules, which ends the process, if a quorum follows rules that this program does not know.
         """
         try:
-            run.add(await self._checks.execute(block, run), certificate)
+            batch.add(await self._checks.execute(block, batch), certificate)
         except NeedsNewerRules as error:
             raise error.reason from None
 
-    async def _finalise(self, run: Run, pending: deque[consensus.Event]) -> None:
-        """Make the run's blocks durable, then make them the head, and only then announce them."""
+    async def _finalise(self, batch: BlockBatch, pending: deque[consensus.Event]) -> None:
+        """Make the batch's blocks durable, then make them the head, and only then announce them."""
         self._checks.abandon_all()
-        await self._disk.commit(run.prepare_writes())
-        for executed, certificate in run.blocks:  # nothing here may pause: the index knows the whole run at once
+        await self._disk.commit(batch.prepare_writes())
+        for executed, certificate in batch.blocks:  # nothing here may pause: the index knows the whole batch at once
             self._ledger.advance(executed)
             # Use the executed block's transactions: a peer may have sent the right header with a wrong body.
             self.mempool.remove_finalised(executed.block.transactions, self.intake.state().nonce)
@@ -614,30 +614,30 @@ class Runtime:
     async def _sync(self, event: SyncEvent) -> None:
         """Pass an event to the syncer, send its requests, and apply any verified blocks that are ready."""
         self._step_syncer(event)
-        while self.syncer.has_run(self._ledger.next_validators):
-            run = Run(self._ledger)
+        while self.syncer.has_batch(self._ledger.next_validators):
+            batch = BlockBatch(self._ledger)
             pending: deque[consensus.Event] = deque()
             try:
-                await self._fill(run)
+                await self._fill(batch)
             except UnknownRules:
-                if not run.blocks:  # else store them first; the next run then begins with that block
+                if not batch.blocks:  # else store them first; the next batch then begins with that block
                     raise
-            if not run.blocks:
+            if not batch.blocks:
                 break
-            await self._finalise(run, pending)
+            await self._finalise(batch, pending)
             await self._step(*pending)
         self._step_syncer(consensus.Tick())  # lets the syncer drop any peer whose block failed verification
 
-    async def _fill(self, run: Run) -> None:
-        """Verify and execute fetched blocks, until the run is full, or the next block is missing or bad."""
+    async def _fill(self, batch: BlockBatch) -> None:
+        """Verify and execute fetched blocks, until the batch is full, or the next block is missing or bad."""
         yield_at_ms = self._now_ms() + SLICE_MS
-        while not run.is_full():
-            item = self.syncer.next_to_apply(consensus.Head(run.head, run.next_validators))
+        while not batch.is_full():
+            item = self.syncer.next_to_apply(consensus.Head(batch.head, batch.next_validators))
             if item is None:
                 return
             peer, block, certificate = item
             try:
-                await self._execute(run, block, certificate)
+                await self._execute(batch, block, certificate)
             except PeerError as error:
                 self._step_syncer(FetchFailed(peer, f"served block {block.number}, which is not valid: {error}"))
                 return

@@ -3,7 +3,7 @@
 `ledger.Ledger` is the node's view of the chain. It reads final blocks and their state, and builds or executes the next
 block. A final block is stored in three steps: `prepare_writes` returns one batch, `filedisk` writes and syncs it in a
 thread, and `advance` makes the block the head. So after a crash, a block is there completely or not at all.
-A node that catches up stores many blocks in one batch (`ledger.Run`).
+A node that catches up stores many blocks in one write (`ledger.BlockBatch`).
 
 `store` lays out blocks, certificates and receipts, and `recordindex` finds a ballot or an anchor by its id. `leveldb`
 opens the database, and `torntail` removes a write that a power loss interrupted. `pruning` deletes old states,

@@ -28,8 +28,8 @@ STATE_CACHE_MAX = 8_192  # the state cache is cleared when it holds more account
 RECENT_MAX = 64  # number of recent blocks that are cached in decoded form, for clients that follow the head
 # Maximum total encoded size of the recent blocks. Small transactions take ten times as much memory once decoded.
 RECENT_BYTES_MAX = 8 << 20
-RUN_BLOCKS_MAX = 256
-RUN_BYTES_MAX = 4 << 20  # of blocks and of their other writes
+BATCH_BLOCKS_MAX = 256
+BATCH_BYTES_MAX = 4 << 20  # of blocks and of their other writes
 IDLE_BLOCKS_MAX = 32  # idle blocks are counted up to here, where the interval between them would be years
 
 
@@ -71,7 +71,7 @@ class Ledger(Store):
         found = self.genesis_hash()
         self._index = RecordIndex(database, run_keys=run_keys)
         self.get = self._index.get
-        self._later_in_run = range(0)  # the heights whose ids the index takes together with an earlier block's
+        self._later_in_batch = range(0)  # the heights whose ids the index takes together with an earlier block's
         if found is None:
             database.write(block_writes(first, None, validators_changed=True))
         elif found != first.block.hash:
@@ -156,10 +156,10 @@ class Ledger(Store):
         return executed
 
     def prepare_writes(self, executed: Executed, certificate: Certificate) -> dict[bytes, bytes]:
-        """`Run.prepare_writes` for a single block."""
-        run = Run(self)
-        run.add(executed, certificate)
-        return run.prepare_writes()
+        """`BlockBatch.prepare_writes` for a single block."""
+        batch = BlockBatch(self)
+        batch.add(executed, certificate)
+        return batch.prepare_writes()
 
     def rebuild_index_filters(self) -> Iterator[None]:
         """Rebuild the index's Bloom filters, yielding after each small step. Look-ups are very slow without them."""
@@ -170,7 +170,7 @@ class Ledger(Store):
         block = executed.block
         if block.header.parent_hash != self.head.hash:
             raise LedgerError(f"block {block.number} does not follow the head (block {self.head.number})")
-        if block.number not in self._later_in_run:
+        if block.number not in self._later_in_batch:
             self._index.add(block.number)
         is_idle = block.header.state_root == self.head.state_root
         self.idle_blocks = min(self.idle_blocks + 1, IDLE_BLOCKS_MAX) if is_idle else 0
@@ -290,8 +290,8 @@ class Ledger(Store):
         return super().validator_changes(first, min(last, self.head.number))
 
 
-class Run:
-    """Consecutive final blocks on top of the ledger's head, which are executed first, and then stored in one batch.
+class BlockBatch:
+    """Consecutive final blocks on top of the ledger's head, which are executed first, and then stored in one write.
 
     The ledger and its readers see none of them until `Ledger.advance`. The database ends up exactly as if each block
     had been stored by itself. `head`, `next_validators` and `override` are the ledger's, as after the last block added.
@@ -329,7 +329,7 @@ class Run:
         )
 
     def add(self, executed: Executed, certificate: Certificate) -> None:
-        """Append the block after `head`, whose certificate the caller has checked. The run must not be full."""
+        """Append the block after `head`, whose certificate the caller has checked. The batch must not be full."""
         changed = executed.next_validators != self.next_validators
         overridden = self.override is not None
         self._writes |= block_writes(executed, certificate, validators_changed=changed, overridden=overridden)
@@ -342,18 +342,18 @@ class Run:
         self.next_validators = self.override.validators if self.override else executed.next_validators
 
     def is_full(self) -> bool:
-        """Whether the run must be stored before another block is added."""
+        """Whether the batch must be stored before another block is added."""
         self._settle()
         return (
-            len(self.blocks) >= RUN_BLOCKS_MAX
-            or self._bytes_count >= RUN_BYTES_MAX
+            len(self.blocks) >= BATCH_BLOCKS_MAX
+            or self._bytes_count >= BATCH_BYTES_MAX
             or self._ids_count >= self._ledger._index.room
         )
 
     def prepare_writes(self) -> dict[bytes, bytes]:
-        """The database writes that make the blocks final. Commit them as one batch, sync, then `advance` by each."""
+        """The database writes that make the blocks final. Commit them together, sync, then `advance` by each."""
         first = self.blocks[0][0].block.number
-        self._ledger._later_in_run = range(first + 1, self.head.number + 1)
+        self._ledger._later_in_batch = range(first + 1, self.head.number + 1)
         return self._ledger._index.pack(first, self._writes)
 
     def _settle(self) -> None:

@@ -28,7 +28,7 @@ JUSTIFICATION = "node.consensus.justification"
 RESUMPTION = "node.consensus.resumption"
 ROLL = "chain.contracts.elections.roll"
 RUNTIME = "node.runtime.loop:Runtime"
-_COMMIT = "await self._disk.commit(run.prepare_writes())"
+_COMMIT = "await self._disk.commit(batch.prepare_writes())"
 _ANY_ROUND_CHANGE = Change(
     f"{GUARD}:_carries", "if prepared is None:", "if True:\n        return True\n    if prepared is None:"
 )
@@ -42,7 +42,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         Change(
             f"{RUNTIME}._finalise",
             _COMMIT,
-            "writes = run.prepare_writes()\n"
+            "writes = batch.prepare_writes()\n"
             "    first = {key: value for key, value in writes.items() if key[:1] == b'm'}\n"
             "    await self._disk.commit(first)\n"
             "    await self._disk.commit(writes)",

@@ -15,7 +15,7 @@ from chain.transaction import sign_transaction
 from node.p2p import payloads
 from node.p2p.events import FrameReceived
 from node.p2p.kinds import FrameKind
-from node.storage.ledger import Ledger, Run
+from node.storage.ledger import BlockBatch, Ledger
 from tests.support.elections import document, one_of
 from tests.support.runtime_network import KEYS, MemoryDatabase, Node, RuntimeNetwork, network
 
@@ -118,7 +118,7 @@ async def test_a_node_that_dies_at_each_other_sync_goes_on_from_the_last_one(
 
 
 @pytest.mark.parametrize("fault", ["certificate", "body"])
-async def test_a_run_ends_before_a_bad_block(image: dict[bytes, bytes], fault: str) -> None:
+async def test_a_batch_ends_before_a_bad_block(image: dict[bytes, bytes], fault: str) -> None:
     net, observer = one_behind(image)
     net.delivers = lambda *_: False
     byzantine, items = net.running()[0], []
@@ -137,18 +137,18 @@ async def test_a_run_ends_before_a_bad_block(image: dict[bytes, bytes], fault: s
 
 
 @pytest.mark.parametrize("run_keys", [1, 2, 7, 8])
-def test_runs_leave_the_same_index_of_ids_as_single_blocks(run_keys: int) -> None:
+def test_batches_leave_the_same_index_of_ids_as_single_blocks(run_keys: int) -> None:
     genesis, single, batched = network(3).genesis, MemoryDatabase(), MemoryDatabase()
     source, ledger = (Ledger(database, genesis, run_keys=run_keys) for database in (single, batched))
     fill(source, 30, 2)
     while ledger.head.number < 30:
-        run = Run(ledger)
-        while not run.is_full() and (block := source.block(run.head.number + 1)):
+        batch = BlockBatch(ledger)
+        while not batch.is_full() and (block := source.block(batch.head.number + 1)):
             certificate = source.certificate(block.number)
             assert certificate is not None
-            run.add(without_pauses(run.execute_in_steps)(block), certificate)
-        batched.write(run.prepare_writes())
-        for executed, _ in run.blocks:
+            batch.add(without_pauses(batch.execute_in_steps)(block), certificate)
+        batched.write(batch.prepare_writes())
+        for executed, _ in batch.blocks:
             ledger.advance(executed)
     assert any(key[:1] == keyspace.ID_RUN for key in single.values)
     assert batched.values == single.values
