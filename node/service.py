@@ -29,7 +29,7 @@ from node.mempool.ballot_checks import BallotChecks
 from node.mempool.disk_reserve import DiskReserve
 from node.mempool.gossip import Gossip
 from node.mempool.handover import hand_over
-from node.mempool.intake import Recovery
+from node.mempool.intake import SenderRecovery
 from node.monitoring.interfaces import Syncing, Watcher, count_reachable
 from node.monitoring.log_names import NameAccounts
 from node.monitoring.metrics import METRICS, SHARE_MISSING, NodeMetrics
@@ -168,7 +168,7 @@ class Service:
         self._disk = FileDisk(database, guard, self._metrics.syncs)
         self._network = self._make_network(key)
         self.trace = Trace(key.address, lambda: time.time_ns() // 1_000_000)
-        recovery = Recovery(lambda: self.mempool.has_member_transactions, self._is_pending_from_member)
+        sender_recovery = SenderRecovery(lambda: self.mempool.has_member_transactions, self._is_pending_from_member)
         self._runtime = Runtime(
             ledger=self.chain,
             key=key,
@@ -180,8 +180,8 @@ class Service:
             now_ms=monotonic_ms,
             wall_clock_s=lambda: int(time.time()),
             clock_drift_max_s=config.consensus.clock_drift_max_s,
-            recover_senders=recovery.of_block,
-            recover_submitted=recovery.of_submitted,
+            recover_senders=sender_recovery.of_block,
+            recover_submitted=sender_recovery.of_submitted,
             next_statement=self._inbox.take_statement,
             check_ballots=BallotChecks().check,
             wake=self._inbox.wake,

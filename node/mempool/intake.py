@@ -30,7 +30,7 @@ STRUCTURE_BYTES_AT_ONCE = 256 << 10
 PAUSE_PASSES = 16  # a request or a step of consensus needs several passes, and must not wait for decoding in each
 
 
-class Recovery:
+class SenderRecovery:
     """Recovers senders from signatures in advance. An invalid signature raises an error only when `sender` is read."""
 
     def __init__(

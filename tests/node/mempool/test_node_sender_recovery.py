@@ -10,7 +10,7 @@ from chain.signing import recover as real
 from chain.transaction import Transaction, decode_transaction
 from merkle import rlp
 from node.mempool import intake
-from node.mempool.intake import Recovery
+from node.mempool.intake import SenderRecovery
 from serving.admission import pacing
 from serving.admission.pacing import SMALL_BATCH_MAX
 from tests.support.ledgers import CHAIN_ID, RICH_KEY, transfer
@@ -50,8 +50,9 @@ async def most_in_a_pass(callers: list[asyncio.Task[None]], recovered: Callable[
 
 
 async def test_large_requests_get_one_time_slice_per_event_loop_pass(recovered: Callable[[], int]) -> None:
-    recovery, batches = Recovery(), [fresh(SMALL_BATCH_MAX + 1) for _ in range(8)]
-    callers = [asyncio.create_task(recovery.of_submitted(batch)) for batch in batches]
+    sender_recovery = SenderRecovery()
+    batches = [fresh(SMALL_BATCH_MAX + 1) for _ in range(8)]
+    callers = [asyncio.create_task(sender_recovery.of_submitted(batch)) for batch in batches]
     await asyncio.sleep(0)  # let each task check whether its first sender is a validator or gateway
     assert await most_in_a_pass(callers, recovered) == 1
     assert recovered() == 8 * (SMALL_BATCH_MAX + 1)
@@ -60,23 +61,23 @@ async def test_large_requests_get_one_time_slice_per_event_loop_pass(recovered: 
 
 async def test_small_request_does_not_wait_behind_a_flood(recovered: Callable[[], int]) -> None:
     """Small requests, such as a gateway's, are served even if a flood has used up the time for large ones."""
-    recovery = Recovery(lambda: True)
-    flood = asyncio.create_task(recovery.of_submitted(fresh(100)))
+    sender_recovery = SenderRecovery(lambda: True)
+    flood = asyncio.create_task(sender_recovery.of_submitted(fresh(100)))
     await asyncio.sleep(0)
     few = fresh(SMALL_BATCH_MAX)
     before = recovered()
-    await recovery.of_submitted(few)
+    await sender_recovery.of_submitted(few)
     assert recovered() - before == SMALL_BATCH_MAX
     assert not flood.done()
     flood.cancel()
 
 
 async def test_members_large_request_does_not_wait_behind_non_members(recovered: Callable[[], int]) -> None:
-    recovery = Recovery(lambda: True, lambda transaction: transaction.nonce >= 1000)
-    flood = asyncio.create_task(recovery.of_submitted(fresh(100)))
+    sender_recovery = SenderRecovery(lambda: True, lambda transaction: transaction.nonce >= 1000)
+    flood = asyncio.create_task(sender_recovery.of_submitted(fresh(100)))
     await asyncio.sleep(0)
     many = fresh(100, 1000)
-    await recovery.of_submitted(many)
+    await sender_recovery.of_submitted(many)
     assert all(transaction.is_sender_known for transaction in many)
     assert not flood.done()
     flood.cancel()
@@ -86,32 +87,34 @@ async def test_small_requests_share_one_slice_per_pass_and_known_senders_do_not_
     recovered: Callable[[], int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(intake, "SMALL_SLICE_S", 1e-9)  # a slice ends after one request
-    recovery = Recovery()
-    callers = [asyncio.create_task(recovery.of_submitted(fresh(1, nonce))) for nonce in range(9)]
+    sender_recovery = SenderRecovery()
+    callers = [asyncio.create_task(sender_recovery.of_submitted(fresh(1, nonce))) for nonce in range(9)]
     await asyncio.sleep(0)
     callers[5].cancel()
-    await recovery.of_submitted([transfer(1)])
+    await sender_recovery.of_submitted([transfer(1)])
     assert await most_in_a_pass(callers, recovered) == 1
     assert recovered() == 8
 
 
 async def test_a_block_does_not_wait_behind_callers(recovered: Callable[[], int]) -> None:
-    recovery, block = Recovery(), fresh(10)
-    callers = [asyncio.create_task(recovery.of_submitted(fresh(SMALL_BATCH_MAX + 1))) for _ in range(8)]
+    sender_recovery = SenderRecovery()
+    block = fresh(10)
+    callers = [asyncio.create_task(sender_recovery.of_submitted(fresh(SMALL_BATCH_MAX + 1))) for _ in range(8)]
     await asyncio.sleep(0)
     before = recovered()
-    await recovery.of_block(block)
+    await sender_recovery.of_block(block)
     assert recovered() - before <= 2 * len(block) + 1
     assert all(transaction.is_sender_known for transaction in block)
     await asyncio.gather(*callers)
 
 
-async def test_recovery_skips_invalid_signatures_and_known_senders(
+async def test_sender_recovery_skips_invalid_signatures_and_known_senders(
     recovered: Callable[[], int],
 ) -> None:
-    recovery, known = Recovery(), transfer(1)
+    sender_recovery = SenderRecovery()
+    known = transfer(1)
     unsigned = decode_transaction(b"\x02" + rlp.encode([*_NUMBERS, bytes(20), b"", b"", [], b"", b"", b""]))
-    for recover in (recovery.of_block, recovery.of_submitted):
+    for recover in (sender_recovery.of_block, sender_recovery.of_submitted):
         await recover([unsigned, known])
         await recover([known])
     assert not unsigned.is_sender_known
