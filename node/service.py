@@ -16,6 +16,7 @@ from chain.contracts.trustees import is_trustee
 from chain.domain import Domain
 from chain.errors import InvalidTransaction, OperatorError, PeerError
 from chain.finality import Certificate
+from chain.fork import Fork
 from chain.outcome import Executed
 from chain.rules import NEWEST
 from chain.signing import SigningKey
@@ -131,7 +132,7 @@ def _open_guard(path: Path, domain: Domain, address: bytes) -> GuardFile:
 
 
 class Service:
-    """Creates and connects the node's components. Implements `NodePort` for the JSON-RPC server."""
+    """Creates and connects the node's components. It is JSON-RPC's `NodePort`, and the `RuntimeListener`."""
 
     client_version = f"psephos/{VERSION}/python{sys.version_info.major}.{sys.version_info.minor}"
     _position = (0, 0, "")
@@ -185,11 +186,7 @@ class Service:
             next_statement=self._inbox.take_statement,
             check_ballots=BallotChecks().check,
             wake=self._inbox.wake,
-            on_final=self._on_final,
-            on_added=self._on_added,
-            on_evidence=self._on_evidence,
-            on_fork=self._forks.report,
-            on_progress=self._on_progress,
+            listener=self,
             trace=self.trace,
         )
         self.mempool = self._runtime.mempool
@@ -403,7 +400,7 @@ class Service:
             # Dropping is harmless: the peer resends the message, or this node requests it again.
             log.debug("dropped a message from a peer: %s", error)
 
-    def _on_final(self, executed: Executed, certificate: Certificate) -> None:
+    def on_final(self, executed: Executed, certificate: Certificate) -> None:
         block = executed.block
         self._record_block(executed, certificate)
         self._warn_if_due()
@@ -444,7 +441,7 @@ class Service:
             ),
         )  # fmt: skip
 
-    def _on_progress(self, height: int, round_: int, step: str) -> None:
+    def on_progress(self, height: int, round_: int, step: str) -> None:
         """Record the progress of consensus. Log each round above 0, because it means that the previous round failed."""
         before, self._position = self._position, (height, round_, step)
         self._metrics.record_progress(height, step)
@@ -542,7 +539,10 @@ class Service:
         page.put(SHARE_MISSING, has_code(self._trustee.conditions, Code.SHARE_MISSING))
         await self._metrics.fill(page, self, self._database)
 
-    def _on_evidence(self, evidence: Evidence) -> None:
+    def on_fork(self, fork: Fork) -> None:
+        self._forks.report(fork)
+
+    def on_evidence(self, evidence: Evidence) -> None:
         self._metrics.equivocations += 1
         statement = evidence.first.statement
         log.warning(
@@ -552,7 +552,7 @@ class Service:
         )  # fmt: skip
         self._disk.queue_evidence_write(self.chain.keep_evidence, evidence)
 
-    def _on_added(self, transactions: list[Transaction], from_client: bool) -> None:
+    def on_added(self, transactions: list[Transaction], from_client: bool) -> None:
         if not self._runtime.has_work:
             self._inbox.wake()
         for watcher in self.watchers:

@@ -15,6 +15,7 @@ from chain.contracts.members import is_gateway
 from chain.errors import InvalidSignature, InvalidTransaction, PeerError
 from chain.finality import Certificate, Recover, Statement, quorum
 from chain.finality import MessageKind as Step
+from chain.fork import Fork
 from chain.outcome import Executed
 from chain.override import Override
 from chain.signing import SigningKey
@@ -209,7 +210,7 @@ class Machine:
 
 
 class SimProcess:
-    """One run of the node, from its start to its end."""
+    """One run of the node, from its start to its end. It is the `RuntimeListener` of its runtime."""
 
     def __init__(self, machine: Machine) -> None:
         world = machine.world
@@ -264,10 +265,7 @@ class SimProcess:
             check_ballots=self._check_ballots,
             wake=self._wake_runtime,
             spawn=lambda check: self._spawn(check, lambda _result: None),
-            on_final=self._on_final,
-            on_added=self._on_added,
-            on_evidence=self._on_evidence,
-            on_fork=lambda fork: world.checker.names(machine.name, self.ledger.head.hash, fork),
+            listener=self,
             trace=world.recorder.started(machine.name, self.address, self.ledger),
         )
         runtime = self.runtime
@@ -544,7 +542,7 @@ class SimProcess:
             self._noted_bytes = storage.synced_bytes
         return self._noted
 
-    def _on_final(self, executed: Executed, certificate: Certificate) -> None:
+    def on_final(self, executed: Executed, certificate: Certificate) -> None:
         self._world.checker.forks.add(executed.block.header)
         self._world.recorder.final(self.machine.name, self.ledger, executed.block.number)
         if self.machine.honest:
@@ -554,13 +552,19 @@ class SimProcess:
                 self.machine.name, self.ledger, durable_height, executed.block, executed.receipts, certificate
             )
 
-    def _on_evidence(self, evidence: Evidence) -> None:
+    def on_evidence(self, evidence: Evidence) -> None:
         if self.machine.honest:
             self._world.checker.accused(self.machine.name, evidence.validator)
             self._world.recorder.accused(self.machine.name, evidence)
         self.ledger.keep_evidence(evidence)
 
-    def _on_added(self, transactions: list[Transaction], from_client: bool) -> None:
+    def on_fork(self, fork: Fork) -> None:
+        self._world.checker.names(self.machine.name, self.ledger.head.hash, fork)
+
+    def on_progress(self, height: int, round_: int, step: str) -> None:
+        """Do nothing: the simulator's reports take the progress from the trace."""
+
+    def on_added(self, transactions: list[Transaction], from_client: bool) -> None:
         if not self.runtime.has_work:
             self._wake_runtime()
         if from_client:

@@ -1,7 +1,12 @@
-"""The runtime's interfaces to its disk and its peers. The simulator replaces both."""
+"""The runtime's interfaces to its disk, its peers and its listener. The simulator replaces all three."""
 
 from typing import Protocol
 
+from chain.finality import Certificate
+from chain.fork import Fork
+from chain.outcome import Executed
+from chain.transaction import Transaction
+from node.consensus.evidence import Evidence
 from node.consensus.link_quality import Link
 from node.p2p.kinds import FrameKind
 
@@ -27,3 +32,22 @@ class Peers(Protocol):
     def link(self, peer: bytes) -> Link: ...
 
     def drop(self, peer: bytes, reason: str) -> None: ...
+
+
+class RuntimeListener(Protocol):
+    """Is told what happens in the runtime. The runtime waits for each call, so a call must be quick."""
+
+    def on_final(self, executed: Executed, certificate: Certificate) -> None:
+        """Called with every block once it is durable, in order."""
+
+    def on_added(self, transactions: list[Transaction], from_client: bool) -> None:
+        """Called with every batch that entered the mempool, and whether a client (not a peer) sent it."""
+
+    def on_evidence(self, evidence: Evidence) -> None:
+        """Called when a validator has signed two different messages at one step."""
+
+    def on_fork(self, fork: Fork) -> None:
+        """Called with each fork that a peer has proven, once for each connection."""
+
+    def on_progress(self, height: int, round_: int, step: str) -> None:
+        """Called with each height, round and step (`EngineStatus.step`) that consensus reaches."""

@@ -17,9 +17,7 @@ from chain.errors import PeerError
 from chain.execution import HEADER_BYTES_MAX, NeedsNewerRules
 from chain.finality import Certificate, Statement, pack_certificate, proposer, quorum, sealers
 from chain.finality import MessageKind as Step
-from chain.fork import Fork
 from chain.genesis import Genesis
-from chain.outcome import Executed
 from chain.rules import NEWEST, UnknownRules
 from chain.signing import SigningKey
 from chain.transaction import Transaction
@@ -27,7 +25,6 @@ from node.consensus import events as consensus
 from node.consensus.clocks import Clocks
 from node.consensus.codec import decode_message, encode_message
 from node.consensus.engine import Engine
-from node.consensus.evidence import Evidence
 from node.consensus.guard import GuardState
 from node.consensus.link_quality import Link, slowest_needed
 from node.consensus.messages import Message, SignedStatement, authenticate
@@ -45,7 +42,7 @@ from node.runtime.block_building import BuildTimeLimit, CodeThrottle, limit_byte
 from node.runtime.block_checks import SLICE_MS, BlockChecks, Spawn, refuse, spawn_task
 from node.runtime.fork_detection import PeerChains
 from node.runtime.inbox import InboxEvent, Woken
-from node.runtime.interfaces import DurableDisk, Peers
+from node.runtime.interfaces import DurableDisk, Peers, RuntimeListener
 from node.runtime.rules_upgrade import is_quorum_ready
 from node.runtime.signer_cache import SignerCache
 from node.storage.ledger import BlockBatch, Ledger
@@ -80,10 +77,7 @@ class Runtime:
         check_ballots: checks the secret ballots of transactions in advance; by default, only execution checks them.
         wake: asks for `handle(WOKEN)`, because the check of a proposed block has ended.
         spawn: runs such a check in the background.
-        on_final: called with every block once it is durable, in order.
-        on_added: called with every batch that entered the mempool, and whether a client (not a peer) sent it.
-        on_fork: called with each fork that a peer has proven, once for each connection.
-        on_progress: called with each height, round and step (`EngineStatus.step`) that consensus reaches.
+        listener: is told of final blocks, new transactions, evidence, forks and the progress of consensus.
         trace: records the messages, timeouts and final blocks. By default, a new one that tells time by `now_ms`.
     """
 
@@ -106,11 +100,7 @@ class Runtime:
         check_ballots: CheckBallots = check_no_ballots,
         wake: Callable[[], None],
         spawn: Spawn = spawn_task,
-        on_final: Callable[[Executed, Certificate], None],
-        on_added: Callable[[list[Transaction], bool], None],
-        on_evidence: Callable[[Evidence], None],
-        on_fork: Callable[[Fork], object] = lambda _fork: None,
-        on_progress: Callable[[int, int, str], None] = lambda _height, _round, _step: None,
+        listener: RuntimeListener,
         trace: Trace | None = None,
     ) -> None:
         self._ledger = ledger
@@ -157,11 +147,7 @@ class Runtime:
             ledger, self._code_throttle, now_ms=now_ms, recover_senders=recover_senders, check_ballots=check_ballots,
             spawn=spawn, wake=wake,
         )  # fmt: skip
-        self._on_final = on_final
-        self._notify_added = on_added
-        self._on_evidence = on_evidence
-        self._on_fork = on_fork
-        self._on_progress = on_progress
+        self._listener = listener
         self._newest_rules = {key.address: NEWEST}  # the newest rules version of this node and of each connected peer
         self._position = (-1, -1, "")
         self.has_work = False  # whether the engine knows that a block is needed; if so, transactions need not wake it
@@ -267,7 +253,7 @@ class Runtime:
         if (parting := self.peer_chains.note_blocks(peer, pairs)) is not None:
             self._serve_blocks(peer, parting.height, 1)  # so that the peer has the proof, too
             if parting.fork is not None:
-                self._on_fork(parting.fork)
+                self._listener.on_fork(parting.fork)
             else:
                 log.warning(
                     "ignoring peer 0x%s: it has another block %d, without a valid certificate. It lies, has blocks "
@@ -391,7 +377,7 @@ class Runtime:
             position = self.engine.position
             if position != self._position:
                 self._position = position
-                self._on_progress(*position)
+                self._listener.on_progress(*position)
             for round_ in ready.timed_out:
                 self.trace.timed_out(self.engine.height, round_)
             for unsigned in ready.sign:
@@ -481,7 +467,7 @@ class Runtime:
             if self.peer_chains.is_with_us(lagging.peer):
                 self._serve_blocks(lagging.peer, lagging.height, 1, if_small=True)
         for evidence in ready.evidence:
-            self._on_evidence(evidence)
+            self._listener.on_evidence(evidence)
         for refused in ready.refused:
             log.debug("refused a message of 0x%s: %s", refused.peer.hex(), refused.reason)
 
@@ -582,7 +568,7 @@ class Runtime:
             self.mempool.remove_finalised(executed.block.transactions, self.intake.state().nonce)
             self.trace.final(certificate)
             self._follow_state()
-            self._on_final(executed, certificate)
+            self._listener.on_final(executed, certificate)
             pending.extend(self._unknown_seals(certificate))
         self._height_began_ms = self._now_ms()
         head = consensus.HeadAdvanced(self._head())
@@ -706,7 +692,7 @@ class Runtime:
 
     def _on_added(self, transactions: list[Transaction], from_client: bool) -> None:
         self._offers.put(transactions, now_ms=self._now_ms())
-        self._notify_added(transactions, from_client)
+        self._listener.on_added(transactions, from_client)
 
     def _follow_state(self) -> None:
         """Begin the next height's trace. Update the mempool's validators and gateways if they have changed."""

@@ -7,16 +7,18 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from chain.contracts import validators as contract
 from chain.contracts.addresses import VALIDATORS
 from chain.errors import InvalidTransaction
+from chain.finality import Certificate, verify_certificate
 from chain.finality import MessageKind as Step
-from chain.finality import verify_certificate
 from chain.fork import Fork
 from chain.genesis import Genesis
+from chain.outcome import Executed
 from chain.override import Override
 from chain.rules import NEWEST
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from node.consensus.codec import decode_message
 from node.consensus.events import Policy
+from node.consensus.evidence import Evidence
 from node.consensus.guard import create_records, replay
 from node.consensus.link_quality import Link
 from node.mempool.pool import MempoolLimits
@@ -48,7 +50,7 @@ class MemoryDatabase:
 
 
 class Node:
-    """A node's current runtime, and its data that survive a restart. Also acts as the runtime's disk and peers."""
+    """A node's current runtime, and its data that survive a restart. It is the runtime's disk, peers and listener."""
 
     def __init__(self, network: "RuntimeNetwork", key: SigningKey) -> None:
         self.network, self.key, self.address = network, key, key.address
@@ -61,6 +63,7 @@ class Node:
         self.inbox: deque[InboxEvent] = deque()
         self.signed: list[tuple[int, Step]] = []  # (height, step) of each signed statement
         self.forks: list[Fork] = []
+        self.positions: list[tuple[int, int, str]] = []  # each (height, round, step) that the runtime has reported
         self.newest_rules = NEWEST  # the newest version of the rules that this node knows
 
     def start(self) -> None:
@@ -80,10 +83,7 @@ class Node:
             clock_drift_max_s=5,
             recover_senders=_recover_senders,
             wake=lambda: self.inbox.append(WOKEN),
-            on_final=lambda _executed, _certificate: None,
-            on_added=lambda _transactions, _from_client: self.inbox.append(WOKEN),
-            on_evidence=lambda evidence: self.network.evidence.append(evidence.validator),
-            on_fork=self.forks.append,
+            listener=self,
         )
         self.inbox.append(WOKEN)
         for other in self.network.running():
@@ -105,6 +105,21 @@ class Node:
             await self.runtime.intake.submit(payloads.unpack_transactions(event.payload), from_client=False)
         else:
             await self.runtime.handle(event)
+
+    def on_final(self, executed: Executed, certificate: Certificate) -> None:
+        pass
+
+    def on_added(self, transactions: list[Transaction], from_client: bool) -> None:
+        self.inbox.append(WOKEN)
+
+    def on_evidence(self, evidence: Evidence) -> None:
+        self.network.evidence.append(evidence.validator)
+
+    def on_fork(self, fork: Fork) -> None:
+        self.forks.append(fork)
+
+    def on_progress(self, height: int, round_: int, step: str) -> None:
+        self.positions.append((height, round_, step))
 
     async def append_guard(self, record: bytes) -> None:
         self.guard_file += record

@@ -282,7 +282,7 @@ ROLLBACK: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a ru
             "if waits_for_all and not any(report.may_sign for report in reports)",
         ),
     ),
-    "a fork is not named": (Change(f"{RUNTIME}._receive_blocks", "self._on_fork(parting.fork)", "pass"),),
+    "a fork is not named": (Change(f"{RUNTIME}._receive_blocks", "self._listener.on_fork(parting.fork)", "pass"),),
     "a fork is named with a block that nobody sealed": (
         Change("node.runtime.fork_detection:PeerChains._prove", "theirs.hash,", "theirs.state_root,"),
     ),

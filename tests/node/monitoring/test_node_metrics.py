@@ -155,29 +155,11 @@ async def test_metrics_page_has_samples_for_every_metric(tmp_path: Path) -> None
     assert value("psephos_info", kind="node", address="0x" + node.address.hex()) == 1
 
 
-@pytest.fixture
-def positions(genesis: Genesis, monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, int, str]]:
-    """A list that collects each (height, round, step) that the first validator's runtime reports."""
-    from node.runtime import loop
-
-    told: list[tuple[int, int, str]] = []
-    real = loop.Runtime.__init__
-
-    def listening(self: loop.Runtime, **ports: object) -> None:
-        if ports["key"] is VALIDATOR_KEYS[0]:
-            ports["on_progress"] = lambda *position: told.append(position)
-        real(self, **ports)  # type: ignore[arg-type]
-
-    monkeypatch.setattr(loop.Runtime, "__init__", listening)
-    return told
-
-
-async def test_runtime_reports_each_step_once_and_in_order(
-    genesis: Genesis, positions: list[tuple[int, int, str]]
-) -> None:
+async def test_runtime_reports_each_step_once_and_in_order(genesis: Genesis) -> None:
     network = RuntimeNetwork(genesis, VALIDATOR_KEYS)
     network.start()
     assert await network.run(lambda: all(node.height >= 3 for node in network.nodes.values()))
+    positions = network.nodes[VALIDATOR_KEYS[0].address].positions
     assert [height for height, _, step in positions if step == "decided"][:3] == [1, 2, 3]
     assert positions == sorted(positions, key=lambda one: one[:2])
     assert all(one != other for one, other in pairwise(positions))

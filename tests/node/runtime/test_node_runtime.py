@@ -6,15 +6,18 @@ from dataclasses import replace
 import pytest
 
 from chain.block import Block
+from chain.finality import Certificate, Statement, pack_certificate, proposer
 from chain.finality import MessageKind as StatementKind
-from chain.finality import Statement, pack_certificate, proposer
+from chain.fork import Fork
 from chain.genesis import BLOCK_BYTES_MAX_RANGE, Genesis
+from chain.outcome import Executed
 from chain.signing import SigningKey
 from chain.transaction import TRANSACTION_BYTES_MAX, Transaction, decode_transaction, sign_transaction
 from merkle import rlp
 from node.consensus import events as consensus
 from node.consensus.codec import encode_message
 from node.consensus.events import Policy
+from node.consensus.evidence import Evidence
 from node.consensus.link_quality import UNLIMITED_BYTES_PER_S, Link
 from node.consensus.messages import Message, SignedStatement
 from node.mempool.pool import MempoolLimits
@@ -90,10 +93,23 @@ class Node:
             clock_drift_max_s=5,
             recover_senders=_recover,
             wake=lambda: None,
-            on_final=lambda executed, _: self.final.append(executed.block),
-            on_added=lambda _transactions, _from_client: None,
-            on_evidence=lambda _: None,
+            listener=self,
         )
+
+    def on_final(self, executed: Executed, certificate: Certificate) -> None:
+        self.final.append(executed.block)
+
+    def on_added(self, transactions: list[Transaction], from_client: bool) -> None:
+        pass
+
+    def on_evidence(self, evidence: Evidence) -> None:
+        pass
+
+    def on_fork(self, fork: Fork) -> None:
+        pass
+
+    def on_progress(self, height: int, round_: int, step: str) -> None:
+        pass
 
     def build(self, transactions: list[Transaction]) -> Block:
         """The next block, as the proposer of round 0 would build it."""
