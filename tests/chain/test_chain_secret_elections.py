@@ -7,6 +7,7 @@ import pytest
 from chain.contracts import trustees
 from chain.contracts.elections import roll, storage
 from chain.contracts.elections.records import Outcome
+from chain.contracts.proposals import NOBODY, ProposalKind
 from chain.contracts.trustees import Phase
 from chain.errors import InvalidBlock
 from chain.secret import ceremony, group
@@ -19,6 +20,7 @@ from tests.support.chain import (
     NON_MEMBER,
     START,
     TRUSTEES,
+    VALIDATORS_CONTRACT,
     pack,
     word,
 )
@@ -156,6 +158,23 @@ def test_complaint_restarts_the_ceremony_and_a_majority_can_renew_the_key(chain:
     chain.make_key()
     assert chain.view(TRUSTEES, "keyInForce") == 3
     assert chain.view(TRUSTEES, "ceremony", 3)[-1] != first
+
+
+@pytest.mark.parametrize("rules", [1, 2])
+def test_a_removed_validators_vote_for_trustees_does_not_count(rules: int) -> None:
+    chain = SecretChain(rules)
+    removed, first, second = KEYS[:3]
+    assert chain.propose([removed]).succeeded
+    for key in (first, second):
+        chain.send(key, VALIDATORS_CONTRACT, "propose", ProposalKind.REMOVE_VALIDATOR, removed.address, NOBODY)
+    assert set(chain.validators) == {first.address, second.address}
+
+    # Two votes are needed. With that of the removed validator, this one would be the second.
+    assert chain.propose([first]).succeeded
+    assert chain.view(TRUSTEES, "ceremonyCount") == 0
+
+    assert chain.propose([second]).succeeded
+    assert chain.view(TRUSTEES, "ceremonyCount") == 1
 
 
 def test_complaints_are_counted_and_limited_per_trustee() -> None:
