@@ -1,7 +1,6 @@
 """Renders the configuration files of a network's processes from its description: TOML, with a comment on each key."""
 
 import json
-import os
 
 from cluster.network import LOCAL, NetworkLayout, Process
 from serving.http.hosts import is_address
@@ -203,36 +202,3 @@ def render(network: NetworkLayout, process: Process, *, is_trustee: bool = False
     if process.kind == "gateway":
         return _gateway(network, process)
     return _node(network, process, is_trustee=is_trustee)
-
-
-def render_client(network: NetworkLayout) -> str:
-    """client.toml: the settings for checking receipts and for the client library."""
-    gateway = network.gateway
-    lines = [
-        "# Written by psephos: the addresses of this network, and the values that a client must check.",
-        f"chain_id = {network.chain_id}",
-        f"genesis_hash = {_text(network.genesis_hash)}",
-        'genesis = "genesis.json"',
-        f"gateway_url = {_text(gateway.url if gateway else '')}",
-        f"rpc_urls = {json.dumps([validator.url for validator in network.of_kind('validator')])}",
-    ]
-    if network.dev and gateway is not None:
-        secret = f"{gateway.name}/{secrets_folder(network, gateway)}master.secret"
-        lines += [
-            "",
-            "# For gateway.blockchain_client: its own key, and the gateway's master secret. Sharing the secret",
-            "# ensures that a voter who votes through both the client and the gateway is counted once.",
-            'key = "client.key"',
-            f"master_secret = {_text(os.path.normpath(secret))}",
-        ]
-    for validator in network.of_kind("validator"):
-        lines += [
-            "",
-            "[[validators]]",
-            f"node_id = {_text(validator.name)}",
-            f"rpc_url = {_text(validator.url)}",
-            f"p2p_url = {_text(f'{validator.host}:{validator.p2p_port}')}",
-        ]
-    if network.dev:
-        lines += ["", "[elections]", "auto_create = true"]
-    return "\n".join(lines) + "\n"

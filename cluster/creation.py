@@ -16,7 +16,7 @@ from chain.evm.settings import EvmSettings
 from chain.genesis import Alloc, Genesis, GenesisError, domain_of, genesis_document, parse_genesis
 from chain.hexes import parse_data
 from chain.rules import NEWEST
-from cluster.configs import render, render_client, secrets_folder
+from cluster.configs import render, secrets_folder
 from cluster.network import CONFIG_FILES, FILE, NODES, NetworkLayout, Process, ProcessKind, dump
 from gateway import config as gateway_config
 from node import config as node_config
@@ -29,8 +29,7 @@ from serving.settings import ConfigError, load_genesis
 
 KEY_FILES = {"validator": "node.key", "observer": "node.key", "gateway": "gateway.key"}
 SHARED_SECRETS = ("master.secret", "callback.secret")  # the files that are the same at all gateways of a network
-# Only development networks have this key file, which is for programs that use the client library.
-# The key's account has the same rights as a gateway.
+# Only development networks that were made before release 2.0 have this key file. Its account has a gateway's rights.
 CLIENT_KEY_FILE = "client.key"
 GUARD_FILE = "guard"
 _CONFIG_READERS: dict[ProcessKind, Callable[[Path], object]] = {
@@ -79,19 +78,8 @@ def join(folder: Path, kind: str, address: str, genesis_file: Path) -> None:
         create_guard(folder / GUARD_FILE, domain, bytes.fromhex(address[2:]))
 
 
-def _client_key(data_dir: Path, network: NetworkLayout) -> str:
-    """Make the account of the client library, and return its address (0x-hex); empty if the network needs none.
-
-    The client does not use the gateway's account, since two processes with one account would use the same nonces.
-    """
-    if not network.dev or network.gateway is None:
-        return ""
-    (data_dir / CLIENT_KEY_FILE).unlink(missing_ok=True)
-    return "0x" + create_key(data_dir / CLIENT_KEY_FILE).address.hex()
-
-
 def hide_client_key(data_dir: Path, network: NetworkLayout) -> None:
-    """Move the client's key among the first gateway's secrets, since containers without keys mount `data_dir`.
+    """Move an old client key among the first gateway's secrets, since containers without keys mount `data_dir`.
 
     It may be interrupted and repeated. Raises OSError.
     """
@@ -109,7 +97,7 @@ def hide_client_key(data_dir: Path, network: NetworkLayout) -> None:
 
 
 def _genesis(
-    network: NetworkLayout, client: str, accounts: tuple[bytes, ...] | None, evm: EvmSettings | None, alloc: Alloc
+    network: NetworkLayout, accounts: tuple[bytes, ...] | None, evm: EvmSettings | None, alloc: Alloc
 ) -> Genesis:
     def addresses(kind: ProcessKind) -> list[bytes]:
         return [parse_data(process.address) for process in network.of_kind(kind)]
@@ -117,16 +105,12 @@ def _genesis(
     validators = tuple(sorted(addresses("validator")))
     gateways = addresses("gateway")
     names = {parse_data(process.address): process.name for process in network if process.address}
-    if client:
-        gateways.append(parse_data(client))
-        names[parse_data(client)] = "client"
     funded = {key.address: DEV_BALANCE_WEI for key in derive(MNEMONIC, COUNT)} if network.dev else {}
     genesis = Genesis(
         chain_id=network.chain_id,
         timestamp=int(time.time()),
         validators=validators,
         gateways=tuple(sorted(gateways)),
-        clients=(parse_data(client),) if client else (),
         alloc={**funded, **alloc.balances},
         contents=alloc.contents,
         anyone_creates_elections=network.dev,
@@ -181,8 +165,7 @@ def create(
                         write_atomically(folder / name, secret, mode=0o600)
             processes.append(process)
         network = replace(network, processes=tuple(processes))
-    client = _client_key(data_dir, network) if keys else ""
-    genesis = _genesis(network, client, accounts, evm, alloc or Alloc({}, {}))
+    genesis = _genesis(network, accounts, evm, alloc or Alloc({}, {}))
     domain = domain_of(genesis)
     network = replace(network, genesis_hash="0x" + domain.genesis_hash.hex())
     document = orjson.dumps(genesis_document(genesis), option=orjson.OPT_INDENT_2 | orjson.OPT_APPEND_NEWLINE)
@@ -198,7 +181,6 @@ def create(
             (folder / GUARD_FILE).unlink(missing_ok=True)
             create_guard(folder / GUARD_FILE, domain, bytes.fromhex(process.address[2:]))
     write_atomically(data_dir / "genesis.json", document)
-    write_atomically(data_dir / "client.toml", render_client(network))
     write_atomically(unfinished, dump(network))
     rename(unfinished, data_dir / FILE)
     return network
@@ -225,7 +207,6 @@ def reconfigure(data_dir: Path, old: NetworkLayout, new: NetworkLayout) -> None:
         data_dir / process.name / CONFIG_FILES[process.kind]: (render(old, process), render(new, moved))
         for process, moved in zip(old, new, strict=True)
     }
-    files[data_dir / "client.toml"] = render_client(old), render_client(new)
     texts = {path: _change_values(path, *rendered) for path, rendered in files.items()}
     if old.ports != new.ports:  # first, so that no interruption leaves new ports with old addresses
         _forget_addresses(data_dir, old)

@@ -1,9 +1,8 @@
-"""The `Gateway` class: wires the outbox and the services to the validators. The client library uses it, too."""
+"""The `Gateway` class: wires the outbox and the services to the validators."""
 
 import asyncio
 import contextlib
 import logging
-import sys
 import time
 from functools import cached_property
 from typing import cast
@@ -22,7 +21,7 @@ from gateway.elections.boards import Boards
 from gateway.elections.calls import CallKind
 from gateway.elections.counts import Counts
 from gateway.elections.deadlines import describe_pending
-from gateway.elections.endings import Endings, mark_account
+from gateway.elections.endings import Endings, clear_client_mark
 from gateway.elections.keys import ElectionKeys
 from gateway.elections.prerequisites import Prerequisites
 from gateway.elections.registry import Elections
@@ -38,14 +37,14 @@ from gateway.outbox.sender import Sender
 from gateway.outbox.shared_key import warn_of_shared_key
 from light.checking.proofs import FinalBlock
 from light.checking.records import Anchor, anchor_call
-from light.following.follower import BLOCKS_MAX, JUMP_HEIGHTS, PAUSE_S, Follower
+from light.following.follower import PAUSE_S, Follower
 from light.following.loss_watch import LossWatch
 from light.following.overrides import load_overrides
 from light.following.pool import NoValidator, Pool, ValidatorNode
 from light.following.rpc_client import RpcClient
 from light.reading.reads import ChainReader
 from light.reading.recount import Auditor
-from light.reading.state import VerifiedState, genesis_state, load_state
+from light.reading.state import VerifiedState, load_state
 from serving.admission.fairness import Allowance, Budget
 from serving.admission.overload import Overload
 from serving.experiments.relays import Relays
@@ -60,8 +59,6 @@ log = logging.getLogger(__name__)
 
 NEW_NETWORK_S = 45.0
 FIRST_PROBE_S = 1.0
-FIRST_HEAD_S = 5.0  # how long a start without a journal waits for the newest block
-FIRST_JUMP_HEIGHTS = 4  # a few blocks are read in fewer calls than a jump takes
 FAR_HEIGHTS = 16  # a gateway that starts more blocks behind a quorum than this is not ready until it has caught up,
 CATCH_UP_S = 30.0  # but at most for so long
 ANSWER_BLOCKS_MAX = 8  # a validator's answer may be as long as this many full blocks
@@ -81,8 +78,6 @@ LEVELS = {  # level 3 has one of the CAUSES
     4: "the journal's disk has failed: records wait in the spool",
     5: "neither the journal nor the spool can be written: new records are refused",
 }
-IN_JOURNAL = "records wait in the journal"
-IN_MEMORY = "pending records are only in this process's memory"
 STOPPED = {
     "forked": "the validators have another history: records wait until `psephos rewind` has accepted it",
     "ahead": "the validators lack blocks that were final: records wait until they have them, or for `psephos rewind`",
@@ -90,28 +85,23 @@ STOPPED = {
 CATCHING_UP = "this gateway has just started, and is still catching up with the chain"
 NEEDS_GENESIS = "the validators name a recovery point: records wait until this gateway has the new genesis.json"
 AT_A_FORK = "To accept the history of a quorum of validators, stop this gateway and run `psephos rewind FOLDER`"
-AT_A_FORK_IN_MEMORY = "If the other history stands, close this client and send its votes again, the confirmed ones too"
 
 
 class Gateway:
     """A gateway without its HTTP API."""
 
     def __init__(
-        self, config: GatewayConfig, genesis: Genesis, key: SigningKey, secret: bytes, journal: Journal | None
+        self, config: GatewayConfig, genesis: Genesis, key: SigningKey, secret: bytes, journal: Journal
     ) -> None:
-        """`secret` is the gateways' master secret. Raises OverrideError, SecretError or OSError.
-
-        If `journal` is None, the gateway uses no file at all. Its records are then only in memory. It has no random
-        election keys, callbacks or publications, and does no periodic work.
-        """
+        """`secret` is the gateways' master secret. Raises OverrideError, SecretError or OSError."""
         self.config = config
         self.journal = journal
         self._genesis = genesis
         self.domain = domain_of(genesis)
         self.address = key.address
         self.stop_signal: StopSignal | None = None  # None until the gateway starts serving requests
-        self._state = state = self._load_state(genesis) if journal else genesis_state(None, self.domain, genesis)
-        relays = Relays(Switch(config.faults_file, key.address)) if journal and config.faults_file else None
+        self._state = state = self._load_state(genesis)
+        relays = Relays(Switch(config.faults_file, key.address)) if config.faults_file else None
         # Parsing takes several times an answer's size. By default, this limit equals a validator's for its responses.
         answer_bytes_max = ANSWER_BLOCKS_MAX * max(genesis.block_bytes_max, BLOCK_BYTES_MAX)
         self._rpc = RpcClient(
@@ -131,13 +121,11 @@ class Gateway:
             on_block=lambda block: self.sender.on_block(block),
             on_jump=lambda: self.sender.on_jump(),
             wants_blocks=lambda: self.sender.wants_blocks,
-            jump_heights=JUMP_HEIGHTS if journal else FIRST_JUMP_HEIGHTS,  # no old block has a record of this process
         )
-        forks = Forks(config.state.parent, AT_A_FORK) if journal else Forks(None, AT_A_FORK_IN_MEMORY)
+        forks = Forks(config.state.parent, AT_A_FORK)
         self.loss_watch = LossWatch(self.pool, self.follower, forks)
         self.chain = ChainReader(self.pool, self.follower)
-        # The client library has no such setting: it counts only when its own program asks.
-        self.count_memory = Allowance(config.limits.recount_bytes_max if journal else sys.maxsize)
+        self.count_memory = Allowance(config.limits.recount_bytes_max)
         self.auditor = Auditor(self.pool, self.follower, self.chain, self.count_memory, state.checked)
         self.sender: Sender = Sender(
             key,
@@ -163,8 +151,8 @@ class Gateway:
             self.callbacks,
             self.publications,
         )
-        keys = ElectionKeys(secret, self.domain, config.election_keys if journal else None)
-        boards = Boards(self.pool, self.follower, self.chain, config.state.with_name("verdicts") if journal else None)
+        keys = ElectionKeys(secret, self.domain, config.election_keys)
+        boards = Boards(self.pool, self.follower, self.chain, config.state.with_name("verdicts"))
         self.elections: Elections = Elections(
             self.chain, self.follower, state, keys, self.outbox, config.elections, genesis.ballots_min, boards
         )
@@ -213,42 +201,33 @@ class Gateway:
 
     async def start(self) -> None:
         """Recover the journal's records, and start, even if no validator answers. Raises JournalCorrupt."""
-        if self.journal is not None:
-            self.follower.watchers.append(self.endings.note_block)
-            await in_thread(self.journal.load)
-            self.publications.load()
-            self.loss_watch.forks.remind()
-            self.loss_watch.remember(*self.journal.confirmed_histories(), *self.publications.confirmed_histories())
-            self.journal.delete_only_if(lambda: self.pool.verdict.is_backed and self.outbox.delivery.newer is None)
+        self.follower.watchers.append(self.endings.note_block)
+        await in_thread(self.journal.load)
+        self.publications.load()
+        self.loss_watch.forks.remind()
+        self.loss_watch.remember(*self.journal.confirmed_histories(), *self.publications.confirmed_histories())
+        self.journal.delete_only_if(lambda: self.pool.verdict.is_backed and self.outbox.delivery.newer is None)
         await self.outbox.recover(Prerequisites(self.chain, self.elections, self.outbox, self.address).wait)
         self.has_recovered.set()
         self.follower.watchers.append(self._note_head)
         await self.pool.start()
-        if self.journal is not None:
-            self._tasks.spawn(self._catch_up())
-        # Probe first: otherwise the first callers would be told that there is no quorum. On slow links, only a client
-        # waits for that, since it has no head of its own to answer from.
-        await asyncio.wait([self._tasks.spawn(self._join())], timeout=FIRST_PROBE_S if self.journal else None)
-        if self.journal is not None:
-            await self.callbacks.start()  # before the delivery starts, so that no anchor's outcome is missed
-            await self.anchors.start()
-            self._tasks.spawn(self._maintain_periodically(), forever=True)
-            self._tasks.spawn(self.concerns.run(), forever=True)
-            self._tasks.spawn(self.overload.run(), forever=True)
-            if self._genesis.rules == 1:
-                self._tasks.spawn(self._await_later_rules())
-            self._tasks.spawn(self.endings.run(), forever=True)
-        else:
-            await self.follower.wait_for(self.pool.best_height(), self.chain.allow_s(FIRST_HEAD_S))
+        self._tasks.spawn(self._catch_up())
+        # Probe first: otherwise the first callers would be told that there is no quorum.
+        await asyncio.wait([self._tasks.spawn(self._join())], timeout=FIRST_PROBE_S)
+        await self.callbacks.start()  # before the delivery starts, so that no anchor's outcome is missed
+        await self.anchors.start()
+        self._tasks.spawn(self._maintain_periodically(), forever=True)
+        self._tasks.spawn(self.concerns.run(), forever=True)
+        self._tasks.spawn(self.overload.run(), forever=True)
+        if self._genesis.rules == 1:
+            self._tasks.spawn(self._await_later_rules())
+        self._tasks.spawn(self.endings.run(), forever=True)
         self._tasks.spawn(self.membership.run(), forever=True)
         self.outbox.delivery.start()
         self._tasks.spawn(warn_of_shared_key(self.pool, self.sender))
-        self._tasks.spawn(
-            mark_account(self.chain, self.follower, self.outbox, self.address, is_client=self.journal is None)
-        )
+        self._tasks.spawn(clear_client_mark(self.chain, self.follower, self.outbox, self.address))
         self._tasks.spawn(self._watch_level(), forever=True)
-        if self.journal is not None:
-            await self._warm_up()
+        await self._warm_up()
         if self.config.elections.demos:
             # A new network is healthy only with its elections. Later, the gateway never waits for validators.
             left_s = min(NEW_NETWORK_S, self._genesis.timestamp + NEW_NETWORK_S - time.time())
@@ -258,8 +237,8 @@ class Gateway:
     async def _join(self) -> None:
         await self.loss_watch.meet()
         await self.follower.start()
-        if self.journal is not None:  # a short way is over before the first caller comes
-            await self.follower.wait_for(self.pool.quorum_height(), FIRST_PROBE_S)
+        # A short way is over before the first caller comes.
+        await self.follower.wait_for(self.pool.quorum_height(), FIRST_PROBE_S)
 
     async def _catch_up(self) -> None:
         """Set `is_catching_up` while this gateway, after its start, is known to be far behind.
@@ -302,14 +281,13 @@ class Gateway:
         await self.elections.stop()
         await self.follower.stop()
         await self.pool.stop()
-        if self.journal is not None:
-            await self.journal.stop()
-            if self.outbox.pending_count:
-                ballots = cast("dict[int, int]", self.ballots.pending_counts)  # a ballot's group is its election
-                log.warning("%s", describe_pending(self.outbox.pending_count, ballots, self.elections))
-            with contextlib.suppress(OSError):
-                if self.has_recovered.is_set():  # a start that has refused the journal changes no file
-                    await self._save()
+        await self.journal.stop()
+        if self.outbox.pending_count:
+            ballots = cast("dict[int, int]", self.ballots.pending_counts)  # a ballot's group is its election
+            log.warning("%s", describe_pending(self.outbox.pending_count, ballots, self.elections))
+        with contextlib.suppress(OSError):
+            if self.has_recovered.is_set():  # a start that has refused the journal changes no file
+                await self._save()
         await self._rpc.close()
         for lock in self._locks:
             lock.release()
@@ -324,7 +302,7 @@ class Gateway:
 
     def level_for_new_records(self) -> int:
         """The level without regard to held records, which delay no others."""
-        if self.journal is not None and self.journal.storage is not Storage.JOURNAL:
+        if self.journal.storage is not Storage.JOURNAL:
             return 4 if self.journal.storage is Storage.SPOOL else 5
         # A stalled sender also means level 3. Validators that cannot reach each other still answer this gateway's
         # probes, although they cannot finalise blocks. Under overload, the delay may be this gateway's own.
@@ -338,7 +316,7 @@ class Gateway:
             return LEVELS[level]
         if verdict.status:
             return NEEDS_GENESIS if verdict.missing_point else STOPPED[verdict.status]
-        return f"{CAUSES[self.diagnosis.cause() or 'no_quorum']}: {IN_JOURNAL if self.journal else IN_MEMORY}"
+        return f"{CAUSES[self.diagnosis.cause() or 'no_quorum']}: records wait in the journal"
 
     def level_fields(self) -> Degradation:
         """The `level` of degradation for an answer. At level 3 and above, there is also a `warning`."""
@@ -358,7 +336,7 @@ class Gateway:
         A caller whose timeout is the usual wait would otherwise get no answer at all, and send the record again.
         """
         oldest_ms = None
-        if self.journal is not None and self.outbox.pending_count >= BACKLOG_MIN:
+        if self.outbox.pending_count >= BACKLOG_MIN:
             oldest_ms = self.journal.oldest_received_at_ms(skip_failed=True)
         is_behind = oldest_ms is not None and time.time() - oldest_ms / 1000 > BEHIND_SHARE * self._usual_wait_s()
         was_hurried, self.is_hurried = self.is_hurried, self.overload.is_on or is_behind
@@ -434,8 +412,6 @@ class Gateway:
         """Let every save include the head. Else a restart could read an election again at an older block."""
         self._state.head = self.follower.head
         self._state.sets = self.follower.sets
-        if 0 <= self.pool.best_height() < self.follower.head.header.number + BLOCKS_MAX:  # the first jump is over
-            self.follower.jump_heights = JUMP_HEIGHTS
 
     async def _save(self) -> None:
         self._state.checked = self.auditor.whole_chain.walk.head

@@ -26,6 +26,7 @@ from psephos_client.pool import Gateway, NoAnswer, Pause, Pool, Response, Send, 
 
 Arguments = ParamSpec("Arguments")
 T = TypeVar("T")
+SomeAsyncClient = TypeVar("SomeAsyncClient", bound="AsyncClient")  # Python 3.10 lacks `Self`
 _FinalChange = Coroutine[Any, Any, ChangedElection]
 _AnyChange = Coroutine[Any, Any, ElectionChanged]
 
@@ -336,7 +337,7 @@ class AsyncClient(_Base):
     verify_proof = _awaitable(calls.verify_proof)
     get = _awaitable(calls.get)
 
-    async def __aenter__(self) -> "AsyncClient":
+    async def __aenter__(self: SomeAsyncClient) -> SomeAsyncClient:
         return self
 
     async def __aexit__(self, *_error: object) -> None:

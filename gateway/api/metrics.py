@@ -69,7 +69,6 @@ METRICS = (
 
 async def fill(page: Page, gateway: Gateway, calls: Calls, guard: ConnectionGuard) -> None:
     """Write all metrics to a page."""
-    assert gateway.journal is not None  # only the client library has none, and it has no metrics
     head = gateway.follower.head.header
     now_s = time.time()
     page.put(INFO, 1, VERSION, "gateway", gateway.config.name, "0x" + gateway.address.hex())

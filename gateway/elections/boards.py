@@ -45,9 +45,9 @@ class CheckedCount(NamedTuple):
 
 
 class Boards:
-    """The verdicts on shuffled elections. `folder` can be emptied at any time; if it is None, none is saved."""
+    """The verdicts on shuffled elections. `folder` can be emptied at any time."""
 
-    def __init__(self, pool: Pool, follower: Follower, chain: ChainReader, folder: Path | None) -> None:
+    def __init__(self, pool: Pool, follower: Follower, chain: ChainReader, folder: Path) -> None:
         self._reader = BoardReader(pool, follower, chain)
         self._folder = folder
         self._kept: OrderedDict[str, CheckedCount] = OrderedDict()  # the one that was used longest ago comes first
@@ -76,8 +76,8 @@ class Boards:
         return task.result() if done else None
 
     async def _find(self, name: str, election: ProvenElection, is_large: bool) -> CheckedCount | None:
-        path = None if self._folder is None else self._folder / name
-        found = None if path is None else await in_thread(_load, path)
+        path = self._folder / name
+        found = await in_thread(_load, path)
         if found is None:
             try:
                 async with self._lanes[is_large]:
@@ -87,8 +87,7 @@ class Boards:
             except Disputed as fault:
                 log.error("the count of election %d is disputed: %s", election.id, fault)
                 found = CheckedCount(None, str(fault))
-            if path is not None:
-                await in_thread(_save, path, found)
+            await in_thread(_save, path, found)
         self._kept[name] = found
         self._size = self._size + found.size
         while self._size > ROWS_KEPT:

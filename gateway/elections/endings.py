@@ -45,15 +45,13 @@ class Awaited(NamedTuple):
     height: int
 
 
-async def mark_account(
-    chain: ChainReader, follower: Follower, outbox: Outbox, address: bytes, *, is_client: bool
-) -> None:
-    """Make sure that the chain knows whether this account lacks a journal. No election waits for one that does."""
+async def clear_client_mark(chain: ChainReader, follower: Follower, outbox: Outbox, address: bytes) -> None:
+    """Take the mark `isClient` from this gateway's account, if it has one: no election waits for a marked account."""
     while True:
         with contextlib.suppress(NoValidator, Problem):
             await follower.wait_for(await chain.reported_height(), CATCH_UP_S)  # the saved head may be old
-            if await chain.read_storage(partial(storage.is_client, account=address)) != is_client:
-                await outbox.add(election_call("markClient", is_client)).durable()
+            if await chain.read_storage(partial(storage.is_client, account=address)):
+                await outbox.add(election_call("markClient", False)).durable()
             return
         await asyncio.sleep(ASK_AGAIN_S)
 

@@ -29,15 +29,15 @@ class ElectionKeys:
     ballots to voters.
     """
 
-    def __init__(self, master_secret: bytes, domain: Domain, folder: Path | None) -> None:
-        """Load the random keys from `folder`. Pass None to disable random keys. Raises SecretError, OSError."""
+    def __init__(self, master_secret: bytes, domain: Domain, folder: Path) -> None:
+        """Load the random keys from `folder`. Raises SecretError, OSError."""
         self._master_secret = master_secret
         self._domain = domain
         self._folder = folder
         self.derived = lru_cache(KEPT)(self._derive)  # the public method: `_derive` with a cache
         self._random: OrderedDict[int, ElectionKey] = OrderedDict()
         self._making = asyncio.Lock()
-        if folder is not None and exists(folder) and folder.is_dir():
+        if exists(folder) and folder.is_dir():
             for path in folder.iterdir():
                 if (match := KEY_FILE_NAME.fullmatch(path.name)) is not None:
                     id_ = int(match[1])
@@ -70,8 +70,6 @@ class ElectionKeys:
 
     async def make(self, id_: int) -> ElectionKey:
         """Create and store a random key, or return the existing one. Raises Unavailable if a key cannot be stored."""
-        if self._folder is None:
-            raise Unavailable("no-random-keys", "This program stores no random keys.")
         async with self._making:
             if (made := self._random.get(id_)) is not None:
                 return made
@@ -88,7 +86,7 @@ class ElectionKeys:
 
     async def erase(self, id_: int) -> None:
         """Delete a random key's file. The disk may still hold its bytes afterwards. Raises OSError."""
-        if self._folder is not None and id_ in self._random:
+        if id_ in self._random:
             await in_thread(delete, self._folder / f"{id_}.key")
             del self._random[id_]
 

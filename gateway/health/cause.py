@@ -29,11 +29,9 @@ OVERDUE_IF_STALLED_S = 2.0
 
 
 class Diagnosis:
-    """Call `look` about once a second. `journal` is None for a gateway without files."""
+    """Call `look` about once a second."""
 
-    def __init__(
-        self, pool: Pool, follower: Follower, sender: Sender, delivery: Delivery, journal: Journal | None
-    ) -> None:
+    def __init__(self, pool: Pool, follower: Follower, sender: Sender, delivery: Delivery, journal: Journal) -> None:
         self._pool = pool
         self._follower = follower
         self._sender = sender
@@ -83,7 +81,7 @@ class Diagnosis:
         if cause == "undecided" and (overdue_s := self._overdue_s(0)) >= OVERDUE_IF_STALLED_S:
             message = f"the validators' next block has been due for {overdue_s:.0f} s"
             found.append(Condition(Code.BLOCK_OVERDUE, message))
-        if self._journal is not None and (write_s := self._journal.writes.slow_s()):
+        if write_s := self._journal.writes.slow_s():
             message = f"this gateway's disk is slow: {disk_figure(write_s)}"
             found.append(Condition(Code.SLOW_DISK, message))
         for validator in self._pool.validators:

@@ -1,7 +1,6 @@
 """Errors as RFC 9457 problem documents: a stable code, an HTTP status, and a sentence for people.
 
-The outbox and the services raise the subclasses of `Problem`, and know no status code. The codes are here, not in
-`api/`, because the client library's errors have a `status`, too.
+The outbox and the services raise the subclasses of `Problem`, and know no status code. Each subclass has its own.
 """
 
 from collections.abc import Collection, Mapping

@@ -1,8 +1,7 @@
 """The one declaration of each of the gateway's answers.
 
 An answer is a TypedDict, so at run time it is a plain dictionary, and nothing validates it. mypy checks the code that
-builds it. The OpenAPI document is made from the same type, with the descriptions and examples in its annotations, and
-the client library returns it.
+builds it. The OpenAPI document is made from the same type, with the descriptions and examples in its annotations.
 """
 
 from typing import TYPE_CHECKING, Annotated, Any, Literal, NotRequired

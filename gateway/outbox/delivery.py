@@ -44,7 +44,7 @@ class Delivery:
         self,
         sender: Sender,
         chain: ChainReader,
-        journal: Journal | None,
+        journal: Journal,
         on_ended: Callable[[Sequence[Entry[Any]]], None],
     ) -> None:
         self._sender = sender
@@ -225,8 +225,7 @@ class Delivery:
         if first_index is not None:
             for index, entry in enumerate(entries, first_index):
                 entry.index = index
-        if self._journal is not None:
-            self._journal.settle(entries)
+        self._journal.settle(entries)
         self._end(entries, outcome)
         first = entries[0]  # the metric uses the oldest entry's latency for the whole transaction
         self.finality.observe(max(0, first.updated_at_ms - first.received_at_ms) / 1000, len(entries))
@@ -234,15 +233,13 @@ class Delivery:
     def reject(self, entry: Entry[Any], refusal: Refusal, outcome: str = "refused") -> None:
         """Record that an entry will never be on the chain: see `Reject`."""
         entry.refusal = replace(refusal, words=refusal.words[:WORDS_CHARS_MAX])
-        if self._journal is not None:
-            self._journal.reject(entry)
+        self._journal.reject(entry)
         self._end([entry], outcome)
 
     def _amend(self, entry: Entry[Any], record: object, note: bytes) -> None:
         entry.note = note  # first, because the journal's thread may be reading: a new record needs its note
         entry.record = record
-        if self._journal is not None:
-            self._journal.amend(entry)
+        self._journal.amend(entry)
 
     def _resend(self, pending: PendingTransaction, refusal: Refusal) -> None:
         pending.attempts += 1

@@ -37,11 +37,10 @@ CALLER_SHARE = 9  # the same kind of quota for callers: a single caller can fill
 class Outbox:
     """Keeps each record durable until it is final.
 
-    If `journal` is None, records are only in memory, and count as durable at once. `limits` bounds the number and the
-    total size of pending entries.
+    `limits` bounds the number and the total size of pending entries.
     """
 
-    def __init__(self, journal: Journal | None, sender: Sender, chain: ChainReader, limits: LimitsConfig) -> None:
+    def __init__(self, journal: Journal, sender: Sender, chain: ChainReader, limits: LimitsConfig) -> None:
         self._journal = journal
         self.delivery = Delivery(sender, chain, journal, self._on_ended)
         self._count_max = limits.pending_max
@@ -73,8 +72,6 @@ class Outbox:
 
         `prepare` is asked before records of lost blocks, and those that were pending beside them, are sent.
         """
-        if self._journal is None:
-            return
         entries = await in_thread(self._journal.recover, {kind.name: kind for kind in self._kinds.values()})
         for count, entry in enumerate(entries, 1):
             self._insert(entry)
@@ -110,10 +107,7 @@ class Outbox:
                 "This election or caller has too many pending records (its share of the settings `limits.pending_max` "
                 "and `limits.pending_bytes_max`); try again later.",
             )
-        if self._journal is None:
-            self.delivery.enqueue((entry,))
-        else:
-            self._journal.accept(entry)  # the journal passes the entry to the delivery once it is synced
+        self._journal.accept(entry)  # the journal passes the entry to the delivery once it is synced
         self._insert(entry)
         return entry
 
@@ -200,7 +194,7 @@ class Outbox:
         until its outcome is durable, which the next commit brings about.
         """
         while self._whole_bytes > WHOLE_BYTES_MAX:
-            if self._journal is not None and self._journal.may_write(self._whole[0]):
+            if self._journal.may_write(self._whole[0]):
                 return
             entry = self._whole.popleft()
             self._whole_bytes -= entry.size

@@ -21,7 +21,7 @@ async def warn_of_shared_key(pool: Pool, sender: Sender) -> None:
         await sender.foreign_nonce_rose.wait()
     log.warning(
         "another process signs with the key of %s, so transactions must be signed again and are late. Give each "
-        "gateway and each BlockchainClient a key of its own; let workers call a gateway with psephos-client",
+        "gateway a key of its own; let workers call a gateway with psephos-client",
         account,
     )
 

@@ -33,7 +33,7 @@ async def read_results(gateway: Gateway, id_: int) -> responses.Results:
     result = await gateway.elections.result(id_)
     if result is None:
         raise unknown_election(id_)
-    if result.election.state is ElectionState.DELIVERING and gateway.journal is not None:
+    if result.election.state is ElectionState.DELIVERING:
         gateway.endings.watch(result.election.stored)
     counted = await gateway.counts.result(result)
     if is_outdated or gateway.is_catching_up:

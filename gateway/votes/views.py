@@ -1,4 +1,4 @@
-"""Formats elections, records, tallies and audits for callers, of the HTTP API and of the client library alike."""
+"""Formats elections, records, tallies and audits for callers."""
 
 import contextlib
 from collections.abc import Sequence

@@ -14,7 +14,7 @@ from chain.errors import CommandError
 from chain.genesis import domain_of
 from chain.secret.ballot import derive_credential, read_election
 from chain.secret.packed import encrypt_and_pack, packed_text
-from gateway.elections.keys import ElectionKeys
+from gateway.elections.nullifier import ElectionKey, election_key
 from laboratory.bench.testbed import Testbed
 from laboratory.workers import CORES, workers
 from serving.disk.keyfiles import random_scalar, read_secret
@@ -54,7 +54,7 @@ class Encrypter:
         folder = table.folder(next(process for process in network if process.kind == "gateway"))
         domain = domain_of(load_genesis(folder / "genesis.json"))
         secret = read_secret(folder / "master.secret", "the master secret")
-        self._key = ElectionKeys(secret, domain, None).derived(election)
+        self._key = ElectionKey(election_key(secret, domain, election), election)
         self._text = httpx.get(f"{bed.gateway_url}/api/elections/{election}", trust_env=False, verify=HTTPS).json()[
             "encryption"
         ]

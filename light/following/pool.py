@@ -106,12 +106,6 @@ class ValidatorNode:
     p2p_url: str
 
 
-DEFAULT_VALIDATORS = tuple(
-    ValidatorNode(f"validator-{number}", f"http://127.0.0.1:{8000 + number}", f"127.0.0.1:{30302 + number}")
-    for number in (1, 2, 3)
-)
-
-
 class NoValidator(RuntimeError):
     """No validator, or too few, gave a usable answer. The message says what each one answered."""
 

@@ -14,9 +14,10 @@ SETTINGS = {
     "PSEPHOS_PUBLISH_": "connectors.publish.config:PublishConfig",
 }
 NOT_SETTINGS = (
-    # of commands and the client library
-    "PSEPHOS_CLIENT_CONFIG",
+    # of commands and of psephos_client
+    "PSEPHOS_API_KEY",
     "PSEPHOS_EVM",
+    "PSEPHOS_GATEWAYS",
     "PSEPHOS_SMTP_PASSWORD",
     "PSEPHOS_STARTER",
     # of make and compose

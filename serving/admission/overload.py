@@ -58,7 +58,7 @@ from serving.admission.fairness import FairQueue
 from serving.process.tasks import call_later
 from serving.process.workers import THREADS
 
-if TYPE_CHECKING:  # BlockchainClient imports this module, and must not load aiohttp's server
+if TYPE_CHECKING:  # commands import this module, and need not load aiohttp's server
     from serving.http.connections import GuardedConnection
 
 QUEUE_TIMEOUT_S = 1.0  # how long a request may queue, unless its caller asks for longer

@@ -10,14 +10,9 @@ log = logging.getLogger(__name__)
 ADVICE = "Install the version in requirements.lock"
 
 
-def report_fallbacks() -> None:
-    """Warn of each fallback that happens from now on in this process. Each is logged only once."""
-    edwards.fallback_watchers.add(_warn_of_wasmtime)
-
-
 def check_libraries() -> None:
-    """Like `report_fallbacks`, but also try wasmtime now (50 ms), not only at the first secret ballots. For servers."""
-    report_fallbacks()
+    """Try wasmtime now (50 ms), not only at the first secret ballots. Warn once of each fallback, also a later one."""
+    edwards.fallback_watchers.add(_warn_of_wasmtime)
     edwards.probe()
 
 

@@ -1,4 +1,4 @@
-"""Gateways, clients, mirrors, publishers and `rewind` with a recovery point, or without it; on fake time."""
+"""Gateways, mirrors, publishers and `rewind` with a recovery point, or without it; on fake time."""
 
 import asyncio
 import contextlib
@@ -18,7 +18,6 @@ from connectors.mirror.store import MirrorError
 from connectors.publish.rewind import rewind_publisher
 from connectors.publish.service import publish
 from connectors.publish.state import PublisherState, load_state
-from gateway.blockchain_client import ClientError
 from light.checking.proofs import NotProven
 from light.checking.records import ELECTIONS_ABI, Refusal
 from light.following.pool import NoValidator
@@ -125,10 +124,6 @@ async def test_reader_that_lacks_the_point_stops_until_it_has_the_new_file(world
         await copy_to_head(world)
     with pytest.raises(NoValidator, match="needs the new file"):
         await world.source().newest().__aenter__()
-    client = world.client()
-    with pytest.raises(ClientError, match="needs the new file"):
-        await client.start()
-    await client.close()
     async with publishing(world):
         await asyncio.sleep(BOUND_S)
     assert (publisher_state(world).standing(), world.node.chain.ballots_count) == ([], 1)

@@ -17,7 +17,6 @@ import grimp
 import pytest
 
 from gateway.anchors.callbacks import sign
-from gateway.blockchain_client import BlockchainClient
 from gateway.extensions.reference.documentation import openapi
 from gateway.server import OPERATIONS
 from psephos_client import AsyncClient, Client, InvalidCallback, answers, bodies, calls, overloads, verify_callback
@@ -105,12 +104,8 @@ def methods_of(class_: type) -> dict[str, list[str]]:
     return {name: list(inspect.signature(one).parameters)[1:] for name, one in public.items()}
 
 
-def test_both_clients_have_the_methods_of_the_embedded_one() -> None:
-    ours = methods_of(Client)
-    assert methods_of(AsyncClient) == ours
-    for name, arguments in methods_of(BlockchainClient).items():
-        if name not in ("start", "close", "get_blockchain_state"):  # no calls of the HTTP API
-            assert ours[name][: len(arguments)] == arguments, name
+def test_both_clients_have_the_same_methods() -> None:
+    assert methods_of(AsyncClient) == methods_of(Client)
 
 
 def test_it_imports_only_httpx_and_its_rules_nothing_that_does_io() -> None:

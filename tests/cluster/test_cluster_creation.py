@@ -63,21 +63,21 @@ def test_every_folder_is_self_contained(made: tuple[Path, NetworkLayout]) -> Non
         assert config.consensus.block_interval_min_ms == 150
     gateway = network.gateway
     assert gateway is not None
-    client = load_key(data_dir / "client.key")
-    assert genesis.gateways == tuple(sorted((bytes.fromhex(gateway.address[2:]), client.address)))
+    assert (genesis.gateways, genesis.clients) == ((bytes.fromhex(gateway.address[2:]),), ())
+    assert {path.name for path in data_dir.iterdir() if path.is_file()} == {"cluster.json", "genesis.json"}
 
 
 def test_secret_files_are_readable_only_by_their_owner(made: tuple[Path, NetworkLayout]) -> None:
     data_dir, _ = made
     secret_files = [*data_dir.rglob("*.key"), *data_dir.rglob("*.secret")]
-    assert len(secret_files) == 7
+    assert len(secret_files) == 6
     for path in secret_files:
         assert stat.S_IMODE(path.stat().st_mode) == 0o600
         assert len(bytes.fromhex(path.read_text().strip().removeprefix("0x"))) == 32
 
 
-def test_gateway_and_client_configs_match_the_network(made: tuple[Path, NetworkLayout]) -> None:
-    data_dir, network = made
+def test_gateway_config_matches_the_network(made: tuple[Path, NetworkLayout]) -> None:
+    data_dir, _ = made
     gateway = tomllib.loads((data_dir / "gateway" / "gateway.toml").read_text())
     assert gateway["bind"] == "127.0.0.1:8000"
     assert gateway["elections"] == {"auto_create": True}
@@ -86,9 +86,6 @@ def test_gateway_and_client_configs_match_the_network(made: tuple[Path, NetworkL
         "http://127.0.0.1:8002",
         "http://127.0.0.1:8003",
     ]
-    client = tomllib.loads((data_dir / "client.toml").read_text())
-    assert client["genesis_hash"] == network.genesis_hash
-    assert client["gateway_url"] == "http://127.0.0.1:8000"
 
 
 def test_production_network_has_no_funded_accounts_and_no_auto_create(tmp_path: Path) -> None:
@@ -136,8 +133,6 @@ def test_a_containers_secrets_are_outside_its_data(tmp_path: Path, monkeypatch: 
     key = load_key(gateway.key)
     assert "0x" + key.address.hex() == network.named("gateway").address
     assert gateway.master_secret.is_file()
-    client = tomllib.loads((tmp_path / "client.toml").read_text())
-    assert (tmp_path / client["master_secret"]).samefile(gateway.master_secret)
     assert parse(dump(network), tmp_path) == network
 
 

@@ -1,4 +1,4 @@
-"""Tests the gateway's whole API on a real network: with schemathesis, with the client library, and under crashes."""
+"""Tests the gateway's whole API on a real network: with schemathesis, and under crashes."""
 
 import asyncio
 import itertools
@@ -14,7 +14,6 @@ from rich.console import Console
 
 from cluster.network import require
 from cluster.processes import ProcessTable, stop_all
-from gateway.blockchain_client import BlockchainClient
 from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import Load
@@ -54,23 +53,6 @@ def test_schemathesis_finds_nothing(shared: Cluster, pytestconfig: pytest.Config
     folder = shared.data_dir.parent
     done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=3600, check=False)
     assert done.returncode == 0, done.stdout[-6000:] + done.stderr[-1000:]
-
-
-async def test_client_library_works_with_a_network_started_by_up(shared: Cluster) -> None:
-    election = 77
-    async with BlockchainClient(config=shared.data_dir / "client.toml") as client:
-        receipt = await client.submit_vote("ann", election, "§ sealed", "ann's")
-        assert (await client.wait_for_confirmation("ann's", election, 20))["status"] == "confirmed"
-        vote = {"voter_id": "ann", "election_id": election, "encrypted_vote": "§ sealed", "transaction_id": "ann's"}
-        async with httpx.AsyncClient(base_url=shared.gateway_url, trust_env=False, timeout=30) as gateway:
-            same = await gateway.post("/api/votes/submit", json=vote)
-            assert (same.status_code, same.json()["ballot_index"]) == (200, 0), same.text
-            other = await gateway.post("/api/votes/submit", json=vote | {"encrypted_vote": "another"})
-            assert other.status_code == 409
-            assert other.json()["standing"]["ballot_index"] == 0
-        assert receipt["election_id"] == election
-        report = await client.verify_blockchain_integrity(election)
-        assert (report["valid"], report["ballots_counted"]) == (True, 1), report
 
 
 async def test_guarantees_hold_in_each_order_of_killing_gateway_and_validators(cluster: Cluster) -> None:

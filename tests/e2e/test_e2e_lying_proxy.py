@@ -14,7 +14,6 @@ import threading
 import time
 import uuid
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +21,6 @@ import httpx
 import pytest
 from aiohttp import ClientSession, web
 
-from gateway.blockchain_client import BlockchainClient, ValidatorNode, load_client_config
 from gateway.messages.requests import parse_batch_id
 from serving.monitoring.conditions import Code, has_code, read_conditions
 from tests.support.organiser import in_process
@@ -247,19 +245,13 @@ def test_look_ups_in_the_lost_history_confirm_nothing(recovered: Recovered, tmp_
 
 @pytest.mark.parametrize("lie", ["none", "height"])
 def test_a_great_height_with_a_lost_block_misleads_nobody(recovered: Recovered, tmp_path: Path, lie: str) -> None:
-    async def by_client() -> Any:
-        nodes = [ValidatorNode(name, f"{recovered.proxies.url}/{name}", "") for name in VALIDATORS]
-        config = load_client_config(recovered.cluster.data_dir / "client.toml")
-        async with BlockchainClient(config=replace(config, validators=tuple(nodes)), submit_wait_s=WITHIN_S) as client:
-            return await client.submit_choice(f"client {lie}", 1, 0)
-
     recovered.proxies.lie = lie
     with recovered.gateway(*VALIDATORS, is_rewound=True):
         recovered.settle()
         until(lambda: recovered.get("/api/votes/results?election_id=1").get("verified"), WITHIN_S, "a tally")
         tally = recovered.get("/api/votes/results?election_id=1")
         assert recovered.is_true(tally["as_of_block"], tally["block_hash"])
-        ballot = asyncio.run(by_client())
+        ballot = recovered.vote(f"after {lie}")
         assert recovered.is_true(ballot["block_number"], ballot["block_hash"])
         assert mirror_is_true(recovered, tmp_path / "mirror.db")
 

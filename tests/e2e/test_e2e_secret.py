@@ -1,6 +1,5 @@
 """Tests secret elections on a real network: voting, counting while a validator is down, and verifying the record."""
 
-import asyncio
 import csv
 import json
 import re
@@ -12,8 +11,6 @@ import pytest
 
 from chain.secret.codes import CODES, public_credential, write_code
 from chain.secret.group import point_text
-from gateway.blockchain_client import BlockchainClient
-from gateway.messages.responses import VoteAnswer
 from tests.support.organiser import COUNTED_S, Organiser, in_process
 from tests.support.processes import ROOT, Cluster, command, run, until, with_cluster_ports
 
@@ -36,7 +33,7 @@ def test_election_is_counted_with_a_validator_down_and_its_record_verifies(clust
     ballot = election.encrypted(given["credential"], 1)
     assert election.vote(voter_id="dee", encrypted_vote=ballot).status_code == 422
     until(lambda: election.vote(voter_id="cy", encrypted_vote=ballot).status_code == 200, 30, "two validators go on")
-    assert asyncio.run(choose(cluster, "fay", 5, "birch"))["status"] == "confirmed"
+    assert election.vote(voter_id="fay", choice="birch").json()["status"] == "confirmed"
     assert election.count() == [1, 2, 1]
     assert election.results()["verified"]
     record = tmp_path / "election.record"
@@ -50,12 +47,6 @@ def test_election_is_counted_with_a_validator_down_and_its_record_verifies(clust
     receipt.write_bytes(election.get("/api/votes/receipt?election_id=5&transaction_id=one").content)
     said = cluster.psephos("verify", str(receipt), *trusted).stdout
     assert "the encrypted ballot" in said
-
-
-async def choose(cluster: Cluster, voter: str, election: int, choice: str) -> VoteAnswer:
-    """Vote with the client library, which encrypts the ballot in this process."""
-    async with BlockchainClient(config=cluster.data_dir / "client.toml") as client:
-        return await client.submit_choice(voter, election, choice)
 
 
 def test_only_voters_with_a_code_can_vote(running: Cluster, tmp_path: Path) -> None:

@@ -183,8 +183,7 @@ def check_gateways(cluster: Cluster) -> None:
     assert f"{one} is a member already" in refused.stderr
     assert "decided" in cluster.verb("gateways", "propose", "replace", one, other, "--yes")
     listed = set(re.findall(r"0x[0-9a-f]{40}", cluster.verb("gateways", "list")))
-    assert {gateway, other} <= listed  # the client library's account is listed, too
-    assert one not in listed
+    assert listed == {gateway, other}
     assert "decided" in cluster.verb("gateways", "propose", "remove", other, "--yes")
 
 

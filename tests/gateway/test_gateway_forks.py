@@ -14,7 +14,6 @@ from chain.contracts.elections.storage import Flag
 from chain.contracts.proposals import NOBODY, ProposalKind
 from chain.genesis import genesis_document
 from chain.override import Override, override_document
-from gateway.blockchain_client import BlockchainClient, ClientError
 from gateway.elections.calls import placeholder
 from gateway.outbox.disk import InUse
 from gateway.outbox.format import Accepted
@@ -26,7 +25,7 @@ from light.reading.state import VerifiedState
 from psephos.helpers import rewinding
 from psephos.helpers.rewinding import RewindResult, rewind_gateway
 from serving.monitoring.forks import Forks
-from tests.support.gateway_network import Caller, Network, client_settings, until
+from tests.support.gateway_network import Caller, Network, gateway_files, until
 from tests.support.lone_node import BOB, GATEWAY_KEY, VALIDATOR_KEYS
 from tests.support.organiser import in_process
 from tests.support.records import BALLOTS
@@ -64,8 +63,8 @@ async def delivers(gateway: Gateway) -> None:
 
 
 async def rewind(network: Network, name: str = "gateway", *, apply: bool = True, **settings: Any) -> RewindResult:
-    files = client_settings(network, (GATEWAY_KEY if name == "gateway" else BOB).secret)
-    return await rewind_gateway(network.config(name, genesis=files.genesis, key=files.key, **settings), apply=apply)
+    files = gateway_files(network, GATEWAY_KEY if name == "gateway" else BOB)
+    return await rewind_gateway(network.config(name, **files, **settings), apply=apply)
 
 
 async def two_votes(network: Network) -> int:
@@ -348,16 +347,6 @@ async def test_ballots_wait_for_the_gateway_that_created_their_election(
             await delivers(gateway)
         shown = (await second.get("/api/votes/results", election_id=2)).json()
         assert (shown["title"], shown["total"]) == ("T", 1)
-
-
-async def test_client_raises_at_a_fork(network: Network) -> None:
-    async with BlockchainClient(config=client_settings(network), submit_wait_s=30) as client:
-        await client.submit_choice("lost", 1, 0, "lost")
-        await network.lose_blocks(1)
-        network.go_on(3)
-        for call in (client.refresh_validator_status, lambda: client.submit_choice("lost", 1, 0, "lost")):
-            with pytest.raises(ClientError, match="fork at height 2"):
-                await call()
 
 
 async def test_monitor_sees_a_fork_although_the_log_is_the_same_again(network: Network, tmp_path: Path) -> None:

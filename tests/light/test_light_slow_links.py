@@ -36,7 +36,7 @@ from serving.monitoring.warnings import LATELY_S
 from tests.support.lines import Line, Trickle
 from tests.support.lone_node import ALICE
 from tests.support.lost_records import assert_confirmed, vote
-from tests.support.two_histories import KEYS, SECRET, Conduct, TwoHistories, play, soon
+from tests.support.two_histories import KEYS, Conduct, TwoHistories, play, soon
 
 pytestmark = pytest.mark.slow
 
@@ -261,16 +261,12 @@ def test_impatient_callers_get_a_large_block_in_the_end() -> None:
 def test_a_distant_gateway_that_is_not_voted_in_comes_to_say_so() -> None:
     async def story(world: TwoHistories) -> None:
         shape(world, FAR)
-        gateway = Gateway(world.config(), world.genesis, ALICE, SECRET, None)
-        await gateway.start()
-        try:
+        async with world.gateway(key=ALICE) as gateway:
             await gateway.membership.await_proof()  # the caller does not wait for the first check
             gateway.membership.require()
             await asyncio.sleep(20)
             with pytest.raises(Forbidden):
                 gateway.membership.require()
-        finally:
-            await gateway.stop()
 
     run(story)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.support.gateway_network import Network, client_settings
+from tests.support.gateway_network import Network, gateway_files, validators_at
 from tests.support.organiser import in_process
 
 pytestmark = pytest.mark.slow
@@ -35,13 +35,14 @@ async def test_a_kill_at_any_sync_loses_no_report(
             await network.lose_blocks(shared)
             for _ in range(new_blocks):
                 network.node.mine(later_s)
-            files = client_settings(network)
+            genesis, key = gateway_files(network).values()
             urls = "".join(
-                f'[[validators]]\nname = "{one.node_id}"\nrpc_url = "{one.rpc_url}"\n' for one in files.validators
+                f'[[validators]]\nname = "{one.name}"\nrpc_url = "{one.rpc_url}"\n'
+                for one in validators_at(network.proxies)
             )
-            (folder / "gateway.toml").write_text(f'genesis = "{files.genesis}"\nkey = "{files.key}"\n{urls}')
+            (folder / "gateway.toml").write_text(f'genesis = "{genesis}"\nkey = "{key}"\n{urls}')
 
-            command = f"psephos recovery {files.genesis} --height {shared}"
+            command = f"psephos recovery {genesis} --height {shared}"
             assert command + (f" --timestamp {later_s} --yes\n" if new_blocks else "\n") in await rewind(folder)
 
             killed: list[Path] = []

@@ -63,13 +63,13 @@ def test_init_service_creates_the_network_that_compose_expects(
 
 def test_the_shared_volume_keeps_no_secret_not_even_one_of_an_earlier_release(tmp_path: Path) -> None:
     assert init(THREE, tmp_path) == 0
-    hidden, settings = tmp_path / "gateway-secrets/client.key", tmp_path / "client.toml"
-    key, text = hidden.read_bytes(), settings.read_text()
-    assert tomllib.loads(text)["key"] == "gateway-secrets/client.key"
-    hidden.rename(tmp_path / "client.key")  # as 1.1.0 left it
-    settings.write_text(text.replace("gateway-secrets/client.key", "client.key"))
+    assert {path.name for path in tmp_path.iterdir() if path.is_file()} == {FILE, "genesis.json"}
+    key = "0x" + "11" * 32
+    (tmp_path / "client.key").write_text(key)  # as 1.1.0 left it
+    (tmp_path / "client.toml").write_text('key = "client.key"')
     assert init(THREE, tmp_path) == 0
-    assert (hidden.read_bytes(), settings.read_text()) == (key, text)
+    assert (tmp_path / "gateway-secrets/client.key").read_text() == key
+    assert tomllib.loads((tmp_path / "client.toml").read_text())["key"] == "gateway-secrets/client.key"
     assert {path.name for path in tmp_path.iterdir() if path.is_file()} == {FILE, "genesis.json", "client.toml"}
 
 

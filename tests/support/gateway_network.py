@@ -27,14 +27,10 @@ from chain.rules import NEWEST
 from chain.signing import SigningKey
 from gateway import server as gateway_server
 from gateway.access import new_api_key
-from gateway.blockchain_client import (
-    ClientConfig,
-    ValidatorNode,
-)
 from gateway.config import ElectionsConfig, GatewayConfig, ValidatorCallsConfig, ValidatorConfig
 from gateway.extensions.reference import documentation
 from gateway.outbox.disk import Disk
-from gateway.outbox.journal import Journal, open_journal
+from gateway.outbox.journal import open_journal
 from gateway.server import make_app, make_server
 from gateway.service import Gateway
 from node.rpc.server import RpcServer
@@ -347,22 +343,11 @@ def key_for(*scopes: str) -> tuple[str, dict[str, Any]]:
     return key, {"name": "-".join(scopes), "sha256": digest, "scopes": scopes}
 
 
-def client_settings(network: Network, secret_key: bytes = bytes([8] * 32)) -> ClientConfig:
-    """Write a client's files; return its settings. By default, the client uses the gateway's account."""
-    (network.folder / "genesis.json").write_text(json.dumps(genesis_document(network.node.chain.genesis)))
-    for name, secret in (("client.key", secret_key), ("secret", SECRET)):
-        (network.folder / name).write_text("0x" + secret.hex() + "\n")
-        (network.folder / name).chmod(0o600)
-    nodes = tuple(
-        ValidatorNode(f"validator-{n}", f"http://127.0.0.1:{proxy.port}", "")
-        for n, proxy in enumerate(network.proxies, 1)
-    )
-    folder = network.folder
-    return ClientConfig(
-        folder / "genesis.json", folder / "client.key", folder / "secret", nodes, ElectionsConfig(auto_create=True)
-    )
-
-
-def journal_of(gateway: Gateway) -> Journal:
-    assert gateway.journal is not None
-    return gateway.journal
+def gateway_files(network: Network, key: SigningKey = GATEWAY_KEY) -> dict[str, Any]:
+    """Write the files that a command reads in place of a running gateway. Returns the settings `genesis` and `key`."""
+    genesis_file = network.folder / "genesis.json"
+    genesis_file.write_text(json.dumps(genesis_document(network.node.chain.genesis)))
+    key_file = network.folder / "gateway.key"
+    key_file.write_text("0x" + key.secret.hex() + "\n")
+    key_file.chmod(0o600)
+    return {"genesis": genesis_file, "key": key_file}

@@ -154,5 +154,14 @@ def journal_on(disk: Disk, segment_bytes: int = 1 << 20) -> Journal:
 
 
 def idle_outbox(journal: Journal | None = None, chain: Any = None, **limits: Any) -> Outbox:
-    """An outbox that sends nothing by itself."""
+    """An outbox that sends nothing by itself. By default, its journal is on a new disk in memory."""
+    journal = journal or journal_on(FragileDisk())
     return Outbox(journal, cast(Any, SimpleNamespace(address=bytes(20))), chain, LimitsConfig(**limits))
+
+
+async def add_durably(outbox: Outbox, *records: object) -> list[Entry[Any]]:
+    """Add records to an outbox that has recovered, and wait until the journal has passed them to the delivery."""
+    entries = [outbox.add(record) for record in records]
+    for entry in entries:
+        await entry.durable()
+    return entries

@@ -8,7 +8,7 @@ import contextlib
 import json
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -20,7 +20,6 @@ import pytest
 from chain.domain import RecoveryPoint
 from chain.genesis import Genesis, domain_of, genesis_document
 from chain.signing import SigningKey
-from gateway.blockchain_client import BlockchainClient, ClientConfig
 from gateway.config import ElectionsConfig, GatewayConfig, ValidatorConfig
 from gateway.outbox.journal import open_journal
 from gateway.service import Gateway
@@ -220,37 +219,19 @@ class TwoHistories:
         )
 
     @contextlib.asynccontextmanager
-    async def gateway(self, name: str = "gateway") -> AsyncIterator[Gateway]:
+    async def gateway(self, name: str = "gateway", key: SigningKey = GATEWAY_KEY) -> AsyncIterator[Gateway]:
         config = self.config(name)
         journal = open_journal(config.journal, config.spool, domain_of(self.genesis), None)
-        gateway = Gateway(config, self.genesis, GATEWAY_KEY, SECRET, journal)
+        gateway = Gateway(config, self.genesis, key, SECRET, journal)
         await gateway.start()
         try:
             yield gateway
         finally:
             await gateway.stop()
 
-    def client(self) -> BlockchainClient:
-        config = self.config("client")
-        secret = config.key.with_name("master.secret")
-        settings = ClientConfig(config.genesis, config.key, secret, tuple(self.nodes()), config.elections)
-        return BlockchainClient(config=settings)
-
 
 async def _ask(served: Served, document: Any) -> Any:
     return orjson.loads(await served.dispatcher.answer(orjson.dumps(document)) or b"null")
-
-
-class _SameLoop:
-    """Takes the place of a client's `LoopThread`, since only the test's loop has the fake time."""
-
-    failure, is_alive, is_current = None, True, True
-
-    def __init__(self, _name: str, clean_up: Callable[[], Awaitable[None]]) -> None:
-        self.stop = clean_up
-
-    async def run(self, work: Coroutine[Any, Any, T]) -> T:
-        return await work
 
 
 def play(folder: Path, story: Callable[[TwoHistories], Awaitable[None]]) -> None:
@@ -266,7 +247,6 @@ def play(folder: Path, story: Callable[[TwoHistories], Awaitable[None]]) -> None
             await cancel_and_wait(miner)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("gateway.blockchain_client.LoopThread", _SameLoop)
         for sync in ("os.fsync", "os.fdatasync"):
             patch.setattr(sync, lambda _: None, raising=False)
         run_on_fake_time(main())

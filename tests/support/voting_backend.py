@@ -1,5 +1,6 @@
-"""A program that votes through the `BlockchainClient` of any release. Arguments: client.toml, an election, a file.
+"""A program that votes through the embedded client of release 1.4.0. Arguments: client.toml, an election, a file.
 
+It runs in that release's environment, which alone has the module `gateway.blockchain_client`.
 It appends a line to the file for each confirmed vote. After a restart, it repeats the vote that was not confirmed.
 """
 
@@ -7,13 +8,13 @@ import asyncio
 import sys
 from pathlib import Path
 
-from gateway.blockchain_client import BlockchainClient, NoValidator, Unavailable
+from gateway.blockchain_client import BlockchainClient, NoValidator, Unavailable  # type: ignore[import-not-found]
 
 
 async def vote(client: BlockchainClient, election: int, voter: str) -> bool:
     await asyncio.sleep(0.5)
     try:
-        return (await client.submit_vote(voter, election, "c2VhbGVk", voter))["status"] == "confirmed"
+        return bool((await client.submit_vote(voter, election, "c2VhbGVk", voter))["status"] == "confirmed")
     except (NoValidator, Unavailable):
         return False
 

@@ -19,7 +19,7 @@ from gateway.config import CallbacksConfig
 from gateway.messages.requests import AnchorBody
 from psephos.helpers.rewinding import rewind_gateway
 from serving.disk.keyfiles import SecretError, read_secret
-from tests.support.gateway_network import Network, client_settings, until
+from tests.support.gateway_network import Network, gateway_files, until
 from tests.support.two_gateways import two_sites
 
 KEY = bytes([3] * 32)
@@ -280,8 +280,7 @@ async def test_no_callback_and_no_awaited_result_rests_on_a_lost_block(network: 
         asked_s = time.monotonic()
         results = await api.get("/api/votes/results", election_id=1, final=True, headers={"Prefer": "wait=2"})
         assert (time.monotonic() - asked_s > 1.9, results.json()["verified"], backend.calls) == (True, False, 0)
-    files = client_settings(network)
-    await rewind_gateway(network.config("gateway", genesis=files.genesis, key=files.key, callbacks=config), apply=True)
+    await rewind_gateway(network.config("gateway", **gateway_files(network), callbacks=config), apply=True)
     async with network.gateway(callbacks=config) as (_, api):
         await until(lambda: backend.told, "it is told of the new block", 60)
         assert backend.told[0]["block_number"] == (await api.get(f"/v1/anchor/{batch}")).json()["block_number"]

@@ -17,7 +17,7 @@ from gateway.api.fast_records import SUBMIT, FastRecordHandler
 from gateway.config import LimitsConfig
 from gateway.server import make_app, make_server
 from gateway.service import Gateway
-from tests.support.gateway_network import Caller, Network, journal_of, until
+from tests.support.gateway_network import Caller, Network, until
 from tests.support.raw_requests import ROUTED, exchange, open_connection, read_answer, request
 from tests.support.records import FragileDisk
 
@@ -156,7 +156,7 @@ async def test_vote_is_not_answered_before_it_is_durable(network: Network, fast_
     disk, may_sync = FragileDisk(), threading.Event()
     async with network.gateway(disk=disk) as (gateway, api):
         await api.vote("first")
-        kept = journal_of(gateway).accepted_count
+        kept = gateway.journal.accepted_count
         disk.refuse = lambda operation, count, path: operation == "sync" and not may_sync.wait(10)
         reader, writer = await open_connection(api)
         writer.write(request("v", wait=0.1))
@@ -165,12 +165,12 @@ async def test_vote_is_not_answered_before_it_is_durable(network: Network, fast_
         await asyncio.sleep(0.4)
         try:
             assert not said.done()
-            assert journal_of(gateway).accepted_count == kept
+            assert gateway.journal.accepted_count == kept
         finally:
             may_sync.set()
         status, _, document = await said
         assert (status, document["status"]) == ("HTTP/1.1 202 Accepted", "pending")
-        assert journal_of(gateway).accepted_count == kept + 1
+        assert gateway.journal.accepted_count == kept + 1
         writer.close()
 
 

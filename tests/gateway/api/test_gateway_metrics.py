@@ -14,7 +14,7 @@ from gateway.service import Gateway
 from node.rpc import fast_calls, listener
 from serving.monitoring.metrics import Page
 from serving.process.logs import REQUEST_ID, read_request_id
-from tests.support.gateway_network import Caller, Network, journal_of, until
+from tests.support.gateway_network import Caller, Network, until
 
 UNREACHABLE = ("psephos_gateway_validator_status", ("unreachable", "validator-1"))
 
@@ -40,7 +40,7 @@ async def test_records_are_counted_by_outcome(network: Network) -> None:
             assert (await caller.vote(f"v{voter}", voter % 3)).json()["status"] == "confirmed"
         assert (await caller.vote("v0", 2)).status_code == 409
         assert (await caller.get("/nowhere")).status_code == 404
-        await until(lambda: journal_of(gateway).oldest_received_at_ms() is None, "ends are written down")
+        await until(lambda: gateway.journal.oldest_received_at_ms() is None, "ends are written down")
         found = await page_of(gateway, app)
         assert found["psephos_gateway_records_total", ("accepted", "ballot")] == 5
         assert found["psephos_gateway_durable_total", ()] >= 5
@@ -76,7 +76,7 @@ async def test_metrics_show_pending_age_and_service_level_in_an_outage(network: 
         assert 0 < age_s < 60
         network.revive_all()
         await until(lambda: gateway.outbox.pending_count == 0, "the journal is delivered")
-        await until(lambda: journal_of(gateway).oldest_received_at_ms() is None, "the journal is settled")
+        await until(lambda: gateway.journal.oldest_received_at_ms() is None, "the journal is settled")
 
 
 async def test_request_id_is_forwarded_to_the_validators(

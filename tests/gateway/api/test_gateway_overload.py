@@ -25,7 +25,7 @@ from laboratory.chaos.attacks.target import random_source_address
 from serving.admission import overload
 from serving.admission.overload import SLICE_BYTES, THREAD_PLACES, WorkQueue
 from tests.support.gateway_meetings import MEETING, change, create
-from tests.support.gateway_network import Caller, Network, journal_of, key_for, until
+from tests.support.gateway_network import Caller, Network, key_for, until
 from tests.support.meeting import YES, Meeting
 from tests.support.raw_requests import ROUTED, open_connection, post, read_answer, request
 
@@ -91,7 +91,7 @@ async def test_what_waits_too_long_is_refused_keeps_nothing_and_is_named_once(
     monkeypatch.setattr(overload, "LASTS_S", 600)
     async with network.gateway() as (gateway, api):
         await api.vote("first")
-        accepted = journal_of(gateway).accepted_count
+        accepted = gateway.journal.accepted_count
         caplog.clear()
         with no_cpu(gateway):
             answers = await asyncio.gather(*(ask(api, one, one) for one in every_kind("refused")))
@@ -105,7 +105,7 @@ async def test_what_waits_too_long_is_refused_keeps_nothing_and_is_named_once(
             assert problem["request_id"] == headers["X-Request-Id"]
         assert len(gateway.ballots.entries) == 1
         assert not gateway.anchors.kind.entries
-        assert journal_of(gateway).accepted_count <= accepted + 2, "the closing, and the word that all is delivered"
+        assert gateway.journal.accepted_count <= accepted + 2, "the closing, and the word that all is delivered"
         assert (ready.status_code, ready.json()["concerns"]) == (200, [conditions.OVERLOADED.message])
         assert gateway.overload.refused_count == 13
         assert [one.message for one in caplog.records if one.levelno >= logging.WARNING] == [

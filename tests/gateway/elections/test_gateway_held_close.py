@@ -13,7 +13,7 @@ from light.following.follower import CLOCK_SKEW_S_MAX
 from psephos.helpers.rewinding import rewind_gateway
 from tests.support.fake_time import on_fake_time
 from tests.support.gateway_meetings import answer, change, create, results
-from tests.support.gateway_network import Network, client_settings, until
+from tests.support.gateway_network import Network, gateway_files, until
 from tests.support.two_gateways import Site, three_sites, two_sites
 
 pytestmark = pytest.mark.slow
@@ -74,8 +74,7 @@ async def test_a_rewound_close_is_held_again(tmp_path: Path) -> None:
         await network.lose_blocks(shared)
         network.go_on(5)
         await asyncio.sleep(5)
-        files = client_settings(network)
-        await rewind_gateway(network.config("gateway", genesis=files.genesis, key=files.key), apply=True)
+        await rewind_gateway(network.config("gateway", **gateway_files(network)), apply=True)
         network.backdating = itertools.repeat(True)
         async with network.gateway(rpc=RPC):
             await assert_held_until(network, asked_at)

@@ -155,8 +155,6 @@ async def test_a_random_key_is_durable_before_it_is_used(tmp_path: Path, monkeyp
     blocked.write_text("a file where the folder should be")
     with pytest.raises(Problem, match="cannot be stored"):
         await ElectionKeys(SECRET, DOMAIN, blocked / "keys").make(1)
-    with pytest.raises(Problem, match="stores no random keys"):
-        await ElectionKeys(SECRET, DOMAIN, None).make(1)
 
 
 async def test_two_gateways_cannot_share_a_key_or_a_journal(network: Network, tmp_path: Path) -> None:

@@ -11,13 +11,13 @@ import pytest
 
 from chain.secret.codes import write_code
 from chain.secret.group import point_text
-from gateway.blockchain_client import BlockchainClient
 from gateway.elections import counts
 from light.checking.receipt import Receipt, parse
 from light.reading.logs import Logs
 from psephos.cli import main
+from psephos_client import AsyncClient
 from tests.support.gateway_meetings import MEETING, answer, change, create, final_results, results, roll
-from tests.support.gateway_network import Caller, Network, client_settings
+from tests.support.gateway_network import Caller, Network
 from tests.support.meeting import Meeting, verify
 from tests.support.outside_checkers import ask_javascript, ask_pages, ask_python
 from tests.support.ranked import kubernetes, needs_real_ballots
@@ -255,13 +255,13 @@ async def test_a_full_cache_forgets_the_oldest_count(network: Network, monkeypat
         assert list(gateway.counts._kept) == [3, 4, 1]
 
 
-async def test_the_client_ranks_and_a_cancelled_election_has_no_winner(network: Network) -> None:
-    async with BlockchainClient(config=client_settings(network), submit_wait_s=20) as client:
-        await client.create_election(MEETING | {"questions": QUESTIONS[2:]})
-        await client.submit_answers("ann", 1, [{BO: 1, CY: 2}, {CY: 3}])
-        await client.submit_answers("bob", 1, [{CY: 1}, {}])
+async def test_a_cancelled_election_has_no_winner(network: Network) -> None:
+    async with network.gateway() as (_, api), AsyncClient(api.url) as client:
+        await create(api, questions=QUESTIONS[2:])
+        await client.submit_answers("ann", 1, [{BO: 1, CY: 2}, {CY: 3}], "ann's", wait=True)
+        await client.submit_answers("bob", 1, [{CY: 1}, {}], "bob's", wait=True)
         assert [one["winners"] for one in (await client.get_election_results(1))["questions"]] == [[BO, CY], [CY]]
-        await client.cancel_election(1)
+        await client.cancel_election(1, wait=True)
         shown = await client.get_election_results(1)
     assert [(one["winners"], "rounds" in one) for one in shown["questions"]] == [([], False)] * 2
 

@@ -12,13 +12,12 @@ from chain.election.definition import DEFINITION_BYTES_MAX, DESCRIPTION_BYTES_MA
 from chain.election.question import marks_of
 from chain.secret.ballot import derive_credential
 from chain.secret.packed import encrypt_and_pack, packed_text
-from gateway.blockchain_client import BlockchainClient, Conflict
 from gateway.config import ElectionsConfig
 from gateway.messages.requests import ElectionBody
 from gateway.votes import casting
 from light.checking.records import create_call
 from tests.support.gateway_meetings import MEETING, answer, change, create, final_results, results, roll
-from tests.support.gateway_network import Network, client_settings, key_for, until
+from tests.support.gateway_network import Network, key_for, until
 from tests.support.lone_node import BOB, GATEWAY_KEY, VALIDATOR_KEYS
 from tests.support.meeting import Meeting
 
@@ -216,25 +215,14 @@ async def test_choice_taken_for_an_unknown_election_gets_its_marks_later(network
         assert counts(await results(api)) == [[0, 1]]
 
 
-async def test_client_holds_a_meeting_and_returns_what_http_returns(network: Network) -> None:
-    async with BlockchainClient(config=client_settings(network), submit_wait_s=20) as client:
-        assert (await client.create_election(MEETING | {"roll": True, "revote": True}))["status"] == "confirmed"
-        await until(lambda: storage.is_client(network.node.chain.state(), GATEWAY_KEY.address), "it is marked")
-        await client.change_roll(1, add=[{"voter_id": "ann", "weight": 7}], freeze=True)
-        await client.extend_election(1, MEETING["closes_at"] + 60)
-        for name, answers in (("first", [["Bo"], []]), ("second", [("Ada", 2), ["Yes"]])):
-            await client.submit_answers("ann", 1, answers, name)
-        assert (await client.submit_answers("ann", 1, [["Bo"], []], "first")).get("superseded") is True
-        assert (await client.close_election(1)).get("state") == "closed"  # nobody waits for a client
-        with pytest.raises(Conflict):
-            await client.cancel_election(1)
-        election, tally = await client.get_election(1), dict(await client.get_election_results(1))
-    assert (counts(tally), election["extensions"]) == ([[7, 0, 7], [7, 0]], 1)
-    async with network.gateway() as (gateway, api):
-        await until(lambda: not storage.is_client(network.node.chain.state(), gateway.address), "a gateway unmarks")
-        assert (await api.get("/api/elections/1")).json() == election
-        blocks = dict.fromkeys(("as_of_block", "block_number", "block_hash"))
-        assert await results(api) | blocks == tally | blocks
+async def test_a_gateway_clears_the_mark_that_calls_its_account_a_client(network: Network) -> None:
+    def is_marked() -> bool:
+        return storage.is_client(network.node.chain.state(), GATEWAY_KEY.address)
+
+    network.node.include(network.node.call_contract(GATEWAY_KEY, "Elections", "markClient", True))
+    assert is_marked()
+    async with network.gateway():
+        await until(lambda: not is_marked(), "the mark is gone")
 
 
 @pytest.mark.slow

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.gateway_network import Caller, Network, journal_of, until
+from tests.support.gateway_network import Caller, Network, until
 
 
 @pytest.fixture(autouse=True)
@@ -84,7 +84,7 @@ async def test_slow_links_and_disks_are_named_once_with_their_figures(
         await until(lambda: link in caplog.text, "the log names the link")
         monkeypatch.setattr("serving.monitoring.warnings.SLOW_WRITE_S", 1e-9)
         assert (await api.vote("first")).json()["status"] == "confirmed"
-        assert journal_of(gateway).writes.slow_s()
+        assert gateway.journal.writes.slow_s()
         for sentences in (
             (await api.get("/ready")).json()["concerns"],
             (await api.get("/api/network")).json()["delays"],

@@ -29,7 +29,7 @@ from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
 from tests.support.gateway_network import Network, until
 from tests.support.meeting import Meeting
-from tests.support.records import idle_outbox, make_ballot
+from tests.support.records import add_durably, idle_outbox, make_ballot
 
 
 @cache
@@ -40,7 +40,7 @@ def knowing(kinds: str, **fields: Any) -> Any:
     return SimpleNamespace(known=lambda _: election, key_fits=lambda _: True, rules=rules(NEWEST))
 
 
-def make_outbox(
+async def make_outbox(
     *, gather_ms: int = 0, ballots_max: int = 2, elections: Any = None, chain: Any = None
 ) -> tuple[Outbox, BallotKind]:
     """An outbox with all three kinds of records. By default, every election is known and takes open ballots."""
@@ -51,7 +51,9 @@ def make_outbox(
     outbox.register(CallKind(chain, lambda: rules(NEWEST)))
     outbox.register(AnchorKind(chain, member, AnchorsConfig(), lambda _: None))
     config = BatchConfig(gather_ms=gather_ms, ballots_max=ballots_max)
-    return outbox, outbox.register(BallotKind(chain, elections, member, config))
+    ballots = outbox.register(BallotKind(chain, elections, member, config))
+    await outbox.recover()
+    return outbox, ballots
 
 
 def due(outbox: Outbox, in_flight: int = 0) -> PendingTransaction | None:
@@ -61,18 +63,19 @@ def due(outbox: Outbox, in_flight: int = 0) -> PendingTransaction | None:
 
 @pytest.mark.parametrize("is_weighted", [False, True])
 async def test_a_transaction_holds_no_more_secret_ballots_than_a_block(is_weighted: bool) -> None:
-    outbox, ballots = make_outbox(ballots_max=500, elections=knowing("secret", roll=is_weighted, revote=is_weighted))
+    outbox, ballots = await make_outbox(
+        ballots_max=500, elections=knowing("secret", roll=is_weighted, revote=is_weighted)
+    )
     ballots._secret_pace.ballots_max = 500
-    for number in range(500):
-        outbox.add(make_ballot(number, kind=KIND_SECRET, content=bytes(1_696)))
+    await add_durably(outbox, *(make_ballot(number, kind=KIND_SECRET, content=bytes(1_696)) for number in range(500)))
     pending = due(outbox)
     assert pending is not None
     assert 0.8 * usable_gas(GAS_LIMIT) < pending.gas_limit < usable_gas(GAS_LIMIT)
 
 
 async def test_a_caller_is_not_woken_late_behind_batches_and_records_without_callers() -> None:
-    outbox, _ = make_outbox()
-    delivery, entries = outbox.delivery, [outbox.add(make_ballot(n)) for n in range(2_000)]
+    outbox, _ = await make_outbox()
+    delivery, entries = outbox.delivery, await add_durably(outbox, *map(make_ballot, range(2_000)))
     callers = [asyncio.create_task(wait_until_final(own, 60)) for own in (entries[:1_000], entries[-1:])]
     waker = asyncio.create_task(delivery._wake_callers())
     await until(lambda: entries[-1].waiters, "both wait")
@@ -84,8 +87,8 @@ async def test_a_caller_is_not_woken_late_behind_batches_and_records_without_cal
 
 
 async def test_waiting_callers_are_woken_in_small_groups() -> None:
-    outbox, _ = make_outbox()
-    delivery, entries = outbox.delivery, [outbox.add(make_ballot(n)) for n in range(2_000)]
+    outbox, _ = await make_outbox()
+    delivery, entries = outbox.delivery, await add_durably(outbox, *map(make_ballot, range(2_000)))
     done: list[int] = []
 
     async def caller(number: int) -> None:
@@ -107,19 +110,19 @@ async def test_waiting_callers_are_woken_in_small_groups() -> None:
 @pytest.mark.parametrize("order", [1, -1])
 async def test_unchecked_plain_choice_is_never_sent_to_a_secret_election(order: int) -> None:
     """The gateway accepted a plaintext vote before it knew that the election is secret. The vote must not be sent."""
-    outbox, _ = make_outbox(elections=knowing("secret"))
+    outbox, _ = await make_outbox(elections=knowing("secret"))
     ballots = [make_ballot(1, kind=KIND_CHOICE), make_ballot(2, kind=KIND_SECRET)]
-    choice, encrypted = [outbox.add(ballot) for ballot in ballots[::order]][::order]
+    choice, encrypted = (await add_durably(outbox, *ballots[::order]))[::order]
     assert [pending.entries for _pass in range(3) if (pending := due(outbox))] == [[encrypted]]
     assert choice.refusal is not None
     assert choice.refusal.name == "KindNotAllowed"
 
 
 async def test_calls_anchors_and_ballots_take_turns() -> None:
-    outbox, _ = make_outbox()
+    outbox, _ = await make_outbox()
     anchors = [Anchor(bytes([n]) * 32, bytes(32), 1, "") for n in range(50)]
-    for record in (*anchors, *map(make_ballot, range(6)), *(CallRecord(to, b"create") for to in (ELECTIONS, ANCHORS))):
-        outbox.add(record)
+    calls = [CallRecord(to, b"create") for to in (ELECTIONS, ANCHORS)]
+    await add_durably(outbox, *anchors, *map(make_ballot, range(6)), *calls)
     sent = []
     while (pending := due(outbox)) is not None:
         kind = {ANCHORS: "anchor", ELECTIONS: "ballots"}[pending.to]
@@ -129,20 +132,20 @@ async def test_calls_anchors_and_ballots_take_turns() -> None:
 
 
 async def test_lone_ballot_waits_for_a_batch_only_if_the_last_batch_had_several() -> None:
-    outbox, _ = make_outbox(gather_ms=10_000)
-    outbox.add(make_ballot(0))
+    outbox, _ = await make_outbox(gather_ms=10_000)
+    await add_durably(outbox, make_ballot(0))
     assert due(outbox, 1) is None, "something is under way"
     assert due(outbox) is not None
-    outbox.add(make_ballot(1))
-    outbox.add(make_ballot(2))
+    await add_durably(outbox, make_ballot(1))
+    await add_durably(outbox, make_ballot(2))
     assert due(outbox) is not None
-    outbox.add(make_ballot(3))
+    await add_durably(outbox, make_ballot(3))
     assert due(outbox) is None, "the last ones were two"
 
 
 @pytest.mark.parametrize(("last_ms_ago", "other_election"), [(80, False), (1, False), (80, True)])
 async def test_ballots_wait_for_answered_callers_if_all_callers_wait(last_ms_ago: int, other_election: bool) -> None:
-    outbox, ballots = make_outbox(gather_ms=10_000, ballots_max=20)
+    outbox, ballots = await make_outbox(gather_ms=10_000, ballots_max=20)
     now_ms = time.time_ns() // 1_000_000
 
     def enqueue(numbers: range, ms_ago: int, election: int = 1) -> None:
@@ -199,8 +202,8 @@ async def test_unchecked_ballots_for_an_unknown_election_are_rejected_with_the_r
 
 
 async def test_pending_ballots_are_counted_by_election() -> None:
-    outbox, ballots = make_outbox()
-    entries = [outbox.add(make_ballot(n, election=n % 3)) for n in range(9)]
+    outbox, ballots = await make_outbox()
+    entries = await add_durably(outbox, *(make_ballot(n, election=n % 3) for n in range(9)))
     assert [ballots.pending_in(n) for n in range(4)] == [3, 3, 3, 0]
     outbox.delivery.reject(entries[0], Refusal.unnamed("no"))
     outbox._on_lost([entries[3]])
@@ -251,8 +254,8 @@ async def test_election_creation_is_retried_while_no_validator_answers(
         return False
 
     chain = RevertingChain(ELECTIONS_ABI.revert("UnknownElection", 1).data)
-    outbox, _ = make_outbox(elections=SimpleNamespace(ensure=make), chain=chain)
-    delivery, entries = outbox.delivery, [outbox.add(make_ballot(n)) for n in range(4)]
+    outbox, _ = await make_outbox(elections=SimpleNamespace(ensure=make), chain=chain)
+    delivery, entries = outbox.delivery, await add_durably(outbox, *map(make_ballot, range(4)))
     await failed(delivery, entries, ELECTIONS)
     await until(lambda: outbox.pending_count == 0, "their end is known")
     assert {entry.refusal and entry.refusal.name for entry in entries} == {"UnknownElection"}
@@ -262,9 +265,9 @@ async def test_election_creation_is_retried_while_no_validator_answers(
 
 @pytest.mark.parametrize("kind", ["ballots", "anchor"])
 async def test_records_are_retried_after_a_forged_revert_reason(kind: str) -> None:
-    outbox, _ = make_outbox(chain=RevertingChain(ANCHORS_ABI.revert("AnchorExists", bytes(32), bytes(32)).data))
+    outbox, _ = await make_outbox(chain=RevertingChain(ANCHORS_ABI.revert("AnchorExists", bytes(32), bytes(32)).data))
     records = [make_ballot(n) for n in range(4)] if kind == "ballots" else [Anchor(b"\x01" * 32, bytes(32), 1, "")]
-    delivery, entries = outbox.delivery, [outbox.add(record) for record in records]
+    delivery, entries = outbox.delivery, await add_durably(outbox, *records)
     await failed(delivery, entries, ELECTIONS if kind == "ballots" else ANCHORS)
     if kind == "anchor":
         await until(lambda: entries[0].attempts == 1, "it backs off")
@@ -276,8 +279,8 @@ async def test_records_are_retried_after_a_forged_revert_reason(kind: str) -> No
 
 
 async def test_long_refusal_reason_is_truncated() -> None:
-    outbox, _ = make_outbox()
-    entry = outbox.add(make_ballot(1))
+    outbox, _ = await make_outbox()
+    (entry,) = await add_durably(outbox, make_ballot(1))
     outbox.delivery.on_refused(PendingTransaction(ELECTIONS, b"", 1, [entry]), Refusal.unnamed("no " * 1_000_000))
     assert entry.refusal is not None
     assert 0 < len(entry.refusal.words) <= 500

@@ -8,7 +8,7 @@ from gateway.config import BatchConfig
 from gateway.elections.ballots import BallotKind
 from gateway.outbox.entry import TICK_S, Entry, wait_until_final
 from light.checking.records import Ballot, Location, Refusal
-from tests.support.records import NOTHING, ballot_entry, idle_outbox, make_ballot
+from tests.support.records import NOTHING, add_durably, ballot_entry, idle_outbox, make_ballot
 
 SLACK_S = 2.0  # tolerance for timers that fire late on a busy machine
 
@@ -71,8 +71,10 @@ async def test_outbox_keeps_a_bounded_number_of_finished_records_and_their_repla
     monkeypatch.setattr("gateway.outbox.outbox.RECENT_MAX", 2)
     outbox = idle_outbox()
     ballots = outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, BatchConfig()))
-    outbox.delivery.reject(outbox.add(make_ballot(0)), Refusal.unnamed("no"))
-    again, *others = (outbox.add(make_ballot(n)) for n in range(4))
+    await outbox.recover()
+    (refused,) = await add_durably(outbox, make_ballot(0))
+    outbox.delivery.reject(refused, Refusal.unnamed("no"))
+    again, *others = await add_durably(outbox, *map(make_ballot, range(4)))
     assert outbox.add(make_ballot(0, content=b"other")) is again, "a pending record is never replaced"
     outbox.delivery.settle(others, Location(1, bytes(32), bytes(32)))
     assert [outbox.find(make_ballot(n)) for n in range(4)] == [again, None, *others[1:]]

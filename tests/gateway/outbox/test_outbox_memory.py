@@ -23,6 +23,7 @@ from tests.support.records import (
     NOTHING,
     SPOOL,
     FragileDisk,
+    add_durably,
     ballot_event,
     idle_outbox,
     journal_on,
@@ -139,8 +140,10 @@ async def test_old_large_ballots_take_little_memory_and_are_still_recognised(mon
     monkeypatch.setattr("gateway.outbox.outbox.WHOLE_BYTES_MAX", 50_000)
     outbox = idle_outbox()
     outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, BatchConfig()))
-    entries = [outbox.add(sealed(number)) for number in range(100)]
+    await outbox.recover()
+    entries = await add_durably(outbox, *map(sealed, range(100)))
     outbox.delivery.settle(entries[1:], block(1))
+    await add_durably(outbox, sealed(100))  # this commit also writes the outcomes
     assert entries[0].record == sealed(0), "a pending ballot stays whole"
     assert sum(len(entry.record.content) for entry in entries[1:]) < 60_000
     for number, entry in enumerate(entries):

@@ -1,14 +1,12 @@
 """If a ballot is resent after the election has ended, every gateway returns its position on the chain."""
 
 import asyncio
-import time
 from typing import Any
 
 import pytest
 
-from gateway.blockchain_client import BlockchainClient, Problem
 from gateway.service import LATE_LOOKUPS_MAX
-from tests.support.gateway_network import Caller, Network, client_settings, until
+from tests.support.gateway_network import Caller, Network, until
 
 ENDED = {"close": "The election has closed.", "cancel": "The election was cancelled."}
 
@@ -118,24 +116,3 @@ async def test_pending_election_has_a_warning_with_the_reason(network: Network) 
         waits = await api.post("/api/elections", election, Prefer="wait=0")
         assert (waits.status_code, waits.json()["level"]) == (202, 3)
         assert "no quorum" in waits.json()["warning"]
-
-
-@pytest.mark.slow
-async def test_client_library_gets_the_same_answers_after_the_election_ends(network: Network) -> None:
-    async with network.gateway() as (_, api):
-        election = {"election_id": 1, "title": "t", "options": ["a", "b"]}
-        assert (await api.post("/api/elections", election, Prefer="wait=20")).status_code == 201
-        first = await api.vote("ann", None, encrypted_vote="§", transaction_id="ann's", wait=20)
-        assert (await api.post("/api/elections/1/close", Prefer="wait=20")).status_code == 200
-    ends_s = network.node.chain.head.timestamp + 1
-    async with BlockchainClient(config=client_settings(network)) as client:
-        again = await client.submit_vote("ann", 1, "§", "ann's")
-        assert (again["status"], again["block_hash"]) == ("confirmed", first.json()["block_hash"])
-        # A new client may not have seen the close yet, and the rest of the closing second counts (`Election.end_ms`).
-        async with asyncio.timeout(20):
-            while (await client.get_election(1))["state"] == "open" or time.time() < ends_s:  # noqa: ASYNC110
-                await asyncio.sleep(0.02)
-        for voter, code in (("ann", "already-cast"), ("bob", "election-not-open")):
-            with pytest.raises(Problem) as refused:
-                await client.submit_vote(voter, 1, "another")
-            assert (refused.value.status, refused.value.code) == (409, code)

@@ -14,7 +14,7 @@ from gateway.outbox.disk import Disk
 from gateway.outbox.entry import Entry
 from gateway.votes import casting
 from light.checking.records import Anchor
-from tests.support.gateway_network import Network, journal_of, until
+from tests.support.gateway_network import Network, until
 
 
 class HeldDisk(Disk):
@@ -39,7 +39,7 @@ async def test_ballot_that_was_not_stored_causes_no_conflict(
     disk = HeldDisk()
     async with network.gateway(disk=disk) as (gateway, api):
         assert (await api.vote("early", wait=20)).status_code == 200
-        await until(lambda: journal_of(gateway).oldest_received_at_ms() is None, "the disk has nothing to do")
+        await until(lambda: gateway.journal.oldest_received_at_ms() is None, "the disk has nothing to do")
         came, keep = list[Content](), casting._BallotBox.store
 
         def noted(box: casting._BallotBox, made: Content) -> casting.Cast:
