@@ -14,11 +14,10 @@ from psephos_client.bodies import ElectionId
 from psephos_client.clients import AsyncClient
 
 DEFAULT_GATEWAY = "http://127.0.0.1:8000"  # that of `psephos up`
-LEVEL_MAX = 5  # of degradation. With this limit, `/ready` describes a gateway at any level
 
 
 class BlockchainState(TypedDict):
-    """A gateway's newest verified block and its level of degradation (1 to 5), and the totals of one election.
+    """A gateway's newest verified block and its level of degradation (1 to 4), and the totals of one election.
 
     The last six fields are those of `get_election_results`. They may be of an earlier block than `height`.
     """
@@ -55,9 +54,12 @@ class BlockchainClient(AsyncClient):
         super().__init__(gateways, api_key, **settings)
 
     async def get_blockchain_state(self, election_id: ElectionId) -> BlockchainState:
-        """Get a gateway's view of the chain, and an election's totals. Raises NotFound, Refused or OutcomeUnknown."""
+        """Get a gateway's view of the chain, and an election's totals. This works without a quorum, too.
+
+        Raises NotFound if there is no such election, and OutcomeUnknown if no gateway becomes ready (`GET /ready`).
+        """
         results = await self.get_election_results(election_id)
-        gateway = await self.get("/ready", max_level=LEVEL_MAX)
+        gateway = await self.get("/ready")
         return {
             "height": gateway["height"],
             "block_hash": gateway["block_hash"],
