@@ -318,11 +318,11 @@ def test_evm_gas_and_alloc_reach_genesis_and_cannot_change(tmp_path: Path, capsy
     assert "without some accounts" in refusal("up", "--evm")
 
 
-def test_gateways_have_their_own_ports_and_no_election_waits_for_the_client(tmp_path: Path) -> None:
+def test_gateways_have_their_own_ports_and_are_the_only_accounts_with_their_rights(tmp_path: Path) -> None:
     network = create(tmp_path, local_network(3, Ports(), chain_id=1, dev=True, block_interval_ms=100, gateways=2))
     assert [(one.name, one.port) for one in network.of_kind("gateway")] == [("gateway", 8000), ("gateway-2", 8004)]
     genesis = load_genesis(tmp_path / "genesis.json")
-    assert [genesis.names[address] for address in genesis.clients] == ["client"]
+    assert sorted(genesis.names[address] for address in genesis.gateways) == ["gateway", "gateway-2"]
 
 
 @pytest.mark.parametrize("containers", [False, True])
