@@ -7,6 +7,8 @@ its packages, and this checkout's load generator drives both. So only the proces
 import argparse
 import contextlib
 import json
+import os
+import shlex
 import statistics
 import sys
 from collections.abc import Iterator, Sequence
@@ -21,7 +23,7 @@ from laboratory.bench import machine
 from laboratory.bench.run import SendingPace, measure, reserve_files
 from laboratory.bench.testbed import Testbed
 from laboratory.bench.workloads import SIZES, workload_of
-from psephos.testing import Network
+from psephos_client.testing import Network
 from serving.process.interrupts import run_interruptibly
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -61,6 +63,8 @@ async def cpu_us_a_record(bed: Testbed, load: Load) -> float:
 @contextlib.contextmanager
 def started(source: Path) -> Iterator[tuple[Testbed, float]]:
     """A new network that runs the code in `source`, and the CPU time of its start in microseconds."""
+    # Not the `psephos` on the PATH, which may be any release: with this Python, PYTHONPATH chooses the code.
+    os.environ["PSEPHOS_COMMAND"] = shlex.join([sys.executable, "-P", "-m", "psephos"])
     # Without cached bytecode, a release would compile its code at each start.
     with Network(environment={"PYTHONPATH": str(source), "PYTHONDONTWRITEBYTECODE": ""}) as network:
         status = json.loads(network.psephos("status", "--json", "--data-dir", str(network.data_dir)).stdout)

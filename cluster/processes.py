@@ -40,7 +40,7 @@ SUPERVISOR = "supervisor"  # the name under which `psephos up` records itself
 SUPERVISOR_LOCK = "lock"  # the file in run/ that it holds
 # This file, in a gateway's folder, holds the environment variables that make the gateway reachable from the LAN.
 ENVIRONMENT_FILE = "lan.json"
-# `psephos.testing` sets this variable to a token. Commands that have it stop only what was started with the same token.
+# `psephos_client.testing` sets this variable to a token. Commands with it stop only what was started with that token.
 STARTER_VARIABLE = "PSEPHOS_STARTER"
 # This program runs its arguments once it has read a byte. So no process runs unrecorded, whenever its starter dies.
 _GATE = (sys.executable, "-I", "-S", "-c", "import os, sys; os.read(0, 1) and os.execvp(sys.argv[1], sys.argv[1:])")

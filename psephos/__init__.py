@@ -6,8 +6,7 @@ Only the chosen command is imported. `helpers/` has the code that commands share
 gateways, and the formats of files. `parser` adds examples and suggestions to argparse.
 
 A command reads options and prints. The work is done by the other packages, which this one may all import.
-`healthcheck` stands apart, so that a container's health check starts quickly. So do `testing` and `pytest_plugin`,
-which run a network for the tests of a backend.
+`healthcheck` stands apart, so that a container's health check starts quickly.
 
 Begin with `cli`, then read `commands/up.py`.
 """

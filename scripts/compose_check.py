@@ -22,8 +22,8 @@ import httpx
 from chain.errors import CommandError
 from cluster.compose import ComposeProject, docker
 from cluster.ports import free_ports
-from psephos.testing import command
 from scripts import compose_guide
+from tests.support.processes import command
 from tests.support.witness import witness
 
 ROOT = Path(__file__).resolve().parent.parent

@@ -128,11 +128,7 @@ fi
 # Install the project itself: add its folder to sys.path, and write a console script. This needs no build tool.
 site=$("$venv/bin/python" -c 'import sysconfig; print(sysconfig.get_path("purelib"))')
 printf '%s\n' "$root" "$root/client" > "$site/psephos.pth"
-# pytest finds the fixture `psephos_network` by the entry point of pyproject.toml, which only a distribution can have.
-info=$site/psephos_checkout-0.dist-info
-mkdir -p "$info"
-printf 'Metadata-Version: 2.1\nName: psephos-checkout\nVersion: 0\n' > "$info/METADATA"
-printf '[pytest11]\npsephos = psephos.pytest_plugin\n' > "$info/entry_points.txt"
+rm -rf "$site/psephos_checkout-0.dist-info"  # before release 2.0, it named a pytest plugin that is gone
 {
     printf '#!/bin/sh\n# -P: files in the working directory must not shadow modules.\n'
     printf "exec '%s' -P -m psephos \"\$@\"\n" "$(printf %s "$venv/bin/python" | sed "s/'/'\\\\''/g")"

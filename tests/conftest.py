@@ -11,6 +11,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 from hypothesis.internal.constants_ast import Constants
 
+import tests.support.processes  # noqa: F401  # it sets PSEPHOS_COMMAND, which no test may get by luck of order
 from tests.support.next_rules import NEXT, knowing_rules
 
 pytest_plugins = ["tests.support.leaks", "tests.support.tiers", "tests.support.witness"]

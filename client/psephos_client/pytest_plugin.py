@@ -1,7 +1,4 @@
-"""The pytest plugin that comes with Psephos: the fixture `psephos_network`. It imports no other package of ours.
-
-Server and client have equal copies. If both are installed, one's fixture replaces the other's.
-"""
+"""The pytest plugin that comes with the client: the fixture `psephos_network`, which runs the `psephos` command."""
 
 from collections.abc import Generator, Iterator
 from typing import Any

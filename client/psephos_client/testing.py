@@ -5,8 +5,7 @@
         ...  # call network.gateway_url
 
 This module imports only the standard library, and runs `psephos` as a process. So it works in a project that has a
-package called `gateway`, `node` or `chain`. `psephos.testing` and `psephos_client.testing` are equal files, since a
-build cannot reach outside its folder: change both.
+package called `gateway`, `node` or `chain`. The server is installed in an environment of its own.
 """
 
 import contextlib
@@ -17,7 +16,6 @@ import shlex
 import shutil
 import subprocess  # nosec B404 # this module runs psephos
 import sys
-import sysconfig
 import tempfile
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -25,7 +23,6 @@ from pathlib import Path
 from typing import IO, Any, TypeVar
 
 READY_TIMEOUT_S = 100
-_IS_BESIDE_SERVER = __name__ == "psephos.testing"
 
 SomeNetwork = TypeVar("SomeNetwork", bound="Network")  # Python 3.10 lacks `Self`
 
@@ -37,17 +34,14 @@ class NetworkError(RuntimeError):
 def command(*arguments: str) -> list[str]:
     """The command line that runs `psephos`. Raises NetworkError if there is none.
 
-    That is PSEPHOS_COMMAND, which may have arguments; or else the server that this module came with; or else the one
-    on the PATH, or in this environment.
+    That is PSEPHOS_COMMAND, which may have arguments; or else the `psephos` on the PATH.
     """
     if given := os.environ.get("PSEPHOS_COMMAND", "").strip():
         program, *words = [given] if shutil.which(given) else shlex.split(given)
         found = shutil.which(program)
         missing = f"PSEPHOS_COMMAND names {program!r}, which is no program"
-    elif _IS_BESIDE_SERVER:
-        return [sys.executable, "-P", "-m", "psephos", *arguments]
     else:
-        found = shutil.which("psephos") or shutil.which("psephos", path=sysconfig.get_path("scripts"))
+        found = shutil.which("psephos")
         words = []
         missing = "there is no `psephos` on the PATH"
     if found is None:
@@ -57,8 +51,6 @@ def command(*arguments: str) -> list[str]:
 
 def _isolated_environment() -> dict[str, str]:
     """This process's variables, without those that would show its packages to the server."""
-    if _IS_BESIDE_SERVER and not os.environ.get("PSEPHOS_COMMAND"):
-        return {**os.environ, "PYTHONPATH": str(Path(__file__).resolve().parents[1])}
     hidden = ("PYTHONPATH", "PYTHONHOME", "PYTHONUSERBASE")
     return {name: value for name, value in os.environ.items() if name not in hidden} | {"PYTHONSAFEPATH": "1"}
 

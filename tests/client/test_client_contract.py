@@ -117,10 +117,8 @@ def test_it_imports_only_httpx_and_its_rules_nothing_that_does_io() -> None:
     assert of_rules <= pure | {"enum", "unicodedata"}
 
 
-@pytest.mark.parametrize("original", ["psephos/testing.py", "psephos/pytest_plugin.py", "LICENSE"])
-def test_its_copies_of_the_servers_files_are_equal(original: str) -> None:
-    copy = "client/" + original.replace("psephos/", "psephos_client/")
-    assert (ROOT / copy).read_bytes() == (ROOT / original).read_bytes(), f"run: cp {original} {copy}"
+def test_its_copy_of_the_licence_is_equal() -> None:
+    assert (ROOT / "client/LICENSE").read_bytes() == (ROOT / "LICENSE").read_bytes(), "run: cp LICENSE client"
 
 
 def test_the_voting_examples_ids_do_not_name_the_voter() -> None:

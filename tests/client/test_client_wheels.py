@@ -28,7 +28,8 @@ from tests.support.processes import ROOT, until
 
 pytestmark = [pytest.mark.wheels, pytest.mark.timeout(900)]
 
-CLEAN = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHONPATH", "PYTEST_"))}
+HIDDEN = ("PYTHONPATH", "PYTEST_", "PSEPHOS_COMMAND")
+CLEAN = {name: value for name, value in os.environ.items() if not name.startswith(HIDDEN)}
 WITHIN_S = 240
 USERS_TEST = """
 import asyncio
@@ -127,14 +128,6 @@ def test_client_and_fixture_work_with_the_oldest_python_and_httpx_beside_package
     run(programs / "pytest", folder=tmp_path, PYTHONPATH=str(tmp_path), PATH=f"{server.parent}:{CLEAN['PATH']}")
     if oldest_python == sys.executable:
         pytest.skip("the client on Python 3.10: there is no python3.10 on the PATH")
-
-
-def test_with_both_installed_a_test_gets_one_network(wheels: dict[str, Path], tmp_path: Path) -> None:
-    pinned = ("-c", ROOT / "requirements-dev.lock")
-    programs = environment(sys.executable, tmp_path / ".venv", *wheels.values(), "pytest", *pinned)
-    (tmp_path / "test_mine.py").write_text(USERS_TEST)
-    run(programs / "pytest", "-W", "error", "--basetemp", "temp", folder=tmp_path)
-    assert len({path.resolve() for path in tmp_path.glob("temp/*/cluster.json")}) == 1
 
 
 @contextlib.contextmanager

@@ -1,4 +1,4 @@
-"""The fixture `psephos_network` and `psephos.testing.Network`, as the author of a backend uses them."""
+"""The fixture `psephos_network` and `psephos_client.testing.Network`, as the author of a backend uses them."""
 
 import os
 import re
@@ -11,7 +11,7 @@ from typing import Any
 import psutil
 import pytest
 
-from psephos.testing import Network, NetworkError
+from psephos_client.testing import Network, NetworkError
 from tests.support.processes import ENVIRONMENT, ROOT, Cluster, until
 
 pytestmark = pytest.mark.e2e
@@ -30,7 +30,7 @@ def test_fails(psephos_network):
 """
 KILLED = """
 import os, sys
-from psephos.testing import Network
+from psephos_client.testing import Network
 
 with Network(sys.argv[1], validators=1) as network:
     url = network.gateway_url
@@ -51,7 +51,8 @@ def test_documented_test_runs_in_a_project_with_its_own_gateway_and_a_failure_sh
     (tmp_path / "gateway" / "__init__.py").write_text("IS_MINE = True\n")
     (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/TESTING.md").read_text(), re.DOTALL)[:1]
     (tmp_path / "test_mine.py").write_text(example.replace("def test_failover", "def failover") + FAILING)
-    plugin = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["entry-points"]["pytest11"]["psephos"]
+    project = tomllib.loads((ROOT / "client/pyproject.toml").read_text())["project"]
+    (plugin,) = project["entry-points"]["pytest11"].values()
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-p", plugin, "-W", "error", "--basetemp", tmp_path / "temp"],
         cwd=tmp_path,

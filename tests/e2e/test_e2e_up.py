@@ -13,7 +13,7 @@ import httpx
 import pytest
 
 from cluster.processes import identify
-from psephos.testing import Network, NetworkError
+from psephos_client.testing import Network, NetworkError
 from tests.support.processes import ENVIRONMENT, Cluster, until
 from tests.support.system import needs_curl
 

@@ -5,7 +5,6 @@ import shutil
 import subprocess
 import sys
 import tomllib
-from importlib.metadata import distributions
 from pathlib import Path
 
 import pytest
@@ -121,10 +120,6 @@ def test_environment_is_built_once_works_anywhere_and_is_rebuilt_when_moved(chec
     assert "making .venv" not in done.stdout
     called = subprocess.run([checkout / ".venv/bin/psephos", "up", "a b"], capture_output=True, text=True, cwd=tmp_path)
     assert called.stdout == "psephos up a b\n", called.stderr
-    (site,) = checkout.glob(".venv/lib/python*/site-packages")
-    installed = [point for one in distributions(path=[str(site)]) for point in one.entry_points]
-    declared = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["entry-points"]["pytest11"]
-    assert {point.name: point.value for point in installed if point.group == "pytest11"} == declared
 
     assert run(checkout, sys.executable).stdout == ""
     assert "making" not in run(checkout, sys.executable, "dev").stdout

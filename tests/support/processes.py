@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import subprocess
 import sys
 import time
@@ -12,12 +13,14 @@ from typing import Any
 import httpx
 
 from cluster.ports import free_ports as free_ports
-from psephos.testing import Network
-from psephos.testing import command as command
+from psephos_client.testing import Network
+from psephos_client.testing import command as command
 
 ROOT = Path(__file__).resolve().parents[2]
 PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"  # lets commands from the documents find `psephos`
 PYTHONPATH = os.pathsep.join(filter(None, (str(ROOT), os.environ.get("PYTHONPATH"))))  # which may have plain_posix
+# The command of this checkout, for `command` and `Network`. Another `psephos` may be on the PATH.
+os.environ["PSEPHOS_COMMAND"] = shlex.quote(str(Path(sys.executable).with_name("psephos")))
 ENVIRONMENT = {**os.environ, "PYTHONPATH": PYTHONPATH, "COLUMNS": "200", "PATH": PATH}
 
 

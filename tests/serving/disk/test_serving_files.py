@@ -70,7 +70,7 @@ def test_no_other_module_makes_a_file_or_a_folder_that_must_last() -> None:
         "node/storage/guardfile.py",  # locks its new file between the sync and the rename
         *("node/service.py", "serving/monitoring/metrics.py"),  # the URL of a listener, at each start
         *("gateway/extensions/evidence/record_files.py", "node/p2p/tls.py"),  # a cache; a file in memory
-        *("psephos/testing.py", "laboratory/bench/machine.py"),  # /dev/null; psutil's counter `write_bytes`
+        "laboratory/bench/machine.py",  # psutil's counter `write_bytes`
     }
 
 
