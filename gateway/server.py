@@ -27,8 +27,8 @@ from gateway.api.unreadable import RequestHandler
 from gateway.config import PUBLIC, GatewayConfig, load_config
 from gateway.extensions.evidence import ballots, logs, publications, records
 from gateway.extensions.evidence import genesis as genesis_route
+from gateway.extensions.organising import elections as organising
 from gateway.extensions.reference import documentation
-from gateway.extensions.reference.documentation import DOCUMENTATION, Documentation
 from gateway.outbox.disk import FileLock, InUse
 from gateway.outbox.format import JournalCorrupt
 from gateway.outbox.journal import open_journal
@@ -62,10 +62,13 @@ FILES_SPARE = 256  # file descriptors for everything but callers' connections
 BODIES_BYTES = 64 << 20
 ANSWERS_BYTES = 32 << 20
 
+# The OpenAPI document lists the operations in this order.
 OPERATIONS = operations_of(
-    votes, elections, anchors, publications, verification,
+    votes, organising, elections, anchors, publications, verification,
     records, ballots, merkle, logs, admin, health, genesis_route, documentation,
 )  # fmt: skip
+CORE = operations_of(votes, elections, anchors, verification, merkle, admin, health)
+EXTENSIONS = tuple(operation for operation in OPERATIONS if operation not in CORE)
 
 
 class Mount(NamedTuple):
@@ -79,14 +82,21 @@ NO_MOUNT = Mount()
 
 
 def make_app(gateway: Gateway, mount: Mount = NO_MOUNT) -> web.Application:
-    """The HTTP application of a gateway. The caller starts and stops the gateway itself."""
-    operations = (*OPERATIONS, *mount.operations)
+    """The HTTP application of a gateway, with its extensions. The caller starts and stops the gateway itself."""
+    app = make_core_app(gateway, Mount((*EXTENSIONS, *mount.operations), mount.setup))
+    records.install(app, gateway)
+    ballots.install(app)
+    documentation.install(app, (*OPERATIONS, *mount.operations))
+    return app
+
+
+def make_core_app(gateway: Gateway, mount: Mount = NO_MOUNT) -> web.Application:
+    """An HTTP application that has only the routes of the core, and those of `mount`."""
+    operations = (*CORE, *mount.operations)
     limits = gateway.config.limits
     app = web.Application(middlewares=[handle_or_finish], client_max_size=limits.body_bytes_max)
     app[GATEWAY] = gateway
     app[LOGS] = Logs(gateway.pool, gateway.follower, gateway.chain, gateway.domain)
-    records.install(app, gateway)
-    ballots.install(app)
     votes.install(app, gateway)
     by_handler: dict[object, Operation] = {operation.handler: operation for operation in operations}
     app[BY_HANDLER] = by_handler
@@ -105,7 +115,6 @@ def make_app(gateway: Gateway, mount: Mount = NO_MOUNT) -> web.Application:
     app[HOSTS] = Hosts((*hosts, DOCKER_HOST) if gateway.config.elections.auto_create else hosts, plain=True)
     app[CORS] = Cors(gateway.config.cors_origins)
     app[CORS].install(app)
-    app[DOCUMENTATION] = Documentation(partial(documentation.openapi, operations, body_bytes_max=limits.body_bytes_max))
     for operation in operations:
         if operation.method == hdrs.METH_GET:
             app.router.add_get(_route(operation.path), operation.handler)  # answers HEAD, too

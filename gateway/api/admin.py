@@ -8,8 +8,7 @@ from gateway.api.common import GATEWAY, Json, answer
 from gateway.api.operations import Admission, operation
 from gateway.messages import responses
 from gateway.messages.timestamps import format_time
-from gateway.votes.views import validators_view
-from light.following.pool import ValidatorStatus
+from light.following.pool import Pool, Validator, ValidatorStatus
 
 
 @operation("GET /api/admin/validators/health", "admin", "admin", responses.ValidatorsHealth, admission=Admission.READ)
@@ -33,3 +32,25 @@ async def refresh_status(request: web.Request) -> Json[responses.ValidatorsRefre
     await pool.probe_all()
     now = format_time(time.time())
     return answer({"message": "Validator status refreshed", "validators": validators_view(pool), "timestamp": now})
+
+
+def validators_view(pool: Pool) -> list[responses.ValidatorHealth]:
+    """Every validator of the pool."""
+    best = pool.best_height()
+    return [_validator(validator, best) for validator in pool.validators]
+
+
+def _validator(validator: Validator, best_height: int) -> responses.ValidatorHealth:
+    seen = validator.height >= 0
+    return {
+        "node_id": validator.node.node_id,
+        "rpc_url": validator.node.rpc_url,
+        "p2p_url": validator.node.p2p_url,
+        "status": validator.status.value,
+        "height": validator.height if seen else None,
+        "lag": max(best_height - validator.height, 0) if seen else None,
+        "latency_ms": None if validator.latency_ms is None else round(validator.latency_ms, 2),
+        "last_error": validator.last_error,
+        "last_seen_at": None if validator.last_seen_at is None else format_time(validator.last_seen_at),
+        "address": "0x" + validator.address.hex() if validator.address else None,
+    }

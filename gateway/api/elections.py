@@ -1,46 +1,25 @@
-"""HTTP routes that create, list, show and change elections, and that give a voter's credential."""
+"""HTTP routes that show an election, and that give a voter's credential."""
 
 import contextlib
-import re
-import time
 
 from aiohttp import web
 from pydantic import Field
 
-from gateway.api.callers import api_key_of
-from gateway.api.common import GATEWAY, Json, answer, election_id_of, number_of, read_body, wait_s
-from gateway.api.operations import Admission, Reply, election_in, in_query, number, operation
-from gateway.config import ApiKeyConfig
+from gateway.api.common import GATEWAY, Json, answer, election_id_of, read_body
+from gateway.api.operations import Admission, election_in, operation
 from gateway.elections.contents import voter_key
 from gateway.elections.registry import state_name
-from gateway.extensions.organising import changes
+from gateway.elections.views import shown_election
 from gateway.messages import responses
 from gateway.messages.bodies import Body
-from gateway.messages.problems import Conflict, Invalid, key_mismatch, not_valid
-from gateway.messages.requests import ElectionBody, ExtendBody, RollBody, TextId
+from gateway.messages.problems import Conflict, Invalid, key_mismatch
+from gateway.messages.requests import TextId
 from gateway.service import Gateway
-from gateway.votes.views import election_view, shown_election
 from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
 from serving.admission.reads import take_place
 
-_CURSOR = re.compile(r"\d{1,10}", re.ASCII)
-
 ELECTION_PARAMETER = election_in("path")
-_LIMIT = number("limit", (1, 100), 20, "maximum number of elections to return")
-_CURSOR_PARAMETER = in_query("cursor", r"^[0-9]{1,10}$", "0", "`next_cursor` of the previous page")
-_WAITS = Reply(
-    responses.ElectionChange,
-    "The change is stored durably, but is not final yet.",
-    {"status": "pending", "transaction_hash": None, "block_number": None, "block_hash": None},
-)
-_CREATED = {
-    200: Reply(responses.ElectionChanged, "A gateway has already created the same election."),
-    201: Reply(responses.ElectionChanged, "The election was created in a final block."),
-    202: _WAITS,
-}
-_CHANGED = {200: Reply(responses.ElectionChanged, "The change (by this or an earlier call) is final."), 202: _WAITS}
-_EXAMPLE = {"election_id": 1, "title": "Board 2026", "options": ["Ada", "Grace"], "kinds": "both"}
 
 
 class CredentialBody(Body):
@@ -49,13 +28,9 @@ class CredentialBody(Body):
     voter_id: TextId = Field(description="1 to 256 bytes in UTF-8")
 
 
-def _named(request: web.Request) -> tuple[Gateway, int]:
+def election_named(request: web.Request) -> tuple[Gateway, int]:
+    """The gateway, and the id of the election that the path names. Raises Problem 400 or 422."""
     return request.app[GATEWAY], election_id_of(request.match_info["election_id"])
-
-
-def _caller(request: web.Request) -> ApiKeyConfig | None:
-    gatekeeper = request.app[GATEWAY].gatekeeper
-    return gatekeeper.find(api_key_of(request.headers, gatekeeper))
 
 
 async def election_for_voter(gateway: Gateway, id_: int) -> ProvenElection:
@@ -74,52 +49,6 @@ async def election_for_voter(gateway: Gateway, id_: int) -> ProvenElection:
     return await elections.require(id_)
 
 
-def _change(shown: responses.ElectionChanged, status: int = 200) -> Json[responses.ElectionChanged]:
-    return answer(shown, 202 if shown["status"] == "pending" else status)
-
-
-@operation(
-    "POST /api/elections",
-    "manage",
-    "elections",
-    _CREATED,
-    problems=(409, 503),
-    body=ElectionBody,
-    example=_EXAMPLE,
-    waits=True,
-)
-async def create(request: web.Request) -> Json[responses.ElectionChanged]:
-    """Create an election. The status is 201 if it is final, 202 if it is pending, and 200 if it already exists."""
-    gateway = request.app[GATEWAY]
-    body = await read_body(request, ElectionBody)
-    shown, is_new = await changes.create(gateway, body, wait_s(request.headers, gateway), _caller(request))
-    return _change(shown, 201 if is_new else 200)
-
-
-@operation(
-    "GET /api/elections",
-    "read",
-    "elections",
-    responses.ElectionPage,
-    _LIMIT,
-    _CURSOR_PARAMETER,
-    problems=(503,),
-    admission=Admission.BULK_READ,
-)
-async def listing(request: web.Request) -> Json[responses.ElectionPage]:
-    """Elections in the order of creation, in pages."""
-    limit = number_of(request, _LIMIT, 20)
-    cursor = request.query.get("cursor", "0")
-    if not _CURSOR.fullmatch(cursor):
-        raise not_valid("cursor", cursor, "`next_cursor` of the previous page")
-    first = int(cursor)
-    gateway = request.app[GATEWAY]
-    total, found = await gateway.elections.page(first, limit)
-    behind = first + limit
-    shown = [election_view(gateway, election) for election in found]
-    return answer({"elections": shown, "total": total, "next_cursor": str(behind) if behind < total else None})
-
-
 @operation(
     "GET /api/elections/{election_id}",
     "read",
@@ -131,83 +60,9 @@ async def listing(request: web.Request) -> Json[responses.ElectionPage]:
 )
 async def show(request: web.Request) -> Json[responses.ShownElection]:
     """One election's definition and state, and its translated texts for voters."""
-    gateway, id_ = _named(request)
-    return answer(shown_election(gateway, await election_for_voter(gateway, id_)))
-
-
-@operation(
-    "POST /api/elections/{election_id}/roll",
-    "organise",
-    "elections",
-    _CHANGED,
-    ELECTION_PARAMETER,
-    problems=(404, 409, 503),
-    body=RollBody,
-    example={"add": [{"voter_id": "voter-17", "weight": 3}], "revoke": [], "freeze": False},
-    waits=True,
-)
-async def roll(request: web.Request) -> Json[responses.ElectionChanged]:
-    """Add and revoke voters, before or during the vote: all of them or none. A repeat changes nothing.
-
-    A voter who has voted cannot be revoked, a revoked one never returns, and a weight never changes. `freeze` ends all
-    changes. The answer has a `warning` if a weight is so rare that the result could reveal its voter's choice.
-    """
-    gateway, id_ = _named(request)
-    body = await read_body(request, RollBody)
-    return _change(await changes.change_roll(gateway, id_, body, wait_s(request.headers, gateway), _caller(request)))
-
-
-@operation(
-    "POST /api/elections/{election_id}/extend",
-    "manage",
-    "elections",
-    _CHANGED,
-    ELECTION_PARAMETER,
-    problems=(404, 409, 503),
-    body=ExtendBody,
-    example={"closes_at": int(time.time()) + 365 * 86_400},  # a fixed time would be refused once it has passed
-    waits=True,
-)
-async def extend(request: web.Request) -> Json[responses.ElectionChanged]:
-    """Move an election's end later, before that end has come. The chain records the move."""
-    gateway, id_ = _named(request)
-    body = await read_body(request, ExtendBody)
-    return _change(
-        await changes.extend(gateway, id_, body.closes_at, wait_s(request.headers, gateway), _caller(request))
-    )
-
-
-@operation(
-    "POST /api/elections/{election_id}/close",
-    "manage",
-    "elections",
-    _CHANGED,
-    ELECTION_PARAMETER,
-    problems=(404, 409, 503),
-    waits=True,
-)
-async def close(request: web.Request) -> Json[responses.ElectionChanged]:
-    """Close an election now. It is final once all gateways have delivered their ballots, or after the grace period."""
-    gateway, id_ = _named(request)
-    return _change(await changes.end(gateway, id_, "close", wait_s(request.headers, gateway), _caller(request)))
-
-
-@operation(
-    "POST /api/elections/{election_id}/cancel",
-    "manage",
-    "elections",
-    _CHANGED,
-    ELECTION_PARAMETER,
-    problems=(404, 409, 503),
-    waits=True,
-)
-async def cancel(request: web.Request) -> Json[responses.ElectionChanged]:
-    """Cancel an election: its ballots stay on the chain, but do not count.
-
-    This is possible until voting ends; for a secret election, until its trustees may decrypt.
-    """
-    gateway, id_ = _named(request)
-    return _change(await changes.end(gateway, id_, "cancel", wait_s(request.headers, gateway), _caller(request)))
+    gateway, id_ = election_named(request)
+    election = await election_for_voter(gateway, id_)
+    return answer(shown_election(gateway.elections, election, gateway.follower.now_s()))
 
 
 @operation(
@@ -222,7 +77,7 @@ async def cancel(request: web.Request) -> Json[responses.ElectionChanged]:
 )
 async def credential(request: web.Request) -> Json[responses.Credential]:
     """Get the code that a voter's device needs to encrypt a ballot. Available only while the election is open."""
-    gateway, id_ = _named(request)
+    gateway, id_ = election_named(request)
     body = await read_body(request, CredentialBody)
     election = await gateway.elections.require(id_)
     key = gateway.elections.key(id_)

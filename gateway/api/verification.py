@@ -25,11 +25,12 @@ from gateway.messages.requests import VerifyChainBody, show_batch_id
 from gateway.messages.timestamps import format_time
 from gateway.outbox.entry import Entry
 from gateway.service import Gateway
-from gateway.votes.views import audit_view, confirmations
+from gateway.votes.results import questions_view
+from gateway.votes.views import confirmations
 from light.checking.identifiers import HASH_PATTERN, show_election_id
 from light.checking.proofs import receipt_at
 from light.checking.publication import Published, network_name
-from light.reading.recount import Audit, Busy, TooLarge
+from light.reading.recount import Audit, Busy, TooLarge, WholeChain
 from serving.admission.reads import leave_place, take_place
 from serving.process.tasks import wait_at_most
 
@@ -272,4 +273,31 @@ def _not_final(transaction_hash: bytes) -> responses.TransactionVerification:
         "transaction_index": None,
         "timestamp": None,
         "certificate": None,
+    }
+
+
+def audit_view(audit: Audit, whole: WholeChain) -> responses.ChainAudit:
+    """Format an election audit for callers: its progress, and its findings so far."""
+    questions = [] if audit.result is None else questions_view(audit.result)
+    sums = audit.sums
+    return {
+        "job_id": audit.id,
+        "election_id": show_election_id(audit.election),
+        "status": audit.status,
+        "valid": audit.valid,
+        "checks": audit.checks,
+        "error": audit.fault,
+        "blocks_checked": audit.blocks,
+        "progress": round(min(audit.ballots / audit.log_size, 1), 4) if audit.log_size else 1.0,
+        "whole_chain": {"checked_to": whole.walk.head.number, "target": whole.target, "error": whole.fault},
+        "delivery": audit.delivery,
+        "ballots_counted": audit.ballots,
+        "results": [option["count"] or 0 for question in questions[:1] for option in question["results"]],
+        "questions": questions,
+        "sealed_count": 0 if sums is None else sums.voters if sums.marks is None else sums.sealed_voters,
+        "block_hash": "0x" + audit.block_hash.hex() if audit.block_hash else None,
+        "validators": audit.validators,
+        "distrusted": audit.distrusted,
+        "source": "poa",
+        "started_at": format_time(audit.started_at.timestamp()),
     }

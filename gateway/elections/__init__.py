@@ -3,12 +3,10 @@
 - `contents` finds a vote's voter and makes or checks its content: open, sealed, signed or secret.
 - `nullifier` derives what stands on the chain in place of a voter id and a transaction id. `keys` stores its keys.
 - `ballots` and `calls` are this package's two kinds of record. `secret_pace` sizes the batches of secret ballots.
-- `texts` checks translations.
-- `organisers` says which API keys may change an election. `voter_limits` bounds a voter who needs no key.
-- `registry` caches proven elections, and reads proven tallies.
+- `voter_limits` bounds a voter who needs no API key.
+- `registry` caches proven elections, and reads proven tallies. `views` formats an election for callers.
 - `boards` checks the count of a shuffled election once, and keeps the verdict.
-- `counts` makes results. For questions that rank or score it reads the ballots; `ballot_files` writes CSV and BLT.
-- `record_files` writes the records of elections to files, and keeps them within a set size.
+- `counts` makes results. For questions that rank or score it reads the ballots.
 - `endings` tells the chain when this gateway has delivered all its ballots of an election.
 - `deadlines` warns operators while a gateway can still be brought back in time.
 

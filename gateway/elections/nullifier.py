@@ -9,9 +9,8 @@ from cryptography.hazmat.primitives.hmac import HMAC
 
 from chain.domain import Domain
 from chain.secret.codes import CODES, write_code
-from gateway.messages.problems import Invalid
+from gateway.messages.problems import ID_BYTES_MAX, InvalidId
 
-ID_BYTES_MAX = 256
 MASTER_SECRET_BYTES = 32
 
 _KEY_TAG = b"psephos:election-key:1"
@@ -20,13 +19,6 @@ _NULLIFIER_TAG = b"psephos:nullifier:1"
 _RECORD_TAG = b"psephos:record-id:1"
 _MADE_TAG = b"psephos:transaction-id:1"
 _CODE_TAG = b"psephos:voter-code:1"
-
-
-class InvalidId(Invalid):
-    """A voter id or a transaction id is empty, too long, or not text."""
-
-    def __init__(self, reason: str) -> None:
-        super().__init__("not-valid", f"{reason}.")
 
 
 def _prefixed(*parts: bytes) -> bytes:

@@ -11,6 +11,8 @@ import orjson
 
 from light.checking.records import Anchor, Location, Record, Refusal, anchor_difference, anchor_fields
 
+ID_BYTES_MAX = 256  # of a voter id or a transaction id, in UTF-8
+
 TITLES = {
     400: "Bad request",
     401: "API key needed",
@@ -102,6 +104,13 @@ class Invalid(_TypedProblem):
     """The request can never succeed as it is."""
 
     status = 422
+
+
+class InvalidId(Invalid):
+    """A voter id or a transaction id is empty, too long, or not text."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__("not-valid", f"{reason}.")
 
 
 class RateLimited(_TypedProblem):

@@ -47,10 +47,9 @@ from chain.election.question import (
 )
 from chain.rules import NEWEST, rules
 from chain.secret.group import compact_json
-from gateway.elections.nullifier import ID_BYTES_MAX
 from gateway.messages import responses
 from gateway.messages.bodies import Body, invalid_body
-from gateway.messages.problems import Problem
+from gateway.messages.problems import ID_BYTES_MAX, Problem
 from gateway.messages.responses import Method
 from gateway.messages.texts import TEXTS_SCHEMA, check_texts
 from light.checking.identifiers import (

@@ -15,7 +15,7 @@ A record passes these modules in order:
 - `delivery` queues durable records, gives each kind its turn, and takes the `steps` that it returns.
   `linger` lets a batch fill, and `queries` asks the validators until they answer.
 - `sender` signs transactions, manages nonces, and resends each transaction until it is in a verified block.
-  `shared_key` warns if another process takes its nonces.
+  `shared_key` warns if another process takes its nonces. `membership` knows whether this gateway is voted in.
 - `rewinding` makes a record pending again if the validators have lost that block.
 
 The outbox knows nothing of ballots, anchors or HTTP. A kind of record (`kind.Kind`) brings its own key, bytes, packing

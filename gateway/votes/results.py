@@ -7,15 +7,21 @@ state until voting has ended. All these tasks together look at a fixed rate at m
 import asyncio
 import contextlib
 from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
+from typing import cast
 
+from chain.election.result import OptionResult, Result, percentage
 from chain.election.state import ElectionState
+from gateway.elections.counts import CountedTally
 from gateway.elections.endings import read_awaited
-from gateway.elections.registry import TallyResult, state_now
+from gateway.elections.registry import TallyResult, state_name, state_now
+from gateway.elections.views import roll_view
 from gateway.messages import responses
 from gateway.messages.problems import Unavailable, unknown_election
 from gateway.service import Gateway
-from gateway.votes.views import results_view
+from light.checking.identifiers import show_election_id
 from light.following.pool import NoValidator
 from serving.admission.fairness import CLIENT, Budget, FairSlots
 from serving.admission.reads import leave_place, take_place
@@ -128,3 +134,91 @@ class FinalResults:
             await gateway.follower.wait_for(height + 1, AGAIN_S)
             async with self._looks:
                 self._looks.spend(1 / LOOKS_PER_S)
+
+
+def results_view(
+    counted: CountedTally, waiting: int, awaited: Sequence[bytes] | None, now_s: float
+) -> responses.Results:
+    """Format a tally for callers.
+
+    `waiting` is the number of pending ballots, which is shown apart from the tally. `awaited` are the addresses of the
+    gateways for which the election waits, or waited in vain; None if that is not known.
+    """
+    found, result = counted
+    election = found.election
+    tally = found.tally
+    definition = found.election.definition
+    sums = found.tally.sums
+    first = result.questions[0]
+    unsealed = sums.weight - sums.sealed_weight
+    options = [
+        option
+        if option.count is None or first.working
+        else option._replace(percentage=percentage(option.count, unsealed))
+        for option in first.results
+    ]
+    sealed = sums.voters if definition.is_secret else sums.sealed_voters
+    gateways = None if awaited is None else ["0x" + address.hex() for address in awaited]
+    has_timed_out = found.delivery == "timed-out"
+    shown: responses.Results = {
+        "election_id": show_election_id(election.id),
+        "title": definition.title,
+        "state": state_name(replace(election, state=max(election.state, tally.state)), now_s),
+        "results": _options_view(options),
+        "open_count": sums.voters - sealed,
+        "sealed_count": sealed,
+        "sealed": definition.kinds == "sealed",
+        "total": result.total,
+        "total_weight": result.total_weight,
+        "quorum_met": result.quorum_met,
+        "questions": questions_view(result),
+        "roll": roll_view(election, tally.roll),
+        "roll_changes": tally.roll.changes,
+        "pending": waiting,
+        # Use the election's state at the tally's block, because later blocks may add ballots.
+        "preliminary": tally.state < ElectionState.CLOSED or not (definition.is_summed or sums.rows),
+        "as_of_block": tally.block_number,
+        "block_number": tally.block_number,
+        "block_hash": "0x" + tally.block_hash.hex(),
+        "source": "poa" if found.fresh else "journal",
+        "stale": not found.fresh,
+        "verified": found.verified,
+        "waiting_for": ["0x" + address.hex() for address in found.waiting_for],
+        "waiting_for_gateways": [] if has_timed_out else gateways,
+        "delivery": found.delivery,
+        "undelivered_gateways": gateways if has_timed_out else [],
+    }
+    has_blank = definition.questions[0].blank or not definition.questions[0].is_summed
+    if definition.is_secret or has_blank:
+        shown["blank_count"] = first.blank_count if has_blank else None
+    if definition.is_secret:
+        reason = _why_never_counted(found)
+        is_counted = sums.marks is not None
+        shown["counted"] = is_counted
+        shown["reason"] = reason
+        shown["preliminary"] = not is_counted and reason is None
+        shown["disputed"] = found.fault is not None
+    return shown
+
+
+def _why_never_counted(found: TallyResult) -> str | None:
+    tally = found.tally
+    least = found.election.definition.ballots_min
+    if found.fault is not None and tally.sums.marks is None:
+        return f"The count is disputed, so no result is shown: {found.fault}. Check the election's record."
+    if tally.state is ElectionState.CANCELLED:
+        return "The election was cancelled: its ballots are never opened."
+    if tally.state is ElectionState.CLOSED and tally.sums.voters < least:
+        return f"Fewer than {least} ballots were cast. The tally stays encrypted to keep the votes secret."
+    return None
+
+
+def _options_view(options: Sequence[OptionResult]) -> list[responses.OptionTally]:
+    return [
+        {"option": option.option, "name": option.name, "count": option.count, "percentage": option.percentage}
+        for option in options
+    ]
+
+
+def questions_view(result: Result) -> list[responses.QuestionTally]:
+    return [cast("responses.QuestionTally", question.document()) for question in result.questions]

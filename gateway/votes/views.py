@@ -1,36 +1,22 @@
-"""Formats elections, records, tallies and audits for callers."""
+"""Finds a ballot's status, in this gateway's memory or on the chain, and formats it for callers."""
 
 import contextlib
-from collections.abc import Sequence
-from dataclasses import replace
 from functools import lru_cache
-from typing import cast
 
 from chain.contracts.elections.records import read_cast_event
-from chain.contracts.elections.storage import Flag, Roll
 from chain.election.content import KIND_SECRET
-from chain.election.definition import question_document, write_definition
-from chain.election.question import Question
-from chain.election.result import OptionResult, Result, percentage
-from chain.election.state import ElectionState
 from chain.transaction import decode_transaction
 from gateway.elections.ballots import UNLOGGED
 from gateway.elections.contents import KIND_CHOICE
-from gateway.elections.counts import CountedTally
-from gateway.elections.registry import TallyResult, state_name
 from gateway.messages import responses
 from gateway.messages.problems import key_mismatch, refused
-from gateway.messages.texts import known_texts
-from gateway.messages.timestamps import format_time
 from gateway.outbox.entry import Entry
 from gateway.service import Gateway
 from light.checking.identifiers import hash_or_none, show_election_id
 from light.checking.proofs import receipt_at
 from light.checking.records import Ballot, Location, ballots_of
-from light.following.pool import NoValidator, Pool, Validator
-from light.reading.definitions import ProvenElection
+from light.following.pool import NoValidator
 from light.reading.reads import ChainRecord
-from light.reading.recount import Audit, WholeChain
 from serving.admission.reads import is_for_reader, take_small_place
 
 UNKNOWN = (
@@ -279,216 +265,3 @@ async def chain_status(
     if not fits:
         raise key_mismatch()
     return {"status": "unknown", **named, "reason": UNKNOWN, "source": "poa", "confirmations": 0}
-
-
-def election_view(gateway: Gateway, election: ProvenElection) -> responses.ElectionAnswer:
-    """An election as callers see it."""
-    definition = election.definition
-    stored = election.stored
-    first = election.definition.questions[0]
-    return {
-        "election_id": show_election_id(election.id),
-        "title": definition.title,
-        "description": definition.description,
-        "options": list(first.names),
-        "min": first.min,
-        "max": first.max,
-        "blank": first.blank,
-        "questions": list(map(_question_view, definition.questions)),
-        "uuid": definition.uuid,
-        "definition_hash": "0x" + election.paper.hash.hex(),
-        "fingerprint": None if election.awaits_key else election.paper.fingerprint,
-        "kinds": cast("responses.ElectionKinds", definition.kinds),
-        "credentials": "codes" if definition.has_codes else "derived",
-        "roll": _roll_view(election, election.roll),
-        "roll_changes": election.roll.changes,
-        "revote": definition.revote,
-        "quorum": definition.quorum,
-        "opens_at": stored.opens_at or None,
-        "closes_at": stored.closes_at or None,
-        "planned_closes_at": definition.closes_at or None,
-        "closed_by_hand": Flag.CLOSED_EARLY in stored.flags,
-        "delivered_after_end": stored.late if stored.rules.watches_late_ballots else None,
-        "rules_version": stored.version,
-        "organiser": definition.organiser,
-        "extensions": stored.extensions,
-        "delivery_grace_s": stored.delivery_grace_s,
-        "state": state_name(election, gateway.follower.now_s()),
-        "creator": "0x" + stored.creator.hex(),
-        "registrars": ["0x" + registrar.hex() for registrar in definition.registrars],
-        "voter_key": gateway.elections.voter_key(election),
-        "codes_issued": election.roll.voters if definition.has_codes else 0,
-        **_secret_view(election),
-    }
-
-
-def shown_election(gateway: Gateway, election: ProvenElection) -> responses.ShownElection:
-    """An election with its canonical document, and the texts that voters read."""
-    document = write_definition(election.definition).decode()
-    texts = known_texts(election.definition.texts)
-    return {**election_view(gateway, election), "definition": document, "texts": texts}
-
-
-def _question_view(question: Question) -> responses.QuestionAnswer:
-    return cast("responses.QuestionAnswer", question_document(question))
-
-
-def _roll_view(election: ProvenElection, roll: Roll) -> responses.RollAnswer | None:
-    if not election.definition.roll:
-        return None
-    return {"voters": roll.voters, "weight": roll.weight, "frozen": election.is_frozen}
-
-
-def _secret_view(election: ProvenElection) -> responses.SecretFields:
-    """The additional fields of a secret election. `encryption` is null until the trustees have made their key."""
-    definition = election.definition
-    if not definition.is_secret:
-        return {}
-    return {
-        "ballots_min": definition.ballots_min,
-        "credential_count": election.roll.voters if definition.has_codes else None,
-        "credentials_final": election.is_frozen if definition.has_codes else None,
-        "takes_ballots": not election.awaits_key,
-        "counted": election.is_counted,
-        "trustees": election.trustees.members,
-        "trustees_needed": election.trustees.needed,
-        "trustees_done": election.trustees.done,
-        "encryption": election.paper.text or None,
-    }
-
-
-def results_view(
-    counted: CountedTally, waiting: int, awaited: Sequence[bytes] | None, now_s: float
-) -> responses.Results:
-    """Format a tally for callers.
-
-    `waiting` is the number of pending ballots, which is shown apart from the tally. `awaited` are the addresses of the
-    gateways for which the election waits, or waited in vain; None if that is not known.
-    """
-    found, result = counted
-    election = found.election
-    tally = found.tally
-    definition = found.election.definition
-    sums = found.tally.sums
-    first = result.questions[0]
-    unsealed = sums.weight - sums.sealed_weight
-    options = [
-        option
-        if option.count is None or first.working
-        else option._replace(percentage=percentage(option.count, unsealed))
-        for option in first.results
-    ]
-    sealed = sums.voters if definition.is_secret else sums.sealed_voters
-    gateways = None if awaited is None else ["0x" + address.hex() for address in awaited]
-    has_timed_out = found.delivery == "timed-out"
-    shown: responses.Results = {
-        "election_id": show_election_id(election.id),
-        "title": definition.title,
-        "state": state_name(replace(election, state=max(election.state, tally.state)), now_s),
-        "results": _options_view(options),
-        "open_count": sums.voters - sealed,
-        "sealed_count": sealed,
-        "sealed": definition.kinds == "sealed",
-        "total": result.total,
-        "total_weight": result.total_weight,
-        "quorum_met": result.quorum_met,
-        "questions": _questions_view(result),
-        "roll": _roll_view(election, tally.roll),
-        "roll_changes": tally.roll.changes,
-        "pending": waiting,
-        # Use the election's state at the tally's block, because later blocks may add ballots.
-        "preliminary": tally.state < ElectionState.CLOSED or not (definition.is_summed or sums.rows),
-        "as_of_block": tally.block_number,
-        "block_number": tally.block_number,
-        "block_hash": "0x" + tally.block_hash.hex(),
-        "source": "poa" if found.fresh else "journal",
-        "stale": not found.fresh,
-        "verified": found.verified,
-        "waiting_for": ["0x" + address.hex() for address in found.waiting_for],
-        "waiting_for_gateways": [] if has_timed_out else gateways,
-        "delivery": found.delivery,
-        "undelivered_gateways": gateways if has_timed_out else [],
-    }
-    has_blank = definition.questions[0].blank or not definition.questions[0].is_summed
-    if definition.is_secret or has_blank:
-        shown["blank_count"] = first.blank_count if has_blank else None
-    if definition.is_secret:
-        reason = _why_never_counted(found)
-        is_counted = sums.marks is not None
-        shown["counted"] = is_counted
-        shown["reason"] = reason
-        shown["preliminary"] = not is_counted and reason is None
-        shown["disputed"] = found.fault is not None
-    return shown
-
-
-def _why_never_counted(found: TallyResult) -> str | None:
-    tally = found.tally
-    least = found.election.definition.ballots_min
-    if found.fault is not None and tally.sums.marks is None:
-        return f"The count is disputed, so no result is shown: {found.fault}. Check the election's record."
-    if tally.state is ElectionState.CANCELLED:
-        return "The election was cancelled: its ballots are never opened."
-    if tally.state is ElectionState.CLOSED and tally.sums.voters < least:
-        return f"Fewer than {least} ballots were cast. The tally stays encrypted to keep the votes secret."
-    return None
-
-
-def _options_view(options: Sequence[OptionResult]) -> list[responses.OptionTally]:
-    return [
-        {"option": option.option, "name": option.name, "count": option.count, "percentage": option.percentage}
-        for option in options
-    ]
-
-
-def _questions_view(result: Result) -> list[responses.QuestionTally]:
-    return [cast("responses.QuestionTally", question.document()) for question in result.questions]
-
-
-def audit_view(audit: Audit, whole: WholeChain) -> responses.ChainAudit:
-    """Format an election audit for callers: its progress, and its findings so far."""
-    questions = [] if audit.result is None else _questions_view(audit.result)
-    sums = audit.sums
-    return {
-        "job_id": audit.id,
-        "election_id": show_election_id(audit.election),
-        "status": audit.status,
-        "valid": audit.valid,
-        "checks": audit.checks,
-        "error": audit.fault,
-        "blocks_checked": audit.blocks,
-        "progress": round(min(audit.ballots / audit.log_size, 1), 4) if audit.log_size else 1.0,
-        "whole_chain": {"checked_to": whole.walk.head.number, "target": whole.target, "error": whole.fault},
-        "delivery": audit.delivery,
-        "ballots_counted": audit.ballots,
-        "results": [option["count"] or 0 for question in questions[:1] for option in question["results"]],
-        "questions": questions,
-        "sealed_count": 0 if sums is None else sums.voters if sums.marks is None else sums.sealed_voters,
-        "block_hash": "0x" + audit.block_hash.hex() if audit.block_hash else None,
-        "validators": audit.validators,
-        "distrusted": audit.distrusted,
-        "source": "poa",
-        "started_at": format_time(audit.started_at.timestamp()),
-    }
-
-
-def validators_view(pool: Pool) -> list[responses.ValidatorHealth]:
-    """Every validator of the pool."""
-    best = pool.best_height()
-    return [_validator(validator, best) for validator in pool.validators]
-
-
-def _validator(validator: Validator, best_height: int) -> responses.ValidatorHealth:
-    seen = validator.height >= 0
-    return {
-        "node_id": validator.node.node_id,
-        "rpc_url": validator.node.rpc_url,
-        "p2p_url": validator.node.p2p_url,
-        "status": validator.status.value,
-        "height": validator.height if seen else None,
-        "lag": max(best_height - validator.height, 0) if seen else None,
-        "latency_ms": None if validator.latency_ms is None else round(validator.latency_ms, 2),
-        "last_error": validator.last_error,
-        "last_seen_at": None if validator.last_seen_at is None else format_time(validator.last_seen_at),
-        "address": "0x" + validator.address.hex() if validator.address else None,
-    }

@@ -4,7 +4,7 @@ import contextlib
 import re
 from collections.abc import AsyncIterator, Callable, Collection
 
-from gateway.elections.nullifier import InvalidId
+from gateway.messages.problems import InvalidId
 from gateway.service import Gateway
 from light.checking.identifiers import (
     ADDRESS_PATTERN,

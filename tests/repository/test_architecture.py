@@ -238,6 +238,7 @@ def test_services_know_no_status_code() -> None:
     may_know = (
         "gateway/api/",
         "gateway/extensions/evidence/",
+        "gateway/extensions/organising/elections.py",
         "gateway/extensions/reference/",
         "gateway/messages/problems.py",
         "gateway/messages/responses.py",

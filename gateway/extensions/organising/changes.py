@@ -17,6 +17,7 @@ from gateway.config import ApiKeyConfig
 from gateway.elections.calls import election_of
 from gateway.elections.contents import voter_key
 from gateway.elections.registry import state_name
+from gateway.elections.views import election_view
 from gateway.extensions.organising.organisers import is_anothers, organiser_for, require_organiser
 from gateway.messages import responses
 from gateway.messages.problems import (
@@ -32,7 +33,7 @@ from gateway.messages.problems import (
 from gateway.messages.requests import ElectionBody, RollBody
 from gateway.outbox.entry import Entry
 from gateway.service import Gateway
-from gateway.votes.views import election_view, location_view
+from gateway.votes.views import location_view
 from light.checking.identifiers import show_election_id
 from light.checking.records import CallRecord, Refusal, create_call, election_call, roll_call
 from light.following.pool import NoValidator
@@ -127,7 +128,7 @@ async def _existing(
             return _confirmed(gateway, election, {}, is_repeat=True)
         if not gateway.elections.key_fits(election):
             raise key_mismatch()
-    raise election_exists(body.election_id, election_view(gateway, election))
+    raise election_exists(body.election_id, election_view(gateway.elections, election, gateway.follower.now_s()))
 
 
 def _comparable(definition: Definition) -> str:
@@ -288,7 +289,7 @@ def _confirmed(
         **place,
         **_repetition(is_repeat),
         **gateway.level_fields(),
-        **election_view(gateway, election),
+        **election_view(gateway.elections, election, gateway.follower.now_s()),
     }
 
 

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from aiohttp import web
@@ -236,6 +237,12 @@ class Documentation:
     def _build(self) -> tuple[bytes, str]:
         document = self._describe()
         return json.dumps(document).encode(), page(document)  # not orjson, which refuses the largest numbers
+
+
+def install(app: web.Application, operations: Sequence[Operation]) -> None:
+    """Give an application the document that describes these operations."""
+    body_bytes_max = app[GATEWAY].config.limits.body_bytes_max
+    app[DOCUMENTATION] = Documentation(partial(openapi, operations, body_bytes_max=body_bytes_max))
 
 
 @operation(

@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from chain.domain import Domain
-from gateway.elections.nullifier import ElectionKey, InvalidId, election_key
+from gateway.elections.nullifier import ElectionKey, election_key
+from gateway.messages.problems import InvalidId
 from tests.support.records import DOMAIN
 
 SECRET = bytes(range(32))
