@@ -192,6 +192,11 @@ class Caller:
         return await self.post("/api/votes/submit", body, Prefer=f"wait={wait}")
 
 
+def make_whole_app(gateway: Gateway) -> web.Application:
+    """The application that `psephos gateway` serves by default."""
+    return make_app(gateway, PORTAL)
+
+
 class Network:
     """The node, its three proxies, and any number of gateways."""
 
@@ -306,6 +311,7 @@ class Network:
         secret: bytes = SECRET,
         key: SigningKey = GATEWAY_KEY,
         disk: Disk | None = None,
+        app_of: Callable[[Gateway], web.Application] = make_whole_app,
         **settings: Any,
     ) -> AsyncIterator[tuple[Gateway, Caller]]:
         """Run a gateway with its HTTP API until the context ends."""
@@ -313,7 +319,7 @@ class Network:
         journal = open_journal(config.journal, config.spool, domain_of(genesis), disk)
         gateway = Gateway(config, genesis, key, secret, journal)
         await gateway.start()
-        server = make_server(make_app(gateway, PORTAL))
+        server = make_server(app_of(gateway))
         _, port = await server.start("127.0.0.1", 0)
         try:
             yield gateway, Caller(self.client, f"http://127.0.0.1:{port}")
