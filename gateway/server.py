@@ -86,6 +86,7 @@ def make_app(gateway: Gateway, mount: Mount = NO_MOUNT) -> web.Application:
     app = make_core_app(gateway, Mount((*EXTENSIONS, *mount.operations), mount.setup))
     records.install(app, gateway)
     ballots.install(app)
+    genesis_route.install(app)
     documentation.install(app, (*OPERATIONS, *mount.operations))
     return app
 

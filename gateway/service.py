@@ -1,15 +1,12 @@
-"""The `Gateway` class: wires the outbox and the services to the validators."""
+"""The `Gateway` class, which builds, starts and stops the gateway's parts."""
 
 import asyncio
 import contextlib
 import logging
 import time
-from functools import cached_property
 from typing import cast
 
-import orjson
-
-from chain.genesis import BLOCK_BYTES_MAX, Genesis, domain_of, genesis_document
+from chain.genesis import BLOCK_BYTES_MAX, Genesis, domain_of
 from chain.signing import SigningKey
 from gateway.access import Gatekeeper
 from gateway.anchors.callbacks import Callbacks
@@ -25,22 +22,22 @@ from gateway.elections.endings import Endings, clear_client_mark
 from gateway.elections.keys import ElectionKeys
 from gateway.elections.prerequisites import Prerequisites
 from gateway.elections.registry import Elections
-from gateway.health.cause import CAUSES, Diagnosis
+from gateway.elections.upkeep import Upkeep
+from gateway.health.catching_up import CatchUp
+from gateway.health.cause import Diagnosis
 from gateway.health.conditions import Concerns
-from gateway.messages.responses import Degradation
-from gateway.outbox.disk import FileLock, shut_out_first_release
-from gateway.outbox.entry import end_short_waits
-from gateway.outbox.journal import Journal, Storage
+from gateway.health.level import Health
+from gateway.health.waits import Waits
+from gateway.outbox.disk import FileLock
+from gateway.outbox.journal import Journal
 from gateway.outbox.membership import Membership
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import Sender
 from gateway.outbox.shared_key import warn_of_shared_key
-from light.checking.proofs import FinalBlock
-from light.checking.records import Anchor, anchor_call
-from light.following.follower import PAUSE_S, Follower
+from light.following.follower import Follower
 from light.following.loss_watch import LossWatch
 from light.following.overrides import load_overrides
-from light.following.pool import NoValidator, Pool, ValidatorNode
+from light.following.pool import Pool, ValidatorNode
 from light.following.rpc_client import RpcClient
 from light.reading.reads import ChainReader
 from light.reading.recount import Auditor
@@ -49,41 +46,19 @@ from serving.admission.fairness import Allowance, Budget
 from serving.admission.overload import Overload
 from serving.experiments.relays import Relays
 from serving.experiments.switch import Switch
-from serving.monitoring.conditions import ConditionLog
 from serving.monitoring.forks import Forks
-from serving.process.logs import fields
 from serving.process.stopping import StopSignal
-from serving.process.tasks import BackgroundTasks, in_thread, wait_at_most
+from serving.process.tasks import BackgroundTasks, in_thread
 
 log = logging.getLogger(__name__)
 
 NEW_NETWORK_S = 45.0
 FIRST_PROBE_S = 1.0
-FAR_HEIGHTS = 16  # a gateway that starts more blocks behind a quorum than this is not ready until it has caught up,
-CATCH_UP_S = 30.0  # but at most for so long
 ANSWER_BLOCKS_MAX = 8  # a validator's answer may be as long as this many full blocks
 CONNECTIONS_MAX = 256
 LATE_LOOKUPS_MAX = 16  # limit on concurrent lookups for votes that are late or repeated. Addresses take turns
-SAVE_INTERVAL_S = 2.0
-WARM_UP_S = 0.5
 # The fraction of a CPU core for Merkle tree requests. It is small, since callers can build trees themselves.
 LONG_WORK_SHARE = 0.2
-TALLIES_AT_ONCE = 32
-# The delivery is behind if so many records are pending, and the oldest has been for this share of the usual wait.
-BACKLOG_MIN = 200
-BEHIND_SHARE = 0.7
-LEVELS = {  # level 3 has one of the CAUSES
-    1: "all validators",
-    2: "a quorum of validators",
-    4: "the journal's disk has failed: records wait in the spool",
-    5: "neither the journal nor the spool can be written: new records are refused",
-}
-STOPPED = {
-    "forked": "the validators have another history: records wait until `psephos rewind` has accepted it",
-    "ahead": "the validators lack blocks that were final: records wait until they have them, or for `psephos rewind`",
-}
-CATCHING_UP = "this gateway has just started, and is still catching up with the chain"
-NEEDS_GENESIS = "the validators name a recovery point: records wait until this gateway has the new genesis.json"
 AT_A_FORK = "To accept the history of a quorum of validators, stop this gateway and run `psephos rewind FOLDER`"
 
 
@@ -96,7 +71,7 @@ class Gateway:
         """`secret` is the gateways' master secret. Raises OverrideError, SecretError or OSError."""
         self.config = config
         self.journal = journal
-        self._genesis = genesis
+        self.genesis = genesis
         self.domain = domain_of(genesis)
         self.address = key.address
         self.stop_signal: StopSignal | None = None  # None until the gateway starts serving requests
@@ -159,14 +134,15 @@ class Gateway:
         self.endings = Endings(self.chain, self.follower, state, self.elections, self.outbox, self.address)
         self.counts = Counts(self.pool, self.follower, self.chain, self.count_memory)
         self.ballots = self.outbox.register(BallotKind(self.chain, self.elections, self.membership, config.batch))
-        self.overload = Overload(self._decide_on_hurry)
-        self.is_catching_up = False  # see `_catch_up`
-        self.is_hurried = False  # whether callers without `Prefer: wait` get their answer once a record is durable
+        self.overload = Overload(lambda: self.waits.decide_on_hurry())
         self.concerns = Concerns(self.pool, self.follower, self.membership, self.overload, self.endings)
         self.diagnosis = Diagnosis(self.pool, self.follower, self.sender, self.outbox.delivery, journal)
+        self.health = Health(self.pool, journal, self.sender, self.outbox.delivery, self.overload, self.diagnosis)
+        self.waits: Waits = Waits(config.limits, self.pool, journal, self.outbox, self.overload, self.health)
+        self.catch_up = CatchUp(self.pool, self.follower, self.elections)
+        self.upkeep = Upkeep(self.pool, self.follower, self.elections, self.auditor, state, config.state)
         self.gatekeeper = Gatekeeper(config.api_keys, config.rates)
         self.long_work = Budget(LONG_WORK_SHARE)
-        self.touched: set[int] = set()  # elections with new ballots since their tallies were last read
         # Ballots that arrive after their election has ended are looked up on the chain. Without this limit, these
         # lookups could use up all connections, and validators would seem unreachable.
         self.late_lookup_slots = Allowance(LATE_LOOKUPS_MAX)
@@ -174,11 +150,6 @@ class Gateway:
         self.is_starting = True  # until `start` has returned
         self._locks: list[FileLock] = []
         self._tasks = BackgroundTasks()
-
-    @cached_property
-    def genesis_json(self) -> bytes:
-        """The network's genesis.json."""
-        return orjson.dumps(genesis_document(self._genesis), option=orjson.OPT_INDENT_2 | orjson.OPT_APPEND_NEWLINE)
 
     def _make_pool(self, config: GatewayConfig) -> Pool:
         return Pool(
@@ -209,28 +180,26 @@ class Gateway:
         self.journal.delete_only_if(lambda: self.pool.verdict.is_backed and self.outbox.delivery.newer is None)
         await self.outbox.recover(Prerequisites(self.chain, self.elections, self.outbox, self.address).wait)
         self.has_recovered.set()
-        self.follower.watchers.append(self._note_head)
+        self.follower.watchers.append(self.upkeep.note_head)
         await self.pool.start()
-        self._tasks.spawn(self._catch_up())
+        self._tasks.spawn(self.catch_up.run())
         # Probe first: otherwise the first callers would be told that there is no quorum.
         await asyncio.wait([self._tasks.spawn(self._join())], timeout=FIRST_PROBE_S)
         await self.callbacks.start()  # before the delivery starts, so that no anchor's outcome is missed
         await self.anchors.start()
-        self._tasks.spawn(self._maintain_periodically(), forever=True)
+        self._tasks.spawn(self.upkeep.run(), forever=True)
         self._tasks.spawn(self.concerns.run(), forever=True)
         self._tasks.spawn(self.overload.run(), forever=True)
-        if self._genesis.rules == 1:
-            self._tasks.spawn(self._await_later_rules())
         self._tasks.spawn(self.endings.run(), forever=True)
         self._tasks.spawn(self.membership.run(), forever=True)
         self.outbox.delivery.start()
         self._tasks.spawn(warn_of_shared_key(self.pool, self.sender))
         self._tasks.spawn(clear_client_mark(self.chain, self.follower, self.outbox, self.address))
-        self._tasks.spawn(self._watch_level(), forever=True)
-        await self._warm_up()
+        self._tasks.spawn(self.health.run(), forever=True)
+        await self.anchors.lookups.warm_up()
         if self.config.elections.demos:
             # A new network is healthy only with its elections. Later, the gateway never waits for validators.
-            left_s = min(NEW_NETWORK_S, self._genesis.timestamp + NEW_NETWORK_S - time.time())
+            left_s = min(NEW_NETWORK_S, self.genesis.timestamp + NEW_NETWORK_S - time.time())
             await asyncio.wait([self._tasks.spawn(self.elections.make_demos())], timeout=max(0, left_s))
         self.is_starting = False
 
@@ -239,36 +208,6 @@ class Gateway:
         await self.follower.start()
         # A short way is over before the first caller comes.
         await self.follower.wait_for(self.pool.quorum_height(), FIRST_PROBE_S)
-
-    async def _catch_up(self) -> None:
-        """Set `is_catching_up` while this gateway, after its start, is known to be far behind.
-
-        Its proofs are then about old blocks, in which an election that has long been closed may be open. Only a quorum
-        is believed, and only for CATCH_UP_S: neither false heights nor a slow link may keep votes out for long. Without
-        a quorum, the gateway accepts votes as in any outage. Once it has caught up, it never returns to this state.
-        """
-        end_s = time.monotonic() + CATCH_UP_S
-        was_far = False
-        while time.monotonic() < end_s:
-            claimed = self.pool.quorum_height()
-            behind = claimed - self.follower.head.header.number
-            if claimed >= 0 and behind <= 0 and self.follower.caught_up:
-                break
-            was_far = was_far or behind > FAR_HEIGHTS
-            self.is_catching_up = was_far and behind > 0
-            if behind > 0:
-                await self.follower.wait_for(claimed, PAUSE_S)
-            else:
-                await wait_at_most(PAUSE_S, self.pool.changed())
-            if self.is_catching_up:
-                self.elections.expire()
-        self.is_catching_up = False
-
-    async def _warm_up(self) -> None:
-        """Create the codecs and the connection that would otherwise delay the first anchor."""
-        nothing = Anchor(bytes(32), bytes(32), 0, "")
-        anchor_call(nothing)
-        await self.anchors.lookups.find_anchored([nothing.batch_id], WARM_UP_S)
 
     async def stop(self) -> None:
         """Sync accepted records and stop. Those that are not final stay in the journal."""
@@ -287,132 +226,7 @@ class Gateway:
             log.warning("%s", describe_pending(self.outbox.pending_count, ballots, self.elections))
         with contextlib.suppress(OSError):
             if self.has_recovered.is_set():  # a start that has refused the journal changes no file
-                await self._save()
+                await self.upkeep.save()
         await self._rpc.close()
         for lock in self._locks:
             lock.release()
-
-    def level(self) -> int:
-        """The level of degradation, from 1 to 5: see LEVELS.
-
-        A gateway that is voted out and holds records is at level 3, so that clients send them to another gateway.
-        """
-        level = self.level_for_new_records()
-        return max(level, 3) if self.outbox.delivery.held_groups else level
-
-    def level_for_new_records(self) -> int:
-        """The level without regard to held records, which delay no others."""
-        if self.journal.storage is not Storage.JOURNAL:
-            return 4 if self.journal.storage is Storage.SPOOL else 5
-        # A stalled sender also means level 3. Validators that cannot reach each other still answer this gateway's
-        # probes, although they cannot finalise blocks. Under overload, the delay may be this gateway's own.
-        is_stalled = self.sender.stalled and not self.overload.is_on
-        return 3 if is_stalled or not self.pool.verdict.may_confirm() else self.pool.level()
-
-    def meaning(self, level: int) -> str:
-        """The present level in words."""
-        verdict = self.pool.verdict
-        if level != 3:
-            return LEVELS[level]
-        if verdict.status:
-            return NEEDS_GENESIS if verdict.missing_point else STOPPED[verdict.status]
-        return f"{CAUSES[self.diagnosis.cause() or 'no_quorum']}: records wait in the journal"
-
-    def level_fields(self) -> Degradation:
-        """The `level` of degradation for an answer. At level 3 and above, there is also a `warning`."""
-        level = self.level()
-        return {"level": level} if level < 3 else {"level": level, "warning": self.meaning(level)}
-
-    def default_wait_s(self) -> float:
-        """How long a request without `Prefer: wait` waits for its record to become final.
-
-        This is 0 at degradation level 3 and above (no quorum, or a failing disk), and while the gateway `is_hurried`.
-        """
-        return 0.0 if self.is_hurried or self.level_for_new_records() > 2 else self._usual_wait_s()
-
-    def _decide_on_hurry(self) -> None:
-        """Hurry under overload, and while a backlog would keep a new record from becoming final within the usual wait.
-
-        A caller whose timeout is the usual wait would otherwise get no answer at all, and send the record again.
-        """
-        oldest_ms = None
-        if self.outbox.pending_count >= BACKLOG_MIN:
-            oldest_ms = self.journal.oldest_received_at_ms(skip_failed=True)
-        is_behind = oldest_ms is not None and time.time() - oldest_ms / 1000 > BEHIND_SHARE * self._usual_wait_s()
-        was_hurried, self.is_hurried = self.is_hurried, self.overload.is_on or is_behind
-        if self.is_hurried and not was_hurried:
-            end_short_waits(self._usual_wait_s())
-
-    def _usual_wait_s(self) -> float:
-        limits = self.config.limits
-        if not limits.wait_s:
-            return 0.0
-        # With a fixed block time, a record may just miss a block, or need one in which its election is created first.
-        return max(limits.wait_s, min(limits.wait_s + 2 * self.pool.block_time_s, limits.wait_s_max))
-
-    @property
-    def may_create(self) -> bool:
-        """False if the chain is certain to refuse a new election from this gateway's account."""
-        is_entitled = self._genesis.anyone_creates_elections or self.address in self.follower.head.validators
-        return self.membership.allows() or (is_entitled and self.membership.may_send)
-
-    async def _watch_level(self) -> None:
-        """Log each change of the degradation level (see LEVELS) and of its cause, and each delay."""
-        before: int | None = None
-        said = ""
-        delays = ConditionLog()
-        while True:
-            self.diagnosis.look()
-            level = self.level()
-            if (meaning := self.meaning(level)) != said:
-                changed = f" (before: {before})" if before else ""
-                importance = logging.INFO if level <= 2 else logging.WARNING
-                extra = fields(event="level", gateway_level=level, before=before, cause=self.diagnosis.cause())
-                log.log(importance, "level %d: %s%s", level, meaning, changed, extra=extra)
-                before = level
-                said = meaning
-            delays.update(self.diagnosis.delays())
-            await wait_at_most(1.0, self.pool.changed())
-
-    async def _await_later_rules(self) -> None:
-        """Once version 1 of the rules has ended, keep release 1.0.0 from this folder."""
-        read_at = None
-        while True:
-            with contextlib.suppress(NoValidator, OSError):  # the level reports both
-                if (height := self.follower.head.header.number) != read_at:
-                    await self.elections.read_rules()
-                    read_at = height
-                if self.elections.rules.version > 1:
-                    await in_thread(shut_out_first_release, self.config.journal)
-                    return
-            await asyncio.sleep(SAVE_INTERVAL_S)
-
-    async def _maintain_periodically(self) -> None:
-        while True:
-            await asyncio.sleep(SAVE_INTERVAL_S)
-            await self._refresh_tallies()
-            try:
-                if self.pool.verdict.may_confirm():  # else an election that has ended may be open again
-                    await self.elections.erase_old_keys()
-            except OSError as error:
-                log.warning("an election's key cannot be erased: %s", error)
-            try:
-                await self._save()
-            except OSError as error:
-                log.warning("%s cannot be written: %s", self.config.state, error)
-
-    async def _refresh_tallies(self) -> None:
-        """Read the tallies of elections with new ballots, so that the latest counts are known in an outage."""
-        touched, self.touched = self.touched, set()
-        for election in list(touched)[:TALLIES_AT_ONCE]:
-            with contextlib.suppress(NoValidator, OSError):
-                await self.elections.result(election)
-
-    def _note_head(self, _: FinalBlock) -> None:
-        """Let every save include the head. Else a restart could read an election again at an older block."""
-        self._state.head = self.follower.head
-        self._state.sets = self.follower.sets
-
-    async def _save(self) -> None:
-        self._state.checked = self.auditor.whole_chain.walk.head
-        await self._state.save()

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import Sequence
 
+from light.checking.records import Anchor, anchor_call
 from light.following.pool import NoValidator, Pool
 from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from serving.process.batcher import Batcher
@@ -13,6 +14,7 @@ LOOKUPS_MAX = 250  # the maximum number of batch ids to look up in one RPC call
 # The pause wastes no time, because the gateway needs more than LOOKUP_PAUSE_S to process each anchor.
 LOOKUP_PAUSE_S = 0.000_15
 LOOKUP_PAUSE_S_MAX = 0.015  # a longer pause could use up the time that the next caller is willing to wait
+WARM_UP_S = 0.5
 
 
 class AnchorLookups:
@@ -21,6 +23,12 @@ class AnchorLookups:
     def __init__(self, pool: Pool) -> None:
         self._pool = pool
         self._calls = Batcher(self._query_validators, size_max=LOOKUPS_MAX, pause_s=_pause_s)
+
+    async def warm_up(self) -> None:
+        """Create the codecs and the connection that would otherwise delay the first anchor."""
+        nothing = Anchor(bytes(32), bytes(32), 0, "")
+        anchor_call(nothing)
+        await self.find_anchored([nothing.batch_id], WARM_UP_S)
 
     async def stop(self) -> None:
         await self._calls.stop()

@@ -236,7 +236,7 @@ def wait_s(headers: CIMultiDictProxy[str], gateway: Gateway) -> float:
     """Seconds that the caller is willing to wait (RFC 7240, `Prefer: wait=SECONDS`), within the configured bounds."""
     wanted_s = _wanted_s(headers)
     if wanted_s is None:
-        return gateway.default_wait_s()
+        return gateway.waits.default_s()
     return min(wanted_s, gateway.config.limits.wait_s_max)
 
 

@@ -325,7 +325,7 @@ class FastRecordHandler(RequestHandler, FastHandler):
             return self._begin_anchor(message, body, began_s)
         records = self.records
         timeout_s = wait_left_s(message.headers, records.gateway, ticket)
-        if (timeout_s <= 0 and not records.gateway.is_hurried) or (found := records.take(body)) is None:
+        if (timeout_s <= 0 and not records.gateway.waits.is_hurried) or (found := records.take(body)) is None:
             return None
         vote = PendingVote(self, message, began_s, found)
         if timeout_s > 0:

@@ -4,8 +4,9 @@ from aiohttp import web
 
 from gateway.api.common import GATEWAY, Json, answer, number_of
 from gateway.api.operations import Admission, Reply, number, operation
+from gateway.health.catching_up import CATCHING_UP
+from gateway.health.level import LEVELS
 from gateway.messages import responses
-from gateway.service import CATCHING_UP, LEVELS
 from serving.monitoring.conditions import Code, Condition
 
 _LEVEL = number("max_level", (1, 4), 4, "the highest level of degradation that counts as ready")
@@ -39,17 +40,17 @@ async def ready(request: web.Request) -> Json[responses.ReadyAnswer]:
     `status` is `forked` if the validators have another history than the gateway, and `ahead` if they lack its blocks.
     """
     gateway = request.app[GATEWAY]
-    level = gateway.level()
+    level = gateway.health.level()
     level_max = number_of(request, _LEVEL, 4)
     stopping = gateway.stop_signal is not None and gateway.stop_signal.requested
-    is_ready = level <= level_max and not (stopping or gateway.is_starting or gateway.is_catching_up)
-    meaning = CATCHING_UP if gateway.is_catching_up else gateway.meaning(level)
+    is_ready = level <= level_max and not (stopping or gateway.is_starting or gateway.catch_up.is_on)
+    meaning = CATCHING_UP if gateway.catch_up.is_on else gateway.health.meaning(level)
     head = gateway.follower.head.header
     conditions = [*gateway.loss_watch.conditions(), *gateway.concerns.conditions(), *gateway.diagnosis.delays()]
     if gateway.is_starting:
         meaning = "the gateway is still reading its journal"
         conditions = [Condition(Code.STARTING, meaning)]
-    elif gateway.is_catching_up:
+    elif gateway.catch_up.is_on:
         conditions.append(Condition(Code.STARTING, meaning))
     shown: responses.ReadyAnswer = {
         "ready": is_ready,

@@ -72,7 +72,7 @@ async def fill(page: Page, gateway: Gateway, calls: Calls, guard: ConnectionGuar
     head = gateway.follower.head.header
     now_s = time.time()
     page.put(INFO, 1, VERSION, "gateway", gateway.config.name, "0x" + gateway.address.hex())
-    page.put(LEVEL, gateway.level())
+    page.put(LEVEL, gateway.health.level())
     cause = gateway.diagnosis.cause()
     for known_cause in CAUSES:
         page.put(CAUSE, int(known_cause == cause), known_cause)

@@ -195,8 +195,8 @@ async def batch(request: web.Request) -> Json[responses.VoteBatch]:
     for result in results:
         summary[result["status"]] += 1
     if summary["not_taken"] == len(results):
-        raise Problem(503, results[0]["code"], results[0]["reason"], level=gateway.level())
-    return answer({"results": results, "summary": summary, **gateway.level_fields()})
+        raise Problem(503, results[0]["code"], results[0]["reason"], level=gateway.health.level())
+    return answer({"results": results, "summary": summary, **gateway.health.level_fields()})
 
 
 async def _outcomes(

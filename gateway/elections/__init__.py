@@ -9,6 +9,7 @@
 - `counts` makes results. For questions that rank or score it reads the ballots.
 - `endings` tells the chain when this gateway has delivered all its ballots of an election.
 - `deadlines` warns operators while a gateway can still be brought back in time.
+- `upkeep` periodically reads new tallies, erases old keys, and saves what has been verified.
 
 `prerequisites` holds rewound records back until their election exists again, `overdue` names late trustees, and `demos`
 has the elections of a development network.

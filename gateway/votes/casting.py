@@ -45,12 +45,13 @@ from gateway.elections.ballots import REPEATS
 from gateway.elections.contents import KIND_CHOICE, Admit, Content, signed_content, weight_of
 from gateway.elections.registry import READ_S, state_name, state_now
 from gateway.elections.voter_limits import require_room
+from gateway.health.catching_up import CATCHING_UP
 from gateway.messages.problems import Conflict, Invalid, Problem, Unavailable, key_mismatch, refused, unknown_election
 from gateway.messages.requests import VoteRequest
 from gateway.messages.responses import Repetition, VoteAnswer
 from gateway.messages.timestamps import format_time
 from gateway.outbox.entry import Entry, wait_until_final
-from gateway.service import CATCHING_UP, Gateway
+from gateway.service import Gateway
 from gateway.votes.views import is_superseded, standing_view, vote_answer
 from light.checking.identifiers import show_election_id
 from light.checking.records import Ballot, Refusal, same_ballot
@@ -124,7 +125,7 @@ def cast_at_once(gateway: Gateway, vote: VoteRequest, admit: Admit = _admit_all)
     Returns None if a validator or a worker thread may be needed, to accept the vote or to answer it. Raises Problem,
     which only `cast_vote` may report, since it may have to be confirmed. In both cases, nothing is stored.
     """
-    if gateway.is_catching_up:
+    if gateway.catch_up.is_on:
         return None
     election = gateway.elections.cached(vote.election_id)
     if election is None or not _is_open(election, gateway.follower.now_s()):
@@ -153,7 +154,7 @@ async def _election(gateway: Gateway, id_: int, doubt_roll: bool) -> ProvenElect
     Returns None if no validator can provide it now. Ballots are then journaled without a check against the definition.
     """
     elections = gateway.elections
-    if gateway.is_catching_up:
+    if gateway.catch_up.is_on:
         if not elections.pending_ballots(id_):
             _require_caught_up(gateway)
         return elections.known(id_)  # enough to recognise the retry of a pending vote; `store` refuses all others
@@ -271,12 +272,12 @@ class _BallotBox:
             require_room(ballot, known, has_own_rate=gateway.config.rates.voter_per_minute > 0)
         if not gateway.membership.is_gateway:  # the id may be that of a rejected ballot, so this is no retry
             _require_right_to_cast(gateway, election)
-        gateway.touched.add(self._id)
+        gateway.upkeep.touched.add(self._id)
         return Cast(gateway.outbox.add(ballot), transaction_id, is_retry=False)
 
 
 def _require_caught_up(gateway: Gateway) -> None:
-    if gateway.is_catching_up:
+    if gateway.catch_up.is_on:
         raise Unavailable("no-validator", f"The vote was not accepted: {CATCHING_UP}. Try again, or another gateway.")
 
 

@@ -35,14 +35,14 @@ AGAIN_S = 1.0  # a check of a count may end, or a validator return, without a ne
 
 async def read_results(gateway: Gateway, id_: int) -> responses.Results:
     """An election's results as they stand. Raises NotFound, Unavailable or NoValidator."""
-    is_outdated = gateway.is_catching_up  # it may end while an old block is being read
+    is_outdated = gateway.catch_up.is_on  # it may end while an old block is being read
     result = await gateway.elections.result(id_)
     if result is None:
         raise unknown_election(id_)
     if result.election.state is ElectionState.DELIVERING:
         gateway.endings.watch(result.election.stored)
     counted = await gateway.counts.result(result)
-    if is_outdated or gateway.is_catching_up:
+    if is_outdated or gateway.catch_up.is_on:
         counted = counted._replace(found=counted.found._replace(fresh=False))
     now_s = gateway.follower.now_s()
     awaited = await _awaited_gateways(gateway, counted.found, now_s)

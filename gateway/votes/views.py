@@ -79,7 +79,7 @@ async def is_superseded(gateway: Gateway, known: Entry[Ballot] | ChainRecord, *,
             return True
         if last.outcome == "accepted" and (known.location is None or last.index > known.index):
             return last.record.cast_at > ballot.cast_at or known.location is not None
-    if ask_chain and known.location is not None and gateway.level_for_new_records() != 3:
+    if ask_chain and known.location is not None and gateway.health.level_for_new_records() != 3:
         with contextlib.suppress(NoValidator):
             await take_small_place()
             async with contextlib.nullcontext() if is_for_reader() else gateway.late_lookup_slots.borrow(1, None):
@@ -109,7 +109,7 @@ def vote_view(gateway: Gateway, entry: Entry[Ballot], transaction_id: str) -> re
 
 def vote_answer(gateway: Gateway, entry: Entry[Ballot], transaction_id: str) -> responses.VoteAnswer:
     """The answer to a vote whose ballot is durable and was not refused."""
-    return {**vote_view(gateway, entry, transaction_id), **gateway.level_fields()}
+    return {**vote_view(gateway, entry, transaction_id), **gateway.health.level_fields()}
 
 
 def confirmations(gateway: Gateway, height: int) -> int:
@@ -162,7 +162,14 @@ def _entry_status(gateway: Gateway, entry: Entry[Ballot], named: responses.VoteN
         if "final" in problem.extra:
             shown["final"] = problem.extra["final"]
         return shown
-    return {"status": "pending", **named, **place, "source": "journal", "confirmations": 0, "level": gateway.level()}
+    return {
+        "status": "pending",
+        **named,
+        **place,
+        "source": "journal",
+        "confirmations": 0,
+        "level": gateway.health.level(),
+    }
 
 
 async def _status_by_hash(

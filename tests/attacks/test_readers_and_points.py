@@ -18,6 +18,7 @@ from connectors.mirror.store import MirrorError
 from connectors.publish.rewind import rewind_publisher
 from connectors.publish.service import publish
 from connectors.publish.state import PublisherState, load_state
+from gateway.extensions.evidence.genesis import genesis_file
 from light.checking.proofs import NotProven
 from light.checking.records import ELECTIONS_ABI, Refusal
 from light.following.pool import NoValidator
@@ -77,7 +78,7 @@ async def test_gateway_with_a_lost_head_is_forked_from_its_start(world: TwoHisto
         assert "lost in a recovery" in gateway.loss_watch.conditions()[0].message
         assert "psephos rewind" in gateway.loss_watch.conditions()[0].message
         assert network_view(gateway)["recoveries"] == [point._asdict() for point in world.points]
-        assert parse_genesis(json.loads(gateway.genesis_json)).recoveries == world.points
+        assert parse_genesis(json.loads(genesis_file(gateway.genesis))).recoveries == world.points
 
 
 @story
@@ -117,7 +118,7 @@ async def test_reader_that_lacks_the_point_stops_until_it_has_the_new_file(world
         await asyncio.sleep(BOUND_S)
         assert (gateway.pool.verdict.status, gateway.pool.verdict.may_confirm(1)) == ("forked", False)
         assert "needs the new file" in gateway.loss_watch.conditions()[0].message
-        assert "new genesis.json" in gateway.meaning(gateway.level())
+        assert "new genesis.json" in gateway.health.meaning(gateway.health.level())
         assert gateway.domain.recoveries == (), "it adopts no point"
     world.down = set()
     with pytest.raises(MirrorError, match="needs the new file"):

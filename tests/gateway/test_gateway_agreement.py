@@ -624,7 +624,7 @@ async def test_the_id_of_a_copy_yields_to_the_ballot_that_has_it_on_the_chain(tm
         await check_the_other_is_shown()
         network.mining = False
         await first.api.post("/api/votes/submit", {"election_id": 1, "voter_id": "cy", "choice": 0}, Prefer="wait=0")
-        await until(lambda: first.gateway.level() == 3, "the stall", WITHIN_S)
+        await until(lambda: first.gateway.health.level() == 3, "the stall", WITHIN_S)
         await check_the_other_is_shown()
         await first.cut_off()
         assert (await status_and_receipt(first, transaction_id="shared"))[1].status_code == 503

@@ -133,7 +133,7 @@ async def test_factory_backend_anchors_all_its_batches(network: Network) -> None
         work = asyncio.create_task(factory_service(gateway, 8))
         await until(lambda: not work.done() and len(network.node.mempool) > 0, "anchors are on their way", 20)
         network.kill_all()  # all validators fail meanwhile
-        await until(lambda: running.level() == 3, "level 3", 20)
+        await until(lambda: running.health.level() == 3, "level 3", 20)
         network.revive_all()
         assert await work == 8
         stats = (await gateway.get("/v1/anchors/stats")).json()

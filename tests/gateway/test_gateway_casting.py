@@ -65,7 +65,7 @@ async def test_single_batch_and_fast_lane_decide_alike(
             for way in WAYS:
                 await decision(site, way, "cy", "cy", 0)
         if state == "catching up":
-            site.gateway.is_catching_up = True
+            site.gateway.catch_up.is_on = True
         elif state in ("voted out", "shut out"):
             network.vote_on_gateway(site.address, False)
             await asyncio.sleep(1)

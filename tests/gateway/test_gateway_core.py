@@ -34,7 +34,7 @@ async def test_votes_anchors_results_and_failover_need_no_extension(tmp_path: Pa
 
         # A validator fails: the gateway goes on with the other two.
         first.proxies[0].alive = False
-        await until(lambda: first.gateway.level() == 2, "the validator is missed", WITHIN_S)
+        await until(lambda: first.gateway.health.level() == 2, "the validator is missed", WITHIN_S)
         cast = (await first.api.vote("bo", 1, wait=30, transaction_id="bo-1")).json()
         assert (cast["status"], cast["level"]) == ("confirmed", 2)
         anchor = {"batch_id": BATCH, "merkle_root": ROOT, "product_count": 3}

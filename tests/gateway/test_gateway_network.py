@@ -87,7 +87,7 @@ async def test_without_validators_votes_wait_in_the_journal_and_arrive_once_in_o
     async with network.gateway() as (gateway, api):
         assert (await api.vote("first")).status_code == 200
         network.kill_all()
-        await until(lambda: gateway.level() == 3, "level 3")
+        await until(lambda: gateway.health.level() == 3, "level 3")
         bodies = [{"voter_id": f"v{n}", "election_id": 1, "choice": 0, "transaction_id": f"t{n}"} for n in range(20)]
         answers = await asyncio.gather(*(api.post("/api/votes/submit", body) for body in bodies))
         assert {answer.status_code for answer in answers} == {202}

@@ -159,7 +159,7 @@ def test_a_lone_vote_takes_few_round_trips(before: list[Shape], shapes: list[Sha
                 assert_confirmed(world, await vote(gateway, f"v{number}"))
                 # Three of the goal's eight round trips are the validators' own.
                 assert time.monotonic() - began_s <= 5 * max(round_trip_s for _, round_trip_s in shapes) + 1
-            assert gateway.level() == 1
+            assert gateway.health.level() == 1
             assert abs(gateway.follower.now_s() - time.time()) < 1
             for validator, (_, round_trip_s) in zip(gateway.pool.validators, shapes, strict=True):
                 assert validator.link.round_trip_s == pytest.approx(round_trip_s, rel=0.5, abs=0.05)
@@ -426,7 +426,7 @@ def test_links_that_come_back_distant_after_an_outage_are_measured_again() -> No
             await asyncio.sleep(5)
             world.down = set()
             shape(world, FAR)
-            await soon(lambda: gateway.level() == 1, "all validators take part", 60)
+            await soon(lambda: gateway.health.level() == 1, "all validators take part", 60)
             assert_confirmed(world, await vote(gateway, "first", wait_s=60))
 
     run(story)
@@ -439,8 +439,8 @@ def test_a_vote_that_waits_for_the_fixed_block_time_is_no_stall() -> None:
             await vote(gateway, "first")
             world.is_mining = False
             await vote(gateway, "second", wait_s=9)
-            assert (gateway.level(), gateway.diagnosis.cause()) == (1, None)
-            await soon(lambda: gateway.level() == 3, "the block is overdue")
+            assert (gateway.health.level(), gateway.diagnosis.cause()) == (1, None)
+            await soon(lambda: gateway.health.level() == 3, "the block is overdue")
 
     run(story)
 

@@ -77,7 +77,7 @@ async def test_callers_share_drawings_and_their_number_is_limited(
     for _ in range(4):
         network.node.mine()
     async with network.gateway() as (running, api):
-        await until(lambda: running.follower.head.header.number == 4 and running.level() == 1, "all are known")
+        await until(lambda: running.follower.head.header.number == 4 and running.health.level() == 1, "all are known")
         for answer in await asyncio.gather(*(api.get("/api/traces/4") for _ in range(10))):
             assert answer.json()["diagram"][0]["tag"] == "svg"
             assert "no trace from validator-2:" in answer.json()["says"][-1]

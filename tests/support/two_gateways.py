@@ -72,7 +72,7 @@ class Site:
         gateway, chain = self.gateway, self._network.node.chain
 
         def is_done() -> bool:
-            is_idle = gateway.level() == 1 and gateway.outbox.pending_count == 0
+            is_idle = gateway.health.level() == 1 and gateway.outbox.pending_count == 0
             return is_idle and gateway.follower.head.header.number == chain.head.number
 
         await until(is_done, f"{self.name} has caught up", WITHIN_S)

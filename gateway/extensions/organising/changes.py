@@ -82,7 +82,7 @@ async def create(
     is_repeat = elections.known(id_) is not None or (earlier is not None and earlier.refusal is None)
     if not is_repeat:
         require_sound(definition)
-    if not gateway.may_create:
+    if not _may_create(gateway):
         raise refused(Refusal.of_error("NotAllowedToCreate", gateway.address), election_id=show_election_id(id_))
     entry = gateway.outbox.add(call)
     await entry.final(wait_s)
@@ -91,6 +91,12 @@ async def create(
     if entry.refusal.name == "ElectionExists":
         return await _existing(gateway, body, definition, caller), False
     raise refused(entry.refusal, election_id=show_election_id(id_))
+
+
+def _may_create(gateway: Gateway) -> bool:
+    """False if the chain is certain to refuse a new election from this gateway's account."""
+    is_entitled = gateway.genesis.anyone_creates_elections or gateway.address in gateway.follower.head.validators
+    return gateway.membership.allows() or (is_entitled and gateway.membership.may_send)
 
 
 def require_sound(definition: Definition) -> None:
@@ -274,7 +280,7 @@ async def _changed(
         "election_id": show_election_id(id_),
         **place,
         **_repetition(is_repeat),
-        **gateway.level_fields(),
+        **gateway.health.level_fields(),
     }
     return change
 
@@ -288,7 +294,7 @@ def _confirmed(
         "status": "confirmed",
         **place,
         **_repetition(is_repeat),
-        **gateway.level_fields(),
+        **gateway.health.level_fields(),
         **election_view(gateway.elections, election, gateway.follower.now_s()),
     }
 

@@ -58,7 +58,7 @@ async def test_repeated_anchor_conflicts_unless_all_fields_match(network: Networ
     async with network.gateway() as (gateway, api):
         if not final:
             network.kill_all()
-            await until(lambda: gateway.level() == 3, "level 3")
+            await until(lambda: gateway.health.level() == 3, "level 3")
         assert (await api.post("/v1/anchor", first)).status_code == 202
         if final:
             await until(lambda: gateway.outbox.pending_count == 0, "it is final")
@@ -76,7 +76,7 @@ async def test_repeated_anchor_conflicts_unless_all_fields_match(network: Networ
 async def test_anchor_is_refused_if_another_product_count_was_anchored_first(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         network.kill_all()
-        await until(lambda: gateway.level() == 3, "level 3")
+        await until(lambda: gateway.health.level() == 3, "level 3")
         assert (await api.post("/v1/anchor", body("ab" * 32))).status_code == 202
         other = anchor_call(Anchor(BATCH.bytes + bytes(16), bytes.fromhex("ab" * 32), 20, ""))
         nonce = network.node.chain.state().nonce(GATEWAY_KEY.address)
@@ -166,7 +166,7 @@ async def test_callback_for_an_anchor_that_was_never_journaled_is_dropped(
 async def test_an_anchor_is_found_by_its_own_id_after_a_restart_too(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         network.kill_all()
-        await until(lambda: gateway.level() == 3, "level 3")
+        await until(lambda: gateway.health.level() == 3, "level 3")
         anchor_id = (await api.post("/v1/anchor", body("ab" * 32))).json()["anchor_id"]
     async with network.gateway() as (_, api):
         shown = (await api.get(f"/v1/anchor/{anchor_id}")).json()

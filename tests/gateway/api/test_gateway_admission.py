@@ -279,7 +279,7 @@ async def test_a_read_that_times_out_is_not_blamed_on_the_validators(network: Ne
         await api.vote("first")
         with unanswered(network, "poa_getLogLeaves"):
             assert (await api.get("/log/1/leaves", **{"from": 0})).json()["code"] == "no-validator"
-        assert gateway.level() == 1
+        assert gateway.health.level() == 1
 
 
 @pytest.mark.parametrize(
@@ -358,14 +358,17 @@ async def test_a_batch_does_not_wait_for_its_block_without_room_for_its_errors(
         assert (await read_answer(waiting))[2]["summary"]["confirmed"] == 1
 
 
-async def test_unread_answers_count_against_their_caller(network: Network, send: Send) -> None:
-    async with network.gateway(trusted_proxies=["127.0.0.1"]) as (gateway, api):
-        gateway.genesis_json = orjson.dumps("x" * server.ANSWERS_BYTES)  # more than the budget, or any buffer
+async def test_unread_answers_count_against_their_caller(
+    network: Network, send: Send, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    long_file = orjson.dumps("x" * server.ANSWERS_BYTES)  # more than the budget, or any buffer
+    monkeypatch.setattr("gateway.extensions.evidence.genesis.genesis_file", lambda _: long_file)
+    async with network.gateway(trusted_proxies=["127.0.0.1"]) as (_, api):
         slow, _ = await send(api, get("/genesis.json"))
         assert b"200 OK" in await slow.readuntil(b"\r\n\r\n")
         assert "ask for less" in (await api.get("/genesis.json")).json()["detail"]
         assert (await api.get("/docs", headers={"X-Forwarded-For": "10.0.0.1"})).status_code == 200
-        await slow.readexactly(len(gateway.genesis_json))
+        await slow.readexactly(len(long_file))
         assert (await api.get("/docs")).status_code == 200
 
 

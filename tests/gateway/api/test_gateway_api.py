@@ -188,7 +188,7 @@ async def test_validators_are_shown_and_probed(network: Network) -> None:
         assert refreshed["message"] == "Validator status refreshed"
         assert [one["status"] for one in refreshed["validators"]] == ["healthy", "unreachable", "healthy"]
         assert refreshed["validators"][1]["last_error"]
-        assert gateway.level() == 2
+        assert gateway.health.level() == 2
 
 
 @pytest.mark.slow
@@ -268,7 +268,7 @@ async def test_an_outage_leaves_an_anchor_processing_and_counts_as_no_attempt(ne
     async with network.gateway() as (gateway, api):
         await api.vote("someone")
         network.kill_all()
-        await until(lambda: gateway.level() == 3, "level 3")
+        await until(lambda: gateway.health.level() == 3, "level 3")
         answer = await api.post("/v1/anchor", anchor_body(batch))
         assert (answer.status_code, answer.json()["status"]) == (202, "pending")
         shown = (await api.get(f"/v1/anchor/{batch}")).json()

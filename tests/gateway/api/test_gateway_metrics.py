@@ -59,7 +59,7 @@ async def test_metrics_show_pending_age_and_service_level_in_an_outage(network: 
         app = make_app(gateway)
         assert (await caller.vote("first")).json()["status"] == "confirmed"
         network.kill_all()
-        await until(lambda: gateway.level() == 3, "no validator is there")
+        await until(lambda: gateway.health.level() == 3, "no validator is there")
         assert (await caller.vote("second", wait=0)).status_code == 202
         for _ in range(200):  # the level changes at once, but this metric changes only at the next probe
             found = await page_of(gateway, app)

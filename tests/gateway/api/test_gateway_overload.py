@@ -14,10 +14,9 @@ import pytest
 
 from chain.secret.codes import write_code
 from chain.secret.group import point_text
-from gateway import service
 from gateway.api.fast_records import ANCHOR, SUBMIT
 from gateway.config import LimitsConfig
-from gateway.health import conditions
+from gateway.health import conditions, waits
 from gateway.service import Gateway
 from laboratory.bench import impatient
 from laboratory.bench.wire import HttpTarget
@@ -112,7 +111,7 @@ async def test_what_waits_too_long_is_refused_keeps_nothing_and_is_named_once(
             conditions.OVERLOADED.message
         ]
         monkeypatch.setattr(overload, "LASTS_S", 0)
-        await until(lambda: not gateway.concerns.conditions() and gateway.default_wait_s(), "the overload is over")
+        await until(lambda: not gateway.concerns.conditions() and gateway.waits.default_s(), "the overload is over")
 
 
 async def test_patient_requests_outlast_refusals_and_those_of_callers_who_left_are_not_stored(
@@ -156,7 +155,7 @@ async def test_stored_votes_are_not_shed_and_are_answered_pending_once_an_overlo
 async def test_a_backlog_and_a_slow_upload_are_no_overload_but_a_backlog_is_not_waited_for(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(service, "BEHIND_SHARE", 0.025)
+    monkeypatch.setattr(waits, "BEHIND_SHARE", 0.025)
     async with network.gateway(limits=LimitsConfig(wait_s=60)) as (gateway, api):
         await api.vote("first")
         network.mining = False
@@ -168,7 +167,7 @@ async def test_a_backlog_and_a_slow_upload_are_no_overload_but_a_backlog_is_not_
         writer.write(slow[-5:])
         assert (await read_answer(reader))[2]["status"] == "pending"
         writer.close()
-        assert (gateway.is_hurried, gateway.overload.refused_count) == (True, 0)
+        assert (gateway.waits.is_hurried, gateway.overload.refused_count) == (True, 0)
 
 
 async def test_secret_votes_that_wait_too_long_for_the_threads_are_refused_whole(network: Network) -> None:

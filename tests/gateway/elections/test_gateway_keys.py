@@ -9,10 +9,9 @@ import pytest
 
 from chain.genesis import genesis_document
 from chain.signing import SigningKey
-from gateway import service
 from gateway.config import ElectionsConfig, GatewayConfig
 from gateway.elections import keys as election_keys
-from gateway.elections import registry
+from gateway.elections import registry, upkeep
 from gateway.elections.keys import ElectionKeys
 from gateway.messages.problems import Problem
 from gateway.messages.requests import ElectionBody
@@ -62,7 +61,7 @@ async def test_a_record_is_found_by_its_record_id_after_every_loss(network: Netw
 async def test_random_key_works_on_one_gateway_and_is_erased_when_the_tally_is_final(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(service, "SAVE_INTERVAL_S", 0.05)
+    monkeypatch.setattr(upkeep, "SAVE_INTERVAL_S", 0.05)
     file = network.folder / "one" / "election-keys" / "1.key"
     async with network.gateway("one") as (gateway, api):
         made = await api.post("/api/elections", RANDOM | {"delivery_grace_s": 0}, Prefer="wait=20")
@@ -101,7 +100,7 @@ async def test_random_key_works_on_one_gateway_and_is_erased_when_the_tally_is_f
 async def test_random_key_is_erased_if_the_election_exists_with_another_key(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(service, "SAVE_INTERVAL_S", 0.05)
+    monkeypatch.setattr(upkeep, "SAVE_INTERVAL_S", 0.05)
     async with network.gateway() as (gateway, api):
         made = await api.post("/api/elections", RANDOM | {"voter_key": "shared"}, Prefer="wait=20")
         assert made.json()["voter_key"] == "shared"
@@ -113,7 +112,7 @@ async def test_random_key_is_erased_if_the_election_exists_with_another_key(
 
 async def test_random_key_of_a_refused_election_is_erased(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     """The gateway stores only a limited number of keys. The keys of refused elections must not fill that store."""
-    monkeypatch.setattr(service, "SAVE_INTERVAL_S", 0.05)
+    monkeypatch.setattr(upkeep, "SAVE_INTERVAL_S", 0.05)
     async with network.gateway(elections=ElectionsConfig()) as (gateway, api):
         over = await api.post("/api/elections", RANDOM | {"closes_at": 1})
         assert (over.status_code, gateway.elections.keys.next_random_ids(9)) == (422, [1])
@@ -183,10 +182,10 @@ async def test_unchecked_ballots_under_a_random_key_are_not_cast_under_another(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Another gateway created the election first, with its own key. Using both keys could count a voter twice."""
-    monkeypatch.setattr(service, "SAVE_INTERVAL_S", 0.05)
+    monkeypatch.setattr(upkeep, "SAVE_INTERVAL_S", 0.05)
     network.kill_all()
     async with network.gateway(elections=ElectionsConfig()) as (gateway, api):
-        await until(lambda: gateway.level() == 3, "an outage")
+        await until(lambda: gateway.health.level() == 3, "an outage")
         assert (await api.post("/api/elections", RANDOM, Prefer="wait=0")).status_code == 202
         assert (await api.vote("ann", 0, transaction_id="unseen", wait=0)).status_code == 202
         lunch = ElectionBody.read({"election_id": 1, "title": "Lunch", "options": ["soup", "bread"]})
@@ -207,7 +206,7 @@ async def test_unchecked_ballots_under_a_random_key_are_not_cast_under_another(
 async def test_random_key_is_refused_while_ballots_are_pending_under_the_shared_key(network: Network) -> None:
     network.kill_all()
     async with network.gateway(elections=ElectionsConfig()) as (gateway, api):
-        await until(lambda: gateway.level() == 3, "an outage")
+        await until(lambda: gateway.health.level() == 3, "an outage")
         assert (await api.vote("ann", 0, wait=0)).status_code == 202
         refused = await api.post("/api/elections", RANDOM, Prefer="wait=0")
         assert (refused.status_code, refused.json()["code"]) == (409, "ballots-wait")

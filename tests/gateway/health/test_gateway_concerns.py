@@ -19,7 +19,7 @@ async def test_a_validator_that_is_not_listed_is_a_concern_and_one_that_is_down_
     first, _, last = network.proxies
     last.alive = False
     async with network.gateway() as (gateway, api):
-        await until(lambda: gateway.level() == 2, "two validators answer")
+        await until(lambda: gateway.health.level() == 2, "two validators answer")
         assert (await api.get("/ready")).json()["concerns"] == []
         missing, last.address, last.alive = last.address, first.address, True  # two URLs of one validator
         await until(gateway.concerns.conditions, "all URLs have answered", 30)

@@ -135,7 +135,7 @@ async def test_every_level_is_entered_and_left_under_load(
     total = storage.read_turnout(state, election).voters
     # Each of the 4 callers may have been cancelled with a vote in flight, and those votes may be counted too.
     assert len(load.statuses) + 1 <= total <= len(load.statuses) + 1 + 4
-    said = [record.getMessage() for record in caplog.records if record.name == "gateway.service"]
+    said = [record.getMessage() for record in caplog.records if record.name == "gateway.health.level"]
     assert {line.split(":")[0] for line in said} == {f"level {level}" for level in range(1, 6)}
     report = check_journal(network.folder / "gateway" / "journal")
     assert report.waiting == 0
@@ -149,7 +149,7 @@ async def test_vote_stays_pending_while_only_one_of_three_validators_runs(
     async with network.gateway() as (gateway, api):
         await api.vote("first", wait=20)
         network.proxies[1].alive = network.proxies[2].alive = network.mining = False
-        await until(lambda: gateway.level() == 3, "level 3", 20)
+        await until(lambda: gateway.health.level() == 3, "level 3", 20)
         answer = await api.vote("ann", wait=0.3, transaction_id="ann's")
         assert (answer.status_code, answer.json()["status"]) == (202, "pending")
         await until(lambda: len(network.node.mempool) == 1, "it is in the living one's mempool", 20)
@@ -168,7 +168,7 @@ async def test_results_without_validators_are_the_last_proven_ones(network: Netw
         await api.vote("ann", 1, wait=20)
         fresh = (await api.get("/api/votes/results", election_id=1)).json()
         network.kill_all()
-        await until(lambda: gateway.level() == 3, "level 3", 20)
+        await until(lambda: gateway.health.level() == 3, "level 3", 20)
         old = (await api.get("/api/votes/results", election_id=1)).json()
         assert (old["stale"], old["source"], old["as_of_block"]) == (True, "journal", fresh["as_of_block"])
         assert old["results"] == fresh["results"]

@@ -98,7 +98,7 @@ async def test_a_validator_that_is_cut_off_delays_no_vote(network: Network) -> N
                 return [] if method == "poa_getBlocks" else result
 
             proxy.tamper = cut_off
-            await until(lambda: gateway.level() == 2, "it does not count", 20)
+            await until(lambda: gateway.health.level() == 2, "it does not count", 20)
             assert (await api.get("/ready", max_level=1)).status_code == 503
             assert (await api.get("/ready")).json()["validators"] == 2
             began_s = asyncio.get_running_loop().time()
@@ -106,4 +106,4 @@ async def test_a_validator_that_is_cut_off_delays_no_vote(network: Network) -> N
                 assert (await api.vote(f"{proxy.address}-{number}", wait=20)).status_code == 200
             assert asyncio.get_running_loop().time() - began_s < 5 * 2
             proxy.tamper = None
-            await until(lambda: gateway.level() == 1, "it counts again", 20)
+            await until(lambda: gateway.health.level() == 1, "it counts again", 20)

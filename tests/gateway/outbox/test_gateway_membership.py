@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from gateway import service
 from gateway.config import ValidatorCallsConfig
+from gateway.health import catching_up
 from tests.support.fake_time import on_fake_time
 from tests.support.gateway_meetings import change, results
 from tests.support.gateway_network import Network, until
@@ -100,7 +100,9 @@ async def test_accepted_records_wait_until_their_gateway_is_back(tmp_path: Path,
         assert (ready["level"], ready["cause"]) == (3, "undelivered")
         assert ready["journal_depth"] == 3, "only the close is rejected"
         assert (await site.api.get(f"/v1/anchor/{BATCH}")).json()["status"] == "pending"
-        assert closed or await vote(site, "cy", 2, site.gateway.default_wait_s()) == 200, "held records block no others"
+        assert closed or await vote(site, "cy", 2, site.gateway.waits.default_s()) == 200, (
+            "held records block no others"
+        )
         network.vote_on_gateway(site.address, True)
         await site.catch_up()
         await results(site.api, total=2, state="open")
@@ -187,7 +189,7 @@ async def test_a_gateway_that_starts_far_behind_is_not_ready(tmp_path: Path, end
         serve_blocks_up_to(site, network, network.node.chain.head.number)
         await change(other.api, "close")
         await other.stop()
-        network.go_on(2 * service.FAR_HEIGHTS)
+        network.go_on(2 * catching_up.FAR_HEIGHTS)
         site.reach(0)
         await start(site)
         assert await vote(site, "earlier") == 202
@@ -205,7 +207,7 @@ async def test_a_gateway_that_starts_far_behind_is_not_ready(tmp_path: Path, end
                 proxy.tamper = None
         elif end == "no quorum":
             site.reach(1)
-        await until(lambda: not site.gateway.is_catching_up, end, service.CATCH_UP_S if end == "timeout" else 5)
+        await until(lambda: not site.gateway.catch_up.is_on, end, catching_up.CATCH_UP_S if end == "timeout" else 5)
         assert await vote(site, "ann") == (409 if end == "caught up" else 202)
         assert (await site.api.get("/ready")).status_code == 200
 

@@ -77,7 +77,7 @@ async def test_vote_accepted_in_an_outage_long_before_the_opening_is_rejected(ne
 async def test_a_wrong_clock_refuses_no_vote(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     async with network.gateway() as (gateway, api):
         await create(api, closes_at=int(time.time()) + 600)
-        await until(lambda: gateway.level() == 1, "the validators have told their time")
+        await until(lambda: gateway.health.level() == 1, "the validators have told their time")
         wrong = SimpleNamespace(time=lambda: time.time() + 3600, monotonic=time.monotonic)
         monkeypatch.setattr("light.following.follower.time", wrong)  # the validators keep their clocks
         assert (await api.vote("ann", wait=20)).status_code == 200
@@ -95,7 +95,7 @@ async def test_a_gateway_that_starts_with_a_wrong_clock_goes_by_the_validators(
     lie = {"timestamp": hex(now_s + error_s)}  # one validator has the same wrong clock
     network.proxies[0].tamper = lambda method, result: result | lie if method == "eth_getBlockByNumber" else result
     async with network.gateway() as (gateway, api):
-        await until(lambda: gateway.level() == 1, "the validators answer")
+        await until(lambda: gateway.health.level() == 1, "the validators answer")
         assert (await api.get("/api/elections/1")).json()["state"] == "open"
         assert (await api.vote("ann", wait=20)).json()["status"] == "confirmed"
         await create(api, election_id=2, closes_at=now_s + 900)
@@ -195,5 +195,5 @@ async def test_an_election_opens_by_the_validators_clocks_although_no_block_show
     for proxy in network.proxies:
         proxy.tamper = lambda method, result: result | later if method == "eth_getBlockByNumber" else result
     async with network.gateway() as (gateway, api):
-        await until(lambda: gateway.level() == 1, "the validators answer")
+        await until(lambda: gateway.health.level() == 1, "the validators answer")
         assert (await api.get("/api/elections/1")).json()["state"] == "open"

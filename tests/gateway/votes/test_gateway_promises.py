@@ -65,7 +65,7 @@ async def test_ballot_that_was_not_stored_causes_no_conflict(
         assert [(one.status_code, one.json()["code"]) for one in answers] == [(503, "not-durable")] * 3
         assert gateway.outbox.pending_count == 0
         disk.holds = False
-        await until(lambda: gateway.level() <= 2, "the disk is back", 20)
+        await until(lambda: gateway.health.level() <= 2, "the disk is back", 20)
         assert (await api.vote("ann", 1, wait=20)).status_code == 200
 
 
@@ -90,7 +90,7 @@ async def test_root_that_was_not_stored_causes_no_conflict(network: Network, mon
         answers = await asyncio.gather(first, other)
         assert [(one.status_code, one.json()["code"]) for one in answers] == [(503, "not-durable")] * 2
         disk.holds = False
-        await until(lambda: gateway.level() <= 2, "the disk is back", 20)
+        await until(lambda: gateway.health.level() <= 2, "the disk is back", 20)
         assert (await api.post("/v1/anchor", body | {"merkle_root": "cd" * 32})).status_code == 202
 
 
