@@ -31,7 +31,7 @@ TITLES = {
     503: "Service unavailable",
 }
 
-# The field `final` of the problems with these codes, unless one is made with another: see `answers.Final`.
+# The field `final` of the problems with these codes, unless one is made with another: see `responses.Final`.
 _FINAL = {
     **dict.fromkeys(("already-cast", "record-id-taken", "choice-outside", "not-allowed"), True),
     **dict.fromkeys(("full", "anchor-exists", "no-roll", "roll-frozen"), True),
