@@ -1,11 +1,9 @@
-"""Upgrades a running network of each real release under load. It also goes back, in time and too late."""
+"""Upgrades a running network of the real last release under load, goes back, and upgrades it again."""
 
-import json
 import re
 import secrets
 import shutil
 import sqlite3
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -28,14 +26,10 @@ from tests.support.kept_network import CHOOSE, TREES, done
 from tests.support.organiser import Organiser, in_process
 from tests.support.processes import ROOT, Cluster, until
 from tests.support.publishing import KEY
-from tests.support.releases import CHECKOUT, WITHIN_S, Release, Services, install_release
+from tests.support.releases import CHECKOUT, WITHIN_S, Release, Services, install_last_release
 
 pytestmark = [pytest.mark.upgrade, pytest.mark.timeout(1200)]
-NEEDS_OLDER_PYTHON = pytest.mark.skipif(
-    sys.version_info >= (3, 14), reason="NOT RUN: release 1.0.0 needs Python 3.11 to 3.13"
-)
 
-LAST_RELEASE = "1.3.0"
 LOAD, BACKEND, RANKED, EARLIER, LATER, LARGE = range(11, 17)
 SEALED_BYTES, SEALED_AT_ONCE = 4_000, 1_000
 LARGE_BLOCK_BYTES = 1 << 20
@@ -59,10 +53,6 @@ def wait(what: str, condition: Callable[[], object]) -> None:
     until(holds, WITHIN_S, what)
 
 
-def contents(folder: Path) -> dict[Path, bytes]:
-    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
-
-
 class Upgrade:
     """A network with every kind of process, and all that it has acknowledged."""
 
@@ -70,7 +60,6 @@ class Upgrade:
         self.cluster, self.folder, self.old, self.data = cluster, folder, old, cluster.data_dir
         self.services, self.api = Services(self.data / "logs"), Organiser(cluster, LOAD)
         self.votes = self.anchors = self.rankings = 0
-        self.first_rules = 1 if old.name == "1.0.0" else 2  # the version in its genesis
         self.small_elections: dict[int, int] = {}  # the number of ballots in each, by its id
         self.delivering: list[int] = []  # those of them that wait for the other registrar
         self.client_anchors = 0
@@ -164,7 +153,7 @@ class Upgrade:
             return database.execute(query).fetchall()
 
     def confirmed(self) -> int:
-        """The number of votes that `BlockchainClient` has confirmed."""
+        """The number of votes that the backend has confirmed."""
         return len((self.folder / "confirmed").read_text().split())
 
     def await_work(self, name: str, release: Release) -> None:
@@ -201,20 +190,19 @@ class Upgrade:
             self.rank()
 
     def replace_gateway(self, release: Release) -> None:
-        """Hand a journal with pending records to `release`. With the last release, two elections also end meanwhile.
+        """Hand a journal with pending records to `release`. Two elections also end meanwhile.
 
-        Each of them has a pending ballot. The `close` of one is in the journal, too. The other is closed by a second
-        registrar while no gateway runs, and stays `delivering` until `end_delivery`.
+        Each of them has a pending ballot. The `close` of one is in the journal, too, and is held: no final block has
+        reached its second. The other is closed by a second registrar while no gateway runs, and stays `delivering`
+        until `end_delivery`.
         """
-        if self.old.name != LAST_RELEASE:
-            self.stop_with_pending_ballots()
-            self.services.start("gateway", release)
-            return
         gateway = require(self.data).of_kind("gateway")[0].address
         closing_here = self.create_small_election(revote=True)
         closing_elsewhere = self.create_small_election(registrars=[gateway, self.other_registrar])
 
         def add_records() -> None:
+            stopped_s = int(time.time())
+            wait("the clock has left the last block behind", lambda: time.time() > stopped_s + 1)
             for election in (closing_here, closing_elsewhere):
                 assert done(self.vote(election.id, 1, choice=1), 202)["status"] == "pending"
             assert done(self.acknowledge(f"{closing_here.path}/close"), 202)["status"] == "pending"
@@ -259,10 +247,7 @@ class Upgrade:
         return results.get("state") == "delivering" and results["waiting_for_gateways"] == [self.other_registrar]
 
     def end_delivery(self) -> None:
-        """The other registrar declares that it has no journal. The gateway must then repeat its `delivered`.
-
-        That includes the election which release 1.3.0 delivered, and then forgot.
-        """
+        """The other registrar declares that it has no journal. The gateway must then repeat its `delivered`."""
         self.call_as_other_registrar("markClient", True)
         elections = [Organiser(self.cluster, id_) for id_ in self.delivering]
         wait("no election waits", lambda: all(election.results()["state"] == "closed" for election in elections))
@@ -274,7 +259,7 @@ class Upgrade:
         release.run_python(client_tour.__file__, release.source, self.cluster.gateway_url, election)
         self.client_anchors += 1
 
-    def stop_with_pending_ballots(self, add_records: Callable[[], None] = lambda: None) -> None:
+    def stop_with_pending_ballots(self, add_records: Callable[[], None]) -> None:
         """Stop the gateway with records that only its journal has. A validator that ran would have them, too."""
         for name in VALIDATORS:
             self.services.stop(name)
@@ -306,31 +291,6 @@ class Upgrade:
         self.vote(id_, 0, choice=1)
         assert election.count() == [0, 1, 0]
 
-    def change_rules(self) -> None:
-        say("the validators vote for version 2")
-        wait("all are ready", lambda: in_process(self.cluster, "rules").count("  ready") == len(VALIDATORS))
-        assert "decided" in in_process(self.cluster, "rules", "propose", "--rules-version", "2")
-        wait("the rules change", lambda: "version 2 of the rules is in force" in in_process(self.cluster, "rules"))
-        wait("the gateway knows that", (self.data / "gateway" / "journal" / "rules.journal").exists)
-        self.await_work("mirror", CHECKOUT)
-
-    def refuse(self, name: str, reason: str, stored: Callable[[], object]) -> None:
-        """The old release must end with this reason, and leave what is stored. Then the process must work again."""
-        say(f"{name} must not go back")
-        self.services.stop(name)
-        before = stored()
-        said = self.old.run(*self.services.lines[name][2:], code=1)
-        assert (reason in said, "Traceback" in said) == (True, False), said
-        assert stored() == before
-        self.services.start(name, CHECKOUT)
-        self.await_work(name, CHECKOUT)
-
-    def node_state(self) -> object:
-        """The guard, the shares and the head of validator-1, after all its blocks were executed again."""
-        node = self.data / "validator-1"
-        shown = json.loads(in_process(None, "inspect", "--data-dir", str(node), "--verify", "--json"))
-        return shown["head"], (node / "guard").read_bytes(), (node / "trustee.json").read_bytes()
-
     def tables(self, file: str = "mirror.db") -> list[list[Any]]:
         names = "mirror", "elections", "options", "ballots", "anchors"
         return [sorted(self.mirrored(f"SELECT * FROM {name}", file), key=repr) for name in names]
@@ -346,7 +306,6 @@ class Upgrade:
             election = Organiser(self.cluster, id_)
             result = election.final()
             assert (result["total"], result["verified"], result["delivery"]) == (total, True, "complete"), result
-            assert election.show()["rules_version"] == (2 if id_ == LATER else self.first_rules)
             self.keep(f"{election.path}/record", "election", "verify")
         assert [row["count"] for row in self.api.results()["results"]] == [self.votes // 3] * 3
         (question,) = Organiser(self.cluster, RANKED).results()["questions"]
@@ -358,11 +317,8 @@ class Upgrade:
         say(f"{sum(totals.values())} ballots and {anchors} anchors count once")
 
 
-@pytest.mark.parametrize("version", [pytest.param("1.0.0", marks=NEEDS_OLDER_PYTHON), "1.1.0", "1.2.0", LAST_RELEASE])
-def test_a_running_network_is_upgraded_and_loses_nothing(
-    cluster: Cluster, tmp_path: Path, public_url: str, version: str
-) -> None:
-    old = install_release(version)
+def test_a_running_network_is_upgraded_and_loses_nothing(cluster: Cluster, tmp_path: Path, public_url: str) -> None:
+    old = install_last_release()
     network = Upgrade(cluster, tmp_path, old)
     say(f"starting a network of {old.name}; its logs are in {cluster.data_dir / 'logs'}")
     with closing(network.services):
@@ -376,24 +332,13 @@ def test_a_running_network_is_upgraded_and_loses_nothing(
             # Helm and compose keep no order, so each release meets the other one's validators.
             readers = "gateway", "mirror", "publisher"
             nodes = "bootnode", *VALIDATORS, "trustee"
-            network.replace(CHECKOUT, *readers, *nodes, "backend")
-            if version == LAST_RELEASE:  # the whole network goes back
-                network.use_client(old)
-                network.replace(old, *readers, *nodes, "backend")
-                network.use_client(CHECKOUT)
-                network.replace(CHECKOUT, *nodes, *readers, "backend")  # in the order of docs/OPERATIONS.md
-                network.end_delivery()
-            else:
-                network.replace(old, "validator-1", *readers)  # one can still go back
-                network.replace(CHECKOUT, *readers, "validator-1")
-
-            if network.first_rules == 1:
-                network.change_rules()
-                network.refuse("validator-1", "run a newer psephos", network.node_state)
-                network.refuse("gateway", "run the newer one", lambda: contents(network.data / "gateway"))
-                network.refuse("mirror", "the tables have version 4", network.tables)
-                network.replace(old, "publisher")  # no rule concerns it
-                network.replace(CHECKOUT, "publisher")
+            network.replace(CHECKOUT, *readers, *nodes)
+            network.use_client(old)
+            network.replace(old, *readers, *nodes)  # the whole network goes back
+            network.use_client(CHECKOUT)
+            network.replace(CHECKOUT, *nodes, *readers)  # in the order of docs/OPERATIONS.md
+            network.await_work("backend", old)
+            network.end_delivery()
             network.hold(LATER)
         network.check_counts()
         network.keep_receipts()
@@ -417,7 +362,7 @@ def cast_sealed(network: Upgrade, first: int) -> None:
 
 def test_large_blocks_pass_while_the_releases_are_mixed(cluster: Cluster, tmp_path: Path, public_url: str) -> None:
     """Each release must agree on large blocks with the other one alone, and fetch those that it has missed."""
-    old = install_release("1.2.0")
+    old = install_last_release()
     network, firsts = Upgrade(cluster, tmp_path, old), count(0, SEALED_AT_ONCE)
     with closing(network.services):
         network.begin(public_url)
@@ -469,7 +414,7 @@ def timestamp_of(cluster: Cluster, height: int) -> int:
 
 
 def lose_blocks(cluster: Cluster, old: Release, api: Organiser, folder: Path) -> int:
-    """Lose Bo's ballot, and recover as the manual of 1.1.0 says. Returns a time between the two histories."""
+    """Lose Bo's ballot, and recover without a recovery point. Returns a time between the two histories."""
     data, where = cluster.data_dir, ("--data-dir", cluster.data_dir)
     old.run(*cluster.up_arguments, "--detach")
     wait("the gateway is ready", lambda: api.get("/ready?max_level=1").is_success)
@@ -495,15 +440,15 @@ def lose_blocks(cluster: Cluster, old: Release, api: Organiser, folder: Path) ->
     return stopped_s
 
 
-def test_a_loss_under_1_1_0_gets_its_recovery_point_after_the_upgrade(cluster: Cluster, tmp_path: Path) -> None:
+def test_an_earlier_loss_gets_its_recovery_point_after_the_upgrade(cluster: Cluster, tmp_path: Path) -> None:
     api, data = Organiser(cluster, LOAD), cluster.data_dir
-    lost_until = lose_blocks(cluster, install_release("1.1.0"), api, tmp_path)
+    lost_until = lose_blocks(cluster, install_last_release(), api, tmp_path)
     lost, genesis = str(tmp_path / "lost.json"), ("--genesis", str(data / "genesis.json"))
     in_process(None, "verify", lost, *genesis)  # without a point, nothing tells it from a true receipt
     first_new = next(height for height in range(cluster.height(1) + 1) if timestamp_of(cluster, height) > lost_until)
     point = "--height", str(first_new - 1), "--timestamp", str(timestamp_of(cluster, first_new))
 
-    say("this checkout takes over the folder, while the processes of 1.1.0 still run")
+    say("this checkout takes over the folder, while the processes of the last release still run")
     assert {process["state"] for process in cluster.status().values()} == {"running"}
     cluster.verb("down")
     assert [cluster.height(number) for number in (1, 2, 3)] == [-1, -1, -1]

@@ -1,4 +1,4 @@
-"""A program that holds an election and anchors a batch with the `psephos_client` of any release.
+"""A program that holds an election and anchors a batch with the `psephos_client` of either release.
 
 Arguments: the release's source folder, a gateway's URL, and an unused election id. It leaves BALLOTS ballots and one
 anchor on the chain, and exits with an error if any answer is wrong.
@@ -6,7 +6,6 @@ anchor on the chain, and exits with an error if any answer is wrong.
 
 import inspect
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -49,12 +48,8 @@ def hold_election(client: Client, id_: int) -> None:
     assert client.get_vote_receipt("t1", id_, choice="elm")
 
     client.close_election(id_, wait=True)
-    if "final" in inspect.signature(client.get_election_results).parameters:  # since 1.4.0
-        results = client.get_election_results(id_, final=True)
-    else:
-        while (results := client.get_election_results(id_))["preliminary"]:  # the caller limits this program's time
-            time.sleep(0.2)
-    assert not results["preliminary"]
+    results = client.get_election_results(id_, final=True)
+    assert (results["preliminary"], results["delivery"]) == (False, "complete"), results
     assert [row["count"] for row in results["results"]] == [2, 1], results
     assert client.verify_blockchain_integrity(id_)["valid"]
 

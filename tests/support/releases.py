@@ -1,4 +1,4 @@
-"""Runs each process of a network with a release of its own: an earlier one from the history, or this checkout."""
+"""Runs each process of a network with a release of its own: the last one from the history, or this checkout."""
 
 import os
 import shutil
@@ -12,12 +12,8 @@ import pytest
 from tests.support.environments import BUILD, install
 from tests.support.processes import ENVIRONMENT, ROOT
 
-COMMITS = {
-    "1.0.0": "ea1944b77f0014f80d57e5d11bff03f96807aab3",
-    "1.1.0": "2c5e5a0841c2e5915642ed4f73b231ce2d1cad5f",
-    "1.2.0": "6138e1d137c63a56d045961e67ce2e3ef61f8d8c",
-    "1.3.0": "10ddc0f6d6189bb46e65fcdfd345399b4178cfed",
-}
+LAST_RELEASE = "1.4.0"
+LAST_COMMIT = "1f727b2c862531bf2b23f0551ed724e14a1bdb2d"
 WITHIN_S = 180
 
 
@@ -48,9 +44,11 @@ class Release:
 CHECKOUT = Release("this checkout", Path(sys.executable), ROOT)
 
 
-def install_release(version: str) -> Release:
-    """Install a release with its own lock file into `build/`, once. Skips the test in a clone without its commit."""
-    commit, git = COMMITS[version], ["git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT)]  # CI runs as root
+def install_last_release() -> Release:
+    """Install it with its own lock file into `build/`, once. Skips the test in a clone without its commit."""
+    version = LAST_RELEASE
+    commit = LAST_COMMIT
+    git = ["git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT)]  # CI runs as root
     if not shutil.which("git") or subprocess.run([*git, "cat-file", "-e", commit], check=False).returncode:
         pytest.skip(f"NOT RUN: git finds no commit {commit[:8]} (release {version}) here: run `git fetch --unshallow`")
     if not (source := BUILD / f"source-{commit[:8]}").is_dir():

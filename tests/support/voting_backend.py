@@ -1,7 +1,7 @@
 """A program that votes through the embedded client of release 1.4.0. Arguments: client.toml, an election, a file.
 
 It runs in that release's environment, which alone has the module `gateway.blockchain_client`.
-It appends a line to the file for each confirmed vote. After a restart, it repeats the vote that was not confirmed.
+It appends a line to the file for each confirmed vote.
 """
 
 import asyncio
