@@ -221,25 +221,17 @@ class ComposeProject(Control):
                     raise
             yield target
 
-    def _sharing(self) -> list[str]:
-        """The services that have the volume with the links' file. It is in memory, and is emptied when all stop."""
-        mounts = {name: self.inspect(name).get("Mounts", ()) for name in self._names}
-        return [name for name in mounts if any(one["Destination"] == posixpath.dirname(LINKS) for one in mounts[name])]
-
     def _read_links(self) -> bytes | None:
         return self._at_links('test ! -e "$0" || cat "$0"') or None
 
     def _write_links(self, content: bytes) -> None:
-        existing = [name for name in self._names if self.inspect(name)]
-        if content and (not existing or self._sharing() != existing):  # before 1.3.0, gateways lacked the volume
-            raise CommandError(
-                "these containers are too old for cuts and delays: `docker compose up --wait` renews them"
-            )
+        if content and not any(self.inspect(name) for name in self._names):
+            raise CommandError("there are no containers to cut or delay: `docker compose up --wait` makes them")
         self._at_links('cat > "$0.new" && mv "$0.new" "$0"' if content else 'rm -f "$0"', content)
 
     def _at_links(self, script: str, given: bytes = b"") -> bytes:
-        """The output of a script whose $0 is the links' file."""
-        live = [name for name in self._sharing() if self.state(name) != "stopped"]
+        """The output of a script whose $0 is the links' file. It is in memory, and goes when all services stop."""
+        live = [name for name in self._names if self.state(name) != "stopped"]
         for name in live:
             with contextlib.suppress(CommandError):  # it is paused, or was killed just now
                 return docker("exec", "-i", self._container(name), "sh", "-c", script, LINKS, given=given)

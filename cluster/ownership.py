@@ -1,6 +1,5 @@
 """Tells which data directory a process belongs to: the one that it was started for, even after `mv`, and no copy."""
 
-import fcntl
 import os
 from dataclasses import dataclass
 from pathlib import Path
@@ -50,12 +49,11 @@ def works_in_twin_of(pid: int, data_dir: Path) -> bool:
         return False
 
 
-# Releases up to 1.1.0 recorded no Home, and a Home does not know where `mv` has taken it. The functions below ask the
-# processes instead.
-
-
 def works_in(pid: int, folder: Path) -> bool | None:
-    """Whether a process was started in `folder`, its own within a data directory. None if /proc does not tell."""
+    """Whether a process was started in `folder`, its own within a data directory. None if /proc does not tell.
+
+    This asks the process, since a Home does not know where `mv` has taken it.
+    """
     link = Path(f"/proc/{pid}/cwd")
     try:
         found = link.stat()
@@ -63,25 +61,3 @@ def works_in(pid: int, folder: Path) -> bool | None:
     except OSError:
         return None
     return home.lives_on_in(folder)
-
-
-def was_started_for(command_line: str, run_file: Path) -> bool:
-    """Whether a process belongs to the data directory of `run_file`, judged by the --config in its command line."""
-    config = Path(command_line.rpartition(" --config ")[2])
-    original = config.parent.parent / "run" / run_file.name
-    try:
-        return original.parent.samefile(run_file.parent) or original.read_bytes() != run_file.read_bytes()
-    except FileNotFoundError:
-        return True  # the directory was moved
-
-
-def is_locked(file: Path) -> bool:
-    """Whether a process holds the lock on this file, as a supervisor does in its own data directory."""
-    try:
-        with file.open() as lock:
-            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except FileNotFoundError:
-        return False
-    except BlockingIOError:
-        return True
-    return False

@@ -24,7 +24,7 @@ from chain.errors import CommandError
 from cluster.control import STOP_GRACE_S, Control, State, read_if_any
 from cluster.fault_injection import FILE as LINKS
 from cluster.network import COMMANDS, CONFIG_FILES, LOCAL, NetworkLayout, Process, ProcessKind
-from cluster.ownership import Home, is_locked, was_started_for, works_in, works_in_twin_of
+from cluster.ownership import Home, works_in, works_in_twin_of
 from cluster.ports import describe_pids, listeners, port_is_free
 from serving.disk.files import SHARED, delete, make_folder, write_atomically
 from serving.text.shell import shell_word
@@ -56,13 +56,13 @@ class ProcessIdentity:
 
 @dataclass(frozen=True, slots=True)
 class RunFile:
-    """The content of run/<name>.json. Releases up to 1.1.0 wrote only the identity.
+    """The content of run/<name>.json.
 
     `starter` is the value of STARTER_VARIABLE. `variables` has the names of the environment variables with settings.
     """
 
     identity: ProcessIdentity
-    home: Home | None = None
+    home: Home
     starter: str = ""
     variables: tuple[str, ...] = ()
 
@@ -212,7 +212,7 @@ class ProcessTable(Control):
     def _check_not_moved(self) -> None:
         for file in (self.data_dir / "run").glob("*.json"):
             found = self._own_run_file(file.stem)
-            if found is None or found.home is None or file.stem == SUPERVISOR or not self.alive(file.stem):
+            if found is None or file.stem == SUPERVISOR or not self.alive(file.stem):
                 continue
             if not found.home.is_at(Path(found.home.path)):
                 raise CommandError(
@@ -231,7 +231,7 @@ class ProcessTable(Control):
             document = json.loads(self._run_file(name).read_text())
             return RunFile(
                 ProcessIdentity(int(document["pid"]), str(document["started"])),
-                Home(**document["home"]) if "home" in document else None,
+                Home(**document["home"]),
                 document.get("starter", ""),
                 tuple(document.get("variables", ())),
             )
@@ -240,18 +240,9 @@ class ProcessTable(Control):
 
     def _is_own(self, name: str, found: RunFile) -> bool:
         """Whether a run file was written for this directory, and has not come with a copy."""
-        if found.home is not None:
-            if found.home.is_at(self.data_dir):
-                return True
-            return found.home.lives_on_in(self.data_dir) and not self._is_original_elsewhere()
-        if state_of(found.identity) == "stopped":
+        if found.home.is_at(self.data_dir):
             return True
-        if name == SUPERVISOR:
-            return is_locked(self.data_dir / "run" / SUPERVISOR_LOCK)
-        is_here = works_in(found.identity.pid, self.data_dir / name)
-        if is_here is None:
-            return was_started_for(ask_ps(found.identity.pid, "command"), self._run_file(name))
-        return is_here
+        return found.home.lives_on_in(self.data_dir) and not self._is_original_elsewhere()
 
     def _is_original_elsewhere(self) -> bool:
         """Whether a recorded process works in another folder that still exists, as far as /proc tells."""

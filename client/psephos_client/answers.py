@@ -316,10 +316,7 @@ class _Results(TypedDict, total=False):
 
 
 class Results(_Results):
-    """The proven tally as of one block. If `delivery` is "timed-out", votes may be missing.
-
-    A gateway of release 1.3.0 or older sends neither `delivery` nor `undelivered_gateways`.
-    """
+    """The proven tally as of one block. If `delivery` is "timed-out", votes may be missing."""
 
     election_id: int | str
     title: str

@@ -295,9 +295,7 @@ class Delivery:
         """Whether the chain has decided against every copy of the record; None if only this attempt is refused."""
         if "final" in self.problem:
             return bool(self.problem["final"])
-        # Gateways before 1.3 lack that field.
-        if status := self.problem.get("standing", {}).get("status"):
-            return bool(status != "pending")
+        # Some `election-not-open` problems have only the election's state.
         by_state = {"delivering": False, "closed": True, "cancelled": True}
         return by_state.get(str(self.problem.get("state"))) if self.vote else None
 

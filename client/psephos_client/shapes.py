@@ -1,6 +1,6 @@
 """Tells a gateway's answer from other JSON, such as a proxy's `200 {"message": "ok"}`.
 
-A shape asks for what the client reads, and for a field that marks the answer. Every gateway since 1.0 sends these.
+A shape asks for what the client reads, and for a field that marks the answer.
 """
 
 from collections.abc import Callable

@@ -18,7 +18,6 @@ from chain.election.question import marks_count, single_choice
 from chain.election.question import rows as rows_by_question
 from chain.election.result import Sums, result_of, rows_of
 from connectors.mirror.rows import News, Row, Rows, storable
-from connectors.mirror.store import VERSION_WITH_LATER_RULES
 
 _KEYS_AT_ONCE = 500
 _BALLOT = 'FROM ballots WHERE election = $1 AND "index" = $2'
@@ -52,8 +51,6 @@ def statements(rows: Rows) -> Generator[Statement, Any, None]:
     """Yield what a store must run in one transaction. The store sends each statement's result back."""
     for table, new in rows.tables.items():
         yield Insert(table, new)
-    if rows.decides_rules:
-        yield Execute("UPDATE mirror SET version = $1", [(VERSION_WITH_LATER_RULES,)])
     for id_, news in rows.news.items():
         yield from _election(Decimal(id_), news)
 

@@ -13,8 +13,6 @@ from uuid import UUID
 from chain.block import Header
 from chain.contracts.elections.lifecycle import version_created
 from chain.contracts.elections.storage import parse_paper
-from chain.contracts.proposals import ProposalKind
-from chain.contracts.validators import ABI as VALIDATORS_ABI
 from chain.election.definition import Definition
 from chain.receipt import TransactionReceipt, decode_receipt
 from chain.transaction import Transaction, decode_transaction
@@ -85,7 +83,6 @@ class Rows:
         """Convert verified blocks to rows. `network` is this chain's name, for the column `anchors.network`."""
         self.tables: dict[str, list[Row]] = {name: [] for name in COLUMNS if name != "ballots"}
         self.news: defaultdict[int, News] = defaultdict(News)
-        self.decides_rules = False  # whether the validators decide on other rules in these blocks
         self._network = network
         for block in blocks:
             self._add(block)
@@ -141,8 +138,6 @@ class Rows:
                 )
             )
             if receipt.succeeded:
-                for name, arguments in filter(None, map(VALIDATORS_ABI.decode_event, receipt.event_logs)):
-                    self.decides_rules |= name == "Decided" and arguments[1] == ProposalKind.CHANGE_RULES
                 self._add_elections(header, transaction, receipt)
                 self._add_ballots(header, position, transaction, receipt)
                 self._add_anchors(header, transaction, receipt, gas_used, price.scaleb(-9))

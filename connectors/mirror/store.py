@@ -8,8 +8,7 @@ from connectors.mirror.rows import Rows
 from light.checking.publication import Published
 
 VERSION = 3  # version of the tables; a change needs a new database
-# The same tables, once the validators have decided on later rules. Release 1.0.0 refuses this number. It would count
-# every election by version 1 of the rules.
+# The same tables. Releases 1.1.0 to 1.4.0 wrote this number once the validators had decided on later rules.
 VERSION_WITH_LATER_RULES = 4
 # Columns that came after release 1.0.0: table, name and type. A mirror adds those that its database lacks.
 LATER_COLUMNS = (

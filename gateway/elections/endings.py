@@ -124,7 +124,7 @@ class Endings:
                     self._due.setdefault(id_)
 
     def watch(self, election: storage.Election) -> None:
-        """Make sure that a `delivering` election is watched. Releases up to 1.3.0 forgot it after their `delivered`."""
+        """Make sure that a `delivering` election is watched. The state that 1.3.0 or older saved may lack it."""
         if election.id not in self._state.ends:
             self._expect(election.id, election.closes_at)
 

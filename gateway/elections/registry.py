@@ -297,7 +297,7 @@ class Elections:
         """Return the total number of elections, and up to `limit` elections starting at `first`. Raises NoValidator."""
         return await self._chain.election_page(first, limit, self._state.elections)
 
-    async def read_rules(self) -> None:
+    async def _read_rules(self) -> None:
         """Learn whether newer rules are in force by now. Raises NoValidator."""
         if self._state.rules < NEWEST:
             version = await self._chain.rules_version()
@@ -306,7 +306,7 @@ class Elections:
     async def _read(self, id_: int) -> ProvenElection | None:
         height = self._follower.head.header.number
         try:
-            await self.read_rules()
+            await self._read_rules()
             election = self.known(id_)
             if election is None or self._heights.get(id_) != height:
                 election = await self._chain.election(id_, election)

@@ -1,6 +1,5 @@
 """Finds out why records wait, and what is slow. It asks no validator, and decides nothing but words."""
 
-import math
 import time
 from collections import deque
 from collections.abc import Mapping
@@ -63,9 +62,8 @@ class Diagnosis:
             return "undecided"
         if head.header.number < pool.best_height() and (is_stalled or head.header.number < self._due_height):
             return "lagging"
-        # One that does not say how long it has waited is suspected only if the sender has stalled.
-        limit_s, unknown_s = (OVERDUE_IF_STALLED_S, math.inf) if is_stalled else (OVERDUE_S, 0)
-        if self._overdue_s(unknown_s) >= limit_s + pool.block_s:
+        limit_s = OVERDUE_IF_STALLED_S if is_stalled else OVERDUE_S
+        if self._overdue_s() >= limit_s + pool.block_s:
             return "undecided"
         return "undelivered" if is_stalled or self._delivery.held_groups else None
 
@@ -78,7 +76,7 @@ class Diagnosis:
             best = self._pool.best_height()
             message = f"this gateway lags: it has verified block {head}, and the validators have block {best}"
             found.append(Condition(Code.LAGGING, message))
-        if cause == "undecided" and (overdue_s := self._overdue_s(0)) >= OVERDUE_IF_STALLED_S:
+        if cause == "undecided" and (overdue_s := self._overdue_s()) >= OVERDUE_IF_STALLED_S:
             message = f"the validators' next block has been due for {overdue_s:.0f} s"
             found.append(Condition(Code.BLOCK_OVERDUE, message))
         if write_s := self._journal.writes.slow_s():
@@ -95,12 +93,9 @@ class Diagnosis:
             validator for validator in self._pool.validators if validator.reachable and validator.address in members
         ]
 
-    def _overdue_s(self, unknown_s: float) -> float:
+    def _overdue_s(self) -> float:
         """How long the least late quorum has waited for its next block. No validator outside of it can raise that."""
-        told = sorted(
-            unknown_s if validator.delays.overdue_s is None else validator.delays.overdue_s
-            for validator in self._answering()
-        )
+        told = sorted(validator.delays.overdue_s for validator in self._answering())
         return max(told[: quorum(self._pool.set_size)], default=0)
 
     def _slow_at(self, validator: Validator) -> list[Condition]:

@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from gateway.outbox.format import MAGIC, check_segment_format
-from serving.disk.files import make_folder, sync_file, sync_folder, write_atomically
+from serving.disk.files import make_folder, sync_file, sync_folder
 
 
 class Disk:
@@ -86,16 +86,7 @@ def lock_folder(folder: Path) -> FileLock:
 def check_journal_format(folder: Path) -> None:
     """Raise FormatError if a segment has another format. It only reads, and leaves a failing disk to the journal."""
     with suppress(OSError):
-        for path in sorted(folder.glob("[0-9]*.journal")):  # not `segment_numbers`, which creates a missing folder
+        # Not `segment_numbers`, which creates a missing folder. An earlier release's `rules.journal` is no segment.
+        for path in sorted(folder.glob("[0-9]*.journal")):
             with path.open("rb") as file:
                 check_segment_format(file.read(len(MAGIC)), str(path))
-
-
-def shut_out_first_release(folder: Path) -> None:
-    """Make release 1.0.0 refuse this journal. Raises OSError.
-
-    Under later rules, it would acknowledge ballots that the chain refuses. It never asks for the rules at its start,
-    but it does check the format of each `*.journal`, even of one that is no segment.
-    """
-    text = "PS09: the network's rules have changed, so this file keeps psephos 1.0.0 from starting here.\n"
-    write_atomically(folder / "rules.journal", text, mode=0o600)

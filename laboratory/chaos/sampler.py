@@ -99,7 +99,7 @@ class NetworkSampler:
             await asyncio.sleep(INTERVAL_S)
 
     async def _traces(self, validator: Process, heights: range) -> None:
-        """Fetch traces now: a validator soon forgets them, and may be killed. One of release 1.0.0 refuses."""
+        """Fetch traces now: a validator soon forgets them, and may be killed."""
         calls = [("poa_getTrace", (hex(height),)) for height in heights]
         for answer in await self._rpc.batch(validator.url, calls, TIMEOUT_S):
             if isinstance(answer, dict):

@@ -22,10 +22,10 @@ class PeerLink(NamedTuple):
 class Delays(NamedTuple):
     """How long the validator's next block has been due, its slowest recent write, and its links.
 
-    `overdue_s` is None if it does not say, as before release 1.3.0. `slow_write_s` is 0 unless its disk is slow.
+    `slow_write_s` is 0 unless its disk is slow.
     """
 
-    overdue_s: float | None = None
+    overdue_s: float = 0
     slow_write_s: float = 0
     links: tuple[PeerLink, ...] = ()
 
@@ -45,8 +45,7 @@ def read_delays(status: dict[str, Any], peers: list[dict[str, Any]]) -> Delays:
         PeerLink(hex_bytes(peer["address"]), _figure(peer, "thinBytesPerS"), _figure(peer, "roundTripMs") / 1000)
         for peer in peers
     )
-    overdue_s = _figure(status, "overdueMs") / 1000 if "overdueMs" in status else None
-    return Delays(overdue_s, _figure(status, "slowWriteMs") / 1000, links)
+    return Delays(_figure(status, "overdueMs") / 1000, _figure(status, "slowWriteMs") / 1000, links)
 
 
 def _figure(told: dict[str, Any], name: str) -> int:

@@ -777,7 +777,7 @@ def _comparable(outcome: object) -> object:
 
 
 def _recoveries(status: dict[str, Any]) -> frozenset[RecoveryPoint]:
-    """The recovery points in an answer to `poa_status`; releases before 1.2.0 list none. Raises RpcFailure."""
+    """The recovery points in an answer to `poa_status`. Raises RpcFailure."""
     listed = status.get("recoveries", [])
     if (
         not isinstance(listed, list)

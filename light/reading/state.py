@@ -335,8 +335,6 @@ def _read_lines(content: bytes) -> dict[str, bytes]:
 def _election_item(election: ProvenElection) -> dict[str, Any]:
     key = None if election.paper.form is None else election.paper.form.key
     stored = asdict(election.stored)
-    if election.stored.version == 1:  # so that release 1.0.0 can read the file until the rules change
-        del stored["version"], stored["late"]
     return {"stored": stored, "key": key, "state": election.state, "roll": election.roll, "trustees": election.trustees}
 
 

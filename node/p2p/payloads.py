@@ -24,8 +24,8 @@ GOSSIP_BATCH = 1_024  # maximum number of small transactions per message, so at 
 BATCH_BYTES_MAX = 1 << 20  # size limit of a batch of transactions; a single transaction always fits
 # The size limit of an answer to GET_BLOCKS. If the network's block size limit is lower, that limit applies instead.
 BLOCKS_BYTES_MAX = 4 << 20
-# At height 0, a STATUS has one of these in the place of the awaited height. Release 1.0.0 refuses a seventh item, but
-# ignores a height that is so far away.
+# At height 0, a STATUS has one of these in the place of the awaited height. NEW means that its sender has never signed,
+# as far as it knows. Both are too far away to be taken for a height.
 NEW = 1 << 62
 NOT_NEW = (1 << 62) + 1
 Messages = Iterator[tuple[FrameKind, bytes]]
@@ -83,14 +83,6 @@ def unpack_status(payload: bytes) -> tuple[int, bytes, bool, int, int, int]:
         raise BadPayload("expected a Unix time in whole seconds")
     (block_hash,) = _byte_strings([block_hash], count_max=1, length=32)
     return _height(height), block_hash, may_sign, round_, time_s, _height(awaited)
-
-
-def says_new(may_sign: bool, awaited: int) -> bool:
-    """Whether the sender of a STATUS of height 0 has never signed, as far as it knows.
-
-    Release 1.0.0 does not tell. If it may sign, it may also have done so; if not, it is taken to have no guard.
-    """
-    return awaited == NEW or (awaited == 0 and not may_sign)
 
 
 def pack_hashes(hashes: Sequence[bytes]) -> bytes:

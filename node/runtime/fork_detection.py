@@ -2,7 +2,7 @@
 
 A STATUS or a block tells which hash a peer has at one height. If that is not ours, single blocks are requested, each of
 which halves the range in question. They lead to a block with the same parent as ours, so both had the same validators.
-Only its certificate proves a fork. All this needs no message that release 1.0.0 lacks.
+Only its certificate proves a fork.
 
 A lying peer costs two look-ups for each block that it sends, and the check of one certificate for each connection.
 """
@@ -101,11 +101,6 @@ class PeerChains:
     def head_of(self, peer: bytes) -> int:
         """The height of the peer's latest STATUS; 0 before the first."""
         return self._peers[peer].head or 0
-
-    def may_serve(self, peer: bytes, height: int) -> bool:
-        """False for a block that would make a peer of release 1.0.0 hang up before the comparison is over."""
-        known = self._peers[peer]
-        return known.differs is None or known.is_settled or known.head is None or height <= known.head
 
     def note_head(self, peer: bytes, height: int, block_hash: bytes) -> None:
         """Take a peer's STATUS. Raises PeerError if no single chain fits all that the peer has told."""

@@ -221,8 +221,7 @@ class Runtime:
                 await self._receive_status(peer, payload, self._transit_of(event))
             case FrameKind.GET_BLOCKS:
                 from_height, count = payloads.unpack_get_blocks(payload)
-                if self.peer_chains.may_serve(peer, from_height):
-                    self._serve_blocks(peer, from_height, count)
+                self._serve_blocks(peer, from_height, count)
             case FrameKind.BLOCKS:
                 await self._receive_blocks(peer, payload)
             case FrameKind.TRANSACTION_HASHES:
@@ -244,7 +243,7 @@ class Runtime:
             self._clocks.observe(peer, time_s, wall_s, sent_after_ms=transit.sent_after_ms, now_ms=self._now_ms())
         self.peer_chains.note_head(peer, height, block_hash)
         self._awaited[peer] = awaited
-        status = consensus.PeerStatus(peer, height, may_sign, round_, payloads.says_new(may_sign, awaited))
+        status = consensus.PeerStatus(peer, height, may_sign, round_, awaited == payloads.NEW)
         await self._step(*self.peer_chains.release(peer, status), *(self._work_changes() if awaited else ()))
         await self._compare_or_sync(status)
 

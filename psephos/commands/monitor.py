@@ -53,7 +53,7 @@ class SeenHead:
     recoveries: Sequence[Sequence[int]] = ()
 
     def document(self) -> Document:
-        """Its fields. `recoveries` is left out while there are none, so that older releases can read the file."""
+        """Its fields, for the state file and for --json. `recoveries` is left out while there are none."""
         return {name: value for name, value in asdict(self).items() if name != "recoveries" or value}
 
 
@@ -143,7 +143,7 @@ def _check_extends(client: httpx.Client, url: str, last: SeenHead, seen: SeenHea
 
 
 def _block_hash(client: httpx.Client, url: str, height: int) -> str | None:
-    """The hash in hex that the server now gives for a height. None if it does not say, as release 1.0.0 does not."""
+    """The hash in hex that the server now gives for a height. None if it lacks the block, or wants an API key."""
     if not (body := _get(client, f"{url}/block?height={height}", optional=True)):
         print(f"? {url} does not say whether block {height} still stands: only the log is checked", file=sys.stderr)
         return None

@@ -53,7 +53,7 @@ class Condition:
     """One thing that is wrong or slow now.
 
     Attributes:
-        code: a `Code`. If it was read from a process of another release, it may be any text, or empty.
+        code: a `Code`. If it was read from a process of a later release, it may be any text.
         message: what is wrong, with figures, and what to do about it.
         subject: tells apart several conditions with one code, such as the links to two peers. It stays the same while
             the figures in the message change. Only `ConditionLog` uses it.
@@ -87,27 +87,10 @@ class ConditionLog:
         self._messages = messages
 
 
-# Up to release 1.3.0, `/ready` had only sentences, and commands recognised these by their first words. Both releases
-# run side by side during an upgrade. So we translate those sentences, and our own messages still begin in this way.
-_CODES_OF_OLD_SENTENCES = {
-    "too few validators can sign": Code.TOO_FEW_SIGNERS,
-    "the trustee lacks its share of key": Code.SHARE_MISSING,
-    "the trustee refuses to decrypt election": Code.DECRYPTION_REFUSED,
-    "this gateway is overloaded": Code.OVERLOADED,
-}
-
-
 def read_conditions(ready: Mapping[str, object]) -> tuple[Condition, ...]:
-    """The conditions in `ready`, the JSON answer of any release to `GET /ready`. Malformed items are left out."""
-    match ready:
-        case {"conditions": [*items]}:
-            valid = [item for item in items if isinstance(item, dict) and item.keys() >= {"code", "message"}]
-            return tuple(Condition(str(item["code"]), str(item["message"])) for item in valid)
-        case {"concerns": [*sentences]}:
-            return tuple(_from_old_sentence(str(sentence)) for sentence in sentences)
-    return ()
-
-
-def _from_old_sentence(sentence: str) -> Condition:
-    codes = (code for beginning, code in _CODES_OF_OLD_SENTENCES.items() if sentence.startswith(beginning))
-    return Condition(next(codes, ""), sentence)
+    """The conditions in `ready`, the JSON answer to `GET /ready`. Malformed items are left out."""
+    items = ready.get("conditions")
+    if not isinstance(items, list):
+        return ()
+    valid = [item for item in items if isinstance(item, dict) and item.keys() >= {"code", "message"}]
+    return tuple(Condition(str(item["code"]), str(item["message"])) for item in valid)

@@ -64,7 +64,7 @@ MAY_KEEP += [
     ("refusal", "is_final"),
     [
         (problem(409, "record-id-taken", final=True), True),
-        (problem(409, "already-cast", standing={"status": "confirmed"}), True),
+        (problem(409, "already-cast", standing={"status": "confirmed"}, final=True), True),
         (problem(409, "election-not-open", state="closed"), True),
         (problem(409, "election-not-open", state="scheduled"), False),
         (problem(409, "election-not-open", state=[]), False),
@@ -81,7 +81,7 @@ def test_after_an_attempt_that_may_be_kept_only_the_chain_refuses(first: Any, re
     assert world.posts == "aaa"
 
 
-@pytest.mark.parametrize("sign", [{"final": False}, {"state": "delivering"}, {"standing": {"status": "pending"}}])
+@pytest.mark.parametrize("sign", [{"final": False}, {"state": "delivering"}])
 def test_a_conflict_that_may_change_is_asked_again_at_the_same_gateway(sign: dict[str, Any]) -> None:
     conflict = problem(409, "conflict", **sign)
     assert World(a=[conflict, ok()]).vote()["status"] == "confirmed"

@@ -1,13 +1,11 @@
-"""A process belongs to the folder that it was started for: whoever recorded it, and with or without /proc."""
+"""A process belongs to the folder that it was started for: with or without /proc."""
 
-import json
 import os
 import shutil
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from dataclasses import asdict
 from pathlib import Path
 
 import pytest
@@ -17,7 +15,7 @@ from cluster import processes
 from cluster.fault_injection import LinkFault
 from cluster.network import Ports, Process, local_network
 from cluster.ports import free_ports
-from cluster.processes import SUPERVISOR, ProcessIdentity, ProcessTable, identify
+from cluster.processes import SUPERVISOR, ProcessTable, identify
 from cluster.supervisor import sole_supervisor
 from tests.support.processes import until
 from tests.support.system import needs_linux
@@ -26,12 +24,7 @@ NAME = "validator-1"
 NETWORK = local_network(2, Ports(), chain_id=7770, dev=True, block_interval_ms=100)
 
 
-def record_as_release_1_1(data: Path, name: str, identity: ProcessIdentity | None) -> None:
-    assert identity is not None
-    (data / "run" / f"{name}.json").write_text(json.dumps(asdict(identity)))
-
-
-@pytest.fixture(params=["now", "now, without /proc", "1.1.0", "1.1.0, without /proc"])
+@pytest.fixture(params=["with /proc", "without /proc"])
 def data(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """A data directory with one live process, which was started as a validator is."""
     if "without /proc" in request.param:
@@ -46,8 +39,6 @@ def data(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mon
         identity = identify(child.pid)
         assert identity is not None
         ProcessTable(data).record(NAME, identity)
-        if "1.1.0" in request.param:
-            record_as_release_1_1(data, NAME, identity)
         yield data
 
 
@@ -64,7 +55,6 @@ def test_a_copy_owns_nothing_but_a_link_and_a_moved_folder_do(data: Path, tmp_pa
     assert owns(data.rename(tmp_path / "moved"))
 
 
-@pytest.mark.parametrize("data", ["now", "now, without /proc", pytest.param("1.1.0", marks=needs_linux)], indirect=True)
 def test_a_copy_does_not_inherit_by_taking_the_place_of_the_original(data: Path, tmp_path: Path) -> None:
     moved = data.rename(tmp_path / "moved")
     shutil.copytree(moved, data)
@@ -90,7 +80,7 @@ def test_a_folder_that_was_moved_to_another_disk_owns_its_processes(data: Path, 
 
 
 @needs_linux
-@pytest.mark.parametrize("data", ["now", "1.1.0"], indirect=True)
+@pytest.mark.parametrize("data", ["with /proc"], indirect=True)
 def test_a_copy_on_another_disk_does_not_inherit_when_the_original_is_renamed(data: Path, other_disk: Path) -> None:
     with sole_supervisor(ProcessTable(data)):
         copy = shutil.copytree(data, other_disk / "copy")
@@ -98,14 +88,7 @@ def test_a_copy_on_another_disk_does_not_inherit_when_the_original_is_renamed(da
         assert (owns(moved), owns(copy), ProcessTable(copy).alive(SUPERVISOR)) == (True, False, None)
 
 
-def test_a_supervisor_of_release_1_1_belongs_to_the_folder_that_it_has_locked(tmp_path: Path) -> None:
-    with sole_supervisor(ProcessTable(tmp_path / "data")):
-        record_as_release_1_1(tmp_path / "data", SUPERVISOR, identify(os.getpid()))
-        assert ProcessTable(shutil.copytree(tmp_path / "data", tmp_path / "copy")).alive(SUPERVISOR) is None
-        assert ProcessTable((tmp_path / "data").rename(tmp_path / "moved")).alive(SUPERVISOR) is not None
-
-
-@pytest.mark.parametrize("data", ["now"], indirect=True)
+@pytest.mark.parametrize("data", ["with /proc"], indirect=True)
 def test_a_supervisor_keeps_its_processes_and_spares_a_new_network_at_its_path(data: Path, tmp_path: Path) -> None:
     table, outsider = ProcessTable(data), identify(os.getppid())
     assert outsider is not None
@@ -118,7 +101,7 @@ def test_a_supervisor_keeps_its_processes_and_spares_a_new_network_at_its_path(d
     assert ProcessTable(data).alive(NAME) == outsider
 
 
-@pytest.mark.parametrize("data", ["now"], indirect=True)
+@pytest.mark.parametrize("data", ["with /proc"], indirect=True)
 def test_a_cut_that_moved_nodes_would_not_see_is_refused(data: Path, tmp_path: Path) -> None:
     table = ProcessTable(data.rename(tmp_path / "moved"))
     with pytest.raises(CommandError, match="look for cuts only there"):

@@ -111,20 +111,17 @@ async def check_roots(database: Database, node: LoneNode, *elections: int) -> No
 
 @pytest.mark.slow
 @pytest.mark.parametrize("network", [{"rules": 1}], indirect=True)
-async def test_tables_are_closed_to_release_1_0_0_by_a_decision_on_rules(network: Network, database: Database) -> None:
+async def test_tables_that_an_earlier_release_marked_for_later_rules_open(network: Network, database: Database) -> None:
     node = network.node
-
-    async def version_after_copying() -> int:
-        await Mirror(source(network), open_store(database.url), until=node.chain.head.number).run()
-        return int((await database.rows("SELECT version FROM mirror"))[0][0])
-
     create(node, 1)
-    for key, version in zip(VALIDATOR_KEYS[:2], (3, 4), strict=True):  # the second vote decides
+    await Mirror(source(network), open_store(database.url), until=node.chain.head.number).run()
+    await database.rows("UPDATE mirror SET version = 4")
+    assert (await database.rows("SELECT version FROM mirror"))[0][0] == 4
+    for key in VALIDATOR_KEYS[:2]:
         node.include(node.call_contract(key, "Validators", "proposeRules", 2, 500))
-        assert await version_after_copying() == version
     cast(node, [ballot(1)])
     anchor(node, bytes(range(32)))
-    assert await version_after_copying() == 4
+    await Mirror(source(network), open_store(database.url), until=node.chain.head.number).run()
     await check_roots(database, node, 1)
 
 

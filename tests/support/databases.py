@@ -17,7 +17,7 @@ class Database:
     async def rows(self, query: str) -> list[tuple[Any, ...]]:
         """The result rows of a query."""
         if self.url.startswith("sqlite:///"):
-            with closing(sqlite3.connect(self.url.removeprefix("sqlite:///"))) as file:
+            with closing(sqlite3.connect(self.url.removeprefix("sqlite:///"), isolation_level=None)) as file:
                 return file.execute(query).fetchall()
         connection = await asyncpg.connect(self.url, server_settings={"search_path": "psephos"})
         try:

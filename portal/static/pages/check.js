@@ -21,7 +21,7 @@ async function trusted() {
     return { hash, recoveries: pairs.map(([height, timestamp]) => ({ height, timestamp })) }
   }
   const network = await (await fetch('/api/network')).json()
-  return { hash: network.genesis_hash, recoveries: network.recoveries ?? [] }
+  return { hash: network.genesis_hash, recoveries: network.recoveries }
 }
 
 /** @param {FileList} files - A receipt and, optionally, the publication of its block.

@@ -68,7 +68,7 @@ async function judge() {
       'The batch of this product was handed in a moment ago, and is not final.',
       again(),
     )
-  for (const _ of steps(receipt, network.genesis_hash, network.recoveries ?? [])); // throws if the receipt is invalid
+  for (const _ of steps(receipt, network.genesis_hash, network.recoveries)); // throws if the receipt is invalid
   const { batchId, merkleRoot, leafCount, algorithm } = receipt.record,
     size = Number(leafCount)
   if (batchId !== `0x${digits.padEnd(64, '0')}`) throw new Error('it shows another batch than the label names')

@@ -117,10 +117,10 @@ def _heading(election: Answer) -> Iterator[str]:
     if election["opens_at"]:
         yield f"Opening      {date_text(election['opens_at'])}"
     yield f"End          {date_text(election['closes_at'])}"
-    if election.get("closed_by_hand") or election["extensions"]:
-        how = "closed by hand" if election.get("closed_by_hand") else "moved later"
+    if election["closed_by_hand"] or election["extensions"]:
+        how = "closed by hand" if election["closed_by_hand"] else "moved later"
         yield f"Planned end  {date_text(json.loads(election['definition'])['closes_at'])}, but {how}"
-    if election.get("delivered_after_end"):
+    if election["delivered_after_end"]:
         yield f"Delivered    {election['delivered_after_end']:,} of the ballots after the end"
     yield f"Fingerprint  {election['fingerprint'] or 'none yet: the trustees are making their key'}"
     if roll := election["roll"]:
@@ -173,7 +173,7 @@ def _sheet(election: Answer, result: Answer) -> Iterator[str]:
         yield "The election was cancelled, so it has no result."
     elif result.get("counted") is False:
         yield result.get("reason") or "The trustees have not counted the ballots yet."
-        for address in result.get("waiting_for", ()):  # a gateway of 1.0.0 does not say
+        for address in result["waiting_for"]:
             yield f"Waiting for  trustee {address}: run `psephos trustee status` on its computer"
     else:
         if result["preliminary"]:
@@ -185,7 +185,7 @@ def _sheet(election: Answer, result: Answer) -> Iterator[str]:
             beside = rows_beside_options(asked, question, result["total_weight"], has_sealed=has_sealed)
             lines = (*_counts(question, beside, lacks_quorum=result["quorum_met"] is False), *rule_lines(asked))
             yield from (f"   {line}" for line in lines)
-            if result.get("delivery") == "timed-out":
+            if result["delivery"] == "timed-out":
                 yield f"   {TIMEOUT_WARNING}"
     if result.get("disputed"):
         yield "DISPUTED: the trustees' proofs fail the gateway's check. Run `psephos election verify` on the record."
@@ -195,12 +195,10 @@ def _sheet(election: Answer, result: Answer) -> Iterator[str]:
 
 def _delivery(result: Answer) -> Iterator[str]:
     """A warning if votes may be missing. It stays if the gateways that it would name have been voted out."""
-    if result.get("delivery") == "timed-out":
+    if result["delivery"] == "timed-out":
         yield TIMEOUT_WARNING
         yield TIMEOUT_REASON
         yield from (f"No word from gateway {address}" for address in result["undelivered_gateways"] or ())
-    elif "delivery" not in result and result["state"] == "closed":
-        yield "This gateway is too old to tell whether the delivery of votes ended in time."
 
 
 def _counts(question: Answer, beside: dict[str, int], *, lacks_quorum: bool) -> Iterator[str]:

@@ -65,10 +65,10 @@ def working_lines(question: Mapping[str, Any], *, lacks_quorum: bool) -> Iterato
 
 
 def seat_lines(question: Mapping[str, Any]) -> Iterator[str]:
-    """The seats that stay empty, and the note on an older count. A gateway of 1.0.0 tells neither."""
-    if question.get("unfilled"):
+    """The seats that stay empty, and the note on an older count."""
+    if question["unfilled"]:
         yield f"Seats that stay unfilled, since no further option has the support that it needs: {question['unfilled']}"
-    if question.get("note"):
+    if question["note"]:
         yield question["note"]
 
 

@@ -12,7 +12,7 @@ from chain.domain import Domain
 from chain.formats import FormatError
 from gateway.anchors.kind import AnchorKind
 from gateway.elections.calls import CallKind
-from gateway.outbox.disk import Disk
+from gateway.outbox.disk import Disk, check_journal_format
 from gateway.outbox.format import (
     MAGIC,
     START_FRAME_BYTES,
@@ -84,6 +84,12 @@ def test_journal_of_another_format_is_refused_untouched(tmp_path: Path, length: 
     with pytest.raises(FormatError, match="has an older format"):
         Segments(tmp_path, DOMAIN, disk=Disk()).load()
     assert [one.read_bytes() for one in tmp_path.iterdir()] == [older]
+
+
+def test_journal_with_the_marker_file_of_releases_1_1_to_1_4_opens(tmp_path: Path) -> None:
+    (tmp_path / "rules.journal").write_text("PS09: the network's rules have changed\n")
+    check_journal_format(tmp_path)
+    Segments(tmp_path, DOMAIN, disk=Disk()).load().close()
 
 
 def write_ballots(journal: Segments, numbers: range) -> list[int]:

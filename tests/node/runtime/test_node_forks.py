@@ -114,17 +114,9 @@ async def test_a_lost_request_is_repeated() -> None:
     assert await net.run(lambda: all(node.forks for node in net.running()))
 
 
-async def test_no_block_above_a_peers_head_is_sent_before_the_proof() -> None:
-    """Release 1.0.0 hangs up at such a block, so the comparison would never end."""
+async def test_a_fork_is_proven_again_after_a_restart() -> None:
     net = forked(20, 9, 3)
     first, _, loser, _ = net.nodes.values()
-
-    def delivers(sender: Node, _to: Node, kind: FrameKind, payload: bytes) -> bool:
-        if sender is first and kind is FrameKind.BLOCKS and not first.forks:
-            assert all(block.number <= loser.height for block, _ in payloads.unpack_blocks(payload))
-        return True
-
-    net.delivers = delivers
     loser.start()
     for _ in range(2):  # the second time, the loser has messages to send before its STATUS
         first.forks.clear()

@@ -9,24 +9,14 @@ from chain.finality import MessageKind
 from node.consensus.codec import decode_message
 from node.consensus.guard import create_records, replay
 from node.monitoring.warnings import describe_guards
-from node.p2p import payloads
 from node.p2p.kinds import FrameKind
 from tests.support.runtime_network import MemoryDatabase, Node, network
-
-
-@pytest.fixture(params=["this release", "1.0.0"])
-def either_status(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Run a test also with the STATUS of release 1.0.0, which does not say whether its sender is new."""
-    if request.param == "1.0.0":
-        pack = payloads.pack_status
-        monkeypatch.setattr(payloads, "pack_status", lambda *items: pack(*(items if items[0] else items[:5])))
 
 
 def lose_disk(node: Node) -> None:
     node.database, node.guard_file = MemoryDatabase(), create_records(node.ledger.domain, node.address, lost=True)
 
 
-@pytest.mark.usefixtures("either_status")
 async def test_a_lost_disk_and_a_restart_of_all_do_not_fork_block_1() -> None:
     net = network(3, observers=0)
     sealer, victim, bystander = net.nodes.values()
@@ -63,7 +53,6 @@ async def start_in_every_order(without_guard: int) -> None:
         assert await net.run(net.all_reach(2)), order
 
 
-@pytest.mark.usefixtures("either_status")
 async def test_a_network_without_guards_starts_in_any_order() -> None:
     await start_in_every_order(without_guard=3)
 

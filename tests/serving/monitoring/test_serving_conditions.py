@@ -1,4 +1,4 @@
-"""Conditions are logged once, and are read from processes of any release."""
+"""Conditions are logged once, and are read from other processes."""
 
 import logging
 from typing import Any
@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 
 from gateway.health.conditions import OVERLOADED
-from node.trustee.concerns import describe_missing, describe_refusal
 from serving.monitoring.conditions import Code, Condition, ConditionLog, read_conditions
 
 
@@ -26,11 +25,6 @@ def test_the_code_decides_whatever_the_wording_and_may_be_of_a_later_release() -
     assert [condition.code for condition in found] == [Code.SHARE_MISSING, "new"]
 
 
-@pytest.mark.parametrize("condition", [OVERLOADED, describe_missing(2), describe_refusal(7), Condition("", "other")])
-def test_the_sentences_that_release_1_3_matches_are_still_written_and_understood(condition: Condition) -> None:
-    assert read_conditions({"concerns": [condition.message]}) == (condition,)
-
-
-@pytest.mark.parametrize("ready", [{}, {"concerns": "text"}, {"conditions": None}, {"conditions": [1, {"code": "x"}]}])
+@pytest.mark.parametrize("ready", [{}, {"conditions": 7}, {"conditions": None}, {"conditions": [1, {"code": "x"}]}])
 def test_an_answer_without_usable_conditions_has_none(ready: dict[str, Any]) -> None:
     assert read_conditions(ready) == ()
