@@ -98,7 +98,7 @@ def test_the_network_of_the_first_release_votes_for_version_2_of_the_rules(clust
     until(lambda: "version 2 of the rules is in force" in in_process(cluster, "rules"), COUNTED_S, "the rules change")
 
     earlier = Organiser(cluster, ENDLESS)
-    later = Organiser(cluster, 1_000)
+    later = Organiser(cluster, 987_654)
     done(later.post("/api/elections", election_id=later.id, **CHOOSE), 201)
     for election, version in ((earlier, 1), (later, 2)):
         assert done(election.vote(voter_id="cy", choice=1))["status"] == "confirmed"
