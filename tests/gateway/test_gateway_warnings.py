@@ -1,4 +1,4 @@
-"""What a gateway's log tells its operator about the validators, and about a key that another process uses."""
+"""The warnings in a gateway's log: about the validators, and about a key that another process uses."""
 
 import logging
 from functools import partial
