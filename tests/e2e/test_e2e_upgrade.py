@@ -431,9 +431,9 @@ def lose_blocks(cluster: Cluster, old: Release, api: Organiser, folder: Path) ->
         (data / name / "guard").unlink()
         old.run("guard", "resume", data / name, "--yes")
     wait("the clock has left the lost blocks behind", lambda: time.time() > stopped_s + 1)
-    old.run(*cluster.up_arguments, "--detach")
+    for name in ("bootnode", *VALIDATORS):  # not `up`, which would wait for the gateway to accept the other history
+        old.run("start", name, *where)
     wait("the validators sign", lambda: all(cluster.http.get(f"{url}/ready").is_success for url in cluster.rpc_urls))
-    old.run("kill", "gateway", *where)
     old.run("rewind", data / "gateway", "--yes")
     old.run("start", "gateway", *where)
     wait("the lost ballot is delivered again", lambda: api.results().get("total") == 2)
