@@ -1,4 +1,4 @@
-"""What callers send and get: requests, responses and problems. Nothing here reads the chain or serves HTTP.
+"""The messages that callers send and get: requests, responses and problems. Nothing here serves HTTP.
 
 - `requests` validates request bodies, with the base class in `bodies`.
 - `responses` declares each response once. The OpenAPI document is made from these types.

@@ -18,7 +18,8 @@ _GENESIS_JSON: web.AppKey[Callable[[], bytes]] = web.AppKey("genesis_json")
 
 def install(app: web.Application) -> None:
     """Give an application its genesis.json, which is written at the first request."""
-    app[_GENESIS_JSON] = cache(partial(genesis_file, app[GATEWAY].genesis))
+    write_once: Callable[[], bytes] = cache(partial(genesis_file, app[GATEWAY].genesis))
+    app[_GENESIS_JSON] = write_once
 
 
 def genesis_file(genesis: Genesis) -> bytes:
