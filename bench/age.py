@@ -97,7 +97,7 @@ ROWS = (
 
 
 class _Trial:
-    """Takes the figures of one network. Every answer is checked, and a wrong one raises CommandError."""
+    """Takes the figures of one network. Every response is checked, and a wrong one raises CommandError."""
 
     def __init__(
         self, bed: Testbed, client: httpx.AsyncClient, say: Callable[[str], None], secret_ballots: int
@@ -311,10 +311,10 @@ class _Trial:
 
     async def _ask(self, method: str, path: str, body: object = None) -> Any:
         url = self._bed.gateway_url + path
-        while OVERLOADED in (answer := await self._client.request(method, url, json=body)).content:  # noqa: ASYNC110
-            await asyncio.sleep(float(answer.headers["Retry-After"]))
-        _require(answer.is_success, f"{method} {path} answers {answer.status_code}: {answer.text[:300]}")
-        return answer.json()
+        while OVERLOADED in (response := await self._client.request(method, url, json=body)).content:  # noqa: ASYNC110
+            await asyncio.sleep(float(response.headers["Retry-After"]))
+        _require(response.is_success, f"{method} {path} answers {response.status_code}: {response.text[:300]}")
+        return response.json()
 
     async def _height(self, name: str = "") -> int:
         try:

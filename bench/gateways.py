@@ -95,8 +95,8 @@ async def _vote(session: aiohttp.ClientSession, url: str, voter: str) -> float:
     began_s = time.perf_counter()
     async with session.post(
         f"{url}/api/votes/submit", json={"election_id": 1, "voter_id": voter, "choice": 0}
-    ) as answer:
-        text = await answer.text()
-    if answer.status != 200:
-        raise CommandError(f"a vote was not confirmed; try a lower --rate. The answer was {answer.status} {text}")
+    ) as response:
+        text = await response.text()
+    if response.status != 200:
+        raise CommandError(f"a vote was not confirmed; try a lower --rate. The answer was {response.status} {text}")
     return time.perf_counter() - began_s

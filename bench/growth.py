@@ -102,10 +102,10 @@ async def _restart(bed: Testbed) -> dict[str, Any]:
     async with httpx.AsyncClient(timeout=1.0, trust_env=False) as client:
         while "ready_s" not in moments:
             try:
-                answer = await client.get(f"{process.url}/ready")
-                if not has_code(read_conditions(answer.json()), Code.STARTING):  # `/health` answers long before that
+                response = await client.get(f"{process.url}/ready")
+                if not has_code(read_conditions(response.json()), Code.STARTING):  # `/health` answers long before that
                     moments.setdefault("start_s", time.perf_counter() - began)
-                if answer.is_success:
+                if response.is_success:
                     moments["ready_s"] = time.perf_counter() - began
             except httpx.HTTPError:
                 table.check_alive(process.name)

@@ -66,16 +66,16 @@ class Trial:
             self.moved_bytes = self.proxy.moved_bytes() - before
 
     async def ask(self, path: str, is_done: Callable[[Any], object], body: object = None, wait_s: int = 30) -> Any:
-        """Repeat a GET, or a POST of `body`, until its answer `is_done`. Raises CommandError if it is refused."""
+        """Repeat a GET, or a POST of `body`, until its response `is_done`. Raises CommandError if it is refused."""
         method = "GET" if body is None else "POST"
         headers = {"Prefer": f"wait={wait_s}"}
         while True:
             with contextlib.suppress(httpx.TransportError):
-                answer = await self.gateway.request(method, path, json=body, headers=headers)
-                if answer.is_success and is_done(answer.json()):
-                    return answer.json()
-                if answer.is_error and answer.status_code not in (429, 503):
-                    raise CommandError(f"{method} {path} was refused: {answer.text:.300}")
+                response = await self.gateway.request(method, path, json=body, headers=headers)
+                if response.is_success and is_done(response.json()):
+                    return response.json()
+                if response.is_error and response.status_code not in (429, 503):
+                    raise CommandError(f"{method} {path} was refused: {response.text:.300}")
             await asyncio.sleep(POLL_S)
 
     async def create_election(self, **more: object) -> None:
@@ -126,8 +126,8 @@ class Trial:
             await process.wait()
 
 
-def _is_final(answer: Mapping[str, object]) -> bool:
-    return answer.get("status") != "pending"
+def _is_final(response: Mapping[str, object]) -> bool:
+    return response.get("status") != "pending"
 
 
 def _vote(number: int, *, is_sealed: bool) -> dict[str, object]:
@@ -203,11 +203,11 @@ async def _secret_election(trial: Trial, count: int) -> None:
         await trial.await_confirmed(count)
         await trial.ask(f"/api/elections/{ELECTION}/close", _is_final, {})
         told = await trial.ask(f"/api/votes/results?election_id={ELECTION}", lambda told: told.get("counted"))
-        answer = await trial.gateway.get(f"/api/elections/{ELECTION}/record")
+        response = await trial.gateway.get(f"/api/elections/{ELECTION}/record")
         record = trial.data_dir / "record"
-        if answer.is_error:
-            raise CommandError(f"the election's record was refused: {answer.text:.300}")
-        record.write_bytes(answer.content)
+        if response.is_error:
+            raise CommandError(f"the election's record was refused: {response.text:.300}")
+        record.write_bytes(response.content)
     await trial.psephos("election", "verify", str(record), f"--genesis={trial.data_dir / 'genesis.json'}")
     counts = [option["count"] for option in told["results"]]
     expected = [count - count // 2, count // 2, 0]

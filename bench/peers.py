@@ -118,7 +118,7 @@ async def anvil() -> AsyncIterator[Testbed]:
         try:
             bed = Testbed("", {ANVIL: f"http://127.0.0.1:{port}"}, others={ANVIL: process.pid})
             async with asyncio.timeout(START_WITHIN_S):
-                while not await _answers(bed):
+                while not await _responds(bed):
                     if process.returncode is not None:
                         log.seek(0)
                         said = log.read().decode(errors="replace").strip()
@@ -131,7 +131,7 @@ async def anvil() -> AsyncIterator[Testbed]:
             await process.wait()
 
 
-async def _answers(bed: Testbed) -> bool:
+async def _responds(bed: Testbed) -> bool:
     try:
         return bool(await bed.call("eth_chainId"))
     except RpcFailed:

@@ -93,8 +93,8 @@ async def _close_and_wait(bed: Testbed, election: int, began_s: float) -> tuple[
             await client.post(f"{bed.gateway_url}/api/elections/{election}/close", headers={"prefer": "wait=20"})
             with bed.caller() as caller:
                 while True:
-                    answer = await caller.call("eth_call", call, "latest")
-                    if ABI.decode_result("election", bytes.fromhex(answer[2:]))[1] & Flag.COUNTED:
+                    response = await caller.call("eth_call", call, "latest")
+                    if ABI.decode_result("election", bytes.fromhex(response[2:]))[1] & Flag.COUNTED:
                         break
                     await asyncio.sleep(POLL_S)
             counted_s = time.perf_counter() - began_s

@@ -1,4 +1,4 @@
-"""The processes of a Compose network as its service `tools` sees them: by their answers, and without Docker."""
+"""The processes of a Compose network as its service `tools` sees them: by their responses, and without Docker."""
 
 import contextlib
 import os

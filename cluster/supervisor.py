@@ -97,8 +97,8 @@ def sole_supervisor(table: ProcessTable) -> Iterator[None]:
             table.forget(SUPERVISOR)
 
 
-def _is_ready(answer: Health) -> bool:
-    return answer.ready and (answer.level is None or answer.level <= GATEWAY_LEVEL_QUORUM)
+def _is_ready(response: Health) -> bool:
+    return response.ready and (response.level is None or response.level <= GATEWAY_LEVEL_QUORUM)
 
 
 class Supervisor:
@@ -235,35 +235,35 @@ class Supervisor:
         faults = []
         for process in self.network:
             name = process.name
-            answer = health[process.name]
+            response = health[process.name]
             if self._states[name] == "stopped":
                 faults.append(f"{name} {self.table.exit_reason(name)}")
             elif self._states[name] == "paused":
                 faults.append(self.table.advice_for(name))
-            elif not answer.healthy:
-                faults.append(f"{name} does not answer ({answer.detail}): see {self.table.log_file(name)}")
-            elif process.kind == "gateway" and not _is_ready(answer):
-                faults.append(f"{name} is not ready: {answer.detail or f'it is at level {answer.level}'}")
+            elif not response.healthy:
+                faults.append(f"{name} does not answer ({response.detail}): see {self.table.log_file(name)}")
+            elif process.kind == "gateway" and not _is_ready(response):
+                faults.append(f"{name} is not ready: {response.detail or f'it is at level {response.level}'}")
         cuts = self.table.link_faults()
         if not can_sign(self.network, health, cuts):
-            answers = [health[validator.name] for validator in self.network.of_kind("validator")]
-            details = [answer.detail for answer in answers]
+            responses = [health[validator.name] for validator in self.network.of_kind("validator")]
+            details = [response.detail for response in responses]
             # All validators that report this condition say the same, so only the first is quoted.
-            too_few = [answer.detail for answer in answers if has_code(answer.conditions, Code.TOO_FEW_SIGNERS)]
+            too_few = [response.detail for response in responses if has_code(response.conditions, Code.TOO_FEW_SIGNERS)]
             reasons = [*map(str, cuts), *too_few[:1], *(detail for detail in details if detail not in too_few)]
             faults.append("; ".join(["no quorum of the validators can sign", *dict.fromkeys(filter(None, reasons))]))
         return faults
 
-    def _is_started(self, answer: Health) -> bool:
+    def _is_started(self, response: Health) -> bool:
         """Whether a process has finished starting.
 
         Normally the process must be ready. If fewer than a quorum of validators are running, it need only be healthy.
         """
         validators = self.network.of_kind("validator")
         running = sum(self._states[process.name] == "running" for process in validators)
-        if not answer.healthy or running < quorum(len(validators)):
-            return answer.is_serving
-        return _is_ready(answer)
+        if not response.healthy or running < quorum(len(validators)):
+            return response.is_serving
+        return _is_ready(response)
 
     def _create_demos(self, interrupts: Interrupts) -> None:
         """On development networks, create the demo elections that do not exist yet."""
@@ -282,9 +282,9 @@ class Supervisor:
         try:
             if client.get(f"{url}/{id_}").is_success:
                 return
-            answer = client.post(url, json=election, headers={"prefer": "wait=10"})
-            if not answer.is_success and answer.status_code != httpx.codes.CONFLICT:
-                fault = f"{gateway.name} answered {answer.status_code} {answer.text[:300]}"
+            response = client.post(url, json=election, headers={"prefer": "wait=10"})
+            if not response.is_success and response.status_code != httpx.codes.CONFLICT:
+                fault = f"{gateway.name} answered {response.status_code} {response.text[:300]}"
         except httpx.HTTPError as error:
             fault = describe(error)
         if fault:

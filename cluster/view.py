@@ -17,17 +17,17 @@ def _largest(values: list[int | None]) -> str:
     return str(max(known)) if known else "–"
 
 
-def _figures(answers: list[Health], up: int) -> str:
-    """The numbers of the status line, from each validator's answer. `up` of the validators are ready."""
-    peers = ",".join("–" if answer.peers is None else str(answer.peers) for answer in answers)
+def _figures(responses: list[Health], up: int) -> str:
+    """The numbers of the status line, from each validator's response. `up` of the validators are ready."""
+    peers = ",".join("–" if response.peers is None else str(response.peers) for response in responses)
     figures = [
-        f"height {_largest([answer.height for answer in answers])}",
-        f"round {_largest([answer.round for answer in answers])}",
-        f"validators {up}/{len(answers)}",
+        f"height {_largest([response.height for response in responses])}",
+        f"round {_largest([response.round for response in responses])}",
+        f"validators {up}/{len(responses)}",
         f"peers {peers}",
-        f"mempool {_largest([answer.mempool for answer in answers])}",
-        f"ballots {_largest([answer.ballots for answer in answers])}",
-        f"anchors {_largest([answer.anchors for answer in answers])}",
+        f"mempool {_largest([response.mempool for response in responses])}",
+        f"ballots {_largest([response.ballots for response in responses])}",
+        f"anchors {_largest([response.anchors for response in responses])}",
     ]
     return " · ".join(figures)
 
@@ -35,12 +35,13 @@ def _figures(answers: list[Health], up: int) -> str:
 def status_line(network: NetworkLayout, health: Mapping[str, Health], states: Mapping[str, State]) -> Text:
     """Summarise the network in one line: height, round, peers, mempool, ballots, and stopped or paused processes."""
     validators = [process.name for process in network.of_kind("validator")]
-    answers = [health.get(name, Health()) for name in validators]
-    up = sum(answer.ready for answer in answers)  # a running validator that is cut off from its peers is not ready
+    responses = [health.get(name, Health()) for name in validators]
+    # A running validator that is cut off from its peers is not ready.
+    up = sum(response.ready for response in responses)
     line = Text(no_wrap=True, overflow="ellipsis")
     needed = quorum(len(validators))
     line.append("● ", style="green" if up == len(validators) else "yellow" if up >= needed else "red")
-    line.append(_figures(answers, up))
+    line.append(_figures(responses, up))
     if up < needed:
         line.append(f" · below the quorum of {needed}: the chain waits", style="red")
     gateway = network.gateway

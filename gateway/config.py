@@ -83,7 +83,7 @@ class LimitsConfig(Table):
         default=8.0,
         gt=0,
         le=60,
-        description="seconds for a request's headers, and idle timeout of a body or an answer",
+        description="seconds for a request's headers, and idle timeout of a body or a response",
     )
     idle_s: float = Field(default=75.0, gt=0, le=600, description="how long an idle connection is kept open")
     pending_max: int = Field(default=200_000, ge=1, description="maximum number of pending records")

@@ -17,7 +17,7 @@ from aiohttp import hdrs, web
 from chain.errors import OperatorError
 from chain.genesis import domain_of
 from gateway.api import admin, anchors, elections, health, merkle, verification, votes
-from gateway.api.common import ANSWERS, BODIES, CALLS, GATEWAY, GUARD, LOGS, UPLOADS
+from gateway.api.common import BODIES, CALLS, GATEWAY, GUARD, LOGS, RESPONSES, UPLOADS
 from gateway.api.common import OPERATIONS as BY_HANDLER
 from gateway.api.csrf import CORS, HOSTS
 from gateway.api.fast_records import FastRecordHandler, FastRecords, handle_or_finish
@@ -58,9 +58,9 @@ SHUTDOWN_S = 3.0
 SILENT_REPLAY_S = 1.0
 FILES_SPARE = 256  # file descriptors for everything but callers' connections
 # Callers share these bytes fairly, and are shed beyond them. Such a limit is soft (see `FairSlots`). So at twice
-# BODIES_BYTES, of either requests or answers, the guard closes connections.
+# BODIES_BYTES, of either requests or responses, the guard closes connections.
 BODIES_BYTES = 64 << 20
-ANSWERS_BYTES = 32 << 20
+RESPONSES_BYTES = 32 << 20
 
 # The OpenAPI document lists the operations in this order.
 OPERATIONS = operations_of(
@@ -110,7 +110,7 @@ def make_core_app(gateway: Gateway, mount: Mount = NO_MOUNT) -> web.Application:
     )
     app[UPLOADS] = Counter()
     app[BODIES] = FairSlots(BODIES_BYTES)
-    app[ANSWERS] = FairSlots(ANSWERS_BYTES)
+    app[RESPONSES] = FairSlots(RESPONSES_BYTES)
     app[CALLS] = Calls()
     hosts = gateway.config.hosts
     app[HOSTS] = Hosts((*hosts, DOCKER_HOST) if gateway.config.elections.auto_create else hosts, plain=True)

@@ -54,7 +54,7 @@ log = logging.getLogger(__name__)
 
 NEW_NETWORK_S = 45.0
 FIRST_PROBE_S = 1.0
-ANSWER_BLOCKS_MAX = 8  # a validator's answer may be as long as this many full blocks
+RESPONSE_BLOCKS_MAX = 8  # a validator's response may be as long as this many full blocks
 CONNECTIONS_MAX = 256
 LATE_LOOKUPS_MAX = 16  # limit on concurrent lookups for votes that are late or repeated. Addresses take turns
 # The fraction of a CPU core for Merkle tree requests. It is small, since callers can build trees themselves.
@@ -77,12 +77,12 @@ class Gateway:
         self.stop_signal: StopSignal | None = None  # None until the gateway starts serving requests
         self._state = state = self._load_state(genesis)
         relays = Relays(Switch(config.faults_file, key.address)) if config.faults_file else None
-        # Parsing takes several times an answer's size. By default, this limit equals a validator's for its responses.
-        answer_bytes_max = ANSWER_BLOCKS_MAX * max(genesis.block_bytes_max, BLOCK_BYTES_MAX)
+        # Parsing takes several times a response's size. By default, this limit equals a validator's for its responses.
+        response_bytes_max = RESPONSE_BLOCKS_MAX * max(genesis.block_bytes_max, BLOCK_BYTES_MAX)
         self._rpc = RpcClient(
             connections_max=CONNECTIONS_MAX,
             hosts=len(config.validators),
-            answer_bytes_max=answer_bytes_max,
+            response_bytes_max=response_bytes_max,
             relays=relays,
         )
         self.pool = self._make_pool(config)

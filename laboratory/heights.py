@@ -38,7 +38,7 @@ class TracedHeights:
         self.marked: dict[int, str] = {}
 
     def add(self, address: str, trace: Mapping[str, Any] | None) -> None:
-        """Take an answer of `poa_getTrace`. It adds to that validator's earlier ones, which a restart has erased."""
+        """Take a response of `poa_getTrace`. It adds to that validator's earlier ones, which a restart has erased."""
         if trace is None or not trace["events"]:
             return
         height = int(trace["height"], 16)
@@ -80,8 +80,8 @@ class TracedHeights:
         return chosen
 
     def _merged(self, height: int) -> MergedTrace:
-        answers = {one: {"height": hex(height), "events": events} for one, events in self._events[height].items()}
-        return merge(height, self._names_at(height), answers)
+        responses = {one: {"height": hex(height), "events": events} for one, events in self._events[height].items()}
+        return merge(height, self._names_at(height), responses)
 
     def _measure(self) -> list[HeightFigures]:
         """Update all figures. Returns those of the heights whose traces are still held, the slowest first."""

@@ -1,4 +1,4 @@
-"""Checks a network's guarantees by comparing the answers that clients received with the validators' disks.
+"""Checks a network's guarantees by comparing the responses that clients received with the validators' disks.
 
 A history lists all requests of all clients, each with its start, end and outcome. A disk is the database of one
 validator, read while the validator is stopped. Times are seconds on one clock; heights are block numbers.
@@ -17,7 +17,7 @@ from typing import Literal, NamedTuple
 #   replaced the chain has seen the ballot, but a later one of its voter counts
 #   refused  the record will not be counted
 #   absent   the network does not have the record
-#   unknown  the request got no answer, or an answer that promises nothing (429, 5xx)
+#   unknown  the request got no response, or a response that promises nothing (429, 5xx)
 Outcome = Literal["ok", "pending", "replaced", "refused", "absent", "unknown"]
 ACKNOWLEDGED: tuple[Outcome, ...] = ("ok", "pending", "replaced")
 
@@ -190,7 +190,7 @@ def _check_last_counts(requests: Sequence[BallotRequest], disks: Sequence[DiskCo
     """No acknowledged ballot was first sent after the time of its voter's counted ballot was fixed.
 
     That time is fixed once the chain is known to have seen the ballot, or once every submission of it is acknowledged.
-    A submission without an answer may still get its time much later, so it fixes nothing.
+    A submission without a response may still get its time much later, so it fixes nothing.
     """
     begun: dict[bytes, float] = defaultdict(lambda: math.inf)
     seen: dict[bytes, float] = defaultdict(lambda: math.inf)

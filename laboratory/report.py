@@ -240,8 +240,8 @@ def show(console: Console, report: ReportDocument, folder: Path) -> None:
         console.print(text, style=style, soft_wrap=True, markup=False)
 
     say()
-    answers = [(f"{count} {outcome}", OUTCOMES[outcome]) for outcome, count in report["outcomes"].items()]
-    rows = [("requests", f"{report['requests']} about ballots, with these answers:"), *answers, *findings(report)]
+    responses = [(f"{count} {outcome}", OUTCOMES[outcome]) for outcome, count in report["outcomes"].items()]
+    rows = [("requests", f"{report['requests']} about ballots, with these answers:"), *responses, *findings(report)]
     rows += [("note", note) for note in report["notes"] if note not in report["caveats"]]
     rows += [("report", str(folder / "report.html")), ("play again", report["replay"])]
     for subject, text in rows:

@@ -1,4 +1,4 @@
-"""A client of the chain that trusts no single validator: it checks certificates and proofs before it uses an answer.
+"""A client of the chain that trusts no single validator: it checks certificates and proofs before it uses a response.
 
 The gateway, the connectors and the command line all read the chain through this package. It starts from the genesis
 document, and does not execute blocks. It has three jobs, and each uses only those before it:

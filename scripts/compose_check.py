@@ -118,18 +118,18 @@ class Project(ComposeProject):
         return HTTP.post(self.urls[node], json=body).json()["result"]
 
     def get(self, path: str) -> Any:
-        """An answer of the gateway."""
+        """A response of the gateway."""
         return HTTP.get(self.urls["gateway"] + path).raise_for_status().json()
 
     def vote(self, nodes: tuple[str, ...] = VALIDATORS) -> None:
         """Check that a new vote is confirmed, that all votes so far are counted, and that `nodes` get its block."""
         ballot = {"voter_id": str(uuid.uuid4()), "election_id": ELECTION, "choice": 0}
-        answer = HTTP.post(f"{self.urls['gateway']}/api/votes/submit", json=ballot).json()
-        assert answer["status"] == "confirmed", answer
+        response = HTTP.post(f"{self.urls['gateway']}/api/votes/submit", json=ballot).json()
+        assert response["status"] == "confirmed", response
         self.votes += 1
         results = self.get(f"/api/votes/results?election_id={ELECTION}")
         assert (results["total"], results["verified"]) == (self.votes, True), results
-        block = "eth_getBlockByHash", answer["block_hash"], False
+        block = "eth_getBlockByHash", response["block_hash"], False
         until(lambda: all(self.call(node, *block) for node in nodes), f"{nodes} have the vote's block")
 
 
@@ -295,8 +295,8 @@ def hold_secret_election(url: str, ballots: int) -> list[int]:
         choices = [number % len(options) for number in range(ballots)]
         votes = [{"election_id": SECRET_ELECTION, "voter_id": f"v{n}", "choice": one} for n, one in enumerate(choices)]
         for first in range(0, ballots, VOTES_AT_ONCE):
-            answer = http.post("/api/votes/batch", json={"votes": votes[first : first + VOTES_AT_ONCE]})
-            assert {one["status"] for one in answer.json()["results"]} <= {"confirmed", "pending"}, answer.text
+            response = http.post("/api/votes/batch", json={"votes": votes[first : first + VOTES_AT_ONCE]})
+            assert {one["status"] for one in response.json()["results"]} <= {"confirmed", "pending"}, response.text
         http.post(f"{path}/close").raise_for_status()
         until(lambda: results()["counted"] and results()["verified"], "the trustees have counted")
     return [choices.count(option) for option in range(len(options))]

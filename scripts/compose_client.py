@@ -34,12 +34,12 @@ def main(url: str, election: int, ballots: int) -> int:
         await_quorum(client)
         for number in range(ballots):
             ballot = {"voter_id": f"{election}-{number}", "election_id": election, "choice": number % 2}
-            answer = client.post("/api/votes/submit", json=ballot)
-            assert answer.status_code == 200, answer.text
-            assert answer.json()["status"] == "confirmed", answer.text
+            response = client.post("/api/votes/submit", json=ballot)
+            assert response.status_code == 200, response.text
+            assert response.json()["status"] == "confirmed", response.text
         second = {"voter_id": f"{election}-0", "election_id": election, "choice": 1}
-        answer = client.post("/api/votes/submit", json=second)
-        assert answer.status_code == 409, f"a voter's second vote was not refused with 409: {answer.text}"
+        response = client.post("/api/votes/submit", json=second)
+        assert response.status_code == 409, f"a voter's second vote was not refused with 409: {response.text}"
         results = client.get("/api/votes/results", params={"election_id": election}).json()
         assert (results["total"], results["verified"]) == (ballots, True), results
         anchor = {
@@ -48,8 +48,8 @@ def main(url: str, election: int, ballots: int) -> int:
             "product_count": 7,
             "algorithm": "rfc6962-sha256",
         }
-        answer = client.post("/v1/anchor", json=anchor)
-        assert answer.is_success, answer.text
+        response = client.post("/v1/anchor", json=anchor)
+        assert response.is_success, response.text
         deadline = time.monotonic() + DEADLINE_S
         while (found := client.get(f"/v1/anchor/{anchor['batch_id']}").json())["status"] != "completed":
             assert time.monotonic() < deadline, found

@@ -44,9 +44,9 @@ while not json.load(fetch(f"{url}/api/elections/1000", timeout=60))["takes_ballo
 headers = {"content-type": "application/json", "prefer": "wait=30"}
 for election in (1, 1000):
     vote = json.dumps({"voter_id": "alice", "election_id": election, "choice": 0}).encode()
-    answer = json.load(fetch(web.Request(f"{url}/api/votes/submit", vote, headers), timeout=60))
-    assert answer["status"] == "confirmed", answer
-assert answer["tracker"], answer
+    response = json.load(fetch(web.Request(f"{url}/api/votes/submit", vote, headers), timeout=60))
+    assert response["status"] == "confirmed", response
+assert response["tracker"], response
 for page in ("/", "/check.html", "/openapi.json"):
     assert b"Psephos" in fetch(url + page, timeout=60).read(), page
 END

@@ -95,8 +95,8 @@ async def _all_at_once(trial: Trial) -> None:
     refused = 0
     async with session_from("127.0.0.3", {"Content-Type": "application/json"}) as session:
         for call in _lasting_calls(trial, chain_id):
-            async with session.post(url, data=orjson.dumps(call)) as answer:
-                refused += b"txpool is full" in await answer.read()
+            async with session.post(url, data=orjson.dumps(call)) as response:
+                refused += b"txpool is full" in await response.read()
     trial.figures.notes.append(f"the full mempool refused {refused} transfers")
     attacks: list[asyncio.Task[None]] = []
     try:

@@ -72,9 +72,9 @@ async def _reads(path: str, trial: Trial) -> None:
     async def read_again_and_again() -> None:
         while True:
             with contextlib.suppress(aiohttp.ClientError, TimeoutError):
-                async with session.get(trial.bed.gateway_url + path) as answer:
-                    await answer.read()
-                    statuses[answer.status] += 1
+                async with session.get(trial.bed.gateway_url + path) as response:
+                    await response.read()
+                    statuses[response.status] += 1
 
     async with session_from(FLOOD_ADDRESS) as session:
         await _vote_beside(trial, read_again_and_again, trial.scaled(READERS))

@@ -136,7 +136,7 @@ class Trial:
         await cancel_and_wait(*(self._probes.pop(name, None) for name in names))
 
     async def _watch(self, name: str) -> None:
-        """Record a process's memory, and the longest time from a request for `/health` to the next answer of 200."""
+        """Record a process's memory, and the longest time from a request for `/health` to the next response of 200."""
         pid = self.bed.pids()[name]
         figures = self.figures
         async with session_from(VOTER_ADDRESS) as session:
@@ -156,11 +156,11 @@ class Trial:
         method = "GET" if body is None else "POST"
         async with session_from("127.0.0.1", headers) as session, asyncio.timeout(START_WITHIN_S):
             while True:
-                async with session.request(method, self.bed.gateway_url + path, json=body) as answer:
-                    if answer.ok:
-                        return await answer.json()
-                    if answer.status != 503:
-                        raise CommandError(f"{method} {path} was refused: {await answer.text():.300}")
+                async with session.request(method, self.bed.gateway_url + path, json=body) as response:
+                    if response.ok:
+                        return await response.json()
+                    if response.status != 503:
+                        raise CommandError(f"{method} {path} was refused: {await response.text():.300}")
                 await asyncio.sleep(POLL_S)
 
     @contextlib.asynccontextmanager
@@ -169,7 +169,7 @@ class Trial:
     ) -> AsyncIterator[None]:
         """During the `with` block, send `batch` open votes five times a second from VOTER_ADDRESS, without retries.
 
-        This is an open loop: a slow answer does not delay the next request.
+        This is an open loop: a slow response does not delay the next request.
         """
         async with session_from(VOTER_ADDRESS, headers) as session, asyncio.TaskGroup() as requests:
 
@@ -189,15 +189,15 @@ class Trial:
         self.figures.votes_sent += batch
         with contextlib.suppress(aiohttp.ClientError, TimeoutError):
             url = f"{self.bed.gateway_url}/api/votes/{route}"
-            async with asyncio.timeout(VOTE_TIMEOUT_S), session.post(url, json=body) as answer:
-                text = await answer.read()
+            async with asyncio.timeout(VOTE_TIMEOUT_S), session.post(url, json=body) as response:
+                text = await response.read()
                 self.figures.votes_accepted += text.count(b'"status":"confirmed"') + text.count(b'"status":"pending"')
 
 
 async def _is_healthy(session: aiohttp.ClientSession, url: str) -> bool:
     try:
-        async with session.get(f"{url}/health") as answer:
-            return answer.ok
+        async with session.get(f"{url}/health") as response:
+            return response.ok
     except (aiohttp.ClientError, TimeoutError):
         return False
 

@@ -60,25 +60,25 @@ async def send_data(trial: Trial, count: int) -> int:
     async with session_from("127.0.0.3") as session, asyncio.timeout(WITHIN_S):
         while final == sent < count:
             sent = min(count, sent + TRANSFERS_A_BATCH)
-            async with session.post(first_url(trial), json=list(map(transfer, range(final, sent)))) as answer:
-                await answer.read()
+            async with session.post(first_url(trial), json=list(map(transfer, range(final, sent)))) as response:
+                await response.read()
             while (final := await nonce_at("latest")) < await nonce_at("pending"):  # noqa: ASYNC110 - another process
                 await asyncio.sleep(POLL_S)
     return final
 
 
-def _outcome(answer: bytes) -> str:
-    if b"request timed out" in answer:
+def _outcome(response: bytes) -> str:
+    if b"request timed out" in response:
         return "timed out"
-    if b'"error"' not in answer:
+    if b'"error"' not in response:
         return "complete"
-    return "told to ask for less" if b"ask for less" in answer else "other error"
+    return "told to ask for less" if b"ask for less" in response else "other error"
 
 
 async def _read_by_http(url: str, address: str, batch: object) -> list[str]:
     try:
-        async with session_from(address) as session, session.post(url, json=batch) as answer:
-            return [_outcome(await answer.read())]
+        async with session_from(address) as session, session.post(url, json=batch) as response:
+            return [_outcome(await response.read())]
     except (aiohttp.ClientError, TimeoutError):
         return ["cut off"]
 

@@ -4,7 +4,7 @@
         vote = psephos.submit_choice("voter-17", 42, "Ada", "vote-17")
 
 `clients` has all I/O. It runs the generators of `calls`, one for each method. These use `failover`, which repeats a
-request until it has an outcome. `delivery` says what an answer means and where the request goes next, `preference`
+request until it has an outcome. `delivery` says what a response means and where the request goes next, `preference`
 avoids gateways that cannot deliver, `batching` sizes batches, and `pool` knows the gateways' health and the timeouts.
 `blockchain_client` has an `AsyncClient` that takes its settings from the environment.
 """

@@ -54,7 +54,7 @@ class BatchSizes:
         """How long a gateway may work on this batch, going by the last one."""
         return min(self._vote_s * len(batch), BATCH_S)
 
-    def note_answer(self, taken: Sequence[Delivery], took_s: float) -> None:
+    def note_response(self, taken: Sequence[Delivery], took_s: float) -> None:
         """Learn from the votes that a gateway has `taken`. Those that it has refused may have cost it no time."""
         for key, count in _counts(taken).items():
             fitting = count * BATCH_S / max(took_s, 0.001)
@@ -62,7 +62,7 @@ class BatchSizes:
         if taken:
             self._vote_s = took_s / len(taken)
 
-    def note_no_answer(self, batch: Sequence[Delivery]) -> None:
+    def note_no_response(self, batch: Sequence[Delivery]) -> None:
         """Halve the limits, in case this batch was too much work."""
         for key, count in _counts(batch).items():
             self._limits[key] = count / 2

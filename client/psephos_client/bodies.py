@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Literal, TypedDict
 from uuid import UUID
 
-from psephos_client.answers import Receipt, TreeStep
+from psephos_client.responses import Receipt, TreeStep
 
 ElectionId = int | str | UUID
 Id = int | str | UUID

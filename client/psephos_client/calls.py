@@ -12,12 +12,22 @@ from itertools import count, cycle
 from typing import Any, cast
 from uuid import UUID
 
-from psephos_client import answers, shapes
+from psephos_client import responses, shapes
 from psephos_client.bodies import AddedVoter, Answers, ElectionBody, ElectionId, ProofBody, RevokedVoter, VoteBody
 from psephos_client.delivery import POLL_WAIT_S, Delivery, VoteName, election_path, path_part, query, status_query
 from psephos_client.errors import NotFound, OutcomeUnknown, Refused
 from psephos_client.failover import deliver, deliver_votes
-from psephos_client.pool import GATEWAY_WAIT_S, Answer, Call, Gateway, Pause, Pool, Request, Steps, check_seconds
+from psephos_client.pool import (
+    GATEWAY_WAIT_S,
+    Call,
+    Gateway,
+    GatewayResponse,
+    Pause,
+    Pool,
+    Request,
+    Steps,
+    check_seconds,
+)
 
 RECOUNT_FAILURES_MAX = 3  # a recount is lost if its gateway fails this often in a row
 ID_CHARS_MAX = 256  # a gateway refuses a longer id, and normalising one can take quadratic time
@@ -81,7 +91,7 @@ def submit_vote(
     *,
     wait: bool = False,
     timeout_s: float | None = None,
-) -> Steps[answers.VoteAnswer]:
+) -> Steps[responses.VoteResponse]:
     """Cast a sealed ballot, or one that is encrypted for a secret election. See `submit_choice`.
 
     `encrypted_vote` is text, or its bytes in UTF-8. Encrypt once: a sealed ballot is a repeat only if its text is.
@@ -100,10 +110,10 @@ def submit_choice(
     *,
     wait: bool = False,
     timeout_s: float | None = None,
-) -> Steps[answers.VoteAnswer]:
+) -> Steps[responses.VoteResponse]:
     """Cast a ballot for an option, by its name or its number from 0; or for a list of them, where [] is blank.
 
-    `transaction_id` is this vote's idempotency key: the same each time that you send it. The answer's `status` is
+    `transaction_id` is this vote's idempotency key: the same each time that you send it. The response's `status` is
     `confirmed`, or without `wait` perhaps `pending`. Raises Refused or OutcomeUnknown.
     """
     chosen = {"choice": choice} if isinstance(choice, int | str) else {"choices": list(choice)}
@@ -120,7 +130,7 @@ def submit_answers(
     *,
     wait: bool = False,
     timeout_s: float | None = None,
-) -> Steps[answers.VoteAnswer]:
+) -> Steps[responses.VoteResponse]:
     """Cast a ballot with a list of chosen options for each question. See `submit_choice`.
 
     A question that ranks or scores takes a mapping instead, like `{"Ada": 1, "Bo": 2}`.
@@ -131,7 +141,7 @@ def submit_answers(
 
 def submit_votes(
     pool: Pool, votes: Iterable[VoteBody], *, wait: bool = False, timeout_s: float | None = None
-) -> Steps[answers.VoteBatch]:
+) -> Steps[responses.VoteBatch]:
     """Cast one or more votes, each like the body of `POST /api/votes/submit`, in as many batches as they need.
 
     `results` has an outcome for each, in order. `rejected` promises what Refused does, and none is `not_taken`.
@@ -153,7 +163,7 @@ def submit_votes(
         raise deliveries[0].error
     counts = Counter(one["status"] for one in results)
     summary = {name: counts[name] for name in last["summary"]} | {"total": len(results)}
-    return cast("answers.VoteBatch", {**last, "results": results, "summary": summary})
+    return cast("responses.VoteBatch", {**last, "results": results, "summary": summary})
 
 
 def _keep_each_voters_order(deliveries: Sequence[Delivery]) -> None:
@@ -170,14 +180,14 @@ def _keep_each_voters_order(deliveries: Sequence[Delivery]) -> None:
 def _outcome(index: int, delivery: Delivery) -> Any:
     """A vote's item in `results`; None if it is unknown."""
     if not isinstance(delivery.error, Refused):
-        return delivery.answer and {**delivery.answer, "index": index}
-    fields = {name: value for name, value in delivery.problem.items() if name in answers.VoteOutcome.__annotations__}
+        return delivery.response and {**delivery.response, "index": index}
+    fields = {name: value for name, value in delivery.problem.items() if name in responses.VoteOutcome.__annotations__}
     return {"election_id": None, **fields, "index": index, "status": "rejected", "reason": delivery.problem["detail"]}
 
 
 def get_vote_confirmation_status(
     pool: Pool, transaction_id: str, election_id: ElectionId, *, timeout_s: float | None = None
-) -> Steps[answers.VoteStatus]:
+) -> Steps[responses.VoteStatus]:
     """Get the status of the ballot with this transaction id or record id.
 
     Only the gateway that has accepted a vote says `pending`, `rejected` or `refused`, so this asks all that are not
@@ -192,7 +202,7 @@ def _vote_status(call: Call, request: Request) -> Steps[Any]:
     for gateway in call.others(first.home):
         if gateway not in first.not_before_s:  # else it was asked just now
             result = yield from call.attempt(gateway, request)
-            if isinstance(result, Answer) and result.status == 200:
+            if isinstance(result, GatewayResponse) and result.status == 200:
                 found.append(result.document)
     confirmed = {one.get("tracker") for one in found if one["status"] == "confirmed"}
 
@@ -205,7 +215,7 @@ def _vote_status(call: Call, request: Request) -> Steps[Any]:
 
 def get_transaction_receipt(
     pool: Pool, transaction_id: str, election_id: ElectionId, *, timeout_s: float | None = None
-) -> Steps[answers.VoteStatus | None]:
+) -> Steps[responses.VoteStatus | None]:
     """Get a ballot's place on the chain; None if it is not confirmed, or may be another's with the same id."""
     status = yield from get_vote_confirmation_status(pool, transaction_id, election_id, timeout_s=timeout_s)
     return status if status["status"] == "confirmed" and "refused" not in status else None
@@ -213,7 +223,7 @@ def get_transaction_receipt(
 
 def wait_for_confirmation(
     pool: Pool, transaction_id: str, election_id: ElectionId, max_wait_seconds: float | None = None
-) -> Steps[answers.VoteStatus]:
+) -> Steps[responses.VoteStatus]:
     """Poll until the ballot with this id is confirmed, by default for the client's `timeout_s`. This sends no vote.
 
     Raises Refused if the chain has rejected it for good. Raises OutcomeUnknown when the time is over, or if the id does
@@ -222,7 +232,7 @@ def wait_for_confirmation(
     call = _waiting(pool, max_wait_seconds)
     repeats = count()
     while True:
-        status: answers.VoteStatus = yield from _poll(_vote_status(call, status_query(election_id, transaction_id)))
+        status: responses.VoteStatus = yield from _poll(_vote_status(call, status_query(election_id, transaction_id)))
         if "refused" in status:
             raise OutcomeUnknown("Two ballots have this id, and one was refused. Send yours again to learn which.")
         if status["status"] == "confirmed":
@@ -264,7 +274,7 @@ def get_vote_receipt(
     answers: Answers | None = None,
     checkpoint: str | None = None,
     timeout_s: float | None = None,
-) -> Steps[answers.Receipt]:
+) -> Steps[responses.Receipt]:
     """Get the receipt of the ballot with this transaction id or record id (docs/RECEIPTS.md).
 
     It shows an open ballot's content only if you give its `choice` or `answers`. `checkpoint` is the hash of a block
@@ -302,7 +312,7 @@ def _find(call: Call, request: Request) -> Steps[Any]:
 
 def create_election(
     pool: Pool, election: ElectionBody, *, wait: bool = False, timeout_s: float | None = None
-) -> Steps[answers.ElectionChanged]:
+) -> Steps[responses.ElectionChanged]:
     """Create an election from the body of `POST /api/elections`. Creating the same one again changes nothing.
 
     With `"voter_key": "random"`, each gateway would make another key. So this client repeats the request only at the
@@ -313,9 +323,9 @@ def create_election(
     if election.get("voter_key") == "random":
         delivery.key_of = name
     try:
-        created: answers.ElectionChanged = yield from deliver(Call(pool, timeout_s), delivery)
+        created: responses.ElectionChanged = yield from deliver(Call(pool, timeout_s), delivery)
     finally:
-        is_created = delivery.answer is not None and delivery.answer["status"] == "confirmed"
+        is_created = delivery.response is not None and delivery.response["status"] == "confirmed"
         if is_created or (isinstance(delivery.error, Refused) and delivery.problem.get("final")):
             pool.key_claims.difference_update(pool.claims_of(delivery.key_of))
     pool.note_election(name, created)
@@ -327,7 +337,9 @@ def _election_change(path: str, body: object, wait: bool) -> Delivery:
     return Delivery(_post(path, shapes.taken, body), writes=True, wait=wait, final_field="state")
 
 
-def _change(pool: Pool, path: str, body: object, wait: bool, timeout_s: float | None) -> Steps[answers.ElectionChanged]:
+def _change(
+    pool: Pool, path: str, body: object, wait: bool, timeout_s: float | None
+) -> Steps[responses.ElectionChanged]:
     return deliver(Call(pool, timeout_s), _election_change(path, body, wait))
 
 
@@ -340,7 +352,7 @@ def change_roll(
     freeze: bool = False,
     wait: bool = False,
     timeout_s: float | None = None,
-) -> Steps[answers.ElectionChanged]:
+) -> Steps[responses.ElectionChanged]:
     """Add and revoke up to 1,000 voters, such as `{"voter_id": "v17", "weight": 3}`: all of them or none."""
     body = {"add": list(add), "revoke": list(revoke), "freeze": freeze}
     return _change(pool, election_path(election_id, "/roll"), body, wait, timeout_s)
@@ -348,38 +360,38 @@ def change_roll(
 
 def extend_election(
     pool: Pool, election_id: ElectionId, closes_at: int, *, wait: bool = False, timeout_s: float | None = None
-) -> Steps[answers.ElectionChanged]:
+) -> Steps[responses.ElectionChanged]:
     """Move an election's end to a later time, in seconds since 1970."""
     return _change(pool, election_path(election_id, "/extend"), {"closes_at": closes_at}, wait, timeout_s)
 
 
 def close_election(
     pool: Pool, election_id: ElectionId, *, wait: bool = False, timeout_s: float | None = None
-) -> Steps[answers.ElectionChanged]:
+) -> Steps[responses.ElectionChanged]:
     """End the voting now. The results are `preliminary` until the gateways have delivered their ballots."""
     return _change(pool, election_path(election_id, "/close"), {}, wait, timeout_s)
 
 
 def cancel_election(
     pool: Pool, election_id: ElectionId, *, wait: bool = False, timeout_s: float | None = None
-) -> Steps[answers.ElectionChanged]:
+) -> Steps[responses.ElectionChanged]:
     """Cancel an election while nobody can know its result."""
     return _change(pool, election_path(election_id, "/cancel"), {}, wait, timeout_s)
 
 
 def get_election(
     pool: Pool, election_id: ElectionId, *, timeout_s: float | None = None
-) -> Steps[answers.ShownElection]:
+) -> Steps[responses.ShownElection]:
     """Get an election's definition and state. Raises NotFound (`unknown-election`) if there is none."""
     request = query(election_path(election_id), shapes.election)
-    election: answers.ShownElection = yield from _find(Call(pool, timeout_s), request)
+    election: responses.ShownElection = yield from _find(Call(pool, timeout_s), request)
     pool.note_election(_election_name(election_id), election)
     return election
 
 
 def get_election_results(
     pool: Pool, election_id: ElectionId, *, final: bool = False, timeout_s: float | None = None
-) -> Steps[answers.Results]:
+) -> Steps[responses.Results]:
     """Get the tally. It may change while it is `preliminary`, and is `stale` if no gateway reaches a validator.
 
     With `final`, wait until it cannot change: it is final and `verified`, or the election is cancelled, has too few
@@ -389,7 +401,7 @@ def get_election_results(
     request = query("/api/votes/results", shapes.election, election_id=election_id, final=final or None)
     repeats = count()
     while True:
-        results: answers.Results = yield from _find(call, request._replace(wait_s=POLL_WAIT_S if final else 0))
+        results: responses.Results = yield from _find(call, request._replace(wait_s=POLL_WAIT_S if final else 0))
         if not final or _is_settled(results):
             return results
         yield from _pause(call, next(repeats), "The results are not final")
@@ -403,7 +415,7 @@ def _is_settled(results: Mapping[str, Any]) -> bool:
 
 def verify_blockchain_integrity(
     pool: Pool, election_id: ElectionId, *, timeout_s: float | None = None
-) -> Steps[answers.ChainCheck]:
+) -> Steps[responses.ChainCheck]:
     """Let a gateway recount an election from its blocks, and wait for `valid`. A large one needs a long `timeout_s`.
 
     The recount is polled where it began. Another begins only if that gateway has died, or has lost it in a restart.
@@ -416,16 +428,16 @@ def verify_blockchain_integrity(
         while check["status"] == "running" and start.home and start.home.failures < RECOUNT_FAILURES_MAX:
             yield from _pause(call, next(repeats), "The recount is running")
             result = yield from call.attempt(start.home, query(check["progress_url"], shapes.recount))
-            if isinstance(result, Answer):
+            if isinstance(result, GatewayResponse):
                 if result.status == 404:
                     break
                 check = result.document if result.status == 200 else check
                 yield Pause(max(min(result.retry_after_s, call.left_s), 0))
         if check["status"] != "running":
-            return cast("answers.ChainCheck", check)
+            return cast("responses.ChainCheck", check)
 
 
-def refresh_validator_status(pool: Pool, *, timeout_s: float | None = None) -> Steps[list[answers.ValidatorHealth]]:
+def refresh_validator_status(pool: Pool, *, timeout_s: float | None = None) -> Steps[list[responses.ValidatorHealth]]:
     """Let a gateway probe every validator now. This needs the scope `admin`."""
     request = Request("POST", "/api/admin/validators/refresh-status", shapes.validators)
     refreshed = yield from _read(pool, request, timeout_s)
@@ -449,11 +461,11 @@ def anchor(
     callback_url: str | None = None,
     wait: bool = False,
     timeout_s: float | None = None,
-) -> Steps[answers.AnchorReceived]:
+) -> Steps[responses.AnchorReceived]:
     """Anchor a batch's Merkle root (64 hex digits). `algorithm` names the kind of tree, like "rfc6962-sha256".
 
-    With `wait`, the answer's `status` is `completed`, and `get_anchor` has the block. Raises Refused (`anchor-exists`)
-    if the chain has another root, count or algorithm for this batch.
+    With `wait`, the response's `status` is `completed`, and `get_anchor` has the block. Raises Refused
+    (`anchor-exists`) if the chain has another root, count or algorithm for this batch.
     """
     body = {"batch_id": batch_id, "merkle_root": merkle_root, "product_count": product_count, "algorithm": algorithm}
     request = Request("POST", "/v1/anchor", shapes.anchor_taken, _json({**body, "callback_url": callback_url}))
@@ -461,14 +473,14 @@ def anchor(
     return deliver(Call(pool, timeout_s), Delivery(request, writes=True, wait=wait, repeat_body=_json(body)))
 
 
-def get_anchor(pool: Pool, batch_id: str | UUID, *, timeout_s: float | None = None) -> Steps[answers.AnchorAnswer]:
+def get_anchor(pool: Pool, batch_id: str | UUID, *, timeout_s: float | None = None) -> Steps[responses.AnchorResponse]:
     """Get a batch's anchor, whoever has sent it. Raises NotFound (`unknown-anchor`) if there is none."""
     return _find(Call(pool, timeout_s), query(_batch_path("/v1/anchor/{}", batch_id), shapes.anchor))
 
 
 def verify_anchor(
     pool: Pool, batch_id: str | UUID, merkle_root: str, *, timeout_s: float | None = None
-) -> Steps[answers.BatchVerification]:
+) -> Steps[responses.BatchVerification]:
     """Let a gateway check that the batch is in a final block with this root: see `valid` and `reason`."""
     request = query(_batch_path("/v1/verify/{}", batch_id), shapes.verification, merkle_root=merkle_root)
     return _read(pool, request, timeout_s)
@@ -482,7 +494,7 @@ def wait_for_anchor(
     algorithm: str | None = None,
     *,
     max_wait_seconds: float | None = None,
-) -> Steps[answers.AnchorAnswer]:
+) -> Steps[responses.AnchorResponse]:
     """Poll until an anchor is completed, by default for the client's `timeout_s`. Give what you gave to `anchor`.
 
     This sends no anchor. Raises Refused (`anchor-exists`) if the chain has another one for the batch, and
@@ -505,18 +517,18 @@ def wait_for_anchor(
         yield from _pause(call, next(repeats), f"The anchor is {shown['status']}")
     if others := [f"{name} {shown[name]}, not {value}" for name, value in own.items() if shown[name] != value]:
         raise Refused(f"The batch is anchored with {' and '.join(others)}.", "anchor-exists", {"standing": shown})
-    return cast("answers.AnchorAnswer", shown)
+    return cast("responses.AnchorResponse", shown)
 
 
 def get_anchor_receipt(
     pool: Pool, batch_id: str | UUID, *, checkpoint: str | None = None, timeout_s: float | None = None
-) -> Steps[answers.Receipt]:
+) -> Steps[responses.Receipt]:
     """Get the receipt of a batch's anchor, whoever has sent it. See `get_vote_receipt`."""
     request = query(_batch_path("/v1/anchor/{}/receipt", batch_id), shapes.receipt, checkpoint=checkpoint)
     return _receipt(Call(pool, timeout_s), request)
 
 
-def retry_anchor(pool: Pool, batch_id: str | UUID, *, timeout_s: float | None = None) -> Steps[answers.AnchorRetried]:
+def retry_anchor(pool: Pool, batch_id: str | UUID, *, timeout_s: float | None = None) -> Steps[responses.AnchorRetried]:
     """Retry a `failed` anchor, or its failed callback, now. Only the gateway that has it can, so each is asked in turn.
 
     Raises Refused if all say `not-failed` or `unknown-anchor`.
@@ -536,16 +548,16 @@ def build_tree(
     expected_root: str | None = None,
     proofs: bool = True,
     timeout_s: float | None = None,
-) -> Steps[answers.BuiltTree]:
+) -> Steps[responses.BuiltTree]:
     """Let a gateway compute the Merkle root of `leaves` (texts or JSON values), or of `leaf_hashes` (hex).
 
-    The answer has `proofs` for up to 1,000 leaves, and `matches` if you give an `expected_root`. Nothing is stored.
+    The response has `proofs` for up to 1,000 leaves, and `matches` if you give an `expected_root`. Nothing is stored.
     """
     body = {"leaves": leaves, "leaf_hashes": leaf_hashes, "algorithm": algorithm, "expected_root": expected_root}
     return _read(pool, Request("POST", "/v1/merkle/build", shapes.tree, _json({**body, "proofs": proofs})), timeout_s)
 
 
-def verify_proof(pool: Pool, proof: ProofBody, *, timeout_s: float | None = None) -> Steps[answers.ProofVerdict]:
+def verify_proof(pool: Pool, proof: ProofBody, *, timeout_s: float | None = None) -> Steps[responses.ProofVerdict]:
     """Let a gateway check a Merkle proof like `{"batch_id": …, "product_id": …, "proof": …}`: see `valid`, `reason`."""
     return _find(Call(pool, timeout_s), Request("POST", "/v1/verify/proof", shapes.proof_verdict, _json(proof)))
 

@@ -21,8 +21,8 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 import httpx
 
 from psephos_client import calls, overloads
-from psephos_client.answers import ChangedElection, ElectionChanged
-from psephos_client.pool import Gateway, NoAnswer, Pause, Pool, Response, Send, Steps, check_seconds
+from psephos_client.pool import Gateway, NoResponse, Pause, Pool, Response, Send, Steps, check_seconds
+from psephos_client.responses import ChangedElection, ElectionChanged
 
 Arguments = ParamSpec("Arguments")
 T = TypeVar("T")
@@ -36,7 +36,7 @@ log.addHandler(logging.NullHandler())
 CONNECTIONS_MAX = 256  # of one event loop to one gateway; further attempts wait
 # Four times the largest receipt that a verifier reads. The largest results, 32 STV counts that repeat 128 KiB of
 # escaped names twice in each of 30 rounds, stay below half of it.
-ANSWER_BYTES_MAX = 64 << 20
+RESPONSE_BYTES_MAX = 64 << 20
 _LIMITS = httpx.Limits(keepalive_expiry=30)  # a gateway closes an idle connection after 75 s
 _OWN_HEADERS = ("accept-encoding", "content-length", "content-type", "prefer", "transfer-encoding")
 _FAILURES = (httpx.RequestError, OSError, asyncio.TimeoutError)
@@ -77,7 +77,8 @@ class _Base:
         chance = random.SystemRandom().random  # differs between forked workers
         self._pool = Pool(list(map(Gateway, urls)), check_seconds("timeout_s", timeout_s), time.monotonic, chance)
         self._headers = httpx.Headers({"Content-Type": "application/json", "User-Agent": "psephos-client"})
-        self._headers["Accept-Encoding"] = "identity"  # answers are read raw: a few packed bytes could fill the memory
+        # Responses are read raw: a few packed bytes could fill the memory.
+        self._headers["Accept-Encoding"] = "identity"
         self._headers.update(_check_headers(headers or {}))
         if api_key:
             if not re.fullmatch(r"[!-~]+", api_key.strip()):
@@ -137,13 +138,13 @@ def _log_step(method: str, step: Send | Pause) -> None:
             log.warning("%s: %s %s; failing over to %s", method, gateway.url, what, step.gateway.url)
 
 
-class AnswerTooLarge(OSError):
-    """An answer has more than ANSWER_BYTES_MAX."""
+class ResponseTooLarge(OSError):
+    """A response has more than RESPONSE_BYTES_MAX."""
 
 
 def _append(content: bytearray, chunk: bytes) -> None:
-    if len(content) + len(chunk) > ANSWER_BYTES_MAX:
-        raise AnswerTooLarge
+    if len(content) + len(chunk) > RESPONSE_BYTES_MAX:
+        raise ResponseTooLarge
     content += chunk
 
 
@@ -157,11 +158,11 @@ def _response(response: httpx.Response, content: bytes) -> Response:
     return Response(response.status_code, content, max(seconds, 0), media_type)
 
 
-def _no_answer(error: Exception) -> NoAnswer:
+def _no_response(error: Exception) -> NoResponse:
     """The text of an error after connecting is left out: it may quote the request."""
     if isinstance(error, httpx.ConnectError | httpx.ConnectTimeout):
-        return NoAnswer(str(error) or type(error).__name__, was_sent=False)
-    return NoAnswer(type(error).__name__, was_sent=True)
+        return NoResponse(str(error) or type(error).__name__, was_sent=False)
+    return NoResponse(type(error).__name__, was_sent=True)
 
 
 def _blocking(call: Callable[Concatenate[Pool, Arguments], Steps[T]]) -> Callable[Concatenate["Client", Arguments], T]:
@@ -230,7 +231,7 @@ class Client(_Base):
     """Calls gateways, with failover. One client serves all threads, and the workers that are forked from its process.
 
     It has no thread, holds no record after a call, and trusts what a gateway says. A method returns the API's JSON
-    (`psephos_client.answers`), or raises Refused or OutcomeUnknown.
+    (`psephos_client.responses`), or raises Refused or OutcomeUnknown.
     """
 
     submit_vote = _blocking(calls.submit_vote)
@@ -276,7 +277,7 @@ class Client(_Base):
         idle: list[_Transport] = self._connections.setdefault(os.getpid(), [])
         return idle
 
-    def _take(self, step: Send | Pause) -> Response | NoAnswer | None:
+    def _take(self, step: Send | Pause) -> Response | NoResponse | None:
         if isinstance(step, Pause):
             time.sleep(step.seconds)
             return None
@@ -287,7 +288,7 @@ class Client(_Base):
         try:
             return self._exchange(transport, step)
         except _FAILURES as error:
-            return _no_answer(error)
+            return _no_response(error)
         finally:
             self._idle().append(transport)
 
@@ -358,21 +359,21 @@ class AsyncClient(_Base):
             self._connections[owner] = defaultdict(_LoopConnections)
         return cast("dict[Gateway, _LoopConnections]", self._connections[owner])
 
-    async def _take(self, step: Send | Pause) -> Response | NoAnswer | None:
+    async def _take(self, step: Send | Pause) -> Response | NoResponse | None:
         if isinstance(step, Pause):
             await asyncio.sleep(step.seconds)
             return None
         try:
             return await asyncio.wait_for(self._exchange(step), step.end_s - time.monotonic())
         except _FAILURES as error:
-            return _no_answer(error)
+            return _no_response(error)
 
-    async def _exchange(self, step: Send) -> Response | NoAnswer:
+    async def _exchange(self, step: Send) -> Response | NoResponse:
         connections = self._of_this_loop()[step.gateway]
         failures = step.gateway.failures
         async with connections.slots:
             if step.gateway.failures > failures:
-                return NoAnswer("it failed while this attempt waited for a connection", was_sent=False)
+                return NoResponse("it failed while this attempt waited for a connection", was_sent=False)
             idle = connections.idle
             transport = (
                 idle.pop() if idle else httpx.AsyncHTTPTransport(verify=self._tls, limits=_LIMITS, proxy=self._proxy)

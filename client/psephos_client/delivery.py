@@ -1,4 +1,4 @@
-"""The rules of docs/INTEGRATION.md, Failover: what an answer means, and where and when a request goes next.
+"""The rules of docs/INTEGRATION.md, Failover: what a response means, and where and when a request goes next.
 
 A caller waits for a pending record by sending it again to the gateway that has it. Unlike a lookup by id, that compares
 the contents, so another's record is never taken for the caller's; and it needs no further scope.
@@ -11,7 +11,7 @@ from urllib.parse import quote, urlencode
 
 from psephos_client import shapes
 from psephos_client.errors import NotFound, OutcomeUnknown, PsephosError, Refused
-from psephos_client.pool import Answer, Call, Gateway, KeyClaim, NoAnswer, Request, Setback
+from psephos_client.pool import Call, Gateway, GatewayResponse, KeyClaim, NoResponse, Request, Setback
 
 POLL_WAIT_S = 5  # longer would save requests, but a gateway that hangs would be noticed later
 # After another error of a server, the record may be there. Even `not-durable`: a failed sync may have reached the disk.
@@ -71,7 +71,7 @@ def status_query(election_id: object, transaction_id: str) -> Request:
 
 @dataclass(eq=False, repr=False)
 class Delivery:
-    """One request on its way, or one vote of a batch. It ends with an `answer` or an `error`."""
+    """One request on its way, or one vote of a batch. It ends with a `response` or an `error`."""
 
     request: Request
     writes: bool = False
@@ -81,28 +81,28 @@ class Delivery:
     repeat_body: bytes | None = None  # for the gateway that has acknowledged the record, if that differs
     key_of: str | None = None  # the election whose random key it makes: only one gateway may ever have it
     wrong_gateway: tuple[str, ...] = _WRONG_GATEWAY  # after these codes, the next gateway is asked
-    final_field: str = "status"  # with `wait`, only an answer that has this field is enough
+    final_field: str = "status"  # with `wait`, only a response that has this field is enough
 
     holders: set[Gateway] = field(default_factory=set)  # the gateways that may have kept an attempt
     unfit: dict[Gateway, Mapping[str, Any]] = field(default_factory=dict)  # not to be asked again, and their problems
     not_before_s: dict[Gateway, float] = field(default_factory=dict)  # has each gateway that was asked
-    home: Gateway | None = None  # the gateway to ask while it lives, since it has given the last real answer
+    home: Gateway | None = None  # the gateway to ask while it lives, since it has given the last real response
     acknowledged_by: Gateway | None = None
     may_move: bool = True  # False while a copy at another gateway could replace the voter's newer vote
-    is_doubtful: bool = False  # the last answer may be due to its gateway's being cut off
+    is_doubtful: bool = False  # the last response may be due to its gateway's being cut off
     detour: Gateway | None = None  # gets the next attempt, and only that
-    fallback: Any = None  # the answer to return unless the detour brings a better one
+    fallback: Any = None  # the response to return unless the detour brings a better one
     half: object = None  # only votes with equal values share a request: see `batching.bisect`
     setback: Setback | None = None
     attempts: int = 0
     last_event: str = "No time was left to send it."
     problem: Mapping[str, Any] = field(default_factory=dict)
-    answer: Any = None
+    response: Any = None
     error: PsephosError | None = None
 
     @property
     def is_open(self) -> bool:
-        return self.answer is None and self.error is None
+        return self.response is None and self.error is None
 
     @property
     def election_id(self) -> str:
@@ -166,7 +166,7 @@ class Delivery:
         return self.request._replace(body=self.repeat_body or self.request.body, wait_s=wait_s)
 
     def leave_for(self, abler: Sequence[Gateway]) -> None:
-        """Go on at one of these gateways after a doubtful answer.
+        """Go on at one of these gateways after a doubtful response.
 
         A record that waits moves as after a crash. In all other cases there is an outcome already, so each gateway gets
         at most one attempt to improve on it.
@@ -183,15 +183,17 @@ class Delivery:
             self.unfit.clear()  # they may have caught up, or their proxies recovered
         else:
             self.detour = unasked[0]
-            self.fallback = self.answer
-            self.answer = self.error = None
+            self.fallback = self.response
+            self.response = self.error = None
 
-    def note(self, call: Call, gateway: Gateway, result: Answer | NoAnswer, skipped: Sequence[Gateway]) -> None:
+    def note(
+        self, call: Call, gateway: Gateway, result: GatewayResponse | NoResponse, skipped: Sequence[Gateway]
+    ) -> None:
         """Take the result of an attempt. `skipped` are the gateways that were passed over for it as less able."""
         self.attempts += 1
         self.is_doubtful = False
         self.detour = self.setback = None
-        if isinstance(result, NoAnswer):
+        if isinstance(result, NoResponse):
             self.setback = Setback(gateway, f"did not answer ({result.reason})")
             self.last_event = f"{gateway.url} {self.setback.what}."
             self._note_kept(call, gateway, result.was_sent)
@@ -204,14 +206,14 @@ class Delivery:
             self._end_detour()
 
     def _end_detour(self) -> None:
-        """Return to the first answer, unless the abler gateway knows the record, or that the chain has refused it."""
-        is_known = self.answer is not None and self.answer.get("status") != "unknown"
+        """Return to the first response, unless the abler gateway knows the record, or that the chain has refused it."""
+        is_known = self.response is not None and self.response.get("status") != "unknown"
         if not (is_known or (self.error and self._is_final())):
-            self.answer = self.fallback
+            self.response = self.fallback
             self.error = None
         self.fallback = None
 
-    def _note_problem(self, call: Call, gateway: Gateway, result: Answer, skipped: Sequence[Gateway]) -> None:
+    def _note_problem(self, call: Call, gateway: Gateway, result: GatewayResponse, skipped: Sequence[Gateway]) -> None:
         self.problem = result.document
         code = self.problem["code"]
         self.setback = Setback(gateway, f"answered {code[:40]!r}")
@@ -242,7 +244,7 @@ class Delivery:
         self.problem = {}
         self.is_doubtful = status in ("pending", "processing") or document.get("stale") is True
         if not self.wait or (status in ("confirmed", "completed") and self.final_field in document):
-            self.answer = document
+            self.response = document
         else:
             self.may_move = self.vote is None
             self.last_event = f"The record is {status} at {gateway.url}."
@@ -300,9 +302,9 @@ class Delivery:
         return by_state.get(str(self.problem.get("state"))) if self.vote else None
 
     def give_up(self, call: Call, why: str) -> None:
-        """End with OutcomeUnknown, unless an earlier answer is good enough."""
+        """End with OutcomeUnknown, unless an earlier response is good enough."""
         if self.fallback is not None:
-            self.answer = self.fallback
+            self.response = self.fallback
             return
         where = "".join(f", but only to {one.gateway.url}" for one in call.pool.claims_of(self.key_of)[:1])
         message = f"{why} {self.last_event} Send the same again{where}."

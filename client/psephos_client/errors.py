@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from psephos_client.answers import VoteOutcome
+from psephos_client.responses import VoteOutcome
 
 
 class PsephosError(Exception):
@@ -37,7 +37,7 @@ class NotFound(Refused):
 
 
 class OutcomeUnknown(PsephosError):
-    """The call has ended without an answer to rely on. Send the same again, with the same ids: it counts once.
+    """The call has ended without a response to rely on. Send the same again, with the same ids: it counts once.
 
     Attributes:
         outcomes: after `submit_votes`, the outcome of each vote in order, and None for each one to send again.

@@ -1,4 +1,4 @@
-"""Repeats requests until each has an outcome or the call's time is over. `delivery` judges the answers."""
+"""Repeats requests until each has an outcome or the call's time is over. `delivery` judges the responses."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -8,15 +8,15 @@ from psephos_client import preference, shapes
 from psephos_client.batching import BatchSizes, bisect
 from psephos_client.delivery import POLL_WAIT_S, Delivery, election_path, query, status_query
 from psephos_client.errors import Refused
-from psephos_client.pool import GATEWAY_WAIT_S, Answer, Call, Gateway, NoAnswer, Pause, Request, Steps
+from psephos_client.pool import GATEWAY_WAIT_S, Call, Gateway, GatewayResponse, NoResponse, Pause, Request, Steps
 
 _UNREADABLE = (400, 413, 422)  # a single vote can cause these for its whole batch, as by text that is not Unicode
 
 
 def deliver(call: Call, delivery: Delivery, *, reconsiders: bool = True) -> Steps[Any]:
-    """Send one request until it has an outcome, and return the answer's JSON. Raises Refused or OutcomeUnknown.
+    """Send one request until it has an outcome, and return the response's JSON. Raises Refused or OutcomeUnknown.
 
-    Unless it `reconsiders`, the answer of a gateway that cannot deliver is as good as any.
+    Unless it `reconsiders`, the response of a gateway that cannot deliver is as good as any.
     """
     while due := (yield from _wait_for_turn(call, [delivery])):
         gateway, _ = due
@@ -30,11 +30,11 @@ def deliver(call: Call, delivery: Delivery, *, reconsiders: bool = True) -> Step
             yield from preference.reconsider(call, gateway, [delivery])
     if delivery.error is not None:
         raise delivery.error
-    return delivery.answer
+    return delivery.response
 
 
 def deliver_votes(call: Call, votes: Sequence[Delivery]) -> Steps[dict[str, Any]]:
-    """Send votes in batches until each has ended. Returns the last answer to a whole batch, or {} if none came."""
+    """Send votes in batches until each has ended. Returns the last response to a whole batch, or {} if none came."""
     last: dict[str, Any] = {}
     sizes = BatchSizes()
     while turn := (yield from _wait_for_turn(call, votes)):
@@ -42,21 +42,28 @@ def deliver_votes(call: Call, votes: Sequence[Delivery]) -> Steps[dict[str, Any]
         batch = sizes.take(due, call.left_s)
         skipped = preference.skipped_for(call, gateway)
         result = yield from _send_batch(call, gateway, batch, sizes)
-        if isinstance(result, Answer) and result.status in _UNREADABLE and not result.is_foreign and len(batch) > 1:
+        if (
+            isinstance(result, GatewayResponse)
+            and result.status in _UNREADABLE
+            and not result.is_foreign
+            and len(batch) > 1
+        ):
             bisect(batch)
             continue
-        _back_off(call, gateway, due if isinstance(result, Answer) and result.retry_after_s else batch, result)
+        _back_off(call, gateway, due if isinstance(result, GatewayResponse) and result.retry_after_s else batch, result)
         results = [result] * len(batch)
-        if isinstance(result, Answer) and result.status < 300:
+        if isinstance(result, GatewayResponse) and result.status < 300:
             last = result.document
-            results = [_as_answer(outcome) for outcome in last["results"]]
+            results = [_as_response(outcome) for outcome in last["results"]]
         for vote, own in zip(batch, results, strict=True):
             vote.note(call, gateway, own, skipped)
         yield from preference.reconsider(call, gateway, batch)
     return last
 
 
-def _send_batch(call: Call, gateway: Gateway, batch: list[Delivery], sizes: BatchSizes) -> Steps[Answer | NoAnswer]:
+def _send_batch(
+    call: Call, gateway: Gateway, batch: list[Delivery], sizes: BatchSizes
+) -> Steps[GatewayResponse | NoResponse]:
     """Make one attempt, and let `sizes` learn from its time."""
     body = b'{"votes":[%b]}' % b",".join(vote.request.body for vote in batch)
     wait_s = POLL_WAIT_S if all(vote.acknowledged_by is gateway for vote in batch) else GATEWAY_WAIT_S
@@ -64,23 +71,27 @@ def _send_batch(call: Call, gateway: Gateway, batch: list[Delivery], sizes: Batc
     request = Request("POST", "/api/votes/batch", shape, body, wait_s, sizes.expected_s(batch))
     began_s = call.pool.clock()
     result = yield from call.attempt(gateway, request, next((vote.setback for vote in batch if vote.setback), None))
-    if isinstance(result, Answer) and result.status < 300:
+    if isinstance(result, GatewayResponse) and result.status < 300:
         outcomes = zip(batch, result.document["results"], strict=True)
         taken = [vote for vote, outcome in outcomes if outcome["status"] not in ("rejected", "not_taken")]
-        sizes.note_answer(taken, call.pool.clock() - began_s)
-    elif result.was_sent if isinstance(result, NoAnswer) else result.is_foreign:  # a proxy may time out, too
-        sizes.note_no_answer(batch)
+        sizes.note_response(taken, call.pool.clock() - began_s)
+    elif result.was_sent if isinstance(result, NoResponse) else result.is_foreign:  # a proxy may time out, too
+        sizes.note_no_response(batch)
     return result
 
 
-def _as_answer(outcome: dict[str, Any]) -> Answer:
+def _as_response(outcome: dict[str, Any]) -> GatewayResponse:
     """A vote's outcome in a batch, as if the vote had been sent alone."""
     status = {"rejected": 409, "not_taken": 503}.get(outcome["status"])
-    return Answer(200, outcome) if status is None else Answer(status, {**outcome, "detail": outcome["reason"]})
+    return (
+        GatewayResponse(200, outcome)
+        if status is None
+        else GatewayResponse(status, {**outcome, "detail": outcome["reason"]})
+    )
 
 
-def _back_off(call: Call, gateway: Gateway, sent: Sequence[Delivery], result: Answer | NoAnswer) -> None:
-    asked_s = result.retry_after_s if isinstance(result, Answer) else 0
+def _back_off(call: Call, gateway: Gateway, sent: Sequence[Delivery], result: GatewayResponse | NoResponse) -> None:
+    asked_s = result.retry_after_s if isinstance(result, GatewayResponse) else 0
     at_s = call.pool.clock() + asked_s + call.backoff_s(sent[0].attempts)
     for delivery in sent:
         delivery.not_before_s[gateway] = at_s
@@ -92,7 +103,7 @@ def _wait_for_turn(call: Call, deliveries: Sequence[Delivery]) -> Steps[tuple[Ga
     ready = [
         delivery
         for delivery in waiting
-        if delivery.after is None or delivery.after.answer or isinstance(delivery.after.error, Refused)
+        if delivery.after is None or delivery.after.response or isinstance(delivery.after.error, Refused)
     ]
     yield from _release_stranded(call, ready)
     if any(delivery.follows_preference(call) for delivery in ready):

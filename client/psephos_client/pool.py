@@ -27,7 +27,7 @@ PAUSE_S_MAX = 2.0
 ABILITY_S = 5.0  # what a gateway has said of its level is believed for this long
 ELECTIONS_MAX = 4_096  # that a client remembers
 FILE_TYPES = ("application/x-tar", "application/octet-stream", "text/csv", "text/plain")  # of a gateway's downloads
-DEPTH_MAX = 64  # of the arrays and objects in an answer
+DEPTH_MAX = 64  # of the arrays and objects in a response
 _NO_MARKS = bytes(set(range(256)) - set(b'"[]{}'))
 
 
@@ -41,7 +41,7 @@ class Ability(IntEnum):
 
 @dataclass(eq=False)
 class Gateway:
-    """A gateway's health. `failures` counts the times in a row that it gave no answer."""
+    """A gateway's health. `failures` counts the times in a row that it gave no response."""
 
     url: str
     failures: int = 0
@@ -50,13 +50,13 @@ class Gateway:
     ability: Ability = Ability.DELIVERS
     ability_at_s: float = -math.inf  # when that was last learnt
 
-    def note_answer(self, now_s: float, answer: "Answer") -> None:
+    def note_response(self, now_s: float, response: "GatewayResponse") -> None:
         """It has answered. Back off only after a server error."""
         self.failures = 0
-        self._note_ability(now_s, answer.document)
+        self._note_ability(now_s, response.document)
         # A back-off diverts all votes, so being cut off must cause none: see `preference`.
-        if answer.status >= 500 and answer.document["code"] != "no-validator":
-            self.backoff_until_s = now_s + min(max(answer.retry_after_s, BACKOFF_S_MIN), BACKOFF_S_MAX)
+        if response.status >= 500 and response.document["code"] != "no-validator":
+            self.backoff_until_s = now_s + min(max(response.retry_after_s, BACKOFF_S_MIN), BACKOFF_S_MAX)
         else:
             self.backoff_until_s = -math.inf
 
@@ -72,7 +72,7 @@ class Gateway:
         self.ability_at_s = now_s
 
     def is_down(self, now_s: float) -> bool:
-        """Whether the client is backing off from it, because it gave no answer."""
+        """Whether the client is backing off from it, because it gave no response."""
         return self.failures > 0 and now_s < self.backoff_until_s
 
     def note_failure(self, now_s: float, lost_s: float) -> None:
@@ -106,7 +106,7 @@ class Pool:
     movable: dict[str, bool] = field(default_factory=dict)  # by election: it has neither `revote` nor a random key
 
     def note_election(self, election_id: str, election: Mapping[str, Any]) -> None:
-        """Remember whether an election's votes may follow the preference, if this answer shows its definition."""
+        """Remember whether an election's votes may follow the preference, if this response shows its definition."""
         if "revote" in election and "voter_key" in election:
             if len(self.movable) >= ELECTIONS_MAX:
                 self.movable.clear()
@@ -166,14 +166,14 @@ class Response(NamedTuple):
     media_type: str = ""
 
 
-class NoAnswer(NamedTuple):
+class NoResponse(NamedTuple):
     """A result of `Send`. `was_sent` is False only if the request has surely not left."""
 
     reason: str
     was_sent: bool
 
 
-class Answer(NamedTuple):
+class GatewayResponse(NamedTuple):
     """A gateway's JSON. From status 300 on it is a problem, and has `code` and `detail`. A file is in `file`."""
 
     status: int
@@ -221,12 +221,14 @@ class Call:
         """Wait between two polls, but not beyond the deadline."""
         yield Pause(max(min(self.backoff_s(repeats), self.left_s), 0))
 
-    def attempt(self, gateway: Gateway, request: Request, after: Setback | None = None) -> Steps[Answer | NoAnswer]:
+    def attempt(
+        self, gateway: Gateway, request: Request, after: Setback | None = None
+    ) -> Steps[GatewayResponse | NoResponse]:
         """Send a request once, and note what that shows of the gateway's health."""
         began_s = self.pool.clock()
         failures = gateway.failures
         if began_s >= self.end_s:
-            return NoAnswer("no time was left", was_sent=False)
+            return NoResponse("no time was left", was_sent=False)
         share_s = (self.end_s - began_s) / (2 if self.others(gateway) else 1)  # leave time for another gateway
         wait_s = min(request.wait_s, int(share_s / 2))
         # A gateway that is not asked to wait answers at once under overload, and without a quorum.
@@ -237,17 +239,17 @@ class Call:
         if failures:  # one call finds out whether it is back, while the others stay away
             gateway.backoff_until_s = max(gateway.backoff_until_s, began_s + idle_timeout_s)
         result = yield Send(gateway, request, headers, idle_timeout_s, self.end_s, after)
-        answer: Answer | NoAnswer = _read(result, request) if isinstance(result, Response) else result
+        response: GatewayResponse | NoResponse = _read(result, request) if isinstance(result, Response) else result
         now_s = self.pool.clock()
         gateway.note_delay(now_s - began_s - excused_s)
-        if isinstance(answer, Answer) and not answer.is_foreign:
-            gateway.note_answer(now_s, answer)
+        if isinstance(response, GatewayResponse) and not response.is_foreign:
+            gateway.note_response(now_s, response)
         elif request is _READY and isinstance(result, Response):
             # A gateway that is not ready says 503. Anything else is from a proxy that does not pass this route on.
             gateway.ability = Ability.CANNOT_DELIVER if result.status == 503 else Ability.DELIVERS
         elif gateway.failures == failures:  # attempts that fail together count once
             gateway.note_failure(now_s, now_s - began_s)
-        return answer
+        return response
 
     def check_ability(self, gateway: Gateway) -> Steps[None]:
         """Ask a gateway for its level, unless it has told that lately."""
@@ -258,16 +260,16 @@ class Call:
             gateway.ability_at_s = self.pool.clock()
 
     def ask_once(self, gateways: Sequence[Gateway], request: Request) -> Steps[dict[str, Any]]:
-        """The first successful answer, with one attempt at each of these gateways; {} if there is none."""
+        """The first successful response, with one attempt at each of these gateways; {} if there is none."""
         for gateway in gateways:
             result = yield from self.attempt(gateway, request)
-            if isinstance(result, Answer) and result.status < 300:
+            if isinstance(result, GatewayResponse) and result.status < 300:
                 return result.document
         return {}
 
 
 def _parse(content: bytes) -> Any:
-    """The JSON in an answer; None if there is none, or if it is deeper than DEPTH_MAX.
+    """The JSON in a response; None if there is none, or if it is deeper than DEPTH_MAX.
 
     RecursionError is no guard: web3's libraries raise the limit so far that deep JSON would crash the process.
     """
@@ -281,16 +283,20 @@ def _parse(content: bytes) -> Any:
         return None
 
 
-def _read(response: Response, request: Request) -> Answer | NoAnswer:
+def _read(response: Response, request: Request) -> GatewayResponse | NoResponse:
     """Parse a response. An error that is no gateway's gets a code like `http-502`."""
     status = response.status
     if status == 200 and request.takes_file and response.media_type in FILE_TYPES:
-        return Answer(status, {"file": response.content})
+        return GatewayResponse(status, {"file": response.content})
     document = _parse(response.content)
     if status < 300:
         is_ours = request.shape(document)
-        return Answer(status, document) if is_ours else NoAnswer("its answer is no gateway's JSON", was_sent=True)
+        return (
+            GatewayResponse(status, document)
+            if is_ours
+            else NoResponse("its answer is no gateway's JSON", was_sent=True)
+        )
     if not shapes.problem(status, document):
         detail = f"A server that is no gateway, perhaps a proxy, answers {status}."
         document = {"status": status, "code": f"http-{status}", "detail": detail}
-    return Answer(status, document, response.retry_after_s)
+    return GatewayResponse(status, document, response.retry_after_s)

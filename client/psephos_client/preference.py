@@ -4,8 +4,8 @@ A gateway that is cut off from the validators never fails: it journals each reco
 reads from its last proven state. So failover alone would stay with it, while a healthy gateway stands idle.
 
 The `level` and `stale` of each response give a gateway its `Ability`. Requests prefer the ablest gateway. If a less
-able one has answered anyway, `reconsider` decides whether that answer is enough. When no gateway is abler, as without a
-quorum, nothing changes. A gateway that is avoided gets no requests, so `/ready` tells when it has recovered.
+able one has answered anyway, `reconsider` decides whether that response is enough. When no gateway is abler, as without
+a quorum, nothing changes. A gateway that is avoided gets no requests, so `/ready` tells when it has recovered.
 
 Preference must never reverse a voter's votes. Suppose that an election has `revote`, vote A is pending at the first
 gateway, and the voter's newer vote B is confirmed at the second. The first gateway knows a repeat of A for what it is.
@@ -35,7 +35,7 @@ def skipped_for(call: Call, chosen: Gateway) -> list[Gateway]:
 
 
 def reconsider(call: Call, gateway: Gateway, answered: Sequence[Delivery]) -> Steps[None]:
-    """Ask an abler gateway, if there is one, wherever this gateway's answer may be due to its being cut off."""
+    """Ask an abler gateway, if there is one, wherever this gateway's response may be due to its being cut off."""
     doubtful = [delivery for delivery in answered if delivery.is_doubtful]
     if not doubtful or not call.others(gateway):
         return

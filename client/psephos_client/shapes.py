@@ -1,6 +1,6 @@
-"""Tells a gateway's answer from other JSON, such as a proxy's `200 {"message": "ok"}`.
+"""Tells a gateway's response from other JSON, such as a proxy's `200 {"message": "ok"}`.
 
-A shape asks for what the client reads, and for a field that marks the answer.
+A shape asks for what the client reads, and for a field that marks the response.
 """
 
 from collections.abc import Callable
@@ -30,22 +30,22 @@ def problem(status: int, document: Any) -> bool:
 
 
 def anything(document: Any) -> bool:
-    """The answer of a route that the client does not know."""
+    """The response of a route that the client does not know."""
     return _has(document)
 
 
 def readiness(document: Any) -> bool:
-    """The answer of `/ready`."""
+    """The response of `/ready`."""
     return _has(document, "ready", "level")
 
 
 def taken(document: Any) -> bool:
-    """The answer to a vote, or to the creation or a change of an election."""
+    """The response to a vote, or to the creation or a change of an election."""
     return _says(document, ("confirmed", "pending"), "election_id")
 
 
 def batch(count: int, document: Any) -> bool:
-    """The answer to a batch of `count` votes."""
+    """The response to a batch of `count` votes."""
     if not (_has(document, "results") and _has(document.get("summary")) and isinstance(document["results"], list)):
         return False
     return len(document["results"]) == count and all(
@@ -84,7 +84,7 @@ def validators(document: Any) -> bool:
 
 
 def anchor_taken(document: Any) -> bool:
-    """The answer to an anchor."""
+    """The response to an anchor."""
     return _says(document, ("pending", "processing", "completed", "failed"), "merkle_root")
 
 
@@ -99,7 +99,7 @@ def verification(document: Any) -> bool:
 
 
 def anchor_retried(document: Any) -> bool:
-    """The answer to the retry of an anchor."""
+    """The response to the retry of an anchor."""
     return _has(document, "anchor_id", "job_id")
 
 

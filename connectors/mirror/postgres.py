@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 SCHEMA = "psephos"
 CONNECT_S = 10.0
 CLOSE_S = 2.0
-ANSWER_S = 10.0  # for a whole transaction. It doubles each time that it runs out, so that slow work ends, too.
+RESPONSE_S = 10.0  # for a whole transaction. It doubles each time that it runs out, so that slow work ends, too.
 _BEGIN = (
     f"BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL search_path = {SCHEMA}; SET LOCAL lock_timeout = '5s'; "
     "SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = '60s'"
@@ -55,7 +55,7 @@ class PostgresStore:
         """`url` begins with postgresql://. Parameters that only other drivers know are logged and left out."""
         self._url, self._connect_timeout = _read_url(url)
         self._connection: asyncpg.Connection | None = None
-        self._answer_s: dict[str, float] = {}  # time limits that have been doubled, by kind of work
+        self._response_s: dict[str, float] = {}  # time limits that have been doubled, by kind of work
         self._unfinished: asyncpg.Record | None = None  # server process and start time of the open transaction
 
     async def open(self, domain: Domain) -> bytes | None:
@@ -162,7 +162,7 @@ class PostgresStore:
         Raises StoreNotFound for the errors in `not_found`, and StoreUnavailable for all other errors of the database.
         """
         connection = self._connection
-        limit_s = self._answer_s.get(work, ANSWER_S)
+        limit_s = self._response_s.get(work, RESPONSE_S)
         if connection is None or connection.is_closed():
             raise StoreUnavailable("the connection to PostgreSQL has ended")
         try:
@@ -174,14 +174,14 @@ class PostgresStore:
         except BaseException as error:
             connection.terminate()  # a ROLLBACK might never be answered
             if isinstance(error, TimeoutError):
-                self._answer_s[work] = 2 * limit_s
+                self._response_s[work] = 2 * limit_s
                 raise StoreUnavailable(f"PostgreSQL gave no answer within {limit_s:g} s while {work}") from None
             if isinstance(error, _ERRORS):
                 kind = StoreNotFound if isinstance(error, not_found) else StoreUnavailable
                 raise kind(f"PostgreSQL, while {work}: {str(error) or type(error).__name__}") from None
             raise
         self._unfinished = None
-        self._answer_s.pop(work, None)
+        self._response_s.pop(work, None)
 
 
 def _read_url(url: str) -> tuple[str, str | None]:

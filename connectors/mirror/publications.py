@@ -1,4 +1,4 @@
-"""Asks a gateway which blocks were published in public chains, and checks each answer: the gateway is not trusted."""
+"""Asks a gateway which blocks were published in public chains, and checks each response: the gateway is not trusted."""
 
 import asyncio
 import json

@@ -9,7 +9,7 @@ Three rules keep it from wasting money:
 
 - Only one nonce is in use at a time, and a signed transaction is on disk before it is sent (`state.py`).
 - A fact is what more than half of the endpoints say (`endpoints.py`).
-- A missing answer is never taken for a no. Only a final public block ends the wait for a transaction.
+- A missing response is never taken for a no. Only a final public block ends the wait for a transaction.
 
 `rewind.py` makes a stopped publisher accept the validators' chain after a loss.
 

@@ -18,8 +18,8 @@ log = logging.getLogger(__name__)
 
 TIMEOUT_S = 10.0
 RETRY_AFTER_S = 60.0
-ANSWER_BYTES_MAX = 64 << 10  # the answers list no publications
-ANSWER_VALUES_MAX = 256
+RESPONSE_BYTES_MAX = 64 << 10  # the responses list no publications
+RESPONSE_VALUES_MAX = 256
 FOR_GOOD = (400, 409, 413, 422)  # statuses that concern the publication itself, not the gateway or the API key
 
 
@@ -64,7 +64,7 @@ class Deliveries:
         url = f"{gateway.rstrip('/')}/api/publications"
         if (latest := self._latest[gateway]) is None:
             content = await self._ask("GET", f"{url}?network={self._network}&after={JSON_SAFE_MAX}")
-            latest = parse_json(content, ANSWER_VALUES_MAX)["latest_height"] or 0
+            latest = parse_json(content, RESPONSE_VALUES_MAX)["latest_height"] or 0
         for path in documents:
             if (height := int(path.stem)) > latest:
                 try:
@@ -75,8 +75,8 @@ class Deliveries:
         self._latest[gateway] = latest
 
     async def _ask(self, method: str, url: str, body: object = None) -> bytes:
-        """The body of a successful answer. Raises httpx.HTTPError, TimeoutError or ValueError."""
-        status, content = await fetch_async(self._http, method, url, ANSWER_BYTES_MAX, body)
+        """The body of a successful response. Raises httpx.HTTPError, TimeoutError or ValueError."""
+        status, content = await fetch_async(self._http, method, url, RESPONSE_BYTES_MAX, body)
         if not 200 <= status < 300:
             fault = Refused if status in FOR_GOOD else ValueError
             raise fault(f"status {status}: {content[:200].decode(errors='replace')}")

@@ -1,4 +1,4 @@
-"""Several JSON-RPC endpoints of one public chain: an answer counts if more than half of them agree."""
+"""Several JSON-RPC endpoints of one public chain: a response counts if more than half of them agree."""
 
 import asyncio
 from collections import Counter
@@ -7,18 +7,18 @@ from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 from light.following.call_meter import Transfer
-from light.following.rpc_client import RpcClient, RpcFailure, gather_answers, hex_int
+from light.following.rpc_client import RpcClient, RpcFailure, gather_responses, hex_int
 from serving.network.link_estimate import SLOWEST_BYTES_PER_S
 
 TIMEOUT_S = 10.0
-ANSWER_BYTES_MAX = 32 << 20  # the largest blocks, with their transactions, are a few megabytes in size
-LARGE_WITHIN_S = TIMEOUT_S + ANSWER_BYTES_MAX / SLOWEST_BYTES_PER_S
+RESPONSE_BYTES_MAX = 32 << 20  # the largest blocks, with their transactions, are a few megabytes in size
+LARGE_WITHIN_S = TIMEOUT_S + RESPONSE_BYTES_MAX / SLOWEST_BYTES_PER_S
 
 T = TypeVar("T", bound=Hashable)
 
 
 class NoMajority(RuntimeError):
-    """Too few endpoints gave the same answer. The caller should try again later."""
+    """Too few endpoints gave the same response. The caller should try again later."""
 
 
 class Endpoints:
@@ -31,7 +31,7 @@ class Endpoints:
             connections_max=4 * len(self.urls),
             hosts=len(self.urls),
             user_agent="psephos",
-            answer_bytes_max=ANSWER_BYTES_MAX,
+            response_bytes_max=RESPONSE_BYTES_MAX,
         )
 
     async def close(self) -> None:
@@ -39,11 +39,11 @@ class Endpoints:
         await self._rpc.close()
 
     async def ask(self, url: str, method: str, *parameters: object) -> Any:
-        """One endpoint's answer. Raises RpcFailure or ValidatorRefusal."""
+        """One endpoint's response. Raises RpcFailure or ValidatorRefusal."""
         return await self._rpc.call(url, method, parameters, TIMEOUT_S)
 
     async def ask_large(self, url: str, method: str, *parameters: object) -> Any:
-        """Like `ask`, for an answer that may need long on a low-bandwidth link."""
+        """Like `ask`, for a response that may need long on a low-bandwidth link."""
         try:
             async with asyncio.timeout(LARGE_WITHIN_S):
                 return await self._rpc.call(url, method, parameters, TIMEOUT_S, Transfer())
@@ -51,8 +51,8 @@ class Endpoints:
             raise RpcFailure(f"has not finished its answer within {LARGE_WITHIN_S:.0f} s") from None
 
     async def ask_all(self, method: str, *parameters: object) -> list[Any]:
-        """Call all endpoints. Returns the answer of each, or the RpcFailure or ValidatorRefusal that it caused."""
-        return await gather_answers(self.ask(url, method, *parameters) for url in self.urls)
+        """Call all endpoints. Returns the response of each, or the RpcFailure or ValidatorRefusal that it caused."""
+        return await gather_responses(self.ask(url, method, *parameters) for url in self.urls)
 
     async def number(self, method: str, *parameters: object, field: str | None = None) -> int:
         """The largest N for which a majority of the endpoints report at least N. Raises NoMajority.
@@ -61,28 +61,30 @@ class Endpoints:
         """
         found = []
         faults = []
-        for url, answer in zip(self.urls, await self.ask_all(method, *parameters), strict=True):
-            value = answer.get(field) if field is not None and isinstance(answer, dict) else answer
+        for url, response in zip(self.urls, await self.ask_all(method, *parameters), strict=True):
+            value = response.get(field) if field is not None and isinstance(response, dict) else response
             try:
                 found.append(hex_int(value))
             except RpcFailure as fault:
-                faults.append(f"{host_of(url)}: {answer if isinstance(answer, Exception) else fault}")
+                faults.append(f"{host_of(url)}: {response if isinstance(response, Exception) else fault}")
         if len(found) < self.majority:
             raise NoMajority(f"only {len(found)} of {len(self.urls)} endpoints answer {method} ({'; '.join(faults)})")
         return sorted(found, reverse=True)[self.majority - 1]
 
     async def agreed(self, method: str, *parameters: object, read: Callable[[Any], T]) -> T:
-        """The value that `read` finds in the answers of a majority. Raises NoMajority.
+        """The value that `read` finds in the responses of a majority. Raises NoMajority.
 
-        Null, an error, and an answer that `read` fails on are no answers: the endpoint may just be behind or busy.
+        Null, an error, and a response that `read` fails on are no responses: the endpoint may just be behind or busy.
         """
         said: Counter[T] = Counter()
         faults = []
-        for url, answer in zip(self.urls, await self.ask_all(method, *parameters), strict=True):
+        for url, response in zip(self.urls, await self.ask_all(method, *parameters), strict=True):
             try:
-                said[read(answer)] += 1
+                said[read(response)] += 1
             except (RpcFailure, KeyError, TypeError):
-                faults.append(f"; {host_of(url)}: {answer if isinstance(answer, Exception) else 'does not have it'}")
+                faults.append(
+                    f"; {host_of(url)}: {response if isinstance(response, Exception) else 'does not have it'}"
+                )
         for value, count in said.items():
             if count >= self.majority:
                 return value

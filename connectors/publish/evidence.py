@@ -32,7 +32,7 @@ _BYTES = frozenset(("to", "from", "input", "sourceHash"))
 
 
 class BadEvidence(ValueError):
-    """An endpoint's answer fails verification, or has fields that this version does not know."""
+    """An endpoint's response fails verification, or has fields that this version does not know."""
 
 
 def encode_header(block: Mapping[str, Any]) -> bytes:

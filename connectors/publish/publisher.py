@@ -3,7 +3,7 @@
 Only one nonce is in use at a time, and each signed transaction is saved to disk before it is sent. A crash, a
 reorganisation or a dropped transaction can therefore delay a publication, but never makes the account pay twice.
 
-Endpoints lag behind, lose receipts and limit requests. So a missing answer proves nothing: only final public blocks
+Endpoints lag behind, lose receipts and limit requests. So a missing response proves nothing: only final public blocks
 show what became of a nonce.
 """
 
@@ -150,12 +150,12 @@ class Publisher:
         ask = self._endpoints
         state = self.state
         signed = self.state.sent[-1]
-        answers = await ask.ask_all("eth_sendRawTransaction", signed.raw)
-        refusals = [str(answer) for answer in answers if isinstance(answer, ValidatorRefusal)]
-        is_there = any(isinstance(answer, str) for answer in answers) or any(map(_ALREADY_THERE.search, refusals))
+        responses = await ask.ask_all("eth_sendRawTransaction", signed.raw)
+        refusals = [str(response) for response in responses if isinstance(response, ValidatorRefusal)]
+        is_there = any(isinstance(response, str) for response in responses) or any(map(_ALREADY_THERE.search, refusals))
         if refusals and not is_there:  # other words may also mean that the endpoint has the transaction already
             known = await ask.ask_all("eth_getTransactionByHash", signed.hash)
-            is_there = any(isinstance(answer, dict) and answer.get("blockNumber") is None for answer in known)
+            is_there = any(isinstance(response, dict) and response.get("blockNumber") is None for response in known)
         if is_there:
             if state.accepted_s is None:
                 state.accepted_s = now_s
@@ -164,7 +164,7 @@ class Publisher:
         if len(too_cheap := list(filter(_TOO_CHEAP.search, refusals))) >= ask.majority:
             return _Reception.TOO_CHEAP, too_cheap[0]
         return _Reception.UNCLEAR, "; ".join(
-            f"{host_of(url)}: {one}" for url, one in zip(ask.urls, answers, strict=True)
+            f"{host_of(url)}: {one}" for url, one in zip(ask.urls, responses, strict=True)
         )
 
     async def _market(self) -> Market:

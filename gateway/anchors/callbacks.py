@@ -17,7 +17,7 @@ from gateway.anchors.callback_files import Callback, Ended
 from gateway.config import CallbacksConfig
 from gateway.messages.problems import Forbidden, Invalid, Problem, Unavailable
 from gateway.messages.requests import show_batch_id
-from gateway.messages.responses import CallbackAnswer
+from gateway.messages.responses import CallbackResponse
 from light.checking.records import Anchor
 from serving.disk.keyfiles import read_or_make_secret
 from serving.network.authorities import HTTPS
@@ -36,7 +36,7 @@ URL_BYTES_MAX = 2_048
 BACKOFF_S_MAX = 3_600.0
 AT_ONCE = 8  # callbacks that are sent to one host at the same time
 BACKOFF_S = 0.1  # a sender's pause after a failure, so that a host which refuses connections costs little work
-HOLD_S = 1.25  # the caller has a second to store the answer to its anchor, and that answer has time to travel
+HOLD_S = 1.25  # the caller has a second to store the response to its anchor, and that response has time to travel
 KEPT = {"delivered": 10_000, "failed": 100_000}  # the newest callbacks that have ended are remembered
 WRITERS = 16
 _PORTS = {"http": 80, "https": 443}
@@ -128,7 +128,7 @@ class Callbacks:
         """Return the ids of batches that have no final outcome yet. This includes failed anchors, which are retried."""
         return [callback.batch_id for callback in self._open.values() if not callback.ended]
 
-    def view(self, batch_id: bytes) -> CallbackAnswer | None:
+    def view(self, batch_id: bytes) -> CallbackResponse | None:
         """A batch's callback as callers see it; None if none is known."""
         known = self._find(batch_id)
         return None if known is None else {"status": known.status, "attempts": known.attempts}
@@ -304,11 +304,11 @@ class Callbacks:
                 self._http.stream(
                     "POST", target, content=data, headers=headers, timeout=None, follow_redirects=False
                 ) as response,
-            ):  # the answer's body is not needed, and may be long
+            ):  # the response's body is not needed, and may be long
                 return None if response.is_success else f"answered {response.status_code}"
         except TimeoutError:
             return f"no answer within {self._config.timeout_ms} ms (setting `callbacks.timeout_ms`)"
-        except httpx.RemoteProtocolError:  # its text quotes the answer, which may repeat the secret headers
+        except httpx.RemoteProtocolError:  # its text quotes the response, which may repeat the secret headers
             return "the server closed the connection, or its answer is not HTTP"
         # A caller chose the URL, and httpx passes on the errors of the libraries that encode its host and connect.
         except (httpx.HTTPError, httpx.InvalidURL, OSError, UnicodeError) as error:

@@ -18,7 +18,7 @@ from gateway.anchors.publications import Publications
 from gateway.config import AnchorsConfig
 from gateway.messages.problems import Invalid, anchor_exists, refused
 from gateway.messages.requests import show_batch_id
-from gateway.messages.responses import AnchorAnswer, AnchorStats, AnchorStatus, CallbackAnswer, RefusedAnchor
+from gateway.messages.responses import AnchorResponse, AnchorStats, AnchorStatus, CallbackResponse, RefusedAnchor
 from gateway.messages.timestamps import format_time
 from gateway.outbox.entry import Entry
 from gateway.outbox.membership import Membership
@@ -44,7 +44,7 @@ STATUSES: tuple[AnchorStatus, ...] = get_args(AnchorStatus)
 
 
 class _PublicFields(TypedDict, total=False):
-    """The fields of an `AnchorAnswer` that a publication on a public chain replaces."""
+    """The fields of an `AnchorResponse` that a publication on a public chain replaces."""
 
     status: AnchorStatus
     transaction_id: str | None
@@ -283,7 +283,7 @@ class AnchorService:
         status: AnchorStatus = "completed" if isinstance(known, ChainRecord) else status_of(known)
         return "processing" if status == "completed" and self._public_fields(known.location) == _UNPUBLISHED else status
 
-    def view(self, known: Entry[Anchor] | ChainRecord) -> AnchorAnswer:
+    def view(self, known: Entry[Anchor] | ChainRecord) -> AnchorResponse:
         """Format an anchor for the API, and add the fields from `_public_fields` if the anchor is final."""
         anchor = anchor_in(known)
         callback = self._callbacks.view(anchor.batch_id)
@@ -401,14 +401,14 @@ class AnchorService:
             await asyncio.sleep(self._config.stats_refresh_s)
             log.info("anchors: %s", await self.stats())
 
-    async def page(self, status: str | None, cursor: str | None, limit: int) -> tuple[list[AnchorAnswer], str | None]:
+    async def page(self, status: str | None, cursor: str | None, limit: int) -> tuple[list[AnchorResponse], str | None]:
         """One page of anchors, formatted for the API, and the next page's cursor.
 
         Anchors that are not on the chain come first, then final anchors. Both groups are sorted newest first. Raises
         Invalid for an invalid cursor, or NoValidator if the chain is needed and cannot be read.
         """
         waiting_below, index_below = _read_cursor(cursor)
-        shown: list[AnchorAnswer] = []
+        shown: list[AnchorResponse] = []
         if index_below is None and status != "completed":  # the cursor has not reached the final anchors yet
             waiting = await self._listed_off_chain(status, waiting_below)
             shown = [self.view(entry) for entry in waiting[:limit]]
@@ -487,8 +487,8 @@ def format_anchor(
     anchor: Anchor,
     entry: Entry[Anchor] | None,
     on_chain: ChainRecord | None,
-    callback: CallbackAnswer | None,
-) -> AnchorAnswer:
+    callback: CallbackResponse | None,
+) -> AnchorResponse:
     """Format an anchor for the API.
 
     `entry` is None if the anchor is not in this gateway's memory. In that case, `retry_count` is null, and every time

@@ -1,6 +1,6 @@
 """HTTP for the gateway's core: its routes, and the middleware that the extensions' routes pass, too.
 
-A route is a function with the decorator `operations.operation`, which declares its path, scope, body and answers.
+A route is a function with the decorator `operations.operation`, which declares its path, scope, body and responses.
 `gateway.server` builds the router from these declarations, and an extension builds the OpenAPI document. A route
 parses the request, calls a service, and chooses the status of a success. The middleware `common.problems` admits each
 request, and turns every error into a problem document.

@@ -4,7 +4,7 @@ import time
 
 from aiohttp import web
 
-from gateway.api.common import GATEWAY, Json, answer
+from gateway.api.common import GATEWAY, Json, respond
 from gateway.api.operations import Admission, operation
 from gateway.messages import responses
 from gateway.messages.timestamps import format_time
@@ -22,7 +22,7 @@ async def validators_health(request: web.Request) -> Json[responses.ValidatorsHe
         "total": total,
         "health_percentage": round(100 * healthy / total, 2),
     }
-    return answer({"timestamp": format_time(time.time()), "validators": validators_view(pool), "summary": summary})
+    return respond({"timestamp": format_time(time.time()), "validators": validators_view(pool), "summary": summary})
 
 
 @operation("POST /api/admin/validators/refresh-status", "admin", "admin", responses.ValidatorsRefreshed)
@@ -31,7 +31,7 @@ async def refresh_status(request: web.Request) -> Json[responses.ValidatorsRefre
     pool = request.app[GATEWAY].pool
     await pool.probe_all()
     now = format_time(time.time())
-    return answer({"message": "Validator status refreshed", "validators": validators_view(pool), "timestamp": now})
+    return respond({"message": "Validator status refreshed", "validators": validators_view(pool), "timestamp": now})
 
 
 def validators_view(pool: Pool) -> list[responses.ValidatorHealth]:

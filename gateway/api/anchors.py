@@ -6,7 +6,7 @@ from aiohttp import web
 
 from gateway.anchors.kind import has_lost
 from gateway.anchors.service import CURSOR_PATTERN, STATUSES, status_of
-from gateway.api.common import GATEWAY, Json, answer, number_of, read_body
+from gateway.api.common import GATEWAY, Json, number_of, read_body, respond
 from gateway.api.operations import Admission, Parameter, Reply, in_path, in_query, number, operation
 from gateway.messages import responses
 from gateway.messages.problems import Problem, not_valid
@@ -61,7 +61,7 @@ _PAGE = Reply(responses.AnchorPage, "One page.")
 async def submit(request: web.Request) -> Json[responses.AnchorReceived]:
     """Submit an anchor. The status is 202 if the anchor is new, and 200 if the same anchor is already known.
 
-    If the batch already has a different anchor, the status is 409, and the answer includes the existing anchor.
+    If the batch already has a different anchor, the status is 409, and the response includes the existing anchor.
     """
     gateway = request.app[GATEWAY]
     body = await read_body(request, AnchorBody)
@@ -71,7 +71,7 @@ async def submit(request: web.Request) -> Json[responses.AnchorReceived]:
     known = gateway.anchors.entry(anchor.batch_id)
     # Unless this gateway has seen its own anchor become final, another gateway may have anchored the batch.
     is_reported = (known is None or known.location is None) and bool(await look_up(gateway, [anchor.batch_id]))
-    return answer(*await store(gateway, anchor, is_reported, body.callback_url))
+    return respond(*await store(gateway, anchor, is_reported, body.callback_url))
 
 
 def anchor_of(body: AnchorBody) -> Anchor:
@@ -91,7 +91,7 @@ async def look_up(gateway: Gateway, batch_ids: Sequence[bytes]) -> set[bytes]:
 async def store(
     gateway: Gateway, anchor: Anchor, is_reported: bool, callback_url: str | None = None
 ) -> tuple[responses.AnchorReceived, int]:
-    """Store an anchor after its batch has been looked up, unless it is known. Returns the answer and its HTTP status.
+    """Store an anchor after its batch has been looked up, unless it is known. Returns the response and its HTTP status.
 
     Set `is_reported` if `look_up` returned this batch's id.
     """
@@ -100,7 +100,7 @@ async def store(
 
 
 def acknowledgement(anchor: Anchor, status: responses.AnchorStatus) -> responses.AnchorReceived:
-    """The body of the answer to a submitted anchor."""
+    """The body of the response to a submitted anchor."""
     batch_id = anchor.batch_id
     return {
         "anchor_id": anchor_id(batch_id),
@@ -126,15 +126,15 @@ def unknown_anchor(batch_id: bytes) -> Problem:
     return Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
 
 
-@operation("GET /v1/anchor/{batch_id}", "read", "anchors", responses.AnchorAnswer, BATCH_PATH, problems=(404, 503))
-async def show(request: web.Request) -> Json[responses.AnchorAnswer]:
+@operation("GET /v1/anchor/{batch_id}", "read", "anchors", responses.AnchorResponse, BATCH_PATH, problems=(404, 503))
+async def show(request: web.Request) -> Json[responses.AnchorResponse]:
     """Show an anchor by its batch id. The anchor id also works if this gateway has seen the anchor recently."""
     gateway = request.app[GATEWAY]
     batch_id = batch_in(request, "batch_id")
     known = await gateway.anchors.find(batch_id)
     if known is None:
         raise unknown_anchor(batch_id)
-    return answer(gateway.anchors.view(known))
+    return respond(gateway.anchors.view(known))
 
 
 @operation(
@@ -161,7 +161,7 @@ async def retry(request: web.Request) -> Json[responses.AnchorRetried]:
     if not await gateway.anchors.retry_callback(known) and status != "failed":
         raise Problem(400, "not-failed", f"This anchor is {status}.")
     message = "Retry started. Processing in background."
-    return answer({"message": message, "anchor_id": anchor_id(batch_id), "job_id": job_id(batch_id)})
+    return respond({"message": message, "anchor_id": anchor_id(batch_id), "job_id": job_id(batch_id)})
 
 
 @operation(
@@ -186,10 +186,10 @@ async def listing(request: web.Request) -> Json[responses.AnchorPage]:
         raise not_valid("status", status, f"one of {', '.join(STATUSES)}")
     limit = number_of(request, _LIMIT, 20)
     shown, cursor = await gateway.anchors.page(status, request.query.get("cursor"), limit)
-    return answer({"anchors": shown, "next_cursor": cursor})
+    return respond({"anchors": shown, "next_cursor": cursor})
 
 
 @operation("GET /v1/anchors/stats", "read", "anchors", responses.AnchorStats, admission=Admission.BULK_READ)
 async def stats(request: web.Request) -> Json[responses.AnchorStats]:
     """Get anchor statistics: the count for each status, the time to finality, and the throughput."""
-    return answer(await request.app[GATEWAY].anchors.stats())
+    return respond(await request.app[GATEWAY].anchors.stats())

@@ -1,4 +1,4 @@
-"""Helpers that all routes use for request bodies, answers, problem documents, request ids and waiting times."""
+"""Helpers that all routes use for request bodies, responses, problem documents, request ids and waiting times."""
 
 import asyncio
 import logging
@@ -50,10 +50,11 @@ GATEWAY: web.AppKey[Gateway] = web.AppKey("gateway", Gateway)
 LOGS: web.AppKey[Logs] = web.AppKey("logs", Logs)
 OPERATIONS: web.AppKey[Mapping[object, Operation]] = web.AppKey("operations")  # by handler
 GUARD: web.AppKey[ConnectionGuard] = web.AppKey("connections", ConnectionGuard)
-CALLS: web.AppKey[Calls] = web.AppKey("calls", Calls)  # number and duration of answers, by route
+CALLS: web.AppKey[Calls] = web.AppKey("calls", Calls)  # number and duration of responses, by route
 UPLOADS: web.AppKey[Counter[str]] = web.AppKey("uploads")  # by caller: the declared bytes of bodies that are arriving
 BODIES: web.AppKey[FairSlots] = web.AppKey("bodies", FairSlots)  # the bytes of complete bodies in progress
-ANSWERS: web.AppKey[FairSlots] = web.AppKey("answers", FairSlots)  # the bytes of reads' answers that are being sent
+# The bytes of reads' responses that are being sent.
+RESPONSES: web.AppKey[FairSlots] = web.AppKey("responses", FairSlots)
 
 PROBLEM_JSON = "application/problem+json"
 
@@ -67,11 +68,11 @@ Document = TypeVar("Document")
 
 
 class Json(web.Response, Generic[Document]):
-    """A JSON answer. A handler that returns `Json[VoteAnswer]` has mypy check that it builds a `VoteAnswer`."""
+    """A JSON response. A handler that returns `Json[VoteResponse]` has mypy check that it builds a `VoteResponse`."""
 
 
-def answer(document: Document, status: int = 200, headers: dict[str, str] | None = None) -> Json[Document]:
-    """A JSON answer."""
+def respond(document: Document, status: int = 200, headers: dict[str, str] | None = None) -> Json[Document]:
+    """A JSON response."""
     return Json(body=orjson.dumps(document), status=status, content_type="application/json", headers=headers)
 
 
@@ -129,9 +130,9 @@ def _caller(headers: CIMultiDictProxy[str], connection: GuardedConnection | None
 def hold_bytes(request: web.Request, budget: web.AppKey[FairSlots], count: int) -> bool:
     """Charge bytes to the caller's share of a budget until the request has ended. Returns False if that is used up.
 
-    Small bodies and answers are free: the limit on connections bounds their sum.
+    Small bodies and responses are free: the limit on connections bounds their sum.
     """
-    # aiohttp runs each request in a task of its own, which ends when the answer is sent.
+    # aiohttp runs each request in a task of its own, which ends when the response is sent.
     if count <= SMALL_BYTES_MAX or (task := asyncio.current_task()) is None:
         return True
     slots = request.app[budget]
@@ -376,7 +377,7 @@ async def _serve_in_turn(request: web.Request, handler: Handler) -> web.StreamRe
         if admission is not Admission.READ:
             await take_place(is_bulk=admission is Admission.BULK_READ)
         response = await handler(request)
-    if not response.prepared and not hold_bytes(request, ANSWERS, response.content_length or 0):
+    if not response.prepared and not hold_bytes(request, RESPONSES, response.content_length or 0):
         request.app[GATEWAY].overload.refused_count += 1
         detail = "The gateway is still sending too many answers to this caller. Read those first, or ask for less."
         raise Unavailable("overloaded", detail, retry_after_s=RETRY_AFTER_S)
@@ -390,16 +391,16 @@ async def _run_handler(request: web.Request, handler: Handler, request_id: str) 
     try:
         response = await _serve_in_turn(request, handler)
     except Problem as problem:
-        response = problem_answer(problem, request_id)
+        response = problem_response(problem, request_id)
     except Overloaded:
-        response = problem_answer(overloaded(), request_id)
+        response = problem_response(overloaded(), request_id)
     except NoValidator as error:
         detail = f"The request cannot be completed now: {error}."
-        response = problem_answer(Problem(503, "no-validator", detail), request_id)
+        response = problem_response(Problem(503, "no-validator", detail), request_id)
     except web.HTTPException as error:
         code = (error.reason or "error").lower().replace(" ", "-")
         detail = f"{error.reason}: {request.method} {request.path}."
-        response = problem_answer(Problem(error.status, code, detail), request_id)
+        response = problem_response(Problem(error.status, code, detail), request_id)
         if "Allow" in error.headers:
             response.headers["Allow"] = error.headers["Allow"]
     except Exception as error:
@@ -407,7 +408,7 @@ async def _run_handler(request: web.Request, handler: Handler, request_id: str) 
             return web.Response(status=400)  # the client has left, which is not worth a line in the log
         log.exception("a request failed")
         detail = "The gateway failed; its log has the reason."
-        response = problem_answer(Problem(500, "internal-error", detail), request_id)
+        response = problem_response(Problem(500, "internal-error", detail), request_id)
     response.headers[REQUEST_ID_HEADER] = request_id
     return response
 
@@ -418,8 +419,8 @@ def overloaded() -> Problem:
     return Unavailable("overloaded", detail, retry_after_s=RETRY_AFTER_S)
 
 
-def problem_answer(problem: Problem, request_id: str) -> web.Response:
-    """A problem document as an answer."""
+def problem_response(problem: Problem, request_id: str) -> web.Response:
+    """A problem document as a response."""
     log.debug("answered %d %s", problem.status, problem.code)
     body = orjson.dumps(problem.document(request_id))
     response = web.Response(body=body, status=problem.status, content_type=PROBLEM_JSON)

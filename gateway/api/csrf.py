@@ -19,7 +19,7 @@ HOSTS: web.AppKey[Hosts] = web.AppKey("hosts", Hosts)
 CORS: web.AppKey[Cors] = web.AppKey("cors", Cors)
 
 JSON = "application/json"
-SHOWN_MAX = 200  # an error answer quotes at most this many characters of a refused header
+SHOWN_MAX = 200  # an error response quotes at most this many characters of a refused header
 # Header keys are `istr`. A plain `str` would be case-folded at each lookup.
 _FETCH_SITE = istr("Sec-Fetch-Site")
 _OWN = ("same-origin", "none")  # none: the user typed the address or opened a bookmark

@@ -5,7 +5,7 @@ import contextlib
 from aiohttp import web
 from pydantic import Field
 
-from gateway.api.common import GATEWAY, Json, answer, election_id_of, read_body
+from gateway.api.common import GATEWAY, Json, election_id_of, read_body, respond
 from gateway.api.operations import Admission, election_in, operation
 from gateway.elections.contents import voter_key
 from gateway.elections.registry import state_name
@@ -62,7 +62,7 @@ async def show(request: web.Request) -> Json[responses.ShownElection]:
     """One election's definition and state, and its translated texts for voters."""
     gateway, id_ = election_named(request)
     election = await election_for_voter(gateway, id_)
-    return answer(shown_election(gateway.elections, election, gateway.follower.now_s()))
+    return respond(shown_election(gateway.elections, election, gateway.follower.now_s()))
 
 
 @operation(
@@ -95,6 +95,6 @@ async def credential(request: web.Request) -> Json[responses.Credential]:
             voters = await gateway.chain.voters(id_, election.roll)
             if not voters.weight_of(voter_key(key, election.paper, body.voter_id)):
                 raise Invalid("not-on-roll", "This voter is not on the election's roll.")
-    return answer(
+    return respond(
         {"credential": key.voter_code(body.voter_id), "uuid": definition.uuid, "election": election.paper.text}
     )

@@ -25,9 +25,9 @@ from gateway.api.common import (
     GATEWAY,
     GUARD,
     PROBLEM_JSON,
-    answer,
     overloaded,
     problems,
+    respond,
     ticket_for,
     wait_left_s,
 )
@@ -37,11 +37,11 @@ from gateway.api.unreadable import RequestHandler
 from gateway.api.votes import with_status
 from gateway.messages.problems import Problem
 from gateway.messages.requests import BALLOT_BODY_BYTES_MAX, AnchorBody, VoteBody, read_plain_vote
-from gateway.messages.responses import AnchorReceived, VoteAnswer
+from gateway.messages.responses import AnchorReceived, VoteResponse
 from gateway.outbox.entry import Entry, NotDurable
 from gateway.service import Gateway
-from gateway.votes.casting import Cast, answer_for, cast_at_once
-from gateway.votes.views import vote_answer
+from gateway.votes.casting import Cast, cast_at_once, response_for
+from gateway.votes.views import vote_response
 from light.checking.records import Anchor
 from serving.admission.overload import RETRY_AFTER_S, Ticket, WaitOutcome
 from serving.http.fast_requests import FastHandler, PendingRequest
@@ -69,7 +69,7 @@ class FastRecords:
         most = self.gateway.config.limits.body_bytes_max
         self.bytes_max = {SUBMIT: min(BALLOT_BODY_BYTES_MAX, most), ANCHOR: min(AnchorBody.bytes_max, most)}
         self.anchor_groups = AnchorGroups(self.gateway)
-        self.hurried = Batcher(_answer_once_durable, calls_max=UNLIMITED)
+        self.hurried = Batcher(_respond_once_durable, calls_max=UNLIMITED)
 
     def admits(self, headers: CIMultiDictProxy[str], need: Need) -> bool:
         """Whether a request with these headers may use the fast lane."""
@@ -108,7 +108,7 @@ class FastRecords:
 
 
 class PendingRecord(PendingRequest):
-    """A vote or anchor that has no answer yet."""
+    """A vote or anchor that has no response yet."""
 
     __slots__ = ("began_s", "handler", "request_id")
 
@@ -124,7 +124,7 @@ class PendingRecord(PendingRequest):
 
 
 class PendingAnchor(PendingRecord):
-    """A submitted anchor that has no answer yet. The gateway checks for a duplicate, and then stores the anchor."""
+    """A submitted anchor that has no response yet. The gateway checks for a duplicate, and then stores the anchor."""
 
     __slots__ = ("anchor", "caller", "is_reported", "refusal")
 
@@ -145,10 +145,10 @@ class PendingAnchor(PendingRecord):
     async def finish(self, _: web.Request) -> web.StreamResponse:
         """Answer a request whose batch already has an anchor.
 
-        If `refusal` is set, raise it instead, so that the `problems` middleware turns it into the answer.
+        If `refusal` is set, raise it instead, so that the `problems` middleware turns it into the response.
         """
         if self.refusal is None:
-            return answer(*await anchors.store(self.handler.records.gateway, self.anchor, self.is_reported))
+            return respond(*await anchors.store(self.handler.records.gateway, self.anchor, self.is_reported))
         try:
             raise self.refusal
         finally:
@@ -239,7 +239,7 @@ class PendingVote(PendingRecord):
         handler = self.handler
         try:
             if entry.refusal is None and entry.is_durable:
-                shown = vote_answer(handler.records.gateway, entry, transaction_id)
+                shown = vote_response(handler.records.gateway, entry, transaction_id)
                 handler.send(self, *with_status(shown))
             else:
                 handler.hand_over(self)
@@ -249,11 +249,11 @@ class PendingVote(PendingRecord):
 
     async def finish(self, _: web.Request) -> web.StreamResponse:
         """Answer the request once the ballot is durable. Raises Problem if the ballot is refused."""
-        shown = await answer_for(self.handler.records.gateway, self.found)
-        return answer(*with_status(shown))
+        shown = await response_for(self.handler.records.gateway, self.found)
+        return respond(*with_status(shown))
 
 
-async def _answer_once_durable(votes: list[PendingVote]) -> None:
+async def _respond_once_durable(votes: list[PendingVote]) -> None:
     """Answer votes whose callers do not wait for the outcome."""
     for vote in votes:
         with contextlib.suppress(NotDurable, BatchFailed):  # `end` lets aiohttp report that
@@ -338,7 +338,7 @@ class FastRecordHandler(RequestHandler, FastHandler):
         """Answer that the gateway is overloaded. Through aiohttp, this would cost more than to accept a vote."""
         request_id = read_request_id(queued.message.headers.get(_REQUEST_ID)) or new_request_id()
         headers = f"{REQUEST_ID_HEADER}: {request_id}\r\n{hdrs.RETRY_AFTER}: {RETRY_AFTER_S}\r\n"
-        self.answer(queued, 503, orjson.dumps(overloaded().document(request_id)), headers, PROBLEM_JSON)
+        self.respond(queued, 503, orjson.dumps(overloaded().document(request_id)), headers, PROBLEM_JSON)
         route = f"{hdrs.METH_POST} {queued.message.path}"
         self.records.calls.note(route, time.perf_counter() - queued.began_s, failures=1)
 
@@ -351,9 +351,9 @@ class FastRecordHandler(RequestHandler, FastHandler):
         self.records.anchor_groups.add(pending)
         return pending
 
-    def send(self, pending: PendingRecord, document: VoteAnswer | AnchorReceived, status: int) -> None:
+    def send(self, pending: PendingRecord, document: VoteResponse | AnchorReceived, status: int) -> None:
         """Answer a request with a JSON document."""
-        self.answer(pending, status, orjson.dumps(document), f"{REQUEST_ID_HEADER}: {pending.request_id}\r\n")
+        self.respond(pending, status, orjson.dumps(document), f"{REQUEST_ID_HEADER}: {pending.request_id}\r\n")
         self.records.calls.note(f"{hdrs.METH_POST} {pending.message.path}", time.perf_counter() - pending.began_s)
 
 

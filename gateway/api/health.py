@@ -2,7 +2,7 @@
 
 from aiohttp import web
 
-from gateway.api.common import GATEWAY, Json, answer, number_of
+from gateway.api.common import GATEWAY, Json, number_of, respond
 from gateway.api.operations import Admission, Reply, number, operation
 from gateway.health.catching_up import CATCHING_UP
 from gateway.health.level import LEVELS
@@ -12,30 +12,30 @@ from serving.monitoring.conditions import Code, Condition
 _LEVEL = number("max_level", (1, 4), 4, "the highest level of degradation that counts as ready")
 _NOT_READY = {"ready": False, "status": "not_ready", "level": 5, "meaning": LEVELS[5], "journal_depth": 12}
 _REPLIES = {
-    200: Reply(responses.ReadyAnswer, "The gateway accepts records."),
+    200: Reply(responses.ReadyResponse, "The gateway accepts records."),
     503: Reply(
-        responses.ReadyAnswer,
+        responses.ReadyResponse,
         "The gateway is starting, stopping or catching up, or its level is above `max_level`.",
         _NOT_READY,
     ),
 }
 
 
-@operation("GET /health", "open", "operation", responses.HealthAnswer, admission=Admission.HEALTH)
-async def health(request: web.Request) -> Json[responses.HealthAnswer]:
+@operation("GET /health", "open", "operation", responses.HealthResponse, admission=Admission.HEALTH)
+async def health(request: web.Request) -> Json[responses.HealthResponse]:
     """Answer 200, to show that the process is running."""
     gateway = request.app[GATEWAY]
     height = gateway.follower.head.header.number
-    return answer({"status": "ok", "service": "psephos-gateway", "name": gateway.config.name, "height": height})
+    return respond({"status": "ok", "service": "psephos-gateway", "name": gateway.config.name, "height": height})
 
 
 @operation("GET /ready", "open", "operation", _REPLIES, _LEVEL, admission=Admission.HEALTH)
-async def ready(request: web.Request) -> Json[responses.ReadyAnswer]:
+async def ready(request: web.Request) -> Json[responses.ReadyResponse]:
     """Answer 200 if the degradation level is at most `max_level` (default: 4), and 503 otherwise.
 
     By default, the gateway is ready even without a quorum, because it can still accept records. After a stop signal,
-    the answer is 503, although the gateway keeps serving requests for `drain_s` seconds. It is also 503 for up to 30 s
-    after a start far behind a quorum of validators, until the gateway has caught up.
+    the response is 503, although the gateway keeps serving requests for `drain_s` seconds. It is also 503 for up to 30
+    s after a start far behind a quorum of validators, until the gateway has caught up.
 
     `status` is `forked` if the validators have another history than the gateway, and `ahead` if they lack its blocks.
     """
@@ -52,7 +52,7 @@ async def ready(request: web.Request) -> Json[responses.ReadyAnswer]:
         conditions = [Condition(Code.STARTING, meaning)]
     elif gateway.catch_up.is_on:
         conditions.append(Condition(Code.STARTING, meaning))
-    shown: responses.ReadyAnswer = {
+    shown: responses.ReadyResponse = {
         "ready": is_ready,
         "status": gateway.pool.verdict.status or ("ready" if is_ready else "not_ready"),
         "level": level,
@@ -65,4 +65,4 @@ async def ready(request: web.Request) -> Json[responses.ReadyAnswer]:
         "concerns": [condition.message for condition in conditions],
         "conditions": [{"code": condition.code, "message": condition.message} for condition in conditions],
     }
-    return answer(shown, 200 if is_ready else 503)
+    return respond(shown, 200 if is_ready else 503)

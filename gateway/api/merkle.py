@@ -7,7 +7,7 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeVar
 from aiohttp import web
 from pydantic import Field, model_validator
 
-from gateway.api.common import GATEWAY, Json, answer, read_raw
+from gateway.api.common import GATEWAY, Json, read_raw, respond
 from gateway.api.operations import Admission, operation
 from gateway.messages.bodies import Body
 from gateway.messages.problems import Problem
@@ -151,7 +151,7 @@ async def _run_in_thread(request: web.Request, work: Callable[[], Result]) -> Re
 async def build(request: web.Request) -> Json[BuiltTree]:
     """Build the Merkle root and the proofs of a small batch."""
     raw = await read_raw(request)
-    return await _run_in_thread(request, lambda: answer(_build(raw)))  # encoding is slow, too
+    return await _run_in_thread(request, lambda: respond(_build(raw)))  # encoding is slow, too
 
 
 def _build(raw: bytes) -> BuiltTree:
@@ -210,7 +210,7 @@ async def verify_proof(request: web.Request) -> Json[ProofVerdict]:
     try:
         anchors = await _anchors(body, request)
     except InvalidProof as error:
-        return answer({**shown, "reason": str(error)})
+        return respond({**shown, "reason": str(error)})
     shown["root"] = body.root or anchors[0].record.merkle_root.hex()
     failures: list[ProofVerdict] = []
     for how in _algorithms(body, anchors):
@@ -220,10 +220,10 @@ async def verify_proof(request: web.Request) -> Json[ProofVerdict]:
         except InvalidProof as error:
             failures.append({**tried, "reason": str(error)})
         else:
-            return answer({**tried, "valid": True})
+            return respond({**tried, "valid": True})
     first, *others = failures
     more = (f"as {other['algorithm']}, {other['reason']}" for other in others)
-    return answer({**first, "reason": _joined(first["reason"], *more)})
+    return respond({**first, "reason": _joined(first["reason"], *more)})
 
 
 def _algorithms(body: ProofBody, anchors: Sequence[_Anchored]) -> list[trees.Algorithm]:
@@ -295,7 +295,7 @@ async def _anchors(body: ProofBody, request: web.Request) -> list[_Anchored]:
 async def _final_anchor(gateway: Gateway, batch_id: bytes) -> ChainRecord | None:
     """The chain's anchor of a batch; None if a quorum of validators says that it has none.
 
-    Raises InvalidProof if the anchor still waits in this gateway, since the product may then be genuine. That answer
+    Raises InvalidProof if the anchor still waits in this gateway, since the product may then be genuine. That response
     needs no quorum: a lost quorum is the usual reason why an anchor waits.
     """
     known = await gateway.anchors.find(batch_id)

@@ -51,7 +51,7 @@ def in_path(name: str, pattern: str, example: str, text: str) -> Parameter:
 
 
 def number_or_name(name: str, pattern: str, example: str, text: str) -> Parameter:
-    """Declare a parameter in the path that may also be a number, since answers show it as one."""
+    """Declare a parameter in the path that may also be a number, since responses show it as one."""
     forms = [{"type": "integer", "minimum": 0}, {"type": "string", "pattern": pattern}]
     return Parameter(name, {"anyOf": forms}, example, text, required=True, where="path")
 
@@ -74,7 +74,7 @@ def number(name: str, bounds: tuple[int, int], example: int, text: str, *, requi
 
 @cache
 def adapter_of(model: Any) -> TypeAdapter[Any]:
-    """The pydantic adapter that makes the JSON Schema of an answer's or a body's type."""
+    """The pydantic adapter that makes the JSON Schema of a response's or a body's type."""
     return TypeAdapter(model)
 
 
@@ -99,7 +99,7 @@ def _example(schema: Mapping[str, Any], known: Mapping[str, Any]) -> Any:
     if "items" in schema:
         return [_example(schema["items"], known)]
     if "properties" not in schema:
-        raise TypeError(f"a field of an answer has no example: {schema}")
+        raise TypeError(f"a field of a response has no example: {schema}")
     fields = schema["properties"]
     required = schema.get("required", ())
     return {name: _example(field, known) for name, field in fields.items() if name in required or "examples" in field}
@@ -128,7 +128,7 @@ class Reply:
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """An API call. `replies` maps statuses to answers. `problems` lists the error statuses specific to this call."""
+    """An API call. `replies` maps statuses to responses. `problems` lists the error statuses specific to this call."""
 
     method: str
     path: str
@@ -164,7 +164,7 @@ def operation(
     route: str,
     need: Need,
     tag: str,
-    answer: type | Reply | Mapping[int, Reply],
+    response: type | Reply | Mapping[int, Reply],
     *parameters: Parameter,
     problems: Sequence[int] = (),
     body: type[Body] | None = None,
@@ -174,13 +174,13 @@ def operation(
 ) -> Callable[[H], H]:
     """Declare a function as the handler of a route such as "GET /health".
 
-    `answer` is either the model or Reply for status 200, or a mapping from status to Reply. By default,
+    `response` is either the model or Reply for status 200, or a mapping from status to Reply. By default,
     `admission` is LOOKUP for a GET, and CHANGE otherwise.
     """
     method, _, path = route.partition(" ")
-    if isinstance(answer, type):
-        answer = Reply(answer, " ".join((answer.__doc__ or "").split()))
-    replies = {200: answer} if isinstance(answer, Reply) else answer
+    if isinstance(response, type):
+        response = Reply(response, " ".join((response.__doc__ or "").split()))
+    replies = {200: response} if isinstance(response, Reply) else response
     queues = admission or (Admission.LOOKUP if method == "GET" else Admission.CHANGE)
 
     def mark(handler: H) -> H:

@@ -4,7 +4,7 @@ import logging
 
 from aiohttp import web
 
-from gateway.api.common import problem_answer
+from gateway.api.common import problem_response
 from gateway.messages.problems import Problem
 from serving.http.handler import ConnectionHandler
 from serving.process.logs import REQUEST_ID_HEADER, new_request_id
@@ -31,7 +31,7 @@ class RequestHandler(ConnectionHandler):
         log.debug("a request from %s cannot be read: %s", request.remote, reason)
         problem = Problem(status, "not-http", f"The request cannot be read: {reason}.")
         request_id = new_request_id()
-        response = problem_answer(problem, request_id)
+        response = problem_response(problem, request_id)
         response.headers[REQUEST_ID_HEADER] = request_id
         response.force_close()
         return response

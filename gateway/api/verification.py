@@ -11,11 +11,11 @@ from gateway.api.common import (
     GATEWAY,
     LOGS,
     Json,
-    answer,
     election_id_of,
     hash_in,
     hash_of,
     read_body,
+    respond,
     wait_s,
 )
 from gateway.api.operations import Admission, Parameter, Reply, election_in, in_path, in_query, operation
@@ -80,7 +80,7 @@ async def verify_chain(request: web.Request) -> Json[responses.ChainCheck]:
 
     This checks the certificates and roots of the blocks that the election's log names, and compares the recount with
     the proven tally and log root. The check of all other blocks goes on in the background: see `whole_chain`.
-    If the check is still running when the wait times out, the answer is 202 with a progress URL.
+    If the check is still running when the wait times out, the response is 202 with a progress URL.
     """
     gateway = request.app[GATEWAY]
     id_ = await _election_named(request)
@@ -97,8 +97,8 @@ async def verify_chain(request: web.Request) -> Json[responses.ChainCheck]:
     except Busy as busy:
         raise Problem(503, "busy", f"{busy}; try again later.") from None
     if not await wait_at_most(wait_s(request.headers, gateway), audit.done.wait()):
-        return answer(_audit(request, audit), 202, {"Location": _progress_url(audit)})
-    return answer(_audit(request, audit))
+        return respond(_audit(request, audit), 202, {"Location": _progress_url(audit)})
+    return respond(_audit(request, audit))
 
 
 async def _election_named(request: web.Request) -> int:
@@ -129,7 +129,7 @@ async def verify_chain_progress(request: web.Request) -> Json[responses.ChainChe
     audit = request.app[GATEWAY].auditor.get(request.match_info["job_id"])
     if audit is None:
         raise Problem(404, "unknown-job", "There is no such check. Checks are dropped when old, and at every restart.")
-    return answer(_audit(request, audit))
+    return respond(_audit(request, audit))
 
 
 def _progress_url(audit: Audit) -> str:
@@ -153,9 +153,9 @@ async def verify_anchor(request: web.Request) -> Json[responses.BatchVerificatio
     on_chain = await gateway.anchors.find(batch_id)
     if on_chain is None:
         why = "According to a quorum of validators, this batch has no anchor."
-        return answer({"batch_id": show_batch_id(batch_id), "status": "unknown", "valid": False, "reason": why})
+        return respond({"batch_id": show_batch_id(batch_id), "status": "unknown", "valid": False, "reason": why})
     if isinstance(on_chain, Entry):
-        return answer(_not_in_a_block(gateway.anchors.view(on_chain)))
+        return respond(_not_in_a_block(gateway.anchors.view(on_chain)))
     receipt = await request.app[LOGS].receipt(on_chain)  # raises if any part of the receipt is invalid
     shown = gateway.anchors.view(on_chain)
     fits = None
@@ -173,10 +173,10 @@ async def verify_anchor(request: web.Request) -> Json[responses.BatchVerificatio
         "log_index": receipt.index,
         "log_size": receipt.head.size,
     }
-    return answer(verdict)
+    return respond(verdict)
 
 
-def _not_in_a_block(shown: responses.AnchorAnswer) -> responses.AnchorVerification:
+def _not_in_a_block(shown: responses.AnchorResponse) -> responses.AnchorVerification:
     return {
         **shown,
         "valid": False,
@@ -199,7 +199,7 @@ def _not_in_a_block(shown: responses.AnchorAnswer) -> responses.AnchorVerificati
 async def verify_transaction(request: web.Request) -> Json[responses.TransactionVerification]:
     """Check whether a transaction is final, and report its block and the validators that sealed that block.
 
-    The transaction of a publication that this gateway has is valid, too. The answer then names the public chain in
+    The transaction of a publication that this gateway has is valid, too. The response then names the public chain in
     `network`, and shows the public block. If the transaction is unknown, `valid` is false.
     """
     gateway = request.app[GATEWAY]
@@ -207,12 +207,12 @@ async def verify_transaction(request: web.Request) -> Json[responses.Transaction
     located = await gateway.chain.find_transaction(transaction_hash)
     if located is None:
         published = await gateway.publications.by_transaction(transaction_hash, gateway.chain)
-        return answer(_not_final(transaction_hash) if published is None else _published(gateway, published))
+        return respond(_not_final(transaction_hash) if published is None else _published(gateway, published))
     block, position = located
     receipt, gas_used = receipt_at(block, position)
     validators = gateway.follower.validators_at(block.header.number)
     signed_by = sealers(block.certificate, gateway.domain)
-    return answer(
+    return respond(
         {
             "valid": True,
             "final": True,

@@ -12,13 +12,13 @@ from gateway.api.common import (
     GATEWAY,
     LOGS,
     Json,
-    answer,
     as_read,
     election_id_of,
     hash_in,
     hold_bytes,
     read_body,
     read_raw,
+    respond,
     wait_left_s,
     wait_s,
 )
@@ -28,7 +28,7 @@ from gateway.messages import responses
 from gateway.messages.problems import Problem, not_valid, unknown_election
 from gateway.messages.requests import BallotBody, VoteBatchBody, VoteBody, VoteRequest, read_vote, read_votes
 from gateway.service import Gateway
-from gateway.votes.casting import Cast, Casting, answer_for, cast_vote, cast_votes, rejection, repetition
+from gateway.votes.casting import Cast, Casting, cast_vote, cast_votes, rejection, repetition, response_for
 from gateway.votes.results import FinalResults
 from gateway.votes.views import (
     standing_view,
@@ -63,12 +63,14 @@ PENDING = {
     "warning": "no quorum of validators: records wait in the journal",
 }
 _CAST = {
-    200: Reply(responses.VoteAnswer, "The ballot is in a final block, which the gateway has verified."),
-    202: Reply(responses.VoteAnswer, "The ballot is durable and not final yet: ask again.", PENDING),
+    200: Reply(responses.VoteResponse, "The ballot is in a final block, which the gateway has verified."),
+    202: Reply(responses.VoteResponse, "The ballot is durable and not final yet: ask again.", PENDING),
 }
 _CAST_BY_CODE = {
-    200: Reply(responses.CodedVoteAnswer, "The ballot is in a final block, which the gateway has verified."),
-    202: Reply(responses.CodedVoteAnswer, "The ballot is stored but not final. Resend it to get its outcome.", PENDING),
+    200: Reply(responses.CodedVoteResponse, "The ballot is in a final block, which the gateway has verified."),
+    202: Reply(
+        responses.CodedVoteResponse, "The ballot is stored but not final. Resend it to get its outcome.", PENDING
+    ),
 }
 _OUTCOMES = Reply(responses.VoteBatch, "An outcome for each vote.")
 _VOTE = {"voter_id": "voter-17", "election_id": 1, "choice": 0, "transaction_id": _ID}
@@ -85,10 +87,10 @@ _VOTE = {"voter_id": "voter-17", "election_id": 1, "choice": 0, "transaction_id"
     waits=True,
     admission=Admission.RECORD,
 )
-async def submit(request: web.Request) -> Json[responses.VoteAnswer]:
-    """Cast one vote. The answer is 200 `confirmed`, 202 `pending`, or an error that says why the vote was refused."""
+async def submit(request: web.Request) -> Json[responses.VoteResponse]:
+    """Cast one vote. The response is 200 `confirmed`, 202 `pending`, or an error that says why the vote was refused."""
     vote = read_vote(VoteBody.parse(await read_raw(request)))
-    return answer(*await cast(request, vote))
+    return respond(*await cast(request, vote))
 
 
 @operation(
@@ -103,7 +105,7 @@ async def submit(request: web.Request) -> Json[responses.VoteAnswer]:
     waits=True,
     admission=Admission.RECORD,
 )
-async def ballot(request: web.Request) -> Json[responses.CodedVoteAnswer]:
+async def ballot(request: web.Request) -> Json[responses.CodedVoteResponse]:
     """Cast the ballot of a voter who has a code. This needs no API key. A retry returns that ballot's outcome."""
     id_ = election_id_of(request.match_info["election_id"])
     body = await read_body(request, BallotBody)
@@ -115,8 +117,8 @@ async def ballot(request: web.Request) -> Json[responses.CodedVoteAnswer]:
         vote = vote._replace(transaction_id=None)
     shown, status = await cast(request, vote, is_keyless=True)
     if body.receipt and shown["status"] == "confirmed":
-        return answer({**shown, "receipt": await _receipt(request, id_, shown)}, status)
-    return answer({**shown}, status)
+        return respond({**shown, "receipt": await _receipt(request, id_, shown)}, status)
+    return respond({**shown}, status)
 
 
 async def _exists(request: web.Request, election: int) -> bool:
@@ -147,16 +149,16 @@ async def _receipt(request: web.Request, election: int, place: responses.BallotP
 
 async def cast(
     request: web.Request, body: VoteRequest, *, is_keyless: bool = False
-) -> tuple[responses.VoteAnswer, int]:
-    """Cast one vote. Returns the answer and its HTTP status. Raises Problem if the vote does not count."""
+) -> tuple[responses.VoteResponse, int]:
+    """Cast one vote. Returns the response and its HTTP status. Raises Problem if the vote does not count."""
     gateway = request.app[GATEWAY]
     made = await cast_vote(gateway, body, gateway.gatekeeper.admit_voter, is_keyless=is_keyless)
     await made.entry.final(wait_left_s(request.headers, gateway, TICKET.get()))
-    return with_status(await answer_for(gateway, made))
+    return with_status(await response_for(gateway, made))
 
 
-def with_status(shown: responses.VoteAnswer) -> tuple[responses.VoteAnswer, int]:
-    """A vote's answer and its HTTP status."""
+def with_status(shown: responses.VoteResponse) -> tuple[responses.VoteResponse, int]:
+    """A vote's response and its HTTP status."""
     return shown, 202 if shown["status"] == "pending" else 200
 
 
@@ -172,7 +174,7 @@ def with_status(shown: responses.VoteAnswer) -> tuple[responses.VoteAnswer, int]
     admission=Admission.RECORD,
 )
 async def batch(request: web.Request) -> Json[responses.VoteBatch]:
-    """Cast up to 1,000 votes. Each is accepted or refused on its own, and the answer has an outcome for each."""
+    """Cast up to 1,000 votes. Each is accepted or refused on its own, and the response has an outcome for each."""
     gateway = request.app[GATEWAY]
     rows = read_votes(VoteBatchBody.parse(await read_raw(request)))
     votes = [row for row in rows if isinstance(row, VoteRequest)]
@@ -196,13 +198,13 @@ async def batch(request: web.Request) -> Json[responses.VoteBatch]:
         summary[result["status"]] += 1
     if summary["not_taken"] == len(results):
         raise Problem(503, results[0]["code"], results[0]["reason"], level=gateway.health.level())
-    return answer({"results": results, "summary": summary, **gateway.health.level_fields()})
+    return respond({"results": results, "summary": summary, **gateway.health.level_fields()})
 
 
 async def _outcomes(
     gateway: Gateway, rows: Sequence[VoteRequest | Problem], castings: Sequence[Casting]
 ) -> list[responses.VoteOutcome]:
-    """The answers for all rows of a batch, in order. `castings` has one item for each row that is a valid vote."""
+    """The responses for all rows of a batch, in order. `castings` has one item for each row that is a valid vote."""
     results: list[responses.VoteOutcome] = []
     additions = []
     remaining = iter(castings)
@@ -272,7 +274,7 @@ def _add_problem(result: responses.VoteOutcome, problem: Problem) -> None:
 async def transaction_status(request: web.Request) -> Json[responses.VoteStatus]:
     """Get a ballot's status by its transaction id or record id, or get a chain transaction's status by its hash.
 
-    The status is `unknown` only if a quorum of validators says so. If no quorum can be asked, the answer is 503.
+    The status is `unknown` only if a quorum of validators says so. If no quorum can be asked, the response is 503.
     """
     gateway = request.app[GATEWAY]
     election = election_id_of(request.query.get("election_id"))
@@ -282,7 +284,7 @@ async def transaction_status(request: web.Request) -> Json[responses.VoteStatus]
         raise Problem(
             400, "missing-parameter", "The query parameter 'transaction_id' is missing: give it, or 'record_id'."
         )
-    return answer(await vote_status(gateway, election, transaction_id))
+    return respond(await vote_status(gateway, election, transaction_id))
 
 
 @operation(
@@ -299,16 +301,16 @@ async def transaction_status(request: web.Request) -> Json[responses.VoteStatus]
 async def results(request: web.Request) -> Json[responses.Results]:
     """Get an election's tally, proven at the latest verified block. Pending ballots are counted separately.
 
-    With `final=true`, the answer comes as soon as nothing can change any more: the result is final and verified, the
+    With `final=true`, the response comes as soon as nothing can change any more: the result is final and verified, the
     election is cancelled, it has too few ballots, or its count is disputed. When the time of `Prefer: wait` is over,
-    or at once if too many callers wait, the answer has the tally as it stands.
+    or at once if too many callers wait, the response has the tally as it stands.
     """
     id_ = election_id_of(request.query.get("election_id"))
     final = request.query.get("final", "false")
     if final.lower() not in ("true", "false"):
         raise not_valid("final", final, "true or false")
     within_s = wait_s(request.headers, request.app[GATEWAY]) if final.lower() == "true" else 0
-    return answer(await request.app[FINAL_RESULTS].read(id_, within_s))
+    return respond(await request.app[FINAL_RESULTS].read(id_, within_s))
 
 
 def install(app: web.Application, gateway: Gateway) -> None:

@@ -470,7 +470,7 @@ class Elections:
             tally = await self._state.save_tally(id_, remembered)
             return await self._tally_result(self.known(id_) or election, tally, fresh=False)
         tally = await self._state.save_tally(id_, tally)
-        if tally.state > election.state:  # no later answer may show an earlier state
+        if tally.state > election.state:  # no later response may show an earlier state
             election = await self.get(id_, fresh=True) or election
         if election.stored.is_secret and tally.sums.marks is not None and id_ not in self._faults:
             # It is shared, or callers who hang up could start it again and again, in the threads that check ballots.

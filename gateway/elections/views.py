@@ -12,7 +12,7 @@ from light.checking.identifiers import show_election_id
 from light.reading.definitions import ProvenElection
 
 
-def election_view(elections: Elections, election: ProvenElection, now_s: float) -> responses.ElectionAnswer:
+def election_view(elections: Elections, election: ProvenElection, now_s: float) -> responses.ElectionResponse:
     """An election as callers see it at the Unix time `now_s`."""
     definition = election.definition
     stored = election.stored
@@ -60,11 +60,11 @@ def shown_election(elections: Elections, election: ProvenElection, now_s: float)
     return {**election_view(elections, election, now_s), "definition": document, "texts": texts}
 
 
-def _question_view(question: Question) -> responses.QuestionAnswer:
-    return cast("responses.QuestionAnswer", question_document(question))
+def _question_view(question: Question) -> responses.QuestionResponse:
+    return cast("responses.QuestionResponse", question_document(question))
 
 
-def roll_view(election: ProvenElection, roll: Roll) -> responses.RollAnswer | None:
+def roll_view(election: ProvenElection, roll: Roll) -> responses.RollResponse | None:
     if not election.definition.roll:
         return None
     return {"voters": roll.voters, "weight": roll.weight, "frozen": election.is_frozen}

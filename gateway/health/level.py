@@ -68,7 +68,7 @@ class Health:
         return f"{CAUSES[self._diagnosis.cause() or 'no_quorum']}: records wait in the journal"
 
     def level_fields(self) -> Degradation:
-        """The `level` of degradation for an answer. At level 3 and above, there is also a `warning`."""
+        """The `level` of degradation for a response. At level 3 and above, there is also a `warning`."""
         level = self.level()
         return {"level": level} if level < 3 else {"level": level, "warning": self.meaning(level)}
 

@@ -39,7 +39,7 @@ class Waits:
     def decide_on_hurry(self) -> None:
         """Hurry under overload, and while a backlog would keep a new record from becoming final within the usual wait.
 
-        A caller whose timeout is the usual wait would otherwise get no answer at all, and send the record again.
+        A caller whose timeout is the usual wait would otherwise get no response at all, and send the record again.
         """
         oldest_ms = None
         if self._outbox.pending_count >= BACKLOG_MIN:

@@ -9,7 +9,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
 from gateway.messages.problems import SHOWN_MAX, Invalid, Problem, Unreadable, shown, unknown_name
 from serving.text.bounded_json import BadDocument, NotJson, parse_json
 
-FAULTS_MAX = 8  # an answer lists at most this many errors of a request body
+FAULTS_MAX = 8  # a response lists at most this many errors of a request body
 _KINDS = {"model_type": "expected an object"}
 _UNKNOWN = "extra_forbidden"
 
@@ -37,7 +37,7 @@ class Body(BaseModel):
     @model_validator(mode="before")
     @classmethod
     def _limit_unknown_fields(cls, document: Any) -> Any:
-        """Drop the unknown fields that no answer would list, since pydantic builds an error for each of them."""
+        """Drop the unknown fields that no response would list, since pydantic builds an error for each of them."""
         if type(document) is not dict or len(document) <= FAULTS_MAX:
             return document
         known = cls.model_fields

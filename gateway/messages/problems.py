@@ -197,9 +197,9 @@ def _code(name: str) -> str:
     return "".join("-" + char.lower() if char.isupper() and at else char.lower() for at, char in enumerate(name))
 
 
-SHOWN_MAX = 64  # values quoted in an error answer are truncated to this many characters
-# Error answers never echo these fields, because a proxy may log the answers. The values could link voters to ballots,
-# or contain a password. The name "" stands for the whole body, or for a vote that is not a JSON object.
+SHOWN_MAX = 64  # values quoted in an error response are truncated to this many characters
+# Error responses never echo these fields, because a proxy may log the responses. The values could link voters to
+# ballots, or contain a password. The name "" stands for the whole body, or for a vote that is not a JSON object.
 PRIVATE = frozenset(
     {"", "votes", "voter_id", "transaction_id", "code", "callback_url", "add", "revoke", "credential"}
     | {"choice", "choices", "answers", "encrypted_vote", "signed_vote"}
@@ -207,7 +207,7 @@ PRIVATE = frozenset(
 
 
 def not_valid(name: str, given: object, expected: str) -> Problem:
-    """The answer to an invalid parameter."""
+    """The response to an invalid parameter."""
     return Invalid("not-valid", f"{name}: expected {expected} (given: {shown(given, name)}).")
 
 

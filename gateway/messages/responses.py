@@ -1,6 +1,6 @@
-"""The one declaration of each of the gateway's answers.
+"""The one declaration of each of the gateway's responses.
 
-An answer is a TypedDict, so at run time it is a plain dictionary, and nothing validates it. mypy checks the code that
+A response is a TypedDict, so at run time it is a plain dictionary, and nothing validates it. mypy checks the code that
 builds it. The OpenAPI document is made from the same type, with the descriptions and examples in its annotations.
 """
 
@@ -39,7 +39,7 @@ OptionalBlockHash = Annotated[str | None, Field(examples=[BLOCK])]
 Height = Annotated[int, Field(ge=0, examples=[1207])]
 OptionalHeight = Annotated[int | None, Field(examples=[1207])]
 Index = Annotated[int | None, Field(description="the record's position in the log, from 0", examples=[41])]
-# One named type for bodies, paths, queries and answers, so that a generated client can pass an id on.
+# One named type for bodies, paths, queries and responses, so that a generated client can pass an id on.
 ElectionId = TypeAliasType(
     "ElectionId", Annotated[int, Field(ge=0, le=JSON_SAFE_MAX)] | Annotated[str, Field(pattern=ELECTION_ID_PATTERN)]
 )
@@ -68,18 +68,18 @@ Time = Annotated[str, Field(description="ISO 8601, UTC", examples=[TIME])]
 OptionalTime = Annotated[str | None, Field(description="ISO 8601, UTC", examples=[TIME])]
 
 
-class Answer(TypedDict):
-    """A JSON answer. Later versions may add fields, but will not remove any."""
+class Response(TypedDict):
+    """A JSON response. Later versions may add fields, but will not remove any."""
 
 
-class Degradation(Answer):
+class Degradation(Response):
     """The gateway's level of degradation. At level 3 and above, there is also a `warning`."""
 
     level: Level
     warning: NotRequired[Warning_ | None]
 
 
-class BlockPlace(Answer):
+class BlockPlace(Response):
     """The transaction and the block that hold a record."""
 
     transaction_hash: NotRequired[OptionalHash]
@@ -87,7 +87,7 @@ class BlockPlace(Answer):
     block_hash: NotRequired[OptionalBlockHash]
 
 
-class SecretFields(Answer):
+class SecretFields(Response):
     """Only secret elections have these. `encryption` is the definition in Belenios' format, to encrypt ballots with."""
 
     ballots_min: NotRequired[Annotated[int | None, Field(examples=[5])]]
@@ -126,7 +126,7 @@ class SecretFields(Answer):
     encryption: NotRequired[Annotated[str | None, Field(examples=[None])]]
 
 
-class OptionAnswer(Answer):
+class OptionResponse(Response):
     """Something that a voter can choose."""
 
     name: Annotated[str, Field(examples=["Ada"])]
@@ -134,7 +134,7 @@ class OptionAnswer(Answer):
     ratio: NotRequired[Annotated[str, Field(description="by how much it must beat `none_of_the_above`")]]
 
 
-class QuestionAnswer(Answer):
+class QuestionResponse(Response):
     """A question and its rule. With a `majority`, it is a motion. `max` of a `score` question is the highest score."""
 
     type: Annotated[Literal["choose", "rank", "score"], Field(examples=["choose"])]
@@ -142,7 +142,7 @@ class QuestionAnswer(Answer):
     unranked: NotRequired[Annotated[Literal["last", "ignored"], Field(description="only under Schulze's method")]]
     title: Annotated[str, Field(examples=["Board 2026"])]
     description: Annotated[str, Field(examples=[""])]
-    options: list[OptionAnswer]
+    options: list[OptionResponse]
     min: Annotated[int, Field(examples=[1])]
     max: Annotated[int, Field(examples=[1])]
     blank: Annotated[bool, Field(examples=[False])]
@@ -153,7 +153,7 @@ class QuestionAnswer(Answer):
     random_order: Annotated[bool, Field(examples=[False])]
 
 
-class RollAnswer(Answer):
+class RollResponse(Response):
     """The size of a roll, without its revoked entries."""
 
     voters: Annotated[int, Field(examples=[40])]
@@ -161,7 +161,7 @@ class RollAnswer(Answer):
     frozen: Annotated[bool, Field(examples=[False])]
 
 
-class ElectionAnswer(SecretFields):
+class ElectionResponse(SecretFields):
     """An election's definition and state. `options`, `min`, `max` and `blank` are those of the first question."""
 
     election_id: ElectionIdOut
@@ -171,7 +171,7 @@ class ElectionAnswer(SecretFields):
     max: Annotated[int, Field(examples=[1])]
     blank: Annotated[bool, Field(examples=[False])]
     description: Annotated[str, Field(examples=[""])]
-    questions: list[QuestionAnswer]
+    questions: list[QuestionResponse]
     uuid: Annotated[
         str,
         Field(
@@ -189,7 +189,7 @@ class ElectionAnswer(SecretFields):
         ),
     ]
     credentials: Annotated[Literal["derived", "codes"], Field(examples=["derived"])]
-    roll: Annotated[RollAnswer | None, Field(description="null if everybody whom a registrar admits may vote")]
+    roll: Annotated[RollResponse | None, Field(description="null if everybody whom a registrar admits may vote")]
     roll_changes: Annotated[int, Field(description="changes to the roll after the opening", examples=[0])]
     revote: Annotated[bool, Field(description="whether a voter's last ballot counts", examples=[False])]
     quorum: Annotated[str | None, Field(examples=[None])]
@@ -229,7 +229,7 @@ class ElectionAnswer(SecretFields):
     ]
 
 
-class ShownElection(ElectionAnswer):
+class ShownElection(ElectionResponse):
     """An election, with the texts that voters read."""
 
     definition: Annotated[
@@ -242,7 +242,7 @@ class ShownElection(ElectionAnswer):
     texts: Annotated[dict[str, str], Field(description="translations of the texts that voters read", examples=[{}])]
 
 
-class Credential(Answer):
+class Credential(Response):
     """The voter's code and the election's definition. A voter's device needs only these to encrypt a ballot."""
 
     credential: Annotated[str, Field(examples=["7KQ4R-2MXWPA-9TCHD-3VNEJF"])]
@@ -256,7 +256,7 @@ class Credential(Answer):
     ]
 
 
-class RepeatedCreation(Answer):
+class RepeatedCreation(Response):
     """Tells a request that creates an election from an earlier, equal one."""
 
     repeated: NotRequired[
@@ -273,7 +273,7 @@ class ElectionChange(BlockPlace, RepeatedCreation, Degradation):
     election_id: ElectionIdOut
 
 
-class ChangedElection(ElectionAnswer, BlockPlace, RepeatedCreation, Degradation):
+class ChangedElection(ElectionResponse, BlockPlace, RepeatedCreation, Degradation):
     """An election after a change that is final."""
 
     status: Annotated[Literal["confirmed"], Field(examples=["confirmed"])]
@@ -282,10 +282,10 @@ class ChangedElection(ElectionAnswer, BlockPlace, RepeatedCreation, Degradation)
 ElectionChanged = ChangedElection | ElectionChange
 
 
-class ElectionPage(Answer):
+class ElectionPage(Response):
     """Elections in the order of creation."""
 
-    elections: list[ElectionAnswer]
+    elections: list[ElectionResponse]
     total: Annotated[int, Field(examples=[1])]
     next_cursor: Annotated[str | None, Field(examples=[None])]
 
@@ -308,7 +308,7 @@ class StandingBallot(BallotPlace):
     status: Annotated[Literal["confirmed", "pending"], Field(examples=["confirmed"])]
 
 
-class VoteName(Answer):
+class VoteName(Response):
     """The fields that identify a vote for its caller."""
 
     transaction_id: Annotated[str, Field(examples=["7d0c4b1e-6d0f-4a36-9a53-0b6f9b1f2f11"])]
@@ -328,12 +328,12 @@ Final = Annotated[
     bool,
     Field(
         description="of a refusal. true: the chain has decided, so no copy of this record counts, at any gateway. "
-        "false: the answer may change, so send it again. Missing: only this attempt is refused"
+        "false: the response may change, so send it again. Missing: only this attempt is refused"
     ),
 ]
 
 
-class Repetition(Answer):
+class Repetition(Response):
     """How a vote relates to the voter's other ballots. These fields are present only if they are true."""
 
     repeated: NotRequired[
@@ -358,11 +358,11 @@ class CastBallot(VoteName, BallotPlace):
     ]
 
 
-class VoteAnswer(CastBallot, Repetition, Degradation):
+class VoteResponse(CastBallot, Repetition, Degradation):
     """The outcome of a vote."""
 
 
-class CodedVoteAnswer(VoteAnswer):
+class CodedVoteResponse(VoteResponse):
     """The outcome of a ballot cast with a voter's code."""
 
     receipt: NotRequired[
@@ -373,7 +373,7 @@ class CodedVoteAnswer(VoteAnswer):
     ]
 
 
-class FieldError(Answer):
+class FieldError(Response):
     """An invalid field of a request."""
 
     field: Annotated[str, Field(examples=["election_id"])]
@@ -405,7 +405,7 @@ class VoteOutcome(LogPlace, Repetition):
     warning: NotRequired[Annotated[str, Field(description="why `standing` cannot be shown")]]
 
 
-class VoteSummary(Answer):
+class VoteSummary(Response):
     """The number of votes in a batch for each outcome."""
 
     total: Annotated[int, Field(examples=[1])]
@@ -423,7 +423,7 @@ class VoteBatch(Degradation):
     summary: VoteSummary
 
 
-class RefusedBallot(Answer):
+class RefusedBallot(Response):
     """Another ballot that this gateway has accepted under the same id, and that does not count."""
 
     reason: Annotated[str, Field(examples=["NULLIFIER_USED: the voter has cast another ballot in this election"])]
@@ -450,7 +450,7 @@ class VoteStatus(VoteName, LogPlace):
     ]
 
 
-class OptionTally(Answer):
+class OptionTally(Response):
     """The weight that chose one option, or ranked it best; or its total score, in percent of the greatest possible."""
 
     option: Annotated[int, Field(examples=[0])]
@@ -459,7 +459,7 @@ class OptionTally(Answer):
     percentage: Annotated[float | None, Field(examples=[75.0])]
 
 
-class StvRound(Answer):
+class StvRound(Response):
     """A stage of an STV count. The first has the first preferences; each later one transfers the votes of one option.
 
     Votes have five decimals.
@@ -474,7 +474,7 @@ class StvRound(Answer):
     lot: Annotated[bool, Field(description="whether the lot chose the option whose votes are transferred")]
 
 
-class StarRunoff(Answer):
+class StarRunoff(Response):
     """How STAR filled one seat."""
 
     finalists: Annotated[list[str], Field(description="the two highest totals, or the only option that remains")]
@@ -484,7 +484,7 @@ class StarRunoff(Answer):
     lot: Annotated[bool, Field(description="whether the lot chose a finalist or the winner")]
 
 
-class MethodFields(Answer):
+class MethodFields(Response):
     """Only questions that rank or score have these. A method's own fields are missing while there are no verdicts."""
 
     method: NotRequired[Method]
@@ -538,7 +538,7 @@ DeliveryOfBallots = Annotated[
 ]
 
 
-class Results(Answer):
+class Results(Response):
     """The proven tally as of one block. Ballots that are not final yet are counted only in `pending`.
 
     `total`, `open_count` and `sealed_count` count voters; the counts of options are weights. `results` and
@@ -558,7 +558,7 @@ class Results(Answer):
     total_weight: Annotated[int, Field(description="the weight that has voted", examples=[4])]
     quorum_met: Annotated[bool | None, Field(description="null if the election has no quorum", examples=[None])]
     questions: list[QuestionTally]
-    roll: RollAnswer | None
+    roll: RollResponse | None
     roll_changes: Annotated[int, Field(description="changes to the roll after the opening", examples=[0])]
     pending: Annotated[
         int, Field(description="ballots that this gateway has accepted and that are not final yet", examples=[0])
@@ -607,7 +607,7 @@ class Results(Answer):
     ]
 
 
-class WholeChainCheck(Answer):
+class WholeChainCheck(Response):
     """The check of every block's parent hash, certificate and roots. It runs in the background, apart from `valid`."""
 
     checked_to: Annotated[int, Field(description="all blocks up to this height have passed", examples=[1207])]
@@ -615,7 +615,7 @@ class WholeChainCheck(Answer):
     error: Annotated[str | None, Field(description="why the check has stopped before that", examples=[None])]
 
 
-class ChainAudit(Answer):
+class ChainAudit(Response):
     """A job that recounts one election. The status `failed` means that no validator could be asked."""
 
     job_id: Uuid
@@ -651,7 +651,7 @@ class ChainCheck(ChainAudit):
     progress_url: Annotated[str, Field(examples=["/api/votes/verify-blockchain/0f8e7d6c-5b4a-4f3e-8d2c-1b0a9f8e7d6c"])]
 
 
-class ValidatorHealth(Answer):
+class ValidatorHealth(Response):
     """A validator's health, according to the last probes and calls."""
 
     node_id: Annotated[str, Field(examples=["validator-1"])]
@@ -666,7 +666,7 @@ class ValidatorHealth(Answer):
     address: Annotated[str | None, Field(examples=[ADDRESS])]
 
 
-class HealthSummary(Answer):
+class HealthSummary(Response):
     """How many validators are healthy."""
 
     healthy: Annotated[int, Field(examples=[1])]
@@ -674,7 +674,7 @@ class HealthSummary(Answer):
     health_percentage: Annotated[float, Field(examples=[100.0])]
 
 
-class ValidatorsHealth(Answer):
+class ValidatorsHealth(Response):
     """All validators that the gateway talks to."""
 
     timestamp: Time
@@ -682,7 +682,7 @@ class ValidatorsHealth(Answer):
     summary: HealthSummary
 
 
-class ValidatorsRefreshed(Answer):
+class ValidatorsRefreshed(Response):
     """All validators, probed just now."""
 
     message: Annotated[str, Field(examples=["Validator status refreshed"])]
@@ -690,7 +690,7 @@ class ValidatorsRefreshed(Answer):
     timestamp: Time
 
 
-class AnchorReceived(Answer):
+class AnchorReceived(Response):
     """Confirms that an anchor is stored."""
 
     anchor_id: Uuid
@@ -701,14 +701,14 @@ class AnchorReceived(Answer):
     message: Annotated[str, Field(examples=["Anchor request received. Processing in background."])]
 
 
-class CallbackAnswer(Answer):
+class CallbackResponse(Response):
     """The state of an anchor's callback. The anchor's `/retry` sends one again that has `failed`."""
 
     status: Annotated[CallbackStatus, Field(examples=["delivered"])]
     attempts: Annotated[int, Field(description="all attempts for this anchor so far", examples=[1])]
 
 
-class RefusedAnchor(Answer):
+class RefusedAnchor(Response):
     """Another anchor that this gateway has accepted for the batch, and that the chain does not take."""
 
     merkle_root: MerkleRoot
@@ -717,7 +717,7 @@ class RefusedAnchor(Answer):
     ]
 
 
-class AnchorAnswer(Answer):
+class AnchorResponse(Response):
     """A batch's anchor: the one on the chain, whichever gateway has sent it, or else the one that waits here.
 
     If it is not in this gateway's memory, all timestamps are those of its block.
@@ -747,11 +747,11 @@ class AnchorAnswer(Answer):
     ]
     job_id: Uuid
     algorithm: Annotated[str, Field(examples=["sha256-sorted-pairs"])]
-    callback: Annotated[CallbackAnswer | None, Field(description="null if this gateway knows of none")]
+    callback: Annotated[CallbackResponse | None, Field(description="null if this gateway knows of none")]
     refused: Annotated[RefusedAnchor | None, Field(description="null if this gateway knows of none", examples=[None])]
 
 
-class AnchorRetried(Answer):
+class AnchorRetried(Response):
     """Confirms that a failed anchor or callback will be tried again."""
 
     message: Annotated[str, Field(examples=["Retry started. Processing in background."])]
@@ -759,14 +759,14 @@ class AnchorRetried(Answer):
     job_id: Uuid
 
 
-class AnchorPage(Answer):
+class AnchorPage(Response):
     """A page of anchors, newest first. Anchors that are not on the chain come before final anchors."""
 
-    anchors: list[AnchorAnswer]
+    anchors: list[AnchorResponse]
     next_cursor: Annotated[str | None, Field(examples=[None])]
 
 
-class AnchorTimes(Answer):
+class AnchorTimes(Response):
     """Time from submission to finality, in seconds, for the anchors most recently submitted to this gateway."""
 
     measured: Annotated[int, Field(examples=[250])]
@@ -774,7 +774,7 @@ class AnchorTimes(Answer):
     p95: Annotated[float | None, Field(examples=[0.34])]
 
 
-class AnchorStats(Answer):
+class AnchorStats(Response):
     """Statistics on anchors. `completed` is the number of anchors on the chain, from all gateways."""
 
     pending: Annotated[int, Field(examples=[0])]
@@ -790,7 +790,7 @@ class AnchorStats(Answer):
     timestamp: Time
 
 
-class AnchorVerification(AnchorAnswer):
+class AnchorVerification(AnchorResponse):
     """The result of verifying an anchor: its Merkle root, its block's certificate, and its inclusion in the log."""
 
     valid: Annotated[bool, Field(examples=[True])]
@@ -807,7 +807,7 @@ class AnchorVerification(AnchorAnswer):
     log_size: Annotated[int | None, Field(examples=[42])]
 
 
-class NotAnchored(Answer):
+class NotAnchored(Response):
     """According to a quorum of validators, the batch has no anchor."""
 
     batch_id: BatchId
@@ -819,7 +819,7 @@ class NotAnchored(Answer):
 BatchVerification = AnchorVerification | NotAnchored
 
 
-class Seals(Answer):
+class Seals(Response):
     """The validators whose seals make a block final."""
 
     round: Annotated[int, Field(examples=[0])]
@@ -827,7 +827,7 @@ class Seals(Answer):
     quorum: Annotated[int, Field(examples=[2])]
 
 
-class TransactionVerification(Answer):
+class TransactionVerification(Response):
     """Whether a transaction is in a final block, and which validators sealed that block."""
 
     valid: Annotated[bool, Field(examples=[True])]
@@ -853,7 +853,7 @@ class TransactionVerification(Answer):
     ]
 
 
-class RecordPending(Answer):
+class RecordPending(Response):
     """A record that is not final yet, named as in the request."""
 
     status: Annotated[Literal["pending"], Field(examples=["pending"])]
@@ -863,7 +863,7 @@ class RecordPending(Answer):
     election_id: NotRequired[ElectionId]
 
 
-class InclusionProof(Answer):
+class InclusionProof(Response):
     """The proof that an entry is in a log."""
 
     log: LogName
@@ -881,14 +881,14 @@ ConsistencyProof = TypedDict(
 )
 
 
-class LogBlock(Answer):
+class LogBlock(Response):
     """A block of the chain that holds a log."""
 
     block_number: Height
     block_hash: BlockHash
 
 
-class LogLeaf(Answer):
+class LogLeaf(Response):
     """One entry of a log."""
 
     index: Annotated[int, Field(ge=0, examples=[0])]
@@ -896,7 +896,7 @@ class LogLeaf(Answer):
     leaf: Annotated[str, Field(examples=["0x01"])]
 
 
-class LogLeaves(Answer):
+class LogLeaves(Response):
     """The leaves. There may be fewer than requested if the log ends or the leaves are large."""
 
     log: LogName
@@ -904,7 +904,7 @@ class LogLeaves(Answer):
     leaves: list[LogLeaf]
 
 
-class TreeAlgorithm(Answer):
+class TreeAlgorithm(Response):
     """The algorithm of a batch's Merkle tree, and its weakness if it has one."""
 
     algorithm: Annotated[str, Field(examples=["rfc6962-sha256"])]
@@ -912,7 +912,7 @@ class TreeAlgorithm(Answer):
     warning: Annotated[str | None, Field(examples=[None])]
 
 
-class TreeStep(Answer):
+class TreeStep(Response):
     """One step of a proof: the sibling's hash, and whether the sibling is on the left or the right."""
 
     hash: MerkleRoot
@@ -929,7 +929,7 @@ class BuiltTree(TreeAlgorithm):
     proofs: list[list[TreeStep]] | None
 
 
-class AnchorPlace(Answer):
+class AnchorPlace(Response):
     """The location of the anchor that a proof was checked against."""
 
     block_number: NotRequired[Height]
@@ -948,13 +948,13 @@ class ProofVerdict(TreeAlgorithm, AnchorPlace):
     checked: Annotated[list[str], Field(examples=[["the proof leads from the leaf to the root"]])]
 
 
-class PublicationKept(Answer):
+class PublicationKept(Response):
     """Whether a publication is new to this gateway."""
 
     status: Annotated[Literal["kept", "known"], Field(examples=["kept"])]
 
 
-class HealthAnswer(Answer):
+class HealthResponse(Response):
     """Confirms that the process is running."""
 
     status: Annotated[str, Field(examples=["ok"])]
@@ -963,14 +963,14 @@ class HealthAnswer(Answer):
     height: Height
 
 
-class ConditionAnswer(Answer):
+class ConditionResponse(Response):
     """Something that the operator should fix, or that is slow."""
 
     code: Annotated[str, Field(description="for programs: see docs/MONITORING.md, Conditions", examples=["lagging"])]
     message: Annotated[str, Field(description="for people; its wording may change", examples=["this gateway lags"])]
 
 
-class ReadyAnswer(Answer):
+class ReadyResponse(Response):
     """Whether the gateway accepts records, and its level of degradation."""
 
     ready: Annotated[bool, Field(examples=[True])]
@@ -985,7 +985,7 @@ class ReadyAnswer(Answer):
     block_hash: BlockHash
     journal_depth: Annotated[int, Field(description="number of records that are not final yet", examples=[0])]
     concerns: Annotated[list[str], Field(description="the messages of `conditions`", examples=[[]])]
-    conditions: Annotated[list[ConditionAnswer], Field(examples=[[]])]
+    conditions: Annotated[list[ConditionResponse], Field(examples=[[]])]
 
 
 @with_config(extra="allow")
@@ -1001,11 +1001,11 @@ class Standing(LogPlace, total=False):
     election_id: ElectionId
     title: str
     options: list[str]
-    questions: list[QuestionAnswer]
+    questions: list[QuestionResponse]
     state: ElectionStateName
 
 
-class ProblemDocument(Answer):
+class ProblemDocument(Response):
     """An error (RFC 9457). `code` is stable. `request_id` also appears in the gateway's log and in X-Request-Id."""
 
     type: Annotated[str, Field(examples=["urn:psephos:problem:not-valid"])]

@@ -1,4 +1,4 @@
-"""Formats times for answers and callbacks."""
+"""Formats times for responses and callbacks."""
 
 from datetime import UTC, datetime
 

@@ -338,7 +338,7 @@ class Delivery:
         kind.on_ended(entries)
 
     async def _wake_callers(self) -> None:
-        """Notify waiting callers in small groups, so that thousands of answers do not delay new requests.
+        """Notify waiting callers in small groups, so that thousands of responses do not delay new requests.
 
         A caller counts once for all records of its batch, and a record without a caller not at all. Otherwise this
         would fall behind while the passes of the event loop are long.

@@ -8,7 +8,7 @@ from typing import Any
 from gateway.outbox.entry import Entry
 
 DELAY_FACTOR = 5  # records linger this many times longer while a transaction of this gateway is in flight
-# If no record arrives for IDLE_GAPS times the average gap between records, assume that all callers await answers.
+# If no record arrives for IDLE_GAPS times the average gap between records, assume that all callers await responses.
 IDLE_GAPS = 3
 # Answered callers get as long to call again as their batch took, since both grow on a slow machine. This is the limit.
 RETURN_S_MAX = 0.1
@@ -50,10 +50,10 @@ class Linger:
     ) -> None:
         """After a batch becomes final, decide whether to delay the next batch until its callers have called again.
 
-        Some callers send their next record only after they get an answer. Without the delay, they would split into two
+        Some callers send their next record only after they get a response. Without the delay, they would split into two
         alternating groups. Blocks would then be half as full, which costs more CPU time.
 
-        The delay applies only if all callers seem to be waiting for answers (see IDLE_GAPS). It is skipped if another
+        The delay applies only if all callers seem to be waiting for responses (see IDLE_GAPS). It is skipped if another
         group has unsent records, since each group needs its own transaction anyway.
 
         `entries`: the batch that became final. `waiting`: the unsent records, by group. `last_ms`: the Unix time at

@@ -457,16 +457,16 @@ class Sender:
             try:
                 due = await self._still_needed(validator, due)
                 calls = [("eth_sendRawTransaction", (sent.text,)) for sent in due]
-                answers = await self._pool.batch(validator, calls)
+                responses = await self._pool.batch(validator, calls)
             except Exception as failure:
                 if isinstance(failure, RpcFailure):
                     log.debug("%s: %s", validator.node.node_id, failure)
-                else:  # our own bug, but an odd answer may trigger it, and one validator must not end this process
+                else:  # our own bug, but an odd response may trigger it, and one validator must not end this process
                     log.exception("internal error while sending to %s", validator.node.node_id)
                 queue.restart(self._in_flight.values())
                 await asyncio.sleep(BUSY_PAUSE_S)
                 continue
-            self._note_answers(validator, due, answers)
+            self._note_responses(validator, due, responses)
             if len(due) > 1:
                 await asyncio.sleep(LINGER_S if len(self._in_flight) < BUSY_COUNT else LINGER_BUSY_S)
 
@@ -484,12 +484,12 @@ class Sender:
             queue.posted_below = max(queue.posted_below, due[-1].transaction.nonce + 1)
         return due
 
-    def _note_answers(self, validator: Validator, due: Sequence[_Sent], answers: Sequence[object]) -> None:
+    def _note_responses(self, validator: Validator, due: Sequence[_Sent], responses: Sequence[object]) -> None:
         now = asyncio.get_running_loop().time()
         again: list[_Sent] = []
-        for sent, answer in zip(due, answers, strict=True):
-            known = isinstance(answer, ValidatorRefusal) and answer.not_admitted is NotAdmitted.ALREADY_KNOWN
-            refusal = answer if isinstance(answer, ValidatorRefusal) and not known else None
+        for sent, response in zip(due, responses, strict=True):
+            known = isinstance(response, ValidatorRefusal) and response.not_admitted is NotAdmitted.ALREADY_KNOWN
+            refusal = response if isinstance(response, ValidatorRefusal) and not known else None
             if refusal is None and not sent.taken:
                 sent.taken = True
                 for entry in sent.pending.entries:

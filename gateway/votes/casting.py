@@ -48,11 +48,11 @@ from gateway.elections.voter_limits import require_room
 from gateway.health.catching_up import CATCHING_UP
 from gateway.messages.problems import Conflict, Invalid, Problem, Unavailable, key_mismatch, refused, unknown_election
 from gateway.messages.requests import VoteRequest
-from gateway.messages.responses import Repetition, VoteAnswer
+from gateway.messages.responses import Repetition, VoteResponse
 from gateway.messages.timestamps import format_time
 from gateway.outbox.entry import Entry, wait_until_final
 from gateway.service import Gateway
-from gateway.votes.views import is_superseded, standing_view, vote_answer
+from gateway.votes.views import is_superseded, standing_view, vote_response
 from light.checking.identifiers import show_election_id
 from light.checking.records import Ballot, Refusal, same_ballot
 from light.following.pool import NewerElection, NoValidator
@@ -412,7 +412,7 @@ class ElectionOver(Conflict):
 
 
 async def _find_recorded_ballot(gateway: Gateway, late: ElectionOver) -> Cast:
-    """Check whether a late ballot is on the chain. The voter may be retrying because the first answer was lost.
+    """Check whether a late ballot is on the chain. The voter may be retrying because the first response was lost.
 
     Raises Conflict if the voter has no recorded ballot or a different one, and Unavailable without a quorum.
     """
@@ -541,15 +541,15 @@ async def _find_late(gateway: Gateway, castings: Sequence[Casting]) -> None:
     )
 
 
-async def answer_for(gateway: Gateway, cast: Cast) -> VoteAnswer:
-    """Wait until a ballot is durable, and build the vote's answer. Raises Problem if the ballot was refused."""
+async def response_for(gateway: Gateway, cast: Cast) -> VoteResponse:
+    """Wait until a ballot is durable, and build the vote's response. Raises Problem if the ballot was refused."""
     entry, transaction_id, _ = cast
     await entry.durable()
     found = await repetition(gateway, cast)
     if entry.refusal is not None:
         named = {"transaction_id": transaction_id, "election_id": show_election_id(entry.record.election)}
         raise await rejection(gateway, entry, named)
-    return {**vote_answer(gateway, entry, transaction_id), **found}
+    return {**vote_response(gateway, entry, transaction_id), **found}
 
 
 async def repetition(gateway: Gateway, cast: Cast) -> Repetition:

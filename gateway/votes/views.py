@@ -107,8 +107,8 @@ def vote_view(gateway: Gateway, entry: Entry[Ballot], transaction_id: str) -> re
     }
 
 
-def vote_answer(gateway: Gateway, entry: Entry[Ballot], transaction_id: str) -> responses.VoteAnswer:
-    """The answer to a vote whose ballot is durable and was not refused."""
+def vote_response(gateway: Gateway, entry: Entry[Ballot], transaction_id: str) -> responses.VoteResponse:
+    """The response to a vote whose ballot is durable and was not refused."""
     return {**vote_view(gateway, entry, transaction_id), **gateway.health.level_fields()}
 
 

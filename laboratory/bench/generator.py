@@ -23,7 +23,7 @@ RECONNECT_S = 0.2
 ATTEMPTS_MAX = 50
 OVERLOADED = b'"code":"overloaded"'
 
-Judge = Callable[[int, bytes], int]  # takes an answer's status and body, returns the number of accepted records
+Judge = Callable[[int, bytes], int]  # takes a response's status and body, returns the number of accepted records
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +81,7 @@ class Generator:
         self._lanes = [RequestLane(first, step, count) for first in range(step)]
         self.due = array("d", bytes(8 * count))  # the time at which each request is due
         self.sent = array("d", bytes(8 * count))
-        self.answered = array("d", bytes(8 * count))  # the time of each answer; 0 if there is none
+        self.answered = array("d", bytes(8 * count))  # the time of each response; 0 if there is none
         self.accepted = array("l", bytes(8 * count))  # for each request, how many of its records were accepted
         self.failures: list[str] = []
         self.overloaded = 0  # how often the gateway answered that, and got the request again later
@@ -106,7 +106,7 @@ class Generator:
                 self._connections.append(connection)
 
     async def _open(self, number: int) -> HttpConnection:
-        return await connect(self._endpoints[number % len(self._endpoints)], self._on_answer, self._on_lost)
+        return await connect(self._endpoints[number % len(self._endpoints)], self._on_response, self._on_lost)
 
     def start(self) -> None:
         """Start the clock and the load."""
@@ -160,7 +160,7 @@ class Generator:
         self._sent_records += self._requests.records
         connection.send(number, self._requests.data[number])
 
-    def _on_answer(self, connection: HttpConnection, status: int, body: bytes) -> None:
+    def _on_response(self, connection: HttpConnection, status: int, body: bytes) -> None:
         if status == 503 and OVERLOADED in body:
             self.overloaded += 1
             self._start(self._send_again(connection))

@@ -16,7 +16,7 @@ GIVE_UP_S = 2.0
 AGAIN_S = 0.5
 TICK_S = 0.005
 OPEN_MAX = 8_000  # requests in progress; with more, the generator would run out of files
-BURST_MAX = 64  # requests in one tick; with more, the generator would read the answers too late
+BURST_MAX = 64  # requests in one tick; with more, the generator would read the responses too late
 SILENT = "no answer"
 OVERLOADED = "overloaded"
 ACCEPTED = "accepted"
@@ -38,8 +38,8 @@ class Caller:
 
     Args:
         source: the local address and port, or None for any.
-        keeps: whether a connection serves further requests after an answer.
-        give_up_s: the time for connecting, sending and the answer together.
+        keeps: whether a connection serves further requests after a response.
+        give_up_s: the time for connecting, sending and the response together.
     """
 
     target: HttpTarget
@@ -71,33 +71,33 @@ class Caller:
             connection = self._idle.pop()
         else:
             _, connection = await loop.create_connection(
-                lambda: HttpConnection(self._on_answer, self._on_lost), *self.target[:2], local_addr=self.source
+                lambda: HttpConnection(self._on_response, self._on_lost), *self.target[:2], local_addr=self.source
             )
-        answer: asyncio.Future[tuple[int, bytes]] = loop.create_future()
-        self._waiting[connection] = answer
+        response: asyncio.Future[tuple[int, bytes]] = loop.create_future()
+        self._waiting[connection] = response
         try:
             if connection.is_lost:
                 raise ConnectionError
             connection.send(0, request)
-            return await answer
+            return await response
         finally:
             if (
                 self._waiting.pop(connection, None) is not None
                 and self.keeps
-                and answer.done()
-                and not answer.cancelled()
+                and response.done()
+                and not response.cancelled()
             ):
                 self._idle.append(connection)
             else:
                 connection.close()
 
-    def _on_answer(self, connection: HttpConnection, status: int, body: bytes) -> None:
-        if (answer := self._waiting.get(connection)) is not None and not answer.done():
-            answer.set_result((status, body))
+    def _on_response(self, connection: HttpConnection, status: int, body: bytes) -> None:
+        if (response := self._waiting.get(connection)) is not None and not response.done():
+            response.set_result((status, body))
 
     def _on_lost(self, connection: HttpConnection) -> None:
-        if (answer := self._waiting.pop(connection, None)) is not None and not answer.done():
-            answer.set_result((0, b""))
+        if (response := self._waiting.pop(connection, None)) is not None and not response.done():
+            response.set_result((0, b""))
         elif connection in self._idle:
             self._idle.remove(connection)
 
@@ -111,7 +111,7 @@ class Caller:
         return sum(self.outcomes[one] for one in outcomes) / max(1, self.outcomes.total())
 
     async def offer(self, make: Callable[[int], bytes], per_s: float, seconds: float) -> None:
-        """Send request 0, 1, … at a fixed rate, whatever becomes of earlier ones, and wait for the last answer.
+        """Send request 0, 1, … at a fixed rate, whatever becomes of earlier ones, and wait for the last response.
 
         A request that this process cannot send in time is left out, so count the `outcomes` to know the true rate.
         """
@@ -152,13 +152,13 @@ class Caller:
 
 
 def _read(status: int, body: bytes) -> tuple[str, int]:
-    """An answer's outcome, and how many records it acknowledges. Of a batch, only the summary is parsed."""
+    """A response's outcome, and how many records it acknowledges. Of a batch, only the summary is parsed."""
     if not status:
         return SILENT, 0
     if status >= 300:
         try:
             return str(orjson.loads(body)["code"]), 0
-        except (ValueError, KeyError, TypeError):  # a proxy's answer
+        except (ValueError, KeyError, TypeError):  # a proxy's response
             return f"http-{status}", 0
     if (at := body.rfind(_SUMMARY)) < 0:
         return ACCEPTED, 1

@@ -63,16 +63,16 @@ class Watched:
         return usage.cpu_s
 
     async def ask(self, path: str, body: object = None) -> Any:
-        """The answer to a GET, or to a POST of `body`, once it is final. Raises CommandError."""
+        """The response to a GET, or to a POST of `body`, once it is final. Raises CommandError."""
         headers = {"prefer": "wait=30"} | ({"X-API-Key": self.api_key} if self.api_key else {})
         try:
             async with httpx.AsyncClient(timeout=PATIENT_S, trust_env=False, verify=HTTPS, headers=headers) as client:
-                answer = await client.request("GET" if body is None else "POST", self.url + path, json=body)
+                response = await client.request("GET" if body is None else "POST", self.url + path, json=body)
         except httpx.HTTPError as error:
             raise CommandError(f"{self.url}{path} does not answer: {error!r}") from None
-        if answer.status_code not in (httpx.codes.OK, httpx.codes.CREATED):
-            raise CommandError(f"{self.url}{path} answers {answer.status_code} {answer.text[:300]}")
-        return answer.json()
+        if response.status_code not in (httpx.codes.OK, httpx.codes.CREATED):
+            raise CommandError(f"{self.url}{path} answers {response.status_code} {response.text[:300]}")
+        return response.json()
 
     async def new_election(self, *, is_secret: bool = False, **more: object) -> int:
         """Create an election that takes ballots, and return its id. Raises CommandError."""

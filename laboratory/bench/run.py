@@ -54,7 +54,7 @@ class Workload:
 
 @dataclass(frozen=True, slots=True)
 class SendingPace:
-    """How a load is sent: over `clients` connections, at `rate` records a second (None: as fast as answers come)."""
+    """How a load is sent: over `clients` connections, at `rate` records a second (None: as fast as responses come)."""
 
     clients: int
     rate: float | None = None
@@ -134,7 +134,7 @@ async def make_final(
 
 
 async def until_answered(generator: Generator, follower: FinalityWatcher) -> None:
-    """Wait for all answers. Raises CommandError when no more answers come and no more records become final."""
+    """Wait for all responses. Raises CommandError when no more responses come and no more records become final."""
     waiting = asyncio.create_task(generator.wait())
     seen = (-1, -1)
     while not (await asyncio.wait([waiting], timeout=STALLED_S))[0]:
@@ -157,7 +157,7 @@ async def _run_timed_load(
     follower.on_final = lambda records: generator.set_final_count(records - base)
     gc.collect()
     gc.freeze()
-    gc.disable()  # a garbage collection would scan all prepared requests, which would delay reading the answers
+    gc.disable()  # a garbage collection would scan all prepared requests, which would delay reading the responses
     try:
         before = machine.snapshot(follower.pids)
         clock = _Clock(before, before, base, disk)
@@ -198,8 +198,8 @@ async def _result(
 ) -> Run:
     final = follower.records - clock.base
     began_s = generator.began_s
-    last_answer_s = max(generator.answered) if work.latencies is None else 0.0
-    ended_s = max(figures.reached_s(follower.final, clock.base + final), last_answer_s, began_s)
+    last_response_s = max(generator.answered) if work.latencies is None else 0.0
+    ended_s = max(figures.reached_s(follower.final, clock.base + final), last_response_s, began_s)
     series = [(at_s, records - clock.base) for at_s, records in follower.final if at_s >= began_s]
     if work.latencies is None:
         pairs = zip(generator.due, generator.answered, generator.accepted, strict=True)

@@ -94,12 +94,12 @@ async def check(bed: Testbed, election: int, expected: Counter[int]) -> list[str
 
 
 async def _poll_until(url: str, name: str, within_s: float) -> dict[str, Any]:
-    """Poll `url` until the answer's field `name` is true. Returns that answer, or an empty dict after a timeout."""
+    """Poll `url` until the response's field `name` is true. Returns that response, or an empty dict after a timeout."""
     end_s = time.monotonic() + within_s
     async with httpx.AsyncClient(timeout=within_s, trust_env=False, verify=HTTPS) as client:
         while time.monotonic() < end_s:
-            answer: dict[str, Any] = (await client.get(url)).json()
-            if answer.get(name):
-                return answer
+            response: dict[str, Any] = (await client.get(url)).json()
+            if response.get(name):
+                return response
             await asyncio.sleep(ASK_S)
     return {}

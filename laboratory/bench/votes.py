@@ -38,11 +38,11 @@ async def create_election(gateway_url: str, options: Sequence[str], id_: int | N
     document |= {"options": list(options)} if options else {}
     try:
         async with httpx.AsyncClient(timeout=CREATE_TIMEOUT_S, trust_env=False, verify=HTTPS) as client:
-            answer = await client.post(f"{gateway_url}/api/elections", json=document, headers={"prefer": "wait=20"})
+            response = await client.post(f"{gateway_url}/api/elections", json=document, headers={"prefer": "wait=20"})
     except httpx.HTTPError as error:
         raise CommandError(f"{gateway_url} does not answer: {error!r}") from None
-    if answer.status_code not in (httpx.codes.OK, httpx.codes.CREATED):
-        raise CommandError(f"no election was created: {answer.status_code} {answer.text[:300]}")
+    if response.status_code not in (httpx.codes.OK, httpx.codes.CREATED):
+        raise CommandError(f"no election was created: {response.status_code} {response.text[:300]}")
     return id_
 
 
@@ -99,12 +99,12 @@ async def _check(bed: Testbed, election: int, expected: Counter[int]) -> list[st
     tally = {"to": "0x" + ELECTIONS.hex(), "data": "0x" + ABI.encode_call("tally", election).hex()}
     for name in filter(bed.is_running, bed.rpc_urls):
         try:
-            answer = await bed.call("eth_call", tally, "latest", at=name)
+            response = await bed.call("eth_call", tally, "latest", at=name)
             roots.add((await bed.call("poa_getLog", hex(election), at=name))["root"])
         except RpcFailed as error:
             problems.append(str(error))
             continue
-        counts = list(ABI.decode_result("tally", bytes.fromhex(answer[2:]))[0])
+        counts = list(ABI.decode_result("tally", bytes.fromhex(response[2:]))[0])
         if counts != wanted:
             problems.append(f"{name} reports the tally {counts}, expected {wanted}")
     if len(roots) != 1:

@@ -10,11 +10,11 @@ import orjson
 from chain.errors import CommandError
 from light.following.rpc_client import rpc_call
 
-ANSWER_BYTES_MAX = 256 << 20
+RESPONSE_BYTES_MAX = 256 << 20
 CONNECT_AT_ONCE = 64
 CONNECT_TIMEOUT_S = 10.0
 
-OnAnswer = Callable[["HttpConnection", int, bytes], None]  # connection, status, body
+OnResponse = Callable[["HttpConnection", int, bytes], None]  # connection, status, body
 OnLost = Callable[["HttpConnection"], None]
 
 
@@ -45,16 +45,26 @@ class HttpTarget(NamedTuple):
 class HttpConnection(asyncio.Protocol):
     """A persistent connection with at most one request in flight. `request` holds that request's number."""
 
-    __slots__ = ("_body_at", "_buffer", "_end_at", "_on_answer", "_on_lost", "_status", "_transport", "lane", "request")
+    __slots__ = (
+        "_body_at",
+        "_buffer",
+        "_end_at",
+        "_on_lost",
+        "_on_response",
+        "_status",
+        "_transport",
+        "lane",
+        "request",
+    )
 
-    def __init__(self, on_answer: OnAnswer, on_lost: OnLost) -> None:
-        self._on_answer = on_answer
+    def __init__(self, on_response: OnResponse, on_lost: OnLost) -> None:
+        self._on_response = on_response
         self._on_lost = on_lost
         self._transport: asyncio.Transport | None = None
         self._buffer = b""
         self._status = self._body_at = 0
-        # The offset in the buffer at which the answer ends. It is -1 while the headers are incomplete, and 0 for a
-        # chunked answer.
+        # The offset in the buffer at which the response ends. It is -1 while the headers are incomplete, and 0 for a
+        # chunked response.
         self._end_at = -1
         self.request = -1
         self.lane = 0
@@ -96,7 +106,7 @@ class HttpConnection(asyncio.Protocol):
             body = buffer[self._body_at : self._end_at]
         self._buffer = b""
         self._end_at = -1
-        self._on_answer(self, self._status, body)
+        self._on_response(self, self._status, body)
 
     def _read_head(self, buffer: bytes) -> bool:
         """Parse a response's headers, and return whether they are complete. Malformed headers end the connection."""
@@ -109,7 +119,7 @@ class HttpConnection(asyncio.Protocol):
         at = head.find(b"\r\ncontent-length:")
         if at >= 0:
             length = int(head[at + 17 :].split(b"\r\n", 1)[0])
-            if length > ANSWER_BYTES_MAX:
+            if length > RESPONSE_BYTES_MAX:
                 assert self._transport is not None
                 self._transport.abort()  # unlike `close`, this calls `on_lost`
                 return False
@@ -120,7 +130,7 @@ class HttpConnection(asyncio.Protocol):
 
 
 def _unchunked(data: bytes) -> bytes:
-    """The body of a chunked answer (RFC 9112, 7.1)."""
+    """The body of a chunked response (RFC 9112, 7.1)."""
     parts: list[bytes] = []
     while True:
         size, _, data = data.partition(b"\r\n")
@@ -131,12 +141,12 @@ def _unchunked(data: bytes) -> bytes:
         data = data[length + 2 :]
 
 
-async def connect(endpoint: HttpTarget, on_answer: OnAnswer, on_lost: OnLost) -> HttpConnection:
+async def connect(endpoint: HttpTarget, on_response: OnResponse, on_lost: OnLost) -> HttpConnection:
     """Open one connection. Raises OSError or TimeoutError."""
     loop = asyncio.get_running_loop()
     async with asyncio.timeout(CONNECT_TIMEOUT_S):
         _, connection = await loop.create_connection(
-            lambda: HttpConnection(on_answer, on_lost), endpoint.host, endpoint.port
+            lambda: HttpConnection(on_response, on_lost), endpoint.host, endpoint.port
         )
     return connection
 
@@ -156,7 +166,7 @@ class RpcCaller:
         self._endpoint = HttpTarget.of(url)
         self._timeout_s = timeout_s
         self._connection: HttpConnection | None = None
-        self._answer: asyncio.Future[bytes] | None = None
+        self._response: asyncio.Future[bytes] | None = None
         self._lock = asyncio.Lock()
 
     def __enter__(self) -> Self:
@@ -175,29 +185,29 @@ class RpcCaller:
         async with self._lock:
             try:
                 async with asyncio.timeout(self._timeout_s):
-                    answer = orjson.loads(await self._post(request))
+                    response = orjson.loads(await self._post(request))
             except (OSError, ValueError, TimeoutError) as error:
                 self.close()
                 raise RpcFailed(f"{self.url} {method}: {error!r}") from None
-        if not isinstance(answer, dict) or answer.get("error") is not None or "result" not in answer:
-            raise RpcFailed(f"{self.url} {method}: {str(answer)[:500]}")
-        return answer["result"]
+        if not isinstance(response, dict) or response.get("error") is not None or "result" not in response:
+            raise RpcFailed(f"{self.url} {method}: {str(response)[:500]}")
+        return response["result"]
 
     async def _post(self, body: bytes) -> bytes:
         if self._connection is None:
             self._connection = await connect(self._endpoint, self._resolve_call, self._fail_call)
-        self._answer = asyncio.get_running_loop().create_future()
+        self._response = asyncio.get_running_loop().create_future()
         self._connection.send(0, self._endpoint.post(body))
-        return await self._answer
+        return await self._response
 
     def _resolve_call(self, _connection: HttpConnection, _status: int, body: bytes) -> None:
-        if self._answer is not None and not self._answer.done():
-            self._answer.set_result(body)
+        if self._response is not None and not self._response.done():
+            self._response.set_result(body)
 
     def _fail_call(self, _connection: HttpConnection) -> None:
         self._connection = None
-        if self._answer is not None and not self._answer.done():
-            self._answer.set_exception(ConnectionError("the connection was closed"))
+        if self._response is not None and not self._response.done():
+            self._response.set_exception(ConnectionError("the connection was closed"))
 
     def close(self) -> None:
         """Close the connection; the next call opens another one."""

@@ -1,4 +1,4 @@
-"""`psephos chaos`: disturbs a running network under load, then compares the stored data with the gateway's answers."""
+"""`psephos chaos`: disturbs a running network under load, then compares stored data with the gateway's responses."""
 
 import asyncio
 import time
@@ -186,7 +186,7 @@ class Chaos:
             await injector.heal()
             self.print_progress("all faults are undone; waiting until every process is ready …")
             if record.is_interrupted:
-                await injector.await_answers()
+                await injector.await_responses()
             if late := await self._await_ready():
                 status = self.table.command_line("status")
                 record.notes.append(f"After the run, {', '.join(late)} did not get ready: see {status}.")
@@ -223,15 +223,15 @@ class Chaos:
         async with self._client() as client:
             while time.monotonic() < deadline:
                 try:
-                    answer = await client.post("/api/elections", json=document, headers={"prefer": "wait=10"})
+                    response = await client.post("/api/elections", json=document, headers={"prefer": "wait=10"})
                 except httpx.HTTPError as error:
                     told = repr(error)
                 else:
-                    told = f"{answer.status_code} {answer.text[:300]}"
-                    if answer.status_code in (httpx.codes.OK, httpx.codes.CREATED):
+                    told = f"{response.status_code} {response.text[:300]}"
+                    if response.status_code in (httpx.codes.OK, httpx.codes.CREATED):
                         return
-                    self._check_status(self._gateway.name, "POST /api/elections", answer.status_code)
-                    if answer.is_client_error and answer.status_code not in (408, 429):
+                    self._check_status(self._gateway.name, "POST /api/elections", response.status_code)
+                    if response.is_client_error and response.status_code not in (408, 429):
                         raise CommandError(f"{self._gateway.name} refuses to create the election: {told}")
                 await asyncio.sleep(0.5)
         raise CommandError(f"{self._gateway.name} did not create the election within {CREATE_TIMEOUT_S:.0f} s: {told}")

@@ -31,9 +31,9 @@ async def fill(gateway: httpx.AsyncClient, election: int, mbit_s: float, stoppin
             ready = await gateway.get("/ready")
             if ready.is_success and ready.json()["journal_depth"] < PENDING_MAX:
                 votes = [_ballot(election, name) for name in itertools.islice(names, count)]
-                answer = await gateway.post("/api/votes/batch", json={"votes": votes}, headers={"prefer": "wait=0"})
-                if answer.is_client_error and answer.status_code not in (408, 429):
-                    raise CommandError(f"the gateway refuses the ballots of filler_mbit_s: {answer.text:.300}")
+                response = await gateway.post("/api/votes/batch", json={"votes": votes}, headers={"prefer": "wait=0"})
+                if response.is_client_error and response.status_code not in (408, 429):
+                    raise CommandError(f"the gateway refuses the ballots of filler_mbit_s: {response.text:.300}")
         await wait_at_most(max(next_s - time.monotonic(), 0), stopping.wait())
 
 

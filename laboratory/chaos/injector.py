@@ -204,8 +204,8 @@ class Injector:
                     free_s = self._now_s()
                 else:
                     with contextlib.suppress(aiohttp.ClientError, TimeoutError):
-                        async with session.get(url) as answer:
-                            conditions = read_conditions(await answer.json())
+                        async with session.get(url) as response:
+                            conditions = read_conditions(await response.json())
                         if not has_code(conditions, Code.STARTING):
                             injected.answered_s[name] = self._now_s()
                             return
@@ -301,7 +301,7 @@ class Injector:
             if outcome is not None:
                 raise outcome
 
-    async def await_answers(self) -> None:
+    async def await_responses(self) -> None:
         """After `heal`, note when the processes of faults that were cut short answer again."""
         cut_short = [one for one in self.injected if one.kind.stops and one.back_s is None]
         await asyncio.gather(

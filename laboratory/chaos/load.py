@@ -1,4 +1,4 @@
-"""Simulated clients of a network's gateways, which record every answer.
+"""Simulated clients of a network's gateways, which record every response.
 
 They cast and resend ballots, vote twice, query the status of ballots, and anchor Merkle roots.
 """
@@ -102,16 +102,16 @@ class Load:
         A request that is answered `overloaded` has left no trace, so it is sent again, up to ATTEMPTS_MAX times in all.
         """
         for _ in range(ATTEMPTS_MAX):
-            async with self._http.request(method, self.gateway_urls[gateway] + path, **request) as answer:
+            async with self._http.request(method, self.gateway_urls[gateway] + path, **request) as response:
                 try:
-                    parsed = orjson.loads(await answer.read())
+                    parsed = orjson.loads(await response.read())
                 except orjson.JSONDecodeError:
                     parsed = None
             document = parsed if isinstance(parsed, dict) else {}
             if document.get("code") != "overloaded":
                 break
-            await asyncio.sleep(float(answer.headers["Retry-After"]))
-        return answer.status, document
+            await asyncio.sleep(float(response.headers["Retry-After"]))
+        return response.status, document
 
     def vote(self, name: str, voter: str, choice: int) -> SentBallot:
         """Make a ballot. Its transaction id is derived from `name`, which must differ for each ballot."""
@@ -172,7 +172,7 @@ class Load:
             await asyncio.sleep(BACKOFF_S)
 
     async def submit(self, vote: SentBallot, wait_s: int, gateway: int) -> Outcome:
-        """Cast one ballot and record the answer."""
+        """Cast one ballot and record the response."""
         body = {
             "election_id": str(self.key.election),
             "voter_id": vote.voter_id,
@@ -185,7 +185,7 @@ class Load:
         )
 
     async def _anchor(self) -> None:
-        """Anchor a new Merkle root and record the answer."""
+        """Anchor a new Merkle root and record the response."""
         batch = uuid.uuid4()
         anchor = LoggedAnchor(batch.bytes.ljust(32, b"\0"), batch.bytes * 2)
         body = {"batch_id": str(batch), "merkle_root": anchor.merkle_root.hex(), "product_count": 100}
@@ -198,7 +198,7 @@ class Load:
         self.anchors.append(AnchorRequest(anchor, started_s, self.now_s(), outcome))
 
     async def ask(self, vote: SentBallot, gateway: int) -> Outcome:
-        """Query the status of a ballot and record the answer."""
+        """Query the status of a ballot and record the response."""
         query = {"transaction_id": vote.transaction_id, "election_id": str(self.key.election)}
         return await self._ask_and_record("ask", vote, gateway, "GET", "/api/votes/transaction-status", params=query)
 
@@ -248,7 +248,7 @@ class Load:
 
 
 def _outcome(kind: Literal["submit", "ask"], status: int, reply: dict[str, Any]) -> Outcome:
-    """The outcome of a request about a ballot, according to the answer of the gateway."""
+    """The outcome of a request about a ballot, according to the response of the gateway."""
     if status in ((200, 202) if kind == "submit" else (200, 404)):
         if reply.get("superseded") and reply.get("status") == "confirmed":
             return "replaced"
@@ -258,7 +258,7 @@ def _outcome(kind: Literal["submit", "ask"], status: int, reply: dict[str, Any])
 
 
 def _place(reply: dict[str, object]) -> ReceiptPlace | None:
-    """Read a ballot's position on the chain from a `confirmed` answer; None if a field is missing or malformed."""
+    """Read a ballot's position on the chain from a `confirmed` response; None if a field is missing or malformed."""
     try:
         return ReceiptPlace(
             transaction_hash=bytes.fromhex(str(reply["transaction_hash"]).removeprefix("0x")),
@@ -271,5 +271,5 @@ def _place(reply: dict[str, object]) -> ReceiptPlace | None:
 
 
 def _summarise(status: int, reply: dict[str, Any]) -> str:
-    """An answer in a few words, for the history."""
+    """A response in a few words, for the history."""
     return f"{status} {reply.get('status' if status < 300 else 'code', '')}".rstrip()

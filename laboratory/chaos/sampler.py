@@ -101,9 +101,9 @@ class NetworkSampler:
     async def _traces(self, validator: Process, heights: range) -> None:
         """Fetch traces now: a validator soon forgets them, and may be killed."""
         calls = [("poa_getTrace", (hex(height),)) for height in heights]
-        for answer in await self._rpc.batch(validator.url, calls, TIMEOUT_S):
-            if isinstance(answer, dict):
-                self.traces.add(validator.address.lower(), answer)
+        for response in await self._rpc.batch(validator.url, calls, TIMEOUT_S):
+            if isinstance(response, dict):
+                self.traces.add(validator.address.lower(), response)
 
     async def _tally(self, gateway: int) -> None:
         while len(self._load.tallies) < SAMPLES_MAX:

@@ -1,7 +1,7 @@
 """Stand-ins for the gateway and its voters. They resend ballots until they are final, and sign them again if needed.
 
 A ballot is acknowledged only when a node shows it as final. There is no journal: after a kill, the voters who have no
-answer send their ballots again.
+response send their ballots again.
 """
 
 from dataclasses import dataclass
@@ -77,13 +77,13 @@ class Client:
         return not (self.is_dead or self.is_frozen)
 
     def kill(self) -> None:
-        """Forget the transactions that were sent, and leave all who wait without an answer."""
+        """Forget the transactions that were sent, and leave all who wait without a response."""
         for each in self.in_flight.values():
             self.owed.extend(each.ballots)
         self.in_flight.clear()
         if not self.is_dead:
             for ballot in self.owed:
-                self._answer(ballot, "unknown")
+                self._respond(ballot, "unknown")
         self.is_dead = True
 
     def revive(self) -> None:
@@ -123,9 +123,9 @@ class Client:
     def _take_ballot(self) -> None:
         self.owed.append(ballot := self._new_ballot())
         if self.is_dead:
-            self._answer(ballot, "unknown")
+            self._respond(ballot, "unknown")
 
-    def _answer(self, ballot: OwedBallot, outcome: Outcome, place: ReceiptPlace | None = None) -> None:
+    def _respond(self, ballot: OwedBallot, outcome: Outcome, place: ReceiptPlace | None = None) -> None:
         sent = (ballot.record_id, ballot.nullifier, ballot.content, ballot.sent_s)
         request = BallotRequest("submit", *sent, self._now_s(), outcome, place, gateway=self._number)
         self._world.recorder.record.requests.append(request)
@@ -160,11 +160,11 @@ class Client:
             if standing is None or standing.content == ballot.content:
                 self._checker.acknowledge(ballot.nullifier, ballot.content)
             if standing is None or standing.record_id != ballot.record_id:
-                self._answer(ballot, "refused")
+                self._respond(ballot, "refused")
             else:
                 block = self._checker.blocks[standing.block_number]
                 cast = next(one for one in block.transactions if ballot.record_id in one.data)
-                self._answer(ballot, "ok", ReceiptPlace(cast.hash, block.number, block.hash, standing.at))
+                self._respond(ballot, "ok", ReceiptPlace(cast.hash, block.number, block.hash, standing.at))
 
     def _send_owed(self, process: SimProcess) -> None:
         if not self.owed or len(self.in_flight) >= IN_FLIGHT_MAX:
@@ -196,7 +196,7 @@ class Client:
         process.submit([sent.transaction.raw], self._answered)
 
     def _answered(self, _outcomes: list[bytes | InvalidTransaction]) -> None:
-        """Ignore the answers: only the chain shows which transactions become final."""
+        """Ignore the responses: only the chain shows which transactions become final."""
 
 
 class SteadyClient(Client):

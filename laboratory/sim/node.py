@@ -350,12 +350,12 @@ class SimProcess:
     def submit(
         self,
         raws: Sequence[bytes],
-        answer: Callable[[list[bytes | InvalidTransaction]], None],
+        respond: Callable[[list[bytes | InvalidTransaction]], None],
         *,
         from_client: bool = True,
     ) -> None:
-        """Submit raw transactions. `answer` gets a hash or a refusal for each, unless the process dies first."""
-        self._spawn(self.runtime.intake.submit(raws, from_client=from_client), answer)
+        """Submit raw transactions. `respond` gets a hash or a refusal for each, unless the process dies first."""
+        self._spawn(self.runtime.intake.submit(raws, from_client=from_client), respond)
 
     def wake(self) -> None:
         """Schedule the handling of the next event. Does nothing if an event is already scheduled or being handled."""
@@ -428,7 +428,7 @@ class SimProcess:
         if self._spins[1] > SPINS_MAX:
             raise BrokenInvariant("a node sleeps", f"{self.machine.name} woke {SPINS_MAX} times in second {second}")
 
-    def _spawn(self, coroutine: Any, answer: Callable[[Any], None]) -> Callable[[], None]:
+    def _spawn(self, coroutine: Any, respond: Callable[[Any], None]) -> Callable[[], None]:
         """Start a coroutine. Returns a function that cancels it."""
 
         def cancel() -> None:
@@ -447,7 +447,7 @@ class SimProcess:
             elif error is not None:
                 raise error
             else:
-                answer(result)
+                respond(result)
 
         task = Task(coroutine, done)
         self._tasks.append(task)

@@ -1,4 +1,4 @@
-"""Verifies validators' answers before the gateway reports anything as final. No single validator is trusted.
+"""Verifies validators' responses before the gateway reports anything as final. No single validator is trusted.
 
 Limitation: each check starts from a known validator set, and a quorum of that set could forge all later blocks.
 """
@@ -20,7 +20,7 @@ from merkle.patricia import ordered_root
 
 
 class NotProven(PeerError):
-    """A validator's answer failed verification."""
+    """A validator's response failed verification."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -82,7 +82,7 @@ class SlotProof:
 
 @dataclass(frozen=True, slots=True)
 class StorageProof:
-    """The answer of `eth_getProof` (EIP-1186) for a contract: its account and two slots, with trie nodes."""
+    """The response of `eth_getProof` (EIP-1186) for a contract: its account and two slots, with trie nodes."""
 
     address: bytes
     balance: int

@@ -4,7 +4,7 @@ The problem: one call may move a hundred bytes or 16 MB, over a LAN or at 1 Mbit
 Byzantine and slow on purpose. A limit on a call's total duration is either too short for the largest block, which is
 then retried for ever, or so long that a dead validator holds its callers for minutes.
 
-The solution is an *idle timeout* with a minimum data rate: a call lives while its answer keeps up about 4 kB/s.
+The solution is an *idle timeout* with a minimum data rate: a call lives while its response keeps up about 4 kB/s.
 `Transfer` applies that to one call. `Link` collects the measurements of all calls to one validator, and derives the
 timeout and the size of the next ones (`serving.network.link_estimate` has the arithmetic).
 
@@ -14,14 +14,14 @@ connection, all that time is wasted. The pool's probes reveal that case sooner: 
 
 Invariants:
 
-- An answer that keeps the minimum rate never times out, unless it is short by nature. So a Byzantine validator can
+- A response that keeps the minimum rate never times out, unless it is short by nature. So a Byzantine validator can
   drag a call out for hours. `light.following.hedging` defends against that, not this module.
 - An upload that is aborted early is followed by one that gets its full time. So a wrong guess cannot stop progress.
 - A pause of our own process is not blamed on the validator (once for each call).
-- Nor is the time for which we leave an answer unread, because there is no memory for it (`Transfer.paused`).
+- Nor is the time for which we leave a response unread, because there is no memory for it (`Transfer.paused`).
 
 Example: the idle timeout is 2 s, and a long poll lets the validator wait 2 s for a block. If nothing comes, the call
-fails after 4 s. If 5 MB arrive at 1 Mbit/s, it succeeds after 40 s. If that answer stops halfway, it fails 2 s later.
+fails after 4 s. If 5 MB arrive at 1 Mbit/s, it succeeds after 40 s. If that response stops halfway, it fails 2 s later.
 """
 
 import asyncio
@@ -47,7 +47,7 @@ IDLE_TIMEOUT_S_MAX = 4 * SLOWEST_ROUND_TRIP_S + IDLE_TIMEOUT_S_MIN
 CONNECTING_ROUND_TRIPS = 2  # any call may need a new connection: TCP and TLS 1.3
 OWN_STALL_S = 0.1  # a timer that fires this late shows that our own process was paused
 PORTION_S = 2.0  # how long the bytes of one call should take, if the round trip is short
-SATURATED_S = 1.0  # an answer that arrives for so long is held up by its link, not by a busy process
+SATURATED_S = 1.0  # a response that arrives for so long is held up by its link, not by a busy process
 UPLOAD_BYTES_MIN = SAMPLE_BYTES_MIN  # a request of at least this size is called an upload
 
 
@@ -57,7 +57,7 @@ class Transfer:
     def __init__(self, wait_s: float = 0.0, *, is_short: bool = False) -> None:
         """`wait_s` is how long a long poll lets the server wait, which does not count as idle time.
 
-        If the answer `is_short` by its nature, arriving bytes do not extend the timeout.
+        If the response `is_short` by its nature, arriving bytes do not extend the timeout.
         """
         self.wait_s = wait_s
         self._is_short = is_short
@@ -65,14 +65,14 @@ class Transfer:
         self._is_paused = False
         self.paused_s = 0.0  # the length of the last pause: see `paused`
         self.began_s = time.monotonic()
-        self.answered_s: float | None = None  # when the answer began
+        self.answered_s: float | None = None  # when the response began
         self.ended_s: float | None = None
         self.sent_bytes = self.received_bytes = 0
-        self.announced_bytes: int | None = None  # the answer's length, as its server claims
+        self.announced_bytes: int | None = None  # the response's length, as its server claims
 
     @contextlib.asynccontextmanager
     async def limit(self, sent_bytes: int, idle_timeout_s: float) -> AsyncIterator[None]:
-        """Raise TimeoutError in the `with` block once the answer has been idle or trickling for `idle_timeout_s`."""
+        """Raise TimeoutError in the `with` block once the response has been idle or trickling for `idle_timeout_s`."""
 
         timer: asyncio.TimerHandle
 
@@ -82,7 +82,7 @@ class Transfer:
             now_s = time.monotonic()
             if self._is_paused:
                 self._idle_since_s = now_s
-            elif may_excuse and now_s - due_s > OWN_STALL_S:  # the answer may have come while this process was paused
+            elif may_excuse and now_s - due_s > OWN_STALL_S:  # the response may have come while this process was paused
                 self._idle_since_s = now_s
                 may_excuse = False
             if (end_s := self._idle_since_s + idle_timeout_s) > now_s + 0.001:
@@ -106,7 +106,7 @@ class Transfer:
 
     @contextlib.contextmanager
     def paused(self) -> Iterator[None]:
-        """Stop the idle timer during a `with` block in which we do not read. A short answer keeps its deadline."""
+        """Stop the idle timer during a `with` block in which we do not read. A short response keeps its deadline."""
         began_s = time.monotonic()
         self._is_paused = not self._is_short
         try:
@@ -122,13 +122,13 @@ class Transfer:
         if self._timeout is not None and not self._timeout.expired():
             self._timeout.reschedule(asyncio.get_running_loop().time())
 
-    def note_answer(self, announced_bytes: int | None) -> None:
-        """The answer's headers have arrived."""
+    def note_response(self, announced_bytes: int | None) -> None:
+        """The response's headers have arrived."""
         self.answered_s = time.monotonic()
         self.announced_bytes = announced_bytes
 
     def note_bytes(self, count: int) -> None:
-        """A part of the answer's body has arrived."""
+        """A part of the response's body has arrived."""
         self.received_bytes += count
         if not self._is_short:
             self._idle_since_s = idle_since(self._idle_since_s, count, time.monotonic())
@@ -140,12 +140,12 @@ class Transfer:
 
     @property
     def receiving_s(self) -> float:
-        """How long the answer has been arriving."""
+        """How long the response has been arriving."""
         return 0.0 if self.answered_s is None else (self.ended_s or time.monotonic()) - self.answered_s
 
     @property
     def left_s(self) -> float:
-        """How long the rest of the answer will take at its rate so far; infinite if that is not known."""
+        """How long the rest of the response will take at its rate so far; infinite if that is not known."""
         if self.announced_bytes is None or not self.received_bytes or self.ended_s is not None:
             return math.inf
         return self.receiving_s * (self.announced_bytes / self.received_bytes - 1)
@@ -154,19 +154,19 @@ class Transfer:
 class Link:
     """The estimates for the link to one validator.
 
-    `down` is the rate of its answers. `up` is that of requests, and includes the validator's work on them.
+    `down` is the rate of its responses. `up` is that of requests, and includes the validator's work on them.
     """
 
     def __init__(self) -> None:
         self.round_trip_s: float | None = None  # None until a probe is answered
         self.down = Rate()
         self.up = Rate()
-        self.block_bytes = 1  # the mean size of a block in its last answer with blocks
+        self.block_bytes = 1  # the mean size of a block in its last response with blocks
         self.slow_at_s = -math.inf  # when it last kept a reader waiting
         self.watched: dict[asyncio.Task[Any] | None, list[Transfer]] = {}  # the calls of each hedged attempt
         self._under_way: set[Transfer] = set()
         self._may_abort_uploads = True  # False from an abort until an upload is answered
-        self._large: Transfer | None = None  # the latest answer that was large enough to show the rate
+        self._large: Transfer | None = None  # the latest response that was large enough to show the rate
         self._round_trips = RoundTrips(floor_s=IDLE_TIMEOUT_S_MIN, ceiling_s=IDLE_TIMEOUT_S_MAX)
 
     @property
@@ -176,7 +176,7 @@ class Link:
 
     @property
     def idle_timeout_s(self) -> float:
-        """How long to wait for an answer that takes the validator no work."""
+        """How long to wait for a response that takes the validator no work."""
         return self._round_trips.limit_s + CONNECTING_ROUND_TRIPS * self.assumed_round_trip_s
 
     @property
@@ -191,7 +191,7 @@ class Link:
 
     @property
     def saturated_bytes_per_s(self) -> float:
-        """For diagnoses: the rate of a current or recent answer that the link has held up; 0 if there is none."""
+        """For diagnoses: the rate of a current or recent response that the link has held up; 0 if there is none."""
         arriving = [transfer for calls in self.watched.values() for transfer in calls if transfer.ended_s is None]
         lately_s = time.monotonic() - LATELY_S
         for transfer in arriving + ([self._large] if self._large else []):

@@ -40,7 +40,7 @@ class Delays(NamedTuple):
 
 
 def read_delays(status: dict[str, Any], peers: list[dict[str, Any]]) -> Delays:
-    """The delays in an answer to `poa_status`, with the links to those of its `peers`. Raises RpcFailure."""
+    """The delays in a response to `poa_status`, with the links to those of its `peers`. Raises RpcFailure."""
     links = tuple(
         PeerLink(hex_bytes(peer["address"]), _figure(peer, "thinBytesPerS"), _figure(peer, "roundTripMs") / 1000)
         for peer in peers

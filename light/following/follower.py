@@ -18,7 +18,7 @@ from light.following.call_meter import Transfer
 from light.following.hedging import SECOND_AFTER_S, HedgedRequest
 from light.following.pool import Pool, Validator
 from light.following.rpc_client import (
-    ANSWER_BYTES_MAX,
+    RESPONSE_BYTES_MAX,
     RpcFailure,
     ValidatorRefusal,
     hex_bytes,
@@ -39,7 +39,7 @@ Change = tuple[Header, Certificate, tuple[bytes, ...]]  # a block that changes t
 
 
 class BlockWithheld(PeerError):
-    """A validator's complete answer lacks a block that it claims to have.
+    """A validator's complete response lacks a block that it claims to have.
 
     A call that times out or breaks is no evidence of that, since the link may be at fault.
     """
@@ -103,7 +103,7 @@ class Follower:
 
     @property
     def is_receiving(self) -> bool:
-        """Whether an answer with new blocks is arriving."""
+        """Whether a response with new blocks is arriving."""
         calls = [step.transfers[-1] for step in self._steps.attempts if step.transfers]
         return any(call.received_bytes and call.ended_s is None for call in calls)
 
@@ -168,8 +168,8 @@ class Follower:
 
     async def reported_hash(self, validator: Validator, height: int) -> bytes:
         """The hash of one validator's block above 0, unchecked; empty if it has none. Raises like `Pool.call`."""
-        answer = await self._pool.call(validator, "poa_getCertificate", (hex(height),))
-        return hex_bytes(answer.get("blockHash")) if isinstance(answer, dict) else b""
+        response = await self._pool.call(validator, "poa_getCertificate", (hex(height),))
+        return hex_bytes(response.get("blockHash")) if isinstance(response, dict) else b""
 
     async def certified(self, validator: Validator, height: int) -> tuple[FinalBlock, ValidatorSets]:
         """One validator's block, without its contents, and the validator sets that lead to it. Raises like `blocks`.
@@ -184,8 +184,8 @@ class Follower:
 
     async def next_validators(self, validator: Validator, height: int) -> tuple[bytes, ...]:
         """The validator set after block `height`, as one validator names it, unchecked. Raises like `blocks`."""
-        answer = await self._pool.call(validator, "poa_getValidators", (hex(height),))
-        named = answer.get("next") if isinstance(answer, dict) else None
+        response = await self._pool.call(validator, "poa_getValidators", (hex(height),))
+        named = response.get("next") if isinstance(response, dict) else None
         if not isinstance(named, list):
             raise NotProven("answered poa_getValidators without the next validators")
         return hex_list(named)
@@ -195,11 +195,11 @@ class Follower:
 
         A validator may return only the earliest changes. Raises the same errors as `blocks`.
         """
-        answer = await self._pool.call(validator, "poa_getValidatorChanges", (hex(first), hex(last)))
-        if not isinstance(answer, list) or len(answer) > CHANGES_MAX:
+        response = await self._pool.call(validator, "poa_getValidatorChanges", (hex(first), hex(last)))
+        if not isinstance(response, list) or len(response) > CHANGES_MAX:
             raise NotProven(f"did not answer poa_getValidatorChanges with a list of at most {CHANGES_MAX} changes")
         # Nodes also list the block before an override, with validators that its header does not name.
-        return [change for change in map(_change, answer) if override_after(change[0], self.sets.overrides) is None]
+        return [change for change in map(_change, response) if override_after(change[0], self.sets.overrides) is None]
 
     async def learn_next(self, sets: ValidatorSets, header: Header, validator: Validator) -> None:
         """Add to `sets` the validators that decide the height after a verified header. Raises like `blocks`."""
@@ -409,18 +409,18 @@ class Follower:
     ) -> list[Any]:
         transfer = transfer or Transfer()
         parameters = (hex(height), hex(count), hex(int(transfer.wait_s * 1000)))
-        answer = await self._pool.call(validator, "poa_getBlocks", parameters, transfer)
-        if not isinstance(answer, list) or len(answer) > count:
+        response = await self._pool.call(validator, "poa_getBlocks", parameters, transfer)
+        if not isinstance(response, list) or len(response) > count:
             raise NotProven(f"did not answer poa_getBlocks with a list of at most {count} blocks")
-        if answer:
-            validator.link.block_bytes = max(transfer.received_bytes // len(answer), 1)
-        return answer
+        if response:
+            validator.link.block_bytes = max(transfer.received_bytes // len(response), 1)
+        return response
 
 
 def _portion(validator: Validator) -> int:
     """How many blocks to ask for at once: as many like the last ones as the link carries in a portion, or else one."""
     link = validator.link
-    return min(max(link.down.bytes_in(link.portion_s, ANSWER_BYTES_MAX) // link.block_bytes, 1), BLOCKS_MAX)
+    return min(max(link.down.bytes_in(link.portion_s, RESPONSE_BYTES_MAX) // link.block_bytes, 1), BLOCKS_MAX)
 
 
 def _changes_validators(sets: ValidatorSets, header: Header) -> bool:

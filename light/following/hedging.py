@@ -1,26 +1,27 @@
 """Hedged requests: asks a further validator for the same thing, without cancelling those that were asked before.
 
 The problem: any validator can serve a block or a proof, but the one that we ask may be dead, or Byzantine and sending
-its answer as slowly as it can. Seen from here, that looks exactly like an honest answer on a low-bandwidth link.
+its response as slowly as it can. Seen from here, that looks exactly like an honest response on a low-bandwidth link.
 
 Both simple solutions fail. If we cancel a slow call and try the next validator, a large block never gets through slow
-links, since each attempt starts from nothing. If we always ask everybody, each answer crosses our own link many times.
+links, since each attempt starts from nothing. If we always ask everybody, each response crosses our own link many
+times.
 
 A *hedged request* (Dean and Barroso, "The Tail at Scale", 2013) asks one validator, and adds another only when the
-first is late. The first verified result wins. We add two rules, since validators may be Byzantine, and answers large:
+first is late. The first verified result wins. We add two rules, since validators may be Byzantine, and responses large:
 
 1. "Late" is measured by the link to the *next* validator, which the first cannot influence (`Attempt.is_late`). With
-   short round trips, a call is late after 0.25 s without an answer, and after about 4 s however fast its bytes arrive.
-2. If both answers are arriving, and the second would not end clearly sooner, the second is cancelled. The first then
+   short round trips, a call is late after 0.25 s without a response, and after about 4 s however fast its bytes arrive.
+2. If both responses are arriving, and the second would not end clearly sooner, the second is cancelled. The first then
    has a grace period, in which it is not late (`HedgedRequest._drop_if_no_quicker`).
 
 Invariants:
 
-- The oldest attempt is never cancelled here for being slow. So an honest answer of any size gets through.
+- The oldest attempt is never cancelled here for being slow. So an honest response of any size gets through.
 - An attempt gets at most one grace period, of at most TRUST_S_MAX. So a false Content-Length gains a bounded time.
-- Only the time spent in calls makes an attempt late, not our own work of checking answers.
+- Only the time spent in calls makes an attempt late, not our own work of checking responses.
 
-Example: all links carry 125 kB/s, and we ask A for an answer of 2 MB, which takes 16 s. After about 4 s, A is late,
+Example: all links carry 125 kB/s, and we ask A for a response of 2 MB, which takes 16 s. After about 4 s, A is late,
 and we also ask B. Half a second later we can tell that A needs 11 s more, and B 15 s. So B is cancelled, and A has
 1.5 * 15 s of grace. An honest A is done in time. If A slows down instead, another validator is asked when the grace
 ends, and both attempts run until one succeeds.
@@ -40,7 +41,7 @@ from serving.process.tasks import cancel_and_wait
 SECOND_AFTER_S = 0.25  # on fast links, an attempt that has received nothing is late after this time
 ROUND_TRIPS_MAX = 8  # an attempt is allowed two round trips for each of its calls, but no more than this in all
 TICK_S = 0.1  # how often the attempts are compared
-TRIAL_S = 0.5  # an answer must have been arriving for this long, plus two round trips, before its rate is judged
+TRIAL_S = 0.5  # a response must have been arriving for this long, plus two round trips, before its rate is judged
 TRUST_S_MAX = 150.0  # the longest grace period: the largest block takes 134 s on the slowest supported link
 
 
@@ -64,7 +65,7 @@ class Attempt(Generic[V, T]):
 
     @property
     def left_s(self) -> float:
-        """How long its current answer will still take; infinite if that is not known."""
+        """How long its current response will still take; infinite if that is not known."""
         return self.transfers[-1].left_s if self.transfers else math.inf
 
     def delay_s(self, round_trip_s: float) -> float:
@@ -104,7 +105,7 @@ class HedgedRequest(Generic[V, T]):
         self.attempts.append(attempt)
 
     def excuse(self) -> None:
-        """Nobody needs an answer now, so the time until now makes no attempt late."""
+        """Nobody needs a response now, so the time until now makes no attempt late."""
         for attempt in self.attempts:
             attempt.needed_since_s = time.monotonic()
 

@@ -7,18 +7,18 @@ any error: it can answer very slowly, deny that a record exists, or claim a heig
 `Pool` is a client-side load balancer with active health checks. A task *probes* each validator with `poa_status`, and
 a failed call marks a validator as unreachable until its next good probe. There are two ways to ask:
 
-- A *hedged request* (`first`, `first_proof`, `ask`) is for answers that can be verified, so that one is enough. It
+- A *hedged request* (`first`, `first_proof`, `ask`) is for responses that can be verified, so that one is enough. It
   begins with the healthiest validator, and adds others if that one fails or is late (`light.following.hedging`).
-- *Scatter-gather* (`each`, `ask_all`, `ask_quorum`) is for answers without a proof, such as "not found". It asks all at
-  once. When a quorum has answered, the stragglers get only a limited time.
+- *Scatter-gather* (`each`, `ask_all`, `ask_quorum`) is for responses without a proof, such as "not found". It asks all
+  at once. When a quorum has answered, the stragglers get only a limited time.
 
 Invariants, while no more validators are Byzantine than the set tolerates, and the others answer:
 
 - All that a probe reports is an unproven claim. The pool's height, clock and block time are medians or similar ranks
   of these claims, so Byzantine validators cannot choose them.
 - Byzantine validators can delay `first` and `each`, but only for a bounded time.
-- No answer to a probe or a hedged request can end this process. A malformed one is that validator's failure. Any other
-  exception is our own bug: it is logged with its traceback, and reported as OWN_ERROR.
+- No response to a probe or a hedged request can end this process. A malformed one is that validator's failure. Any
+  other exception is our own bug: it is logged with its traceback, and reported as OWN_ERROR.
 
 Example: of four validators, A is Byzantine and claims height 9,000, while B, C and D report 100, 100 and 99.
 `best_height` is the second highest claim, 100. A read asks A first, which sends nothing. After 0.3 s, B is asked, too.
@@ -81,8 +81,8 @@ ADDRESS_BYTES = 20
 SLOW_FOR_S = 30.0  # for so long, others are asked before a validator that has kept a reader waiting
 STRAGGLER_S = 8 * SLOWEST_ROUND_TRIP_S  # how long the rest may take after a quorum that does not agree
 _STRAGGLES = "has not answered, long after the others"
-# Their answers are short, so a validator gains no time by trickling one.
-SHORT_ANSWERS = frozenset(
+# Their responses are short, so a validator gains no time by trickling one.
+SHORT_RESPONSES = frozenset(
     ("poa_getCertificate", "poa_getValidators", "eth_blockNumber", "eth_getTransactionCount", "eth_sendRawTransaction")
 )
 # The number of recent probe results to keep. A validator is degraded if at least a quarter of them are failures.
@@ -107,19 +107,19 @@ class ValidatorNode:
 
 
 class NoValidator(RuntimeError):
-    """No validator, or too few, gave a usable answer. The message says what each one answered."""
+    """No validator, or too few, gave a usable response. The message says what each one answered."""
 
 
 class NewerElection(NoValidator):
-    """No validator's answer is usable, because the election keeps rules that this program does not know."""
+    """No validator's response is usable, because the election keeps rules that this program does not know."""
 
 
 class StatePruned(NoValidator):
     """No validator gave a proof, and at least one says that it has deleted the state that the proof needs."""
 
 
-# The exceptions that a validator's answer, or the lack of one, can cause. Any other is a bug or a local failure.
-ANSWER_ERRORS = (RpcFailure, ValidatorRefusal, PeerError, InvalidProof, OverrideError, NoValidator)
+# The exceptions that a validator's response, or the lack of one, can cause. Any other is a bug or a local failure.
+RESPONSE_ERRORS = (RpcFailure, ValidatorRefusal, PeerError, InvalidProof, OverrideError, NoValidator)
 
 
 class AllFailed(NoValidator):
@@ -127,7 +127,7 @@ class AllFailed(NoValidator):
 
     def __init__(self, errors: dict["Validator", Exception]) -> None:
         reasons = [
-            f"{validator.node.node_id}: {describe(error) if isinstance(error, ANSWER_ERRORS) else OWN_ERROR}"
+            f"{validator.node.node_id}: {describe(error) if isinstance(error, RESPONSE_ERRORS) else OWN_ERROR}"
             for validator, error in errors.items()
         ]
         super().__init__("; ".join(reasons))
@@ -145,15 +145,15 @@ class Validator:
     recoveries: frozenset[RecoveryPoint] = frozenset()
     block_time_s: float = 0.0
     round_trip_s: float = 0.0  # to the other validators, as it reports: their median
-    # The least and the most that its Unix time can be ahead of time.monotonic(), by its last answer.
+    # The least and the most that its Unix time can be ahead of time.monotonic(), by its last response.
     clock_offsets_s: tuple[float, float] = (-math.inf, math.inf)
-    clock_read_at: float = -math.inf  # the local Unix time of that answer
+    clock_read_at: float = -math.inf  # the local Unix time of that response
     latency_ms: float | None = None
     delays: Delays = field(default_factory=Delays)
     last_error: str | None = None
     last_seen_at: float | None = None  # seconds since 1970
     probed: bool = False
-    reachable: bool = False  # the last probe or call got a valid answer
+    reachable: bool = False  # the last probe or call got a valid response
     inactive_reason: str | None = None  # why the validator cannot take part in consensus despite being reachable
     link: Link = field(default_factory=Link)  # from this process to it, as measured
     busy: int = 0  # calls under way
@@ -398,16 +398,16 @@ class Pool:
     ) -> Any:
         """Ask one validator. Raises ValidatorRefusal or RpcFailure. A `transfer` shows the call's progress.
 
-        An RpcFailure also marks the validator as unreachable. A Byzantine validator can drag an answer out for hours,
+        An RpcFailure also marks the validator as unreachable. A Byzantine validator can drag a response out for hours,
         so whoever needs one asks through `first` or `each`.
         """
-        transfer = transfer or Transfer(is_short=method in SHORT_ANSWERS)
+        transfer = transfer or Transfer(is_short=method in SHORT_RESPONSES)
         with self._calling(validator, transfer) as idle_timeout_s:
             return await self._rpc.call(validator.node.rpc_url, method, parameters, idle_timeout_s, transfer)
 
     async def batch(self, validator: Validator, requests: Sequence[Request]) -> list[Any]:
         """Send a batch of calls to one validator, and return the results. See `RpcClient.batch`. Raises RpcFailure."""
-        transfer = Transfer(is_short=all(method in SHORT_ANSWERS for method, _ in requests))
+        transfer = Transfer(is_short=all(method in SHORT_RESPONSES for method, _ in requests))
         with self._calling(validator, transfer) as idle_timeout_s:
             return await self._rpc.batch(validator.node.rpc_url, requests, idle_timeout_s, transfer)
 
@@ -434,7 +434,7 @@ class Pool:
     async def first(self, validators: Iterable[Validator], ask: Ask[T]) -> T:
         """The first result of `ask`. The next validator is asked when the others fail or are late (`HedgedRequest`).
 
-        Raises AllFailed. Even after an exception of our own, the next validator is asked: an odd answer may have
+        Raises AllFailed. Even after an exception of our own, the next validator is asked: an odd response may have
         triggered the bug, and one validator must not be able to fail every read in that way.
 
         Once nobody is left to ask, the attempts that still run may all be Byzantine, and never end. If a quorum has
@@ -469,7 +469,7 @@ class Pool:
                         waiting.append(attempt.validator)  # it was no quicker, but the other may still fail
                     except Exception as error:
                         errors[attempt.validator] = error
-                        if not isinstance(error, ANSWER_ERRORS):
+                        if not isinstance(error, RESPONSE_ERRORS):
                             log.exception("internal error while reading from %s", attempt.validator.node.node_id)
                         _drop_traceback(error)
                 if results:
@@ -488,7 +488,7 @@ class Pool:
 
         Stragglers get a margin that depends on how much they can still matter, and then count as failed:
 
-        - 1 s, if a quorum has given the same answer;
+        - 1 s, if a quorum has given the same response;
         - STRAGGLER_S, if a quorum has answered, but not alike;
         - TRUST_S_MAX, if no quorum has answered, and so few are left that all of them may be Byzantine.
         """
@@ -522,12 +522,12 @@ class Pool:
         return [outcomes.get(validator, RpcFailure(_STRAGGLES)) for validator in validators]
 
     async def ask(
-        self, method: str, parameters: Sequence[object], *, read: Callable[[Any], T] = lambda answer: answer
+        self, method: str, parameters: Sequence[object], *, read: Callable[[Any], T] = lambda response: response
     ) -> T:
-        """Ask the validators as `first` does, and return `read(answer)` for the first usable answer.
+        """Ask the validators as `first` does, and return `read(response)` for the first usable response.
 
-        `read` rejects an answer by raising RpcFailure. A contract revert (code 3) is raised immediately. After any
-        other error, the next validator is asked. If no answer is usable, this raises the last ValidatorRefusal, or
+        `read` rejects a response by raising RpcFailure. A contract revert (code 3) is raised immediately. After any
+        other error, the next validator is asked. If no response is usable, this raises the last ValidatorRefusal, or
         NoValidator if there was no refusal.
         """
 
@@ -562,13 +562,13 @@ class Pool:
             raise (StatePruned if is_pruned else NoValidator)(f"no validator proves {what}: {failed}") from None
 
     async def ask_all(
-        self, method: str, parameters: Sequence[object], read: Callable[[Any], Any] = lambda answer: answer
+        self, method: str, parameters: Sequence[object], read: Callable[[Any], Any] = lambda response: response
     ) -> list[Any]:
-        """The answers that `each` gets of all validators; a refusal is a ValidatorRefusal. Raises NoValidator if none.
+        """All validators' responses, as `each` gets them; a refusal is a ValidatorRefusal. Raises NoValidator if none.
 
         Reachable validators are asked first. If fewer than a quorum answer, the unreachable validators are tried too.
-        Only `read(answer)` is kept of each. A caller who goes on to wait for something must reduce the answers with it,
-        since a Byzantine validator can pad its own. `read` rejects an answer by raising RpcFailure.
+        Only `read(response)` is kept of each. A caller who goes on to wait for something must reduce the responses with
+        it, since a Byzantine validator can pad its own. `read` rejects a response by raising RpcFailure.
         """
 
         async def ask(validator: Validator) -> Any:
@@ -576,18 +576,18 @@ class Pool:
 
         asked = sorted(self.askable(), key=self.validators.index)
         rest = [validator for validator in asked if validator.probed and not validator.reachable]
-        answers = await self.each([validator for validator in asked if validator not in rest], ask)
-        if sum(not isinstance(answer, RpcFailure) for answer in answers) < quorum(self.set_size):
-            answers += await self.each(rest, ask)
-        given = [answer for answer in answers if not isinstance(answer, RpcFailure)]
+        responses = await self.each([validator for validator in asked if validator not in rest], ask)
+        if sum(not isinstance(response, RpcFailure) for response in responses) < quorum(self.set_size):
+            responses += await self.each(rest, ask)
+        given = [response for response in responses if not isinstance(response, RpcFailure)]
         if not given:
-            raise NoValidator("no validator answers: " + "; ".join(map(str, answers)))
+            raise NoValidator("no validator answers: " + "; ".join(map(str, responses)))
         return given
 
     async def ask_quorum(self, method: str, parameters: Sequence[object]) -> list[Any]:
-        """Like `ask_all`, but raises NoValidator if fewer than a quorum answer. A refusal is no answer."""
-        answers = await self.ask_all(method, parameters)
-        given = [answer for answer in answers if not isinstance(answer, ValidatorRefusal)]
+        """Like `ask_all`, but raises NoValidator if fewer than a quorum answer. A refusal is no response."""
+        responses = await self.ask_all(method, parameters)
+        given = [response for response in responses if not isinstance(response, ValidatorRefusal)]
         needed = quorum(self.set_size)
         if len(given) < needed:
             raise NoValidator(
@@ -620,7 +620,7 @@ class Pool:
 
     async def probe(self, validator: Validator) -> None:
         """Ask one validator for its status, and update what the pool knows of it."""
-        # The validator is judged by what we knew when we asked: the chain may grow while its answer travels.
+        # The validator is judged by what we knew when we asked: the chain may grow while its response travels.
         due = self._required_height()
         newest = self.witness.newest if self.witness else 0
         try:
@@ -632,7 +632,7 @@ class Pool:
             self._failed(validator, RpcFailure(f"refuses poa_status: {error}"))
         except RpcFailure as failure:
             self._failed(validator, failure)
-        except ANSWER_ERRORS as error:
+        except RESPONSE_ERRORS as error:
             self._failed(validator, RpcFailure(describe(error)))
         except Exception:
             if validator.last_error != OWN_ERROR:  # not at every probe
@@ -650,13 +650,13 @@ class Pool:
             self._answered(validator, reason, is_slow=validator.latency_ms > SLOW_MS)
 
     async def _fetch_status(self, validator: Validator) -> tuple[dict[str, Any], float]:
-        """Call `poa_status`, and measure the link by it. Returns the answer and its seconds. Raises like `call`."""
+        """Call `poa_status`, and measure the link by it. Returns the response and its seconds. Raises like `call`."""
         began_s = time.monotonic()
         status = await self._ask_briefly(validator, "poa_status")
         took_s = time.monotonic() - began_s
         if validator.status is ValidatorStatus.UNREACHABLE:
             validator.link.note_recovery(took_s)
-        # The first answer after an outage may have waited for its end, so it is no sample (as in Karn's algorithm).
+        # The first response after an outage may have waited for its end, so it is no sample (as in Karn's algorithm).
         if validator.reachable or validator.link.round_trip_s is None:
             validator.link.note_round_trip(took_s)
         if not isinstance(status, dict) or "height" not in status:
@@ -698,7 +698,7 @@ class Pool:
         self._set(validator, ValidatorStatus.DEGRADED if is_degraded else ValidatorStatus.HEALTHY)
 
     async def _ask_briefly(self, validator: Validator, method: str, *parameters: object) -> Any:
-        """Make a call that takes no work, and has a short answer. Its failure does not mark the validator."""
+        """Make a call that takes no work, and has a short response. Its failure does not mark the validator."""
         link = validator.link
         transfer = Transfer(is_short=True)
         link.begin(transfer)
@@ -710,8 +710,8 @@ class Pool:
     async def _read_clock(self, validator: Validator) -> None:
         """Learn a validator's time from the block that it would make now. Validators of every version show that.
 
-        The timestamp is rounded down, and was taken at some moment between request and answer. So it gives a range,
-        and a delayed answer only widens that range: time in transit is never mistaken for a wrong clock.
+        The timestamp is rounded down, and was taken at some moment between request and response. So it gives a range,
+        and a delayed response only widens that range: time in transit is never mistaken for a wrong clock.
         """
         with contextlib.suppress(RpcFailure, ValidatorRefusal):
             asked_s = time.monotonic()
@@ -768,7 +768,7 @@ class Pool:
 
 
 def _drop_traceback(error: Exception) -> None:
-    """An error is kept while other validators are asked. Its frames and causes would keep the whole answer, too."""
+    """An error is kept while other validators are asked. Its frames and causes would keep the whole response, too."""
     error.__traceback__ = error.__context__ = error.__cause__ = None
 
 
@@ -777,7 +777,7 @@ def _comparable(outcome: object) -> object:
 
 
 def _recoveries(status: dict[str, Any]) -> frozenset[RecoveryPoint]:
-    """The recovery points in an answer to `poa_status`. Raises RpcFailure."""
+    """The recovery points in a response to `poa_status`. Raises RpcFailure."""
     listed = status.get("recoveries", [])
     if (
         not isinstance(listed, list)

@@ -27,7 +27,7 @@ from serving.text.bounded_json import BadDocument, parse_json
 
 
 class RpcFailure(RuntimeError):
-    """A validator gave no valid JSON-RPC answer. `status` is the status code of an HTTP error, and otherwise 0."""
+    """A validator gave no valid JSON-RPC response. `status` is the status code of an HTTP error, and otherwise 0."""
 
     def __init__(self, message: str, status: int = 0) -> None:
         super().__init__(message)
@@ -35,15 +35,15 @@ class RpcFailure(RuntimeError):
 
 
 class IdleTimeout(RpcFailure):
-    """An answer did not begin in time, stopped, or trickled."""
+    """A response did not begin in time, stopped, or trickled."""
 
 
 class TooManyBytes(RpcFailure):
-    """The answers that were arriving from one server were too long together."""
+    """The responses that were arriving from one server were too long together."""
 
 
 class _LeftUnread(Exception):
-    """An answer broke off after a long wait for memory. Servers hang up on clients who do not read, so we ask again."""
+    """A response broke off after a long wait for memory. Servers hang up on clients who do not read: we ask again."""
 
 
 class ValidatorRefusal(RuntimeError):
@@ -62,12 +62,13 @@ class ValidatorRefusal(RuntimeError):
         return NotAdmitted.__members__.get(name) if isinstance(name, str) else None
 
 
-ANSWER_BYTES_MAX = 256 << 20  # limits the memory that an untrusted server's response can take
-ANSWER_VALUES_MAX = 1_000_000  # the same for its JSON values: as many as there are hashes in 64 MiB
-# Of all answers that are arriving from one server: for a gateway's readers, and for all else. One answer always fits.
+RESPONSE_BYTES_MAX = 256 << 20  # limits the memory that an untrusted server's response can take
+RESPONSE_VALUES_MAX = 1_000_000  # the same for its JSON values: as many as there are hashes in 64 MiB
+# Of all responses that are arriving from one server: for a gateway's readers, and for all else. One response always
+# fits.
 READERS_ARRIVING_BYTES = 64 << 20
 ARRIVING_BYTES = 128 << 20
-SMALL_ANSWER_BYTES = 64 << 10  # less than a connection's buffer holds anyway
+SMALL_RESPONSE_BYTES = 64 << 10  # less than a connection's buffer holds anyway
 MESSAGE_CHARS_MAX = 500  # error messages are truncated to this length before they are logged or shown
 Request = tuple[str, Sequence[object]]
 
@@ -106,7 +107,7 @@ class RpcClient:
         connections_max: int,
         hosts: int = 1,
         user_agent: str | None = None,
-        answer_bytes_max: int = ANSWER_BYTES_MAX,
+        response_bytes_max: int = RESPONSE_BYTES_MAX,
         relays: Relays | None = None,
     ) -> None:
         """`connections_max` is divided among `hosts`, so that one unresponsive host cannot exhaust the pool.
@@ -117,13 +118,13 @@ class RpcClient:
         """
         self._headers = {} if user_agent is None else {"User-Agent": user_agent}
         self._relays = relays
-        self._answer_bytes_max = answer_bytes_max
+        self._response_bytes_max = response_bytes_max
         self._per_host_max = max(connections_max // hosts, 2)
         # By URL, by whether they carry uploads, and by whether they serve a gateway's readers: probing, sending and
         # following must never wait for a connection behind those. Each is created on first use, in a running loop.
         self._sessions: dict[tuple[str, bool, bool], aiohttp.ClientSession] = {}
-        # The bytes of answers that are arriving, by URL and by whether they are for readers. Each server has its own
-        # limit, or a Byzantine one could use up the memory for the answers of honest ones.
+        # The bytes of responses that are arriving, by URL and by whether they are for readers. Each server has its own
+        # limit, or a Byzantine one could use up the memory for the responses of honest ones.
         self._arriving: dict[tuple[str, bool], Allowance] = {}
         self._parsing = FairLock()  # see `_content`
         self._is_closed = False
@@ -149,15 +150,15 @@ class RpcClient:
         """The result of one call. Raises RpcFailure or ValidatorRefusal.
 
         The server may be idle for `idle_timeout_s`. With a `transfer` that is not short, the call may take longer while
-        its answer keeps the least rate. The caller must then see to it that a server which trickles holds nobody.
+        its response keeps the least rate. The caller must then see to it that a server which trickles holds nobody.
         """
         transfer = transfer or Transfer(is_short=True)
-        answer = await self._post(url, rpc_call(method, *parameters), idle_timeout_s, transfer)
-        if not isinstance(answer, dict):
+        response = await self._post(url, rpc_call(method, *parameters), idle_timeout_s, transfer)
+        if not isinstance(response, dict):
             raise RpcFailure(f"answered a call of {method} with something other than an object")
-        outcome = _outcome(answer)
+        outcome = _outcome(response)
         if isinstance(outcome, ValidatorRefusal):
-            if transfer.received_bytes > SMALL_ANSWER_BYTES:  # a refusal is kept while other servers are asked
+            if transfer.received_bytes > SMALL_RESPONSE_BYTES:  # a refusal is kept while other servers are asked
                 outcome.data = None
             raise outcome
         return outcome
@@ -172,13 +173,15 @@ class RpcClient:
         if not requests:  # JSON-RPC refuses an empty batch
             return []
         body = [rpc_call(method, *parameters, number=number) for number, (method, parameters) in enumerate(requests)]
-        answers = await self._post(url, body, idle_timeout_s, transfer or Transfer(is_short=True))
-        if isinstance(answers, dict):  # the whole batch was refused
-            raise RpcFailure(f"refused a batch of {len(requests)}: {_outcome(answers)}")
-        if not isinstance(answers, list):
+        responses = await self._post(url, body, idle_timeout_s, transfer or Transfer(is_short=True))
+        if isinstance(responses, dict):  # the whole batch was refused
+            raise RpcFailure(f"refused a batch of {len(requests)}: {_outcome(responses)}")
+        if not isinstance(responses, list):
             raise RpcFailure("answered a batch with something other than a list")
-        found = [answer for answer in answers if isinstance(answer, dict) and isinstance(answer.get("id"), int)]
-        by_id = {answer["id"]: _outcome(answer) for answer in found}
+        found = [
+            response for response in responses if isinstance(response, dict) and isinstance(response.get("id"), int)
+        ]
+        by_id = {response["id"]: _outcome(response) for response in found}
         if any(number not in by_id for number in range(len(requests))):
             raise RpcFailure(f"answered {len(by_id)} calls of a batch of {len(requests)}")
         return [by_id[number] for number in range(len(requests))]
@@ -209,10 +212,10 @@ class RpcClient:
         session = self._session_for(url, len(body) >= UPLOAD_BYTES_MIN)
         headers = {"Content-Type": "application/json", REQUEST_ID_HEADER: request_id}
         try:
-            async with session.post(url, data=body, headers=headers, allow_redirects=False) as answer:
-                status = answer.status
+            async with session.post(url, data=body, headers=headers, allow_redirects=False) as response:
+                status = response.status
                 content = await _content(
-                    answer, self._answer_bytes_max, self._arriving_from(url), self._parsing, transfer
+                    response, self._response_bytes_max, self._arriving_from(url), self._parsing, transfer
                 )
         except aiohttp.ClientConnectorError as error:
             reason = f"cannot connect: {error.os_error.strerror or error.os_error}"
@@ -224,10 +227,10 @@ class RpcClient:
             raise RpcFailure(_without_address(describe(error), url)) from None
         if status != 200:
             raise RpcFailure(f"returned status {status}", status)
-        if len(content) > self._answer_bytes_max // 4 and not _is_plain(content):
+        if len(content) > self._response_bytes_max // 4 and not _is_plain(content):
             raise RpcFailure(f"answered with {len(content)} bytes that are not plain ASCII")
         try:
-            return parse_json(content, ANSWER_VALUES_MAX)
+            return parse_json(content, RESPONSE_VALUES_MAX)
         except BadDocument as error:
             raise RpcFailure(f"answered with something other than JSON that can be used: {error}") from None
 
@@ -235,7 +238,7 @@ class RpcClient:
         key = (url, is_for_reader())
         if key not in self._arriving:
             total = READERS_ARRIVING_BYTES if is_for_reader() else ARRIVING_BYTES
-            self._arriving[key] = Allowance(max(total, self._answer_bytes_max))
+            self._arriving[key] = Allowance(max(total, self._response_bytes_max))
         return self._arriving[key]
 
     def _session_for(self, url: str, is_upload: bool) -> aiohttp.ClientSession:
@@ -277,20 +280,21 @@ def _is_plain(content: bytes) -> bool:
 async def _content(
     response: aiohttp.ClientResponse, bytes_max: int, arriving: Allowance, parsing: FairLock, transfer: Transfer
 ) -> bytes:
-    """The body of an answer. Raises RpcFailure if it is longer than `bytes_max`.
+    """The body of a response. Raises RpcFailure if it is longer than `bytes_max`.
 
-    A long answer is not read until `arriving` has room for its declared length. That wait is not idle time. An
-    answer without a length cannot wait, since it already holds bytes: it raises TooManyBytes if there is no room.
+    A long response is not read until `arriving` has room for its declared length. That wait is not idle time. A
+    response without a length cannot wait, since it already holds bytes: it raises TooManyBytes if there is no room.
 
-    Parsing and checking a full block takes about 0.15 s, and answers that share a link end together. So long answers
-    for readers pass through `parsing`, one in a pass of the event loop, and votes and `/health` are served in between.
+    Parsing and checking a full block takes about 0.15 s, and responses that share a link end together. So long
+    responses for readers pass through `parsing`, one in a pass of the event loop, and votes and `/health` are served in
+    between.
     """
     declared = declared_bytes(response.headers)
-    transfer.note_answer(declared)
+    transfer.note_response(declared)
     parts: list[bytes] = []
     borrowed = 0
     try:
-        if declared is not None and declared > SMALL_ANSWER_BYTES:
+        if declared is not None and declared > SMALL_RESPONSE_BYTES:
             with transfer.paused():
                 await arriving.wait(min(declared, bytes_max))
             borrowed = min(declared, bytes_max)
@@ -303,7 +307,7 @@ async def _content(
                     raise TooManyBytes(f"sent answers of more than {arriving.total} bytes at once")
                 borrowed += len(part)
             parts.append(part)
-        if borrowed > SMALL_ANSWER_BYTES and is_for_reader():
+        if borrowed > SMALL_RESPONSE_BYTES and is_for_reader():
             with transfer.paused():
                 await parsing.pass_through()
         return b"".join(parts)
@@ -320,12 +324,12 @@ def rpc_call(method: str, *parameters: object, number: int = 1) -> dict[str, obj
     return {"jsonrpc": "2.0", "id": number, "method": method, "params": parameters}
 
 
-def _outcome(answer: dict[str, Any]) -> Any:
-    error = answer.get("error")
+def _outcome(response: dict[str, Any]) -> Any:
+    error = response.get("error")
     if error is None:
-        if "result" not in answer:  # such as a proxy's notice of a rate limit; null would mean "there is none"
-            raise RpcFailure(f"answered with neither a result nor an error: {str(answer)[:MESSAGE_CHARS_MAX]}")
-        return answer["result"]
+        if "result" not in response:  # such as a proxy's notice of a rate limit; null would mean "there is none"
+            raise RpcFailure(f"answered with neither a result nor an error: {str(response)[:MESSAGE_CHARS_MAX]}")
+        return response["result"]
     if not isinstance(error, dict):
         return ValidatorRefusal(-32603, str(error)[:MESSAGE_CHARS_MAX])
     code = error.get("code")
@@ -333,13 +337,13 @@ def _outcome(answer: dict[str, Any]) -> Any:
     return ValidatorRefusal(code if type(code) is int else -32603, message, error.get("data"))
 
 
-async def gather_answers(calls: Iterable[Awaitable[Any]]) -> list[Any]:
+async def gather_responses(calls: Iterable[Awaitable[Any]]) -> list[Any]:
     """Make calls concurrently. Returns the result of each, or the RpcFailure or ValidatorRefusal that it raised."""
-    answers = await asyncio.gather(*calls, return_exceptions=True)
-    for answer in answers:
-        if isinstance(answer, BaseException) and not isinstance(answer, (RpcFailure, ValidatorRefusal)):
-            raise answer
-    return answers
+    responses = await asyncio.gather(*calls, return_exceptions=True)
+    for response in responses:
+        if isinstance(response, BaseException) and not isinstance(response, (RpcFailure, ValidatorRefusal)):
+            raise response
+    return responses
 
 
 def hex_int(value: object) -> int:
@@ -365,14 +369,14 @@ def hex_list(values: object) -> tuple[bytes, ...]:
 
 
 def as_list(value: object, length: int | None = None) -> list[Any]:
-    """Check that a part of an answer is a list, of this `length` if one is given. Raises RpcFailure."""
+    """Check that a part of a response is a list, of this `length` if one is given. Raises RpcFailure."""
     if isinstance(value, list) and length in (None, len(value)):
         return value
     raise RpcFailure(f"{short_repr(value)} is not a list" + ("" if length is None else f" of {length}"))
 
 
 def field_of(value: object, name: str) -> Any:
-    """A field of an object in an answer. Raises RpcFailure, so that a KeyError or TypeError is always our own bug."""
+    """A field of an object in a response. Raises RpcFailure, so that a KeyError or TypeError is always our own bug."""
     if isinstance(value, dict) and name in value:
         return value[name]
     raise RpcFailure(f"answered without the field {name!r}")

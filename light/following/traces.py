@@ -177,7 +177,7 @@ class MergedTrace:
         return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:]))) or "nobody"
 
 
-def merge(height: int, names: Mapping[str, str], answers: Mapping[str, object]) -> MergedTrace:
+def merge(height: int, names: Mapping[str, str], responses: Mapping[str, object]) -> MergedTrace:
     """Merge the results of `poa_getTrace`, keyed by who gave them. A result that is not a trace counts as none.
 
     `names` has all validators of the height, by address. For an empty name, the address is shown.
@@ -187,7 +187,7 @@ def merge(height: int, names: Mapping[str, str], answers: Mapping[str, object]) 
     lanes = {}
     for address in names:
         try:
-            lanes[address] = _parse(answers.get(address), height, address, names)
+            lanes[address] = _parse(responses.get(address), height, address, names)
         except (KeyError, TypeError, ValueError):
             continue
     unshifted = MergedTrace(height, names, lanes, dict.fromkeys(lanes, 0))
@@ -201,14 +201,14 @@ def merge(height: int, names: Mapping[str, str], answers: Mapping[str, object]) 
     return MergedTrace(height, names, shifted, shifts_ms)
 
 
-def _parse(answer: Any, height: int, owner: str, names: Mapping[str, str]) -> tuple[Event, ...]:
+def _parse(response: Any, height: int, owner: str, names: Mapping[str, str]) -> tuple[Event, ...]:
     """Raises KeyError, TypeError or ValueError. Around a change of validators, a trace may name some others, too."""
-    if answer["height"] != hex(height) or len(answer["events"]) > 2 * EVENTS_MAX * len(names):
+    if response["height"] != hex(height) or len(response["events"]) > 2 * EVENTS_MAX * len(names):
         raise ValueError("a trace of another height, or too long")
     events: dict[object, Event] = {}
     counts: Counter[str] = Counter()
     time_ms = 0
-    for listed in answer["events"]:
+    for listed in response["events"]:
         kind = listed["kind"]
         validator = listed["validator"]
         block_hash = listed["blockHash"]

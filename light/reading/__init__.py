@@ -1,4 +1,4 @@
-"""Reads proven state: every answer of a validator is checked against the verified head before it is used.
+"""Reads proven state: every response of a validator is checked against the verified head before it is used.
 
 - `reads`, `definitions` and `logs` prove tallies, elections, records and receipts. `rolls` keeps the proven entries of
   a roll, and `contents` finds ballots and anchors in a block.

@@ -75,7 +75,7 @@ class Leaf:
 
 @dataclass(frozen=True, slots=True)
 class _State:
-    """A log's size and root at the verified head, against which all answers are checked."""
+    """A log's size and root at the verified head, against which all responses are checked."""
 
     election: int | None
     height: int
@@ -84,7 +84,7 @@ class _State:
 
 
 class Logs:
-    """Verified reads of logs. Each read raises UnknownLog, or NoValidator when no validator gives a valid answer."""
+    """Verified reads of logs. Each read raises UnknownLog, or NoValidator when no validator gives a valid response."""
 
     def __init__(self, pool: Pool, follower: Follower, chain: ChainReader, domain: Domain) -> None:
         self._pool = pool
@@ -131,10 +131,10 @@ class Logs:
         async def ask(validator: Validator) -> Receipt:
             election = record.election if isinstance(record, Ballot) else None
             head = await self._head(validator, election, block, earlier)
-            answer = await self._ask(validator, "poa_getLogProof", election, index, head.size, height)
+            response = await self._ask(validator, "poa_getLogProof", election, index, head.size, height)
             fingerprint = leaf_hash(leaf_data(self._domain, record))
             paper = await self._paper(validator, record, height) if isinstance(record, Ballot) else None
-            receipt = Receipt(head, index, fingerprint, hex_list(field_of(answer, "proof")), record, paper)
+            receipt = Receipt(head, index, fingerprint, hex_list(field_of(response, "proof")), record, paper)
             verify_receipt(receipt, self._domain, checkpoint=checkpoint, overrides=self._follower.sets.overrides)
             return receipt
 
@@ -170,14 +170,14 @@ class Logs:
 
         async def ask(validator: Validator) -> list[Leaf]:
             wanted = min(count, LEAVES_MAX, state.size - first)
-            answer = await self._ask(validator, "poa_getLogLeaves", election, first, wanted, state.height)
+            response = await self._ask(validator, "poa_getLogLeaves", election, first, wanted, state.height)
             leaves = [
                 Leaf(
                     hex_int(field_of(item, "index")),
                     hex_int(field_of(item, "blockNumber")),
                     hex_bytes(field_of(item, "leaf")),
                 )
-                for item in as_list(answer)
+                for item in as_list(response)
             ]
             indexes = [leaf.index for leaf in leaves]
             if not 0 < len(leaves) <= wanted or indexes != list(range(first, first + len(leaves))):
@@ -265,17 +265,17 @@ class Logs:
         return PaperProof(document, state, key)
 
     async def _storage(self, validator: Validator, contract: bytes, slots: Sequence[int], height: int) -> StorageProof:
-        answer = await self._pool.call(validator, "eth_getProof", proof_parameters(contract, slots, height))
+        response = await self._pool.call(validator, "eth_getProof", proof_parameters(contract, slots, height))
         return StorageProof(
             contract,
-            hex_int(field_of(answer, "balance")),
-            hex_int(field_of(answer, "nonce")),
-            hex_bytes(field_of(answer, "codeHash")),
-            hex_bytes(field_of(answer, "storageHash")),
-            hex_list(field_of(answer, "accountProof")),
+            hex_int(field_of(response, "balance")),
+            hex_int(field_of(response, "nonce")),
+            hex_bytes(field_of(response, "codeHash")),
+            hex_bytes(field_of(response, "storageHash")),
+            hex_list(field_of(response, "accountProof")),
             tuple(
                 SlotProof(slot, hex_int(field_of(proof, "value")), hex_list(field_of(proof, "proof")))
-                for slot, proof in zip(slots, as_list(field_of(answer, "storageProof"), len(slots)), strict=True)
+                for slot, proof in zip(slots, as_list(field_of(response, "storageProof"), len(slots)), strict=True)
             ),
         )
 
@@ -310,9 +310,9 @@ class Logs:
 
     async def _inclusion(self, validator: Validator, state: _State, index: int, size: int) -> Inclusion:
         """Fetch an inclusion proof, and verify that the root to which it leads is consistent with `state`."""
-        answer = await self._ask(validator, "poa_getLogProof", state.election, index, size, state.height)
-        leaf = hex_bytes(field_of(answer, "leafHash"))
-        proof = hex_list(field_of(answer, "proof"))
+        response = await self._ask(validator, "poa_getLogProof", state.election, index, size, state.height)
+        leaf = hex_bytes(field_of(response, "leafHash"))
+        proof = hex_list(field_of(response, "proof"))
         root = root_from_inclusion_proof(index=index, size=size, leaf_hash=leaf, proof=proof)
         if size == state.size:
             verify_inclusion(index=index, size=size, leaf_hash=leaf, proof=proof, root=state.root)
@@ -331,13 +331,13 @@ class Logs:
         self, validator: Validator, state: _State, old_size: int, new_size: int, old_root: bytes, new_root: bytes
     ) -> Consistency:
         """Fetch and verify the consistency proof between two roots."""
-        answer = await self._ask(validator, "poa_getLogConsistency", state.election, old_size, new_size, state.height)
-        proof = hex_list(field_of(answer, "proof"))
+        response = await self._ask(validator, "poa_getLogConsistency", state.election, old_size, new_size, state.height)
+        proof = hex_list(field_of(response, "proof"))
         verify_consistency(old_size=old_size, new_size=new_size, proof=proof, old_root=old_root, new_root=new_root)
         return Consistency(old_size, new_size, proof, old_root, new_root)
 
     async def _ask(self, validator: Validator, method: str, election: int | None, *numbers: int) -> Any:
-        """Call a method whose parameters are a log and some numbers. The answer is unchecked."""
+        """Call a method whose parameters are a log and some numbers. The response is unchecked."""
         log = "anchors" if election is None else hex(election)
         return await self._pool.call(validator, method, (log, *map(hex, numbers)))
 
@@ -358,7 +358,7 @@ class Logs:
     async def block_by_hash(self, block_hash: bytes) -> FinalBlock:
         """Find and verify the block with this hash.
 
-        At least a quorum of validators is asked. Raises UnknownBlock if none of their answers leads to the block.
+        At least a quorum of validators is asked. Raises UnknownBlock if none of their responses leads to the block.
         """
         for number in await self._heights("eth_getBlockByHash", (hexes.data(block_hash), False), "number"):
             block = await self._chain.block(number)
@@ -367,17 +367,17 @@ class Logs:
         raise UnknownBlock
 
     async def _heights(self, method: str, parameters: tuple[object, ...], name: str) -> list[int]:
-        """Ask at least a quorum of validators, and collect the block heights in the field `name` of their answers.
+        """Ask at least a quorum of validators, and collect the block heights in the field `name` of their responses.
 
         Heights above the verified head are dropped. The remaining heights are unproven, so the caller must check them.
         """
-        answers = await self._pool.ask_quorum(method, parameters)
+        responses = await self._pool.ask_quorum(method, parameters)
         head = self._follower.head.header.number
         heights = set()
-        for answer in answers:
+        for response in responses:
             with contextlib.suppress(RpcFailure, KeyError):
-                if isinstance(answer, dict):
-                    heights.add(hex_int(answer[name]))
+                if isinstance(response, dict):
+                    heights.add(hex_int(response[name]))
         return sorted(height for height in heights if 0 < height <= head)
 
 

@@ -1,4 +1,4 @@
-"""Reads from the chain; each answer is checked against the gateway's own verified head before it is used."""
+"""Reads from the chain; each response is checked against the gateway's own verified head before it is used."""
 
 import asyncio
 import contextlib
@@ -64,7 +64,7 @@ from serving.process.workers import compute
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
-_Find = Callable[[Any], Awaitable["ChainRecord"]]  # reads a record from the block that a view's answer names
+_Find = Callable[[Any], Awaitable["ChainRecord"]]  # reads a record from the block that a view's response names
 
 BLOCKS_KEPT = 16
 BLOCK_BYTES_KEPT = 40 << 20  # of all of them together: BLOCKS_AT_ONCE full blocks fit
@@ -112,14 +112,14 @@ class Decryptions(NamedTuple):
 
 
 class ChainReader:
-    """Verified reads of the chain. Each read raises NoValidator when no validator gives a valid answer."""
+    """Verified reads of the chain. Each read raises NoValidator when no validator gives a valid response."""
 
     def __init__(self, pool: Pool, follower: Follower) -> None:
         self._pool = pool
         self._follower = follower
         self._blocks: OrderedDict[int, FinalBlock] = OrderedDict()
         self._fetches: dict[int, asyncio.Task[FinalBlock]] = {}  # under way, by height
-        # Validators build an answer before we learn its length, so readers must not ask for many blocks at once.
+        # Validators build a response before we learn its length, so readers must not ask for many blocks at once.
         self._reader_fetches = Allowance(BLOCKS_KEPT)
         self._reads: dict[Hashable, asyncio.Future[Any]] = {}  # under way: see `read_once`
         self._rolls: OrderedDict[int, tuple[Voters, asyncio.Lock]] = OrderedDict()  # the one read longest ago is first
@@ -198,7 +198,7 @@ class ChainReader:
         return await self._pool.first_proof("the election's definition", ask)
 
     async def _is_election_reported(self, id_: int) -> bool:
-        """Ask a validator whether the election exists, or all if our head may be old. The answer is not proven."""
+        """Ask a validator whether the election exists, or all if our head may be old. The response is not proven."""
         call = _call(ELECTIONS, ELECTIONS_ABI.encode_call("election", id_))
         if not self._follower.caught_up:  # the first to answer may lag, too
             return not all(map(_denies_election, await self._pool.ask_all("eth_call", (call, "latest"))))
@@ -213,8 +213,8 @@ class ChainReader:
     async def _is_election_denied(self, id_: int) -> bool:
         """Whether a quorum of validators says that the election does not exist."""
         call = _call(ELECTIONS, ELECTIONS_ABI.encode_call("election", id_))
-        answers = await self._pool.ask_all("eth_call", (call, "latest"))
-        return sum(map(_denies_election, answers)) >= quorum(self._pool.set_size)
+        responses = await self._pool.ask_all("eth_call", (call, "latest"))
+        return sum(map(_denies_election, responses)) >= quorum(self._pool.set_size)
 
     async def ballot(
         self, election: int, *, nullifier: bytes = b"", record_id: bytes = b"", by_quorum: bool = False
@@ -227,7 +227,7 @@ class ChainReader:
         name, key = (_BY_NULLIFIER, nullifier) if nullifier else (_BY_RECORD, record_id)
 
         async def find(stored: Any) -> ChainRecord:
-            # Prefer the caller's nullifier, because the nullifier in the validator's answer may be wrong.
+            # Prefer the caller's nullifier, because the nullifier in the validator's response may be wrong.
             return _find_ballot(await self.block(int(stored[6])), election, nullifier or bytes(stored[1]), record_id)
 
         call = ELECTIONS_ABI.encode_call(name, election, key)
@@ -252,9 +252,9 @@ class ChainReader:
             return int(stored[6]) if isinstance(stored, tuple) else 0
 
         read = partial(_read_found, ELECTIONS_ABI, _BY_NULLIFIER)
-        answers = sorted(await self._pool.ask_all("eth_call", (call, "latest"), read), key=named_height, reverse=True)
+        responses = sorted(await self._pool.ask_all("eth_call", (call, "latest"), read), key=named_height, reverse=True)
         verify = partial(_verify_found, find)
-        return await self._first_verified("record", answers, verify, by_quorum)
+        return await self._first_verified("record", responses, verify, by_quorum)
 
     async def anchor(self, batch_id: bytes, *, by_quorum: bool = False) -> ChainRecord | None:
         """Look up a batch's anchor, and verify it. Returns None if no responding validator has it.
@@ -317,7 +317,7 @@ class ChainReader:
         return total, await self._slots(header, ELECTIONS, [data_slot(IDS_SLOT) + place for place in places(total)])
 
     async def find_elections_by_record(self, record_ids: Mapping[int, bytes]) -> list[int]:
-        """Ask one validator which elections contain a given ballot. The answer is not proven.
+        """Ask one validator which elections contain a given ballot. The response is not proven.
 
         `record_ids` maps each election id to the record id to look for.
         """
@@ -328,8 +328,9 @@ class ChainReader:
 
         async def ask(validator: Validator) -> list[bool]:
             return [
-                not isinstance(answer, ValidatorRefusal) and _decoded(ELECTIONS_ABI, _BY_RECORD, hex_bytes(answer))[0]
-                for answer in await self._pool.batch(validator, requests)
+                not isinstance(response, ValidatorRefusal)
+                and _decoded(ELECTIONS_ABI, _BY_RECORD, hex_bytes(response))[0]
+                for response in await self._pool.batch(validator, requests)
             ]
 
         told = await self._pool.first_proof("which elections have the ballot", ask)
@@ -344,28 +345,28 @@ class ChainReader:
         def read_height(receipt: Any) -> int | None:
             return None if receipt is None else hex_int(field_of(receipt, "blockNumber"))
 
-        async def verify_answer(answer: Any) -> tuple[FinalBlock, int] | None:
-            if answer is None:
+        async def verify_response(response: Any) -> tuple[FinalBlock, int] | None:
+            if response is None:
                 return None
-            if isinstance(answer, ValidatorRefusal):
-                raise NoValidator(f"a validator refuses to look for a transaction: {answer}")
-            block = await self.block(answer)
+            if isinstance(response, ValidatorRefusal):
+                raise NoValidator(f"a validator refuses to look for a transaction: {response}")
+            block = await self.block(response)
             if (position := block.position_of(transaction_hash)) is None:
                 raise NoValidator(f"a validator wrongly claims that the transaction is in block {block.header.number}")
             return block, position
 
-        answers = await self._pool.ask_all("eth_getTransactionReceipt", (hexes.data(transaction_hash),), read_height)
-        return await self._first_verified("transaction", answers, verify_answer, by_quorum=True)
+        responses = await self._pool.ask_all("eth_getTransactionReceipt", (hexes.data(transaction_hash),), read_height)
+        return await self._first_verified("transaction", responses, verify_response, by_quorum=True)
 
     async def reported_failure(self, transaction_hash: bytes) -> tuple[str, bytes]:
         """Why a transaction failed, as most validators say: the EVM's reason, and the revert data. It is not proven."""
         said: Counter[tuple[str, bytes]] = Counter()
-        for answer in await self._pool.ask_all("poa_getFailure", (hexes.data(transaction_hash),)):
-            if answer is None:
+        for response in await self._pool.ask_all("poa_getFailure", (hexes.data(transaction_hash),)):
+            if response is None:
                 said["", b""] += 1
                 continue
             with contextlib.suppress(RpcFailure):
-                said[str(field_of(answer, "reason")), hex_bytes(field_of(answer, "revertData"))] += 1
+                said[str(field_of(response, "reason")), hex_bytes(field_of(response, "revertData"))] += 1
         return max(said, key=said.__getitem__, default=("", b""))
 
     async def reported_filled_heights(self, last: int, count: int) -> list[int]:
@@ -375,10 +376,10 @@ class ChainReader:
         blocks, since each of the others may add `count` heights of empty ones.
         """
         lists = []
-        for answer in await self._pool.ask_all("poa_getFilledHeights", (count, hex(last))):
-            if isinstance(answer, list):
+        for response in await self._pool.ask_all("poa_getFilledHeights", (count, hex(last))):
+            if isinstance(response, list):
                 with contextlib.suppress(RpcFailure):
-                    lists.append([hex_int(height) for height in answer[:count]])
+                    lists.append([hex_int(height) for height in response[:count]])
         if not lists:
             raise NoValidator("no validator lists the blocks that have transactions")
         return sorted({height for heights in lists for height in heights if 1 <= height <= last}, reverse=True)
@@ -525,12 +526,12 @@ class ChainReader:
         """
         call = _call(to, data) | {"from": hexes.data(sender)}
         told: Counter[bytes | None] = Counter()
-        for answer in await self._pool.ask_all("eth_call", (call, hex(height))):
-            if not isinstance(answer, ValidatorRefusal):
+        for response in await self._pool.ask_all("eth_call", (call, hex(height))):
+            if not isinstance(response, ValidatorRefusal):
                 told[None] += 1
-            elif answer.code == REVERTED:
+            elif response.code == REVERTED:
                 with contextlib.suppress(RpcFailure):
-                    told[hex_bytes(answer.data)] += 1
+                    told[hex_bytes(response.data)] += 1
         needed = min(tolerance(self._pool.set_size) + 1, len(self._pool.validators))
         if max(told.values(), default=0) < needed:
             raise NoValidator(f"too few validators agree on why a call fails in block {height}: {needed} are needed")
@@ -564,35 +565,35 @@ class ChainReader:
     async def _look_up(self, abi: Abi, name: str, data: bytes, find: _Find, by_quorum: bool) -> ChainRecord | None:
         """Look up a record with a contract's view function. Returns None if there is no such record.
 
-        The validator's answer only says where to look. `find` reads the record itself from the verified block.
+        The validator's response only says where to look. `find` reads the record itself from the verified block.
         """
         parameters = (_call(abi.address, data), "latest")
         read = partial(_read_found, abi, name)
-        verify_answer = partial(_verify_found, find)
+        verify_response = partial(_verify_found, find)
         with contextlib.suppress(NoValidator, ValidatorRefusal, RpcFailure):  # first try a single validator
-            if (record := await verify_answer(read(await self._pool.ask("eth_call", parameters)))) is not None:
+            if (record := await verify_response(read(await self._pool.ask("eth_call", parameters)))) is not None:
                 return record
-        answers = await self._pool.ask_all("eth_call", parameters, read)
-        return await self._first_verified("record", answers, verify_answer, by_quorum)
+        responses = await self._pool.ask_all("eth_call", parameters, read)
+        return await self._first_verified("record", responses, verify_response, by_quorum)
 
     async def _first_verified(
-        self, what: str, answers: list[Any], verify: Callable[[Any], Awaitable[T | None]], by_quorum: bool
+        self, what: str, responses: list[Any], verify: Callable[[Any], Awaitable[T | None]], by_quorum: bool
     ) -> T | None:
-        """Apply `verify` to each answer, and return the first result that is not None.
+        """Apply `verify` to each response, and return the first result that is not None.
 
         Returns None if enough validators deny having the item: a quorum if `by_quorum` is set, otherwise one. Raises
         NoValidator if too few do.
         """
         denials = 0
         faults = []
-        for answer in answers:
+        for response in responses:
             try:
-                if (found := await verify(answer)) is not None:
+                if (found := await verify(response)) is not None:
                     return found
                 denials += 1
             except (NoValidator, RpcFailure) as fault:
                 faults.append(str(fault))
-        # If a validator pointed to the wrong block, its answer is ignored. The remaining answers may still suffice.
+        # If a validator pointed to the wrong block, its response is ignored. The remaining responses may still suffice.
         needed = quorum(self._pool.set_size) if by_quorum else 1
         if denials < needed:
             too_few = f"only {denials} validators (of {needed} required) confirm that the {what} is missing: "
@@ -653,9 +654,11 @@ async def prove_account(
     parameters = proof_parameters(address, slots, header.number)
 
     async def ask(validator: Validator) -> tuple[ProvenAccount, list[int]]:
-        answer = await pool.call(validator, "eth_getProof", parameters)
-        account = account_from_proof(header.state_root, address, hex_list(field_of(answer, "accountProof")))
-        proofs = [hex_list(field_of(entry, "proof")) for entry in as_list(field_of(answer, "storageProof"), len(slots))]
+        response = await pool.call(validator, "eth_getProof", parameters)
+        account = account_from_proof(header.state_root, address, hex_list(field_of(response, "accountProof")))
+        proofs = [
+            hex_list(field_of(entry, "proof")) for entry in as_list(field_of(response, "storageProof"), len(slots))
+        ]
         return account, [slot_from_proof(account.storage_root, *proven) for proven in zip(slots, proofs, strict=True)]
 
     return await pool.first_proof("an answer to eth_getProof", ask)
@@ -666,33 +669,33 @@ def proof_parameters(address: bytes, slots: Sequence[int], height: int) -> tuple
     return hexes.data(address), [hexes.data(slot.to_bytes(32, "big")) for slot in slots], hex(height)
 
 
-def _read_found(abi: Abi, name: str, answer: Any) -> tuple[Any, ...] | None:
-    """The fields of a record in a validator's answer; None if it denies that the record exists. Raises RpcFailure.
+def _read_found(abi: Abi, name: str, response: Any) -> tuple[Any, ...] | None:
+    """The fields of a record in a validator's response; None if it denies that the record exists. Raises RpcFailure.
 
     Only numbers and hashes are needed to find the record in its block, so longer fields are replaced by None.
     """
     try:
-        found, stored = _decoded(abi, name, hex_bytes(answer))
+        found, stored = _decoded(abi, name, hex_bytes(response))
     except NoValidator as error:
         raise RpcFailure(str(error)) from None
     return tuple(field if isinstance(field, int) or len(field) <= 32 else None for field in stored) if found else None
 
 
-async def _verify_found(find: _Find, answer: tuple[Any, ...] | ValidatorRefusal | None) -> ChainRecord | None:
+async def _verify_found(find: _Find, response: tuple[Any, ...] | ValidatorRefusal | None) -> ChainRecord | None:
     """The record to which a result of `_read_found` leads; None if the validator denies that it exists."""
-    if isinstance(answer, ValidatorRefusal):
-        if answer.code == REVERTED:  # no such election
+    if isinstance(response, ValidatorRefusal):
+        if response.code == REVERTED:  # no such election
             return None
-        raise NoValidator(f"a validator refuses the call: {answer}")
-    return None if answer is None else await find(answer)
+        raise NoValidator(f"a validator refuses the call: {response}")
+    return None if response is None else await find(response)
 
 
-def _denies_election(answer: Any) -> bool:
-    """Whether a validator's answer to the view `election` says that there is none. An unreadable one does not."""
-    if isinstance(answer, ValidatorRefusal):
-        return answer.code == REVERTED
+def _denies_election(response: Any) -> bool:
+    """Whether a validator's response to the view `election` says that there is none. An unreadable one does not."""
+    if isinstance(response, ValidatorRefusal):
+        return response.code == REVERTED
     try:
-        return int(_decoded(ELECTIONS_ABI, "election", hex_bytes(answer))[0]) == ElectionState.UNKNOWN
+        return int(_decoded(ELECTIONS_ABI, "election", hex_bytes(response))[0]) == ElectionState.UNKNOWN
     except (NoValidator, RpcFailure):
         return False
 

@@ -82,10 +82,15 @@ class RecordWriter:
         """The proven values of slots. The nodes of their proofs are added to `nodes`."""
 
         async def ask(validator: Validator) -> list[int]:
-            answer = await self._pool.call(validator, "eth_getProof", proof_parameters(contract, slots, header.number))
+            response = await self._pool.call(
+                validator, "eth_getProof", proof_parameters(contract, slots, header.number)
+            )
             proofs = [
-                hex_list(field_of(answer, "accountProof")),
-                *(hex_list(field_of(slot, "proof")) for slot in as_list(field_of(answer, "storageProof"), len(slots))),
+                hex_list(field_of(response, "accountProof")),
+                *(
+                    hex_list(field_of(slot, "proof"))
+                    for slot in as_list(field_of(response, "storageProof"), len(slots))
+                ),
             ]
             root = account_from_proof(header.state_root, contract, proofs[0]).storage_root
             values = [slot_from_proof(root, *proven) for proven in zip(slots, proofs[1:], strict=True)]

@@ -425,7 +425,7 @@ class Auditor:
         for _, run in groupby(enumerate(heights), lambda span: span[1] - span[0]):  # of consecutive heights
             wanted = [height for _, height in run]
             blocks += (served := await self._follower.blocks(validator, wanted[0], len(wanted)))
-            if len(served) < len(wanted):  # an answer's size is limited
+            if len(served) < len(wanted):  # a response's size is limited
                 break
             if sum(block.bytes_count for block in blocks) >= BLOCK_BYTES_MAX:
                 break

@@ -62,7 +62,7 @@ class Link:
 
     @property
     def portion_bytes(self) -> int:
-        """The size of a block or an answer that holds up the link briefly, yet is worth its round trips."""
+        """The size of a block or a response that holds up the link briefly, yet is worth its round trips."""
         return max(PORTION_BYTES_MIN, int(self.bytes_per_s * (PORTION_MS + self.round_trip_ms) / 1000))
 
 

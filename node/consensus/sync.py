@@ -22,17 +22,18 @@ class SyncPolicy:
     # Far behind, blocks are applied only once so many, or so many bytes, have arrived: each batch costs a disk sync.
     batch_blocks_min: int = 128
     batch_bytes_min: int = 2 * 2**20
-    # Time limit for an answer, beyond two round trips. It counts from when the link last carried a large frame.
+    # Time limit for a response, beyond two round trips. It counts from when the link last carried a large frame.
     deadline_ms: int = 5_000
-    busy_ms_max: int = 600_000  # time limit for an answer on a link that is always busy: the request may have been lost
+    # Time limit for a response on a link that is always busy: the request may have been lost.
+    busy_ms_max: int = 600_000
     # After waiting this long for the first missing block, ask a second peer: no later block can be applied without it.
-    # If the second peer's last answer was slow, the wait is twice as long as that took.
+    # If the second peer's last response was slow, the wait is twice as long as that took.
     retry_after_ms: int = 500
     # Delay before fetching when this node is only slightly behind, since consensus may still deliver the block.
     grace_ms: int = 200
     grace_blocks: int = 1  # if more blocks than this are missing, fetch at once
-    strikes_max: int = 3  # a peer is dropped after this many late or empty answers in a row
-    faults_max: int = 3  # a peer with more bad, late or empty answers than this is asked only as a last resort
+    strikes_max: int = 3  # a peer is dropped after this many late or empty responses in a row
+    faults_max: int = 3  # a peer with more bad, late or empty responses than this is asked only as a last resort
     peers_max: int = 256
 
 
@@ -46,7 +47,7 @@ class Fetched:
 
 @dataclass(frozen=True, slots=True)
 class FetchFailed:
-    """A peer's answer was unusable, or its block failed in execution: all blocks from this peer are dropped."""
+    """A peer's response was unusable, or its block failed in execution: all blocks from this peer are dropped."""
 
     peer: bytes
     reason: str
@@ -88,8 +89,8 @@ class _Peer:
     height: int  # the peer is believed to hold all final blocks up to this height
     asked: Fetch | None = None
     asked_ms: int = 0
-    due_ms: int = 0  # when to look whether the answer is late
-    took_ms: int = 0  # the time that its last answer took
+    due_ms: int = 0  # when to look whether the response is late
+    took_ms: int = 0  # the time that its last response took
     strikes: int = 0
 
 
@@ -122,7 +123,7 @@ class Syncer:
         self._behind_ms: int | None = None  # when this node learned that a peer has the next block
         self._grace_until_ms: int | None = None  # when to fetch the next block if consensus has not delivered it
         self._retry_at_ms: int | None = None  # when to ask another peer for the next block
-        self._faults: dict[bytes, int] = {}  # bad, late or empty answers per peer; survives a disconnect
+        self._faults: dict[bytes, int] = {}  # bad, late or empty responses per peer; survives a disconnect
         self._misfits: set[bytes] = set()  # peers that have sent a block with another parent; survives a disconnect
         self._drops: list[Drop] = []
 
@@ -368,7 +369,7 @@ class Syncer:
         window = 1 if self._held_bytes >= self._policy.window_bytes_max else self._policy.window_blocks_max
         last = min(self._head_height + window, peer_height)
         asked = [known.asked for known in self._peers.values() if known.asked is not None]
-        if self._next_block_retry_ms(peer, now_ms) is None:  # the answer is slow, so this peer may be asked the same
+        if self._next_block_retry_ms(peer, now_ms) is None:  # the response is slow, so this peer may be asked the same
             first = self._first_missing()
             asked = [request for request in asked if not _covers(request, first)]
         taken = {

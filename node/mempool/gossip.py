@@ -172,14 +172,14 @@ class TransactionFetches:
 
 
 def _fetch_timeout_ms(times: int, asked: Link, offering: Link) -> int:
-    """How long to wait for the answer to request number `times`. No trickle holds back a peer with a quick link."""
+    """How long to wait for the response to request number `times`. No trickle holds back a peer with a quick link."""
     is_arriving = asked.quiet_ms is not None and asked.quiet_ms < ASK_AGAIN_MS + asked.round_trip_ms
     if is_arriving and (offering is asked or offering.saturated_ms):
         return ASK_AGAIN_MS_MAX
     return (ASK_AGAIN_MS << times - 1) + offering.round_trip_ms
 
 
-class TransactionAnswers:
+class TransactionResponses:
     """Serves requested transactions as fast as each link takes them. Those that become final meanwhile are not sent."""
 
     def __init__(

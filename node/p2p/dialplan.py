@@ -65,7 +65,8 @@ class DialPlan:
     def is_first_attempt(self, peer: bytes, *, is_discovering: bool) -> bool:
         """Whether no attempt to reach the peer has failed yet, and one is under way or may be about to begin.
 
-        `is_discovering` says that the first answer of a bootnode, which may name the peer's endpoint, is still awaited.
+        `is_discovering` says that the first response of a bootnode, which may name the peer's endpoint, is still
+        awaited.
         """
         target = self._targets.get(peer)
         if target is None:

@@ -28,12 +28,12 @@ from serving.process.tasks import wait_at_most
 from serving.text.bounded_json import BadDocument, parse_json
 
 RECORDS_MAX = 1024
-ANSWER_BYTES_MAX = RECORDS_MAX * RECORD_DOCUMENT_BYTES_MAX  # the longest valid answer of a bootnode
+RESPONSE_BYTES_MAX = RECORDS_MAX * RECORD_DOCUMENT_BYTES_MAX  # the longest valid response of a bootnode
 _log = logging.getLogger(__name__)
 
 
 class BadBootnode(Exception):
-    """A bootnode sent an invalid answer. It is asked again later, like one that is down."""
+    """A bootnode sent an invalid response. It is asked again later, like one that is down."""
 
 
 class Discovery:
@@ -83,7 +83,7 @@ class Discovery:
         if not self._bootnodes:
             return
         idle_timeout_s = self._policy.bootnode_ms_max / 1000
-        total_s = 2 * idle_timeout_s + ANSWER_BYTES_MAX / SLOWEST_BYTES_PER_S
+        total_s = 2 * idle_timeout_s + RESPONSE_BYTES_MAX / SLOWEST_BYTES_PER_S
         timeout = aiohttp.ClientTimeout(total=total_s, connect=idle_timeout_s, sock_read=idle_timeout_s)
         async with aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(ssl=HTTPS),
@@ -183,8 +183,8 @@ async def _read_json(response: aiohttp.ClientResponse) -> object:
     body = bytearray()
     async for chunk in response.content.iter_chunked(65_536):
         body += chunk
-        if len(body) > ANSWER_BYTES_MAX:
-            raise BadBootnode(f"answered with more than {ANSWER_BYTES_MAX} bytes")
+        if len(body) > RESPONSE_BYTES_MAX:
+            raise BadBootnode(f"answered with more than {RESPONSE_BYTES_MAX} bytes")
     try:
         return parse_json(bytes(body), RECORDS_MAX * RECORD_VALUES_MAX)
     except BadDocument as error:

@@ -59,7 +59,7 @@ class Outbox:
         """Queue a frame. Returns False if its lane is full.
 
         A large consensus message replaces the one that waits, since that is of a round which is over. It is dropped if
-        a copy is under way, or has arrived too recently for an answer.
+        a copy is under way, or has arrived too recently for a response.
         """
         if kind is FrameKind.CONSENSUS and len(frame) >= LARGE_BYTES:
             sent = self._sent_block

@@ -22,7 +22,7 @@ BLOCKS_MAX = 64
 GOSSIP_RAW_BYTES_MAX = 1_024  # transactions up to this size are gossiped in full, larger ones only by hash
 GOSSIP_BATCH = 1_024  # maximum number of small transactions per message, so at most 1 MiB in total
 BATCH_BYTES_MAX = 1 << 20  # size limit of a batch of transactions; a single transaction always fits
-# The size limit of an answer to GET_BLOCKS. If the network's block size limit is lower, that limit applies instead.
+# The size limit of a response to GET_BLOCKS. If the network's block size limit is lower, that limit applies instead.
 BLOCKS_BYTES_MAX = 4 << 20
 # At height 0, a STATUS has one of these in the place of the awaited height. NEW means that its sender has never signed,
 # as far as it knows. Both are too far away to be taken for a height.

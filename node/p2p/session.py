@@ -89,7 +89,7 @@ class Incoming:
     messages: list[tuple[FrameKind, bytes, Transit]]
     """Messages for the handler, in order."""
     may_write: bool
-    """Whether a ping or its answer has arrived, so that `take` may have more."""
+    """Whether a ping or its response has arrived, so that `take` may have more."""
     wait_ms: int
     """How long to pause reading because the peer has exceeded its rate limit."""
 

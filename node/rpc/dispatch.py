@@ -18,7 +18,7 @@ from node.rpc.jsonrpc import Invalid, Request, RpcError, setting
 from node.rpc.limits import Limits
 from node.rpc.stepping import run_until
 from node.rpc.working_memory import Holder, Shed, WorkingMemory, hold
-from serving.admission.fairness import ANSWER_STARTED, Allowance
+from serving.admission.fairness import RESPONSE_STARTED, Allowance
 from serving.admission.pacing import READ_SLICE_S, Turns
 from serving.monitoring.histogram import Calls
 from serving.process.logs import REQUEST_ID
@@ -103,12 +103,12 @@ class Dispatcher:
         self._memory = memory or WorkingMemory(limits)
         self._values = values or Allowance(DENSE_MESSAGES_MAX * limits.json_values_max)
 
-    async def answer(self, body: bytes, is_connected: Callable[[], bool] = lambda: True) -> bytes | None:
-        """The answer to one message, or None if the message held only notifications.
+    async def respond(self, body: bytes, is_connected: Callable[[], bool] = lambda: True) -> bytes | None:
+        """The response to one message, or None if the message held only notifications.
 
         `is_connected` returns whether the caller is still connected. If not, a long batch ends early and returns None.
         """
-        ANSWER_STARTED.set(False)
+        RESPONSE_STARTED.set(False)
         untrusted = self._untrusted if self._untrusted is not None and self._untrusted.is_calling else None
         is_submission = any(map(body.__contains__, self._bulk_names))
         is_poll = len(body) <= DENSE_BYTES and _POLL in body and body.startswith(b"{")
@@ -117,18 +117,18 @@ class Dispatcher:
         try:
             with holder:
                 if untrusted is None:
-                    return await self._answer(body, reply, is_connected)
+                    return await self._respond(body, reply, is_connected)
                 if len(body) > DENSE_BYTES:
                     async with untrusted.submissions() if is_submission else nullcontext():
-                        return await self._answer_in_turn(untrusted, body, reply, is_connected)
+                        return await self._respond_in_turn(untrusted, body, reply, is_connected)
                 await untrusted.wait()
-                work = untrusted.charge(self._answer(body, reply, is_connected))
+                work = untrusted.charge(self._respond(body, reply, is_connected))
                 return work.result if work.is_done else await work
         except Shed:
             pass  # leave this block first, since the exception keeps all that the cancelled work has built
-        return await self._answer_shed(body, reply)
+        return await self._respond_shed(body, reply)
 
-    async def _answer_shed(self, body: bytes, reply: _Reply) -> bytes | None:
+    async def _respond_shed(self, body: bytes, reply: _Reply) -> bytes | None:
         """Complete the response to a message that was shed: each call without an outcome gets the error."""
         error = Shed()
         if reply.message is None and len(body) > DENSE_BYTES:
@@ -145,19 +145,19 @@ class Dispatcher:
             reply.add(response)
         return reply.finish()
 
-    async def _answer_in_turn(
+    async def _respond_in_turn(
         self, untrusted: UntrustedClients, body: bytes, reply: _Reply, is_connected: Callable[[], bool]
     ) -> bytes | None:
         """Let an untrusted client's large message wait before it is parsed, and drop it if the client leaves."""
         if is_connected():
             await untrusted.arrive()
             await untrusted.wait()
-        return await untrusted.charge(self._answer(body, reply, is_connected)) if is_connected() else None
+        return await untrusted.charge(self._respond(body, reply, is_connected)) if is_connected() else None
 
     def _turns_of(self, holder: Holder) -> Turns:
         return self._member_turns if holder.is_trusted and holder.is_urgent else self._turns
 
-    async def _answer(self, body: bytes, reply: _Reply, is_connected: Callable[[], bool]) -> bytes | None:
+    async def _respond(self, body: bytes, reply: _Reply, is_connected: Callable[[], bool]) -> bytes | None:
         limits = self._limits
         if len(body) > LARGE_BYTES:
             async with self._turns_of(reply.holder).take():
@@ -170,9 +170,9 @@ class Dispatcher:
         deadline_s = asyncio.get_running_loop().time() + limits.call_timeout_s
         try:
             if not message.is_batch:
-                return await self._answer_one(message.items[0], reply.holder, limits.response_bytes_max, deadline_s)
+                return await self._respond_to_one(message.items[0], reply.holder, limits.response_bytes_max, deadline_s)
             hold(_ITEM_BYTES * len(message.items))
-            return await self._answer_batch(message.items, reply, deadline_s, is_connected)
+            return await self._respond_to_batch(message.items, reply, deadline_s, is_connected)
         finally:
             self._values.give_back(values)
 
@@ -216,7 +216,7 @@ class Dispatcher:
                     return item
         return None
 
-    async def answer_together(self, requests: Sequence[Request]) -> list[bytes | None]:
+    async def respond_together(self, requests: Sequence[Request]) -> list[bytes | None]:
         """Execute requests that `read_bulk_call` has parsed, as one batch.
 
         Returns one response per request. The response to a notification is None.
@@ -235,7 +235,7 @@ class Dispatcher:
             values_max=len(body) if is_counted else limits.json_values_max,
         )
 
-    async def _answer_one(
+    async def _respond_to_one(
         self, item: Request | Invalid, holder: Holder, bytes_max: int, deadline_s: float
     ) -> bytes | None:
         if isinstance(item, Invalid):
@@ -252,7 +252,7 @@ class Dispatcher:
         self._memory.note_built(len(response or b""))
         return response
 
-    async def _answer_batch(
+    async def _respond_to_batch(
         self, items: Sequence[Request | Invalid], reply: _Reply, deadline_s: float, is_connected: Callable[[], bool]
     ) -> bytes | None:
         holder = reply.holder
@@ -265,7 +265,7 @@ class Dispatcher:
             if position in reply.bulk:
                 reply.add(_write(item, reply.bulk[position], left))
             else:
-                reply.add(await self._answer_one(item, holder, left, deadline_s))
+                reply.add(await self._respond_to_one(item, holder, left, deadline_s))
                 holder.resize(request_bytes + reply.text.tell())  # of all that the call held, only its text is left
             if time.monotonic() - resumed_s >= READ_SLICE_S:
                 await turns.throttle()

@@ -55,10 +55,10 @@ class CallGroups:
         self._open.pop(client, None)
         CLIENT.set(client)
         try:
-            answers = await self.dispatcher.answer_together([request for _, _, request in group])
-            for (handler, call, _), answer in zip(group, answers, strict=True):
-                _send(handler, call, answer)
-        except BaseException:  # close the connections: otherwise, the client would wait for answers
+            responses = await self.dispatcher.respond_together([request for _, _, request in group])
+            for (handler, call, _), response in zip(group, responses, strict=True):
+                _send(handler, call, response)
+        except BaseException:  # close the connections: otherwise, the client would wait for responses
             for handler, _, _ in group:
                 handler.force_close()
             raise
@@ -115,11 +115,11 @@ class FastCallHandler(FastHandler):
         REQUEST_ID.set(read_request_id(call.message.headers.get(_REQUEST_ID)))
         CLIENT.set(client)
         try:
-            _send(self, call, await self._dispatcher.answer(body, lambda: self.transport is not None))
-        except BaseException:  # close the connection: otherwise, the client would wait for an answer
+            _send(self, call, await self._dispatcher.respond(body, lambda: self.transport is not None))
+        except BaseException:  # close the connection: otherwise, the client would wait for a response
             self.force_close()
             raise
 
 
-def _send(handler: FastHandler, call: PendingRequest, answer: bytes | None) -> None:
-    handler.answer(call, 204 if answer is None else 200, answer or b"")
+def _send(handler: FastHandler, call: PendingRequest, response: bytes | None) -> None:
+    handler.respond(call, 204 if response is None else 200, response or b"")

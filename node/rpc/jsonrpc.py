@@ -68,7 +68,7 @@ class Invalid:
 
 
 class RpcMessage(NamedTuple):
-    """The content of one HTTP body or WebSocket message. The answer to a batch is a list, even if it has one item."""
+    """The content of one HTTP body or WebSocket message. The response to a batch is a list, even if it has one item."""
 
     items: tuple[Request | Invalid, ...]
     is_batch: bool

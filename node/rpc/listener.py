@@ -175,10 +175,10 @@ class RpcListener:
             response = refusal(refused.status, refused.reason + (setting(name) if name else ""))
             response.headers.update(refused.headers)
             return response
-        answer = await self._dispatcher.answer(body, lambda: request.transport is not None)
-        if answer is None:
+        content = await self._dispatcher.respond(body, lambda: request.transport is not None)
+        if content is None:
             return web.Response(status=204)
-        return web.Response(body=answer, content_type=JSON)
+        return web.Response(body=content, content_type=JSON)
 
     async def _get(self, request: web.Request) -> web.StreamResponse:
         """As in geth, a GET with a body is a call, and an empty one is a load balancer's health check."""
@@ -211,8 +211,8 @@ class RpcListener:
 
     async def _page(self) -> web.Response:
         """The status page, for people with a browser."""
-        answers = json.loads(await self._dispatcher.answer(_STATUS) or b"[]")
-        status, validators = (answer.get("result") for answer in answers)
+        responses = json.loads(await self._dispatcher.respond(_STATUS) or b"[]")
+        status, validators = (response.get("result") for response in responses)
         if status is None or validators is None:
             return refusal(503, "this node's status is not available")
         return web.Response(text=status_page(status, validators), content_type="text/html", headers=HEADERS)

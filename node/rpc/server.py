@@ -122,13 +122,13 @@ class RpcServer:
         is_starting = self._public.is_starting
         ready, reason = (False, STARTING) if is_starting else self._node.ready()
         conditions = [Condition(Code.STARTING, STARTING)] if is_starting else self._node.conditions()
-        answer = {
+        response = {
             "ready": ready,
             "reason": reason,
             "concerns": [condition.message for condition in conditions],
             "conditions": [{"code": condition.code, "message": condition.message} for condition in conditions],
         }
-        return _json_response(200 if ready else 503, answer)
+        return _json_response(200 if ready else 503, response)
 
 
 def _json_response(status: int, document: dict[str, object]) -> web.Response:

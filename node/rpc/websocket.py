@@ -22,7 +22,7 @@ CLOSING_S = 5.0  # how long a client may take to read why its connection is clos
 
 
 class WebSocketCaller:
-    """One client. Answers and notifications are written directly to the socket, and not queued."""
+    """One client. Responses and notifications are written directly to the socket, and not queued."""
 
     def __init__(
         self,
@@ -80,7 +80,7 @@ class WebSocketCaller:
                 await self._wait_for_slot(request)
         else:
             await self._call_slots.acquire()
-        call = asyncio.create_task(self._answer(body))
+        call = asyncio.create_task(self._respond(body))
         self._calls.add(call)
         call.add_done_callback(self._on_call_done)
         return True
@@ -103,11 +103,11 @@ class WebSocketCaller:
             logger.debug("a WebSocket's answer could not be sent: %s", error)
             self.end(WSCloseCode.INTERNAL_ERROR, "the answer could not be sent")
 
-    async def _answer(self, body: bytes) -> None:
-        answer = await self._dispatcher.answer(body)
+    async def _respond(self, body: bytes) -> None:
+        response = await self._dispatcher.respond(body)
         del body  # it is no longer counted, and sending may take long
-        if answer is not None:
-            await self._send(answer)
+        if response is not None:
+            await self._send(response)
         self._subscriptions.start()
 
     async def _run_subscriptions(self) -> None:

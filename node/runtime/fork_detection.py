@@ -22,7 +22,7 @@ from chain.state import State
 from node.consensus.events import MessageReceived, PeerStatus
 from node.storage.ledger import Ledger
 
-ASK_AGAIN_MS = 1_000  # a request or its answer may be lost in a full queue
+ASK_AGAIN_MS = 1_000  # a request or its response may be lost in a full queue
 
 
 @dataclass(slots=True)

@@ -30,7 +30,7 @@ from node.consensus.link_quality import Link, slowest_needed
 from node.consensus.messages import Message, SignedStatement, authenticate
 from node.consensus.sync import Fetched, FetchFailed, Syncer, SyncEvent, SyncPolicy
 from node.mempool.dropped import DroppedTransactions
-from node.mempool.gossip import Offers, TransactionAnswers, TransactionFetches
+from node.mempool.gossip import Offers, TransactionFetches, TransactionResponses
 from node.mempool.intake import CheckBallots, Intake, RecoverSenders, check_no_ballots
 from node.mempool.pool import Mempool, MempoolLimits
 from node.monitoring.trace import Trace
@@ -111,7 +111,7 @@ class Runtime:
         self.intake = Intake(ledger, self.mempool, recover, self._on_added, check_ballots)
         self._offers = Offers(self.mempool)
         self._requests = TransactionFetches(peers.link)
-        self._answers = TransactionAnswers(self.mempool.get, peers.link, peers.send)
+        self._responses = TransactionResponses(self.mempool.get, peers.link, peers.send)
         self._signers = SignerCache()
         head = self._head()
         domain = ledger.domain
@@ -175,7 +175,7 @@ class Runtime:
             self.engine.deadline_ms(),
             self.syncer.deadline_ms(),
             self._offers.deadline_ms(),
-            self._answers.deadline_ms(),
+            self._responses.deadline_ms(),
             self._status_due_ms,
             self._clock_due_ms,
         )
@@ -229,7 +229,7 @@ class Runtime:
                 if missing := self._requests.choose(unknown, peer, now_ms=self._now_ms()):
                     self._peers.send(peer, FrameKind.GET_TRANSACTIONS, payloads.pack_hashes(missing))
             case FrameKind.GET_TRANSACTIONS:
-                self._answers.put(peer, payloads.unpack_hashes(payload), now_ms=self._now_ms())
+                self._responses.put(peer, payloads.unpack_hashes(payload), now_ms=self._now_ms())
             case _:
                 raise payloads.BadPayload(f"unexpected message of kind {event.kind.name}")
 
@@ -306,7 +306,7 @@ class Runtime:
         """Handle deadlines that have passed, and new work in the mempool."""
         now_ms = self._now_ms()
         self.mempool.tick(now_ms)
-        self._answers.serve(now_ms=now_ms)
+        self._responses.serve(now_ms=now_ms)
         for kind, payload in self._offers.tick(self.quorum_link, now_ms=now_ms):
             self._peers.broadcast(kind, payload)
         if now_ms >= self._status_due_ms:
@@ -638,7 +638,7 @@ class Runtime:
             for fetch in ready.fetch:
                 payload = payloads.pack_get_blocks(fetch.from_height, fetch.count)
                 if not self._peers.send(fetch.peer, FrameKind.GET_BLOCKS, payload):
-                    # The peer is not connected, or its queue is full: do not wait for its answer.
+                    # The peer is not connected, or its queue is full: do not wait for its response.
                     events.append(consensus.PeerGone(fetch.peer))
             for drop in ready.drop:
                 self._drop(drop.peer, drop.reason)

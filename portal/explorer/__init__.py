@@ -4,6 +4,6 @@
 
 `lookups` serves blocks, transactions and search, and charges each lookup to its caller. `network` serves the network's
 state, and streams its changes over a WebSocket. `blocks`, `search` and `live` make what these routes show, and
-`answers` declares its shapes. `traces` shows what the validators say of consensus, which cannot be checked.
+`responses` declares its shapes. `traces` shows what the validators say of consensus, which cannot be checked.
 Begin with `lookups`.
 """

@@ -6,19 +6,19 @@ from chain.contracts.elections.storage import is_client
 from chain.hexes import data as hex_of
 from gateway.service import Gateway
 from light.reading.definitions import ProvenSlots
-from portal.explorer import answers
+from portal.explorer import responses
 from portal.explorer.blocks import CONTRACTS
 
 
-async def address_view(gateway: Gateway, address: bytes) -> answers.ShownAddress:
+async def address_view(gateway: Gateway, address: bytes) -> responses.ShownAddress:
     """The account of a 20-byte address, proven against the verified head. Raises NoValidator."""
     head = gateway.follower.head
 
-    def roles_of(slots: ProvenSlots) -> list[answers.Role]:
+    def roles_of(slots: ProvenSlots) -> list[responses.Role]:
         ceremonies = [
             trustees.read_ceremony(slots, one) for one in {trustees.key_in_force(slots), trustees.newest(slots)}
         ]
-        holds: dict[answers.Role, bool] = {
+        holds: dict[responses.Role, bool] = {
             "validator": address in head.validators,
             "gateway": members.is_gateway(slots, address),
             "trustee": any(one is not None and address in one.members for one in ceremonies),

@@ -15,7 +15,7 @@ from gateway.service import Gateway
 from light.checking.identifiers import batch_text, show_election_id
 from light.checking.proofs import FinalBlock, receipt_at
 from light.following.pool import NoValidator
-from portal.explorer import answers
+from portal.explorer import responses
 from portal.explorer.live import seals_view
 
 CONTRACTS: Mapping[bytes, NativeContract] = contracts_of(NEWEST)
@@ -81,7 +81,7 @@ class Titles:
         return self._known[election]
 
 
-async def summarise_block(gateway: Gateway, block: FinalBlock) -> answers.BlockLine:
+async def summarise_block(gateway: Gateway, block: FinalBlock) -> responses.BlockLine:
     """Summarise a block for the block list. Identical descriptions are listed once, with their count.
 
     Ballots come first, and steps of the trustees' key ceremony last.
@@ -116,7 +116,7 @@ def _is_ceremony_step(transaction: Transaction) -> bool:
     return function_called(contract.abi, transaction.data) in ("commit", "deal", "confirm", "complain")
 
 
-async def block_view(gateway: Gateway, block: FinalBlock, first: int) -> answers.ShownBlock:
+async def block_view(gateway: Gateway, block: FinalBlock, first: int) -> responses.ShownBlock:
     """A block's details, with up to CONTENTS_MAX transactions from index `first`.
 
     The details include the raw header and seals, which readers can verify.
@@ -141,7 +141,7 @@ async def block_view(gateway: Gateway, block: FinalBlock, first: int) -> answers
 
 async def transaction_view(
     gateway: Gateway, block: FinalBlock, index: int, titles: Titles | None = None
-) -> answers.BlockTransaction:
+) -> responses.BlockTransaction:
     """Return a transaction's details, including a description and its events. The block must be verified."""
     receipt, gas_used = receipt_at(block, index)
     transaction = decode_transaction(block.transactions[index])
@@ -211,7 +211,7 @@ def function_called(abi: Abi, data: bytes) -> str | None:
     return next((name for name, function in abi.functions.items() if function.id == data[:4]), None)
 
 
-def native_event(log: EventLog) -> answers.ShownEvent | None:
+def native_event(log: EventLog) -> responses.ShownEvent | None:
     """Decode an event of a built-in contract. Returns None for any other event."""
     contract = CONTRACTS.get(log.address)
     found = None if contract is None else contract.abi.decode_event(log)

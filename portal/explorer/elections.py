@@ -11,11 +11,11 @@ from chain.contracts.elections import board
 from chain.contracts.elections.roll import unpack_entries
 from chain.election.content import tracker
 from chain.secret.group import point_text, read_point
-from gateway.api.common import GATEWAY, Json, answer, election_id_of, number_of
+from gateway.api.common import GATEWAY, Json, election_id_of, number_of, respond
 from gateway.api.elections import ELECTION_PARAMETER, election_for_voter
 from gateway.api.operations import Admission, election_in, in_path, number, operation
 from gateway.messages.problems import Problem, not_valid
-from gateway.messages.responses import Answer
+from gateway.messages.responses import Response
 from gateway.service import Gateway
 from light.checking.records import Ballot
 from light.reading.definitions import ProvenElection
@@ -30,7 +30,7 @@ _CREDENTIAL = in_path("credential", "^[0-9a-f]{64}$", _POINT, "the public creden
 _ELECTION = election_in("query", required=False)
 
 
-class TrusteesAnswer(Answer):
+class TrusteesResponse(Response):
     """The trustees who can decrypt secret ballots."""
 
     names: Annotated[list[str], Field(description="a validator's name, or else an address", examples=[["validator-1"]])]
@@ -40,21 +40,21 @@ class TrusteesAnswer(Answer):
     ]
 
 
-class RollEntry(Answer):
+class RollEntry(Response):
     """An entry of a roll. It adds a voter, or revokes one."""
 
     credential: Annotated[str, Field(description="the voter's key, in Belenios' format", examples=[_POINT])]
     weight: Annotated[int, Field(description="0 revokes the voter", examples=[1])]
 
 
-class RollPage(Answer):
+class RollPage(Response):
     """A part of a roll, which the gateway has checked against the roll's proven hash."""
 
     entries: list[RollEntry]
     total: Annotated[int, Field(description="the number of all entries", examples=[1])]
 
 
-class VoterAnswer(Answer):
+class VoterResponse(Response):
     """The state of one code on the chain."""
 
     weight: Annotated[int, Field(description="0 if the code is not on the roll, or was revoked", examples=[1])]
@@ -64,14 +64,14 @@ class VoterAnswer(Answer):
     ]
 
 
-class PostedUpload(Answer):
+class PostedUpload(Response):
     """A complete upload. With `trustees_needed` t, steps 1 to t are shuffles, and step t + 1 is a decryption."""
 
     trustee: Annotated[int, Field(description="the trustee's number, from 1", examples=[1])]
     step: Annotated[int, Field(examples=[1])]
 
 
-class BoardAnswer(Answer):
+class BoardResponse(Response):
     """The uploads on an election's board, in the order of their completion. Some of them may be false."""
 
     uploads: list[PostedUpload]
@@ -81,9 +81,9 @@ CEREMONIES: web.AppKey[dict[int, trustees.Ceremony]] = web.AppKey("ceremonies", 
 
 
 @operation(
-    "GET /api/trustees", "read", "elections", TrusteesAnswer, _ELECTION, problems=(404, 503), admission=Admission.READ
+    "GET /api/trustees", "read", "elections", TrusteesResponse, _ELECTION, problems=(404, 503), admission=Admission.READ
 )
-async def trustees_of(request: web.Request) -> Json[TrusteesAnswer]:
+async def trustees_of(request: web.Request) -> Json[TrusteesResponse]:
     """The trustees of a secret election. Without `election_id`, those that one would have if it were created now."""
     gateway = request.app[GATEWAY]
     known = request.app[CEREMONIES]
@@ -96,10 +96,10 @@ async def trustees_of(request: web.Request) -> Json[TrusteesAnswer]:
         lambda slots: trustees.read_ceremony(slots, ceremony or trustees.key_in_force(slots) or trustees.newest(slots))
     )
     if found is None:
-        return answer({"names": [], "needed": 0, "on_this_computer": False})
+        return respond({"names": [], "needed": 0, "on_this_computer": False})
     if ceremony:
         known[ceremony] = found
-    return answer(_trustees_view(gateway, found))
+    return respond(_trustees_view(gateway, found))
 
 
 @operation(
@@ -123,20 +123,20 @@ async def voters(request: web.Request) -> Json[RollPage]:
     entries: list[RollEntry] = [
         {"credential": point_text(key), "weight": weight} for key, weight in unpack_entries(part)
     ]
-    return answer({"entries": entries, "total": total})
+    return respond({"entries": entries, "total": total})
 
 
 @operation(
     "GET /api/elections/{election_id}/voters/{credential}",
     "read",
     "elections",
-    VoterAnswer,
+    VoterResponse,
     ELECTION_PARAMETER,
     _CREDENTIAL,
     problems=(404, 409, 503),
     admission=Admission.READ,
 )
-async def voter(request: web.Request) -> Json[VoterAnswer]:
+async def voter(request: web.Request) -> Json[VoterResponse]:
     """Whether a code is on the roll, and whether it has voted. The code itself stays on the voter's device.
 
     It takes a quorum of validators to say that a code has no ballot.
@@ -160,18 +160,23 @@ async def voter(request: web.Request) -> Json[VoterAnswer]:
     tracked = None
     if found is not None and isinstance(ballot := found.record, Ballot):
         tracked = tracker(election.paper.form, key, ballot.record_id, ballot.kind, ballot.content)
-    return answer({"weight": listed.weight_of(key), "revoked": listed.is_revoked(key), "tracker": tracked})
+    return respond({"weight": listed.weight_of(key), "revoked": listed.is_revoked(key), "tracker": tracked})
 
 
 @operation(
-    "GET /api/elections/{election_id}/board", "read", "elections", BoardAnswer, ELECTION_PARAMETER, problems=(404, 503)
+    "GET /api/elections/{election_id}/board",
+    "read",
+    "elections",
+    BoardResponse,
+    ELECTION_PARAMETER,
+    problems=(404, 503),
 )
-async def posted(request: web.Request) -> Json[BoardAnswer]:
+async def posted(request: web.Request) -> Json[BoardResponse]:
     """How far the trustees are with shuffling and opening secret rankings. Other elections have no uploads."""
     election = await _election(request)
     request.app[EXPLORER].charge(request, 1 + election.trustees.needed)
     uploads = await request.app[GATEWAY].chain.read_storage(lambda slots: board.completed(slots, election.stored))
-    return answer({"uploads": [{"trustee": one.trustee, "step": one.step} for one in uploads]})
+    return respond({"uploads": [{"trustee": one.trustee, "step": one.step} for one in uploads]})
 
 
 async def _election(request: web.Request) -> ProvenElection:
@@ -184,7 +189,7 @@ def _is_here(gateway: Gateway, url: str) -> bool:
     return is_loopback(host) or (gateway.config.started_by == "compose" and not set(host) & set(".:"))
 
 
-def _trustees_view(gateway: Gateway, found: trustees.Ceremony) -> TrusteesAnswer:
+def _trustees_view(gateway: Gateway, found: trustees.Ceremony) -> TrusteesResponse:
     named = {one.address: one.node.node_id for one in gateway.pool.validators}
     local = [one for one in gateway.pool.validators if _is_here(gateway, one.node.rpc_url)]
     here = sum(one.address in found.members or not one.address for one in local)  # no address: it has not answered yet

@@ -14,7 +14,7 @@ from gateway.service import Gateway
 from light.checking.proofs import FinalBlock
 from light.following.pool import Validator
 from merkle.patricia import EMPTY_ROOT
-from portal.explorer import answers
+from portal.explorer import responses
 from serving.admission.fairness import FairSlots
 from serving.process.tasks import spawn
 
@@ -23,7 +23,7 @@ BEAT_S = 0.5  # the interval between updates to a page; faster updates would be 
 VIEWERS_MAX = 1_000
 READ_WITHIN_S = 10.0  # a viewer that reads nothing for this long is disconnected
 # The public state of a validator for which this gateway has no URL.
-_UNKNOWN: answers.NetworkValidator = {
+_UNKNOWN: responses.NetworkValidator = {
     "name": None,
     "address": None,
     "decides": True,
@@ -40,7 +40,7 @@ class _Seen(NamedTuple):
     network: bytes
 
 
-def seals_view(gateway: Gateway, header: Header, certificate: Certificate) -> answers.BlockSeals:
+def seals_view(gateway: Gateway, header: Header, certificate: Certificate) -> responses.BlockSeals:
     """A verified block's header fields, and the addresses of its scheduled proposer, actual proposer and sealers."""
     validators = gateway.follower.validators_at(header.number)
     return {
@@ -55,7 +55,7 @@ def seals_view(gateway: Gateway, header: Header, certificate: Certificate) -> an
     }
 
 
-def network_view(gateway: Gateway) -> answers.NetworkAnswer:
+def network_view(gateway: Gateway) -> responses.NetworkResponse:
     """The network's public state. It contains no host addresses and no information about callers."""
     head = gateway.follower.head
     nodes = [_validator_view(one, head.validators) for one in gateway.pool.validators]
@@ -84,7 +84,7 @@ def network_view(gateway: Gateway) -> answers.NetworkAnswer:
     }
 
 
-def _validator_view(one: Validator, deciding: tuple[bytes, ...]) -> answers.NetworkValidator:
+def _validator_view(one: Validator, deciding: tuple[bytes, ...]) -> responses.NetworkValidator:
     """A validator's public state. `silent_since` is a Unix time."""
     return {
         "name": one.node.node_id,

@@ -7,14 +7,14 @@ from collections.abc import Iterable
 from aiohttp import web
 
 from gateway.access import charge
-from gateway.api.common import GATEWAY, LOGS, Json, answer, hash_of, may_read, number_of
+from gateway.api.common import GATEWAY, LOGS, Json, hash_of, may_read, number_of, respond
 from gateway.api.operations import Admission, Parameter, in_path, number, number_or_name, operation
 from gateway.messages.problems import Problem, not_valid
 from gateway.messages.responses import ADDRESS, HASH
 from light.checking.identifiers import ADDRESS_PATTERN, HASH_PATTERN, hash_or_none, number_of_text
 from light.checking.proofs import FinalBlock
 from light.reading.logs import UnknownBlock
-from portal.explorer import answers
+from portal.explorer import responses
 from portal.explorer.addresses import address_view
 from portal.explorer.blocks import block_view, summarise_block
 from portal.explorer.search import LOOKUPS, ROOTS_NOTE, search
@@ -52,18 +52,18 @@ class ExplorerState:
     """The explorer's state: cached summaries of recent blocks, and how many lookups each caller may still make."""
 
     def __init__(self) -> None:
-        self._lines: OrderedDict[int, answers.BlockLine] = OrderedDict()
+        self._lines: OrderedDict[int, responses.BlockLine] = OrderedDict()
         self._prices = RateLimiter(PRICE_PER_S, PRICE_BURST)
 
     def charge(self, request: web.Request, price: int) -> None:
         """Charge a request to its caller's budget. Raises Problem 429."""
         charge(self._prices, CLIENT.get(), "This caller has made too many lookups in a short time.", price)
 
-    def cached(self, heights: Iterable[int]) -> dict[int, answers.BlockLine]:
+    def cached(self, heights: Iterable[int]) -> dict[int, responses.BlockLine]:
         """Return the cached summaries of these blocks, keyed by height. Uncached blocks are left out."""
         return {height: self._lines[height] for height in heights if height in self._lines}
 
-    def cache(self, height: int, line: answers.BlockLine) -> None:
+    def cache(self, height: int, line: responses.BlockLine) -> None:
         """Add a block's summary to the cache."""
         self._lines[height] = line
         while len(self._lines) > CACHED_BLOCKS_MAX:
@@ -77,14 +77,14 @@ EXPLORER: web.AppKey[ExplorerState] = web.AppKey("explorer", ExplorerState)
     "GET /api/blocks",
     "read",
     "network",
-    answers.BlockPage,
+    responses.BlockPage,
     _BEFORE,
     _LIMIT,
     _EMPTY,
     problems=(503,),
     admission=Admission.READ,
 )
-async def blocks(request: web.Request) -> Json[answers.BlockPage]:
+async def blocks(request: web.Request) -> Json[responses.BlockPage]:
     """Final blocks, newest first, each with a summary of its contents.
 
     With `empty=skip`, the cost does not depend on how many empty blocks lie between those that are listed.
@@ -102,7 +102,7 @@ async def blocks(request: web.Request) -> Json[answers.BlockPage]:
     if empty == "skip":
         filled = await _filled(request, last, limit)
         next_before = filled[-1]["height"] if len(filled) == limit else None
-        return answer({"blocks": filled, "next_before": next_before, "height": head})
+        return respond({"blocks": filled, "next_before": next_before, "height": head})
     first = max(last - limit + 1, 1)
     heights = range(first, last + 1)
     lines = explorer.cached(heights)  # a copy, because the cache may evict these blocks while others are fetched
@@ -117,15 +117,15 @@ async def blocks(request: web.Request) -> Json[answers.BlockPage]:
                 lines[block.header.number] = line = await summarise_block(gateway, block)
                 explorer.cache(block.header.number, line)
     shown = [lines[height] for height in reversed(heights)]
-    return answer({"blocks": shown, "next_before": first if first > 1 else None, "height": head})
+    return respond({"blocks": shown, "next_before": first if first > 1 else None, "height": head})
 
 
-async def _filled(request: web.Request, last: int, limit: int) -> list[answers.BlockLine]:
+async def _filled(request: web.Request, last: int, limit: int) -> list[responses.BlockLine]:
     """The summaries of the newest `limit` blocks up to `last` that have transactions, newest first."""
     gateway = request.app[GATEWAY]
     explorer = request.app[EXPLORER]
     explorer.charge(request, 1)
-    found: list[answers.BlockLine] = []
+    found: list[responses.BlockLine] = []
     await take_place(is_bulk=True)
     for height in await gateway.chain.reported_filled_heights(last, limit):
         if (line := explorer.cached([height]).get(height)) is None:
@@ -143,20 +143,20 @@ async def _filled(request: web.Request, last: int, limit: int) -> list[answers.B
     "GET /api/blocks/{block}",
     "read",
     "network",
-    answers.ShownBlock,
+    responses.ShownBlock,
     _BLOCK,
     _FIRST,
     problems=(404, 503),
     admission=Admission.BULK_READ,
 )
-async def block(request: web.Request) -> Json[answers.ShownBlock]:
+async def block(request: web.Request) -> Json[responses.ShownBlock]:
     """Get a final block by height or hash, with its header, certificate, and up to 100 transaction summaries."""
     gateway = request.app[GATEWAY]
     explorer = request.app[EXPLORER]
     first = number_of(request, _FIRST, 0)
     explorer.charge(request, TRANSACTION_PRICE)
     found = await _block(request, request.match_info["block"])
-    return answer(await block_view(gateway, found, first))
+    return respond(await block_view(gateway, found, first))
 
 
 async def _block(request: web.Request, name: str) -> FinalBlock:
@@ -177,12 +177,12 @@ async def _block(request: web.Request, name: str) -> FinalBlock:
     "GET /api/transactions/{hash}",
     "read",
     "network",
-    answers.ShownTransaction,
+    responses.ShownTransaction,
     _HASH,
     problems=(404, 503),
     admission=Admission.BULK_READ,
 )
-async def transaction(request: web.Request) -> Json[answers.ShownTransaction]:
+async def transaction(request: web.Request) -> Json[responses.ShownTransaction]:
     """Get a transaction of a final block, with its input, events, created contract, revert reason and raw bytes.
 
     Its bytes may hold ballots, and a contract may repeat them. So the caller gets them, in any form, only if it may
@@ -197,24 +197,30 @@ async def transaction(request: web.Request) -> Json[answers.ShownTransaction]:
         raise Problem(
             404, "unknown-transaction", "According to a quorum of validators, no final block has this transaction."
         )
-    return answer(await whole_transaction(gateway, *located, with_bytes=may_read(request, "/log/{log}/leaves")))
+    return respond(await whole_transaction(gateway, *located, with_bytes=may_read(request, "/log/{log}/leaves")))
 
 
-@operation("GET /api/addresses/{address}", "read", "network", answers.ShownAddress, _ADDRESS, problems=(503,))
-async def address(request: web.Request) -> Json[answers.ShownAddress]:
+@operation("GET /api/addresses/{address}", "read", "network", responses.ShownAddress, _ADDRESS, problems=(503,))
+async def address(request: web.Request) -> Json[responses.ShownAddress]:
     """Get an account's balance, nonce, code and roles, as of the last final block."""
     explorer = request.app[EXPLORER]
     text = request.match_info["address"]
     if not re.fullmatch(ADDRESS_PATTERN, text):
         raise not_valid("address", text, _ADDRESS.text)
     explorer.charge(request, ADDRESS_PRICE)
-    return answer(await address_view(request.app[GATEWAY], bytes.fromhex(text[2:])))
+    return respond(await address_view(request.app[GATEWAY], bytes.fromhex(text[2:])))
 
 
 @operation(
-    "GET /api/search", "read", "network", answers.SearchResult, _WANTED, problems=(503,), admission=Admission.BULK_READ
+    "GET /api/search",
+    "read",
+    "network",
+    responses.SearchResult,
+    _WANTED,
+    problems=(503,),
+    admission=Admission.BULK_READ,
 )
-async def find(request: web.Request) -> Json[answers.SearchResult]:
+async def find(request: web.Request) -> Json[responses.SearchResult]:
     """Search by id for an address, block, transaction, batch, election or ballot.
 
     To find a ballot, give its record id or your own transaction id. Only the newest 100 elections are searched for
@@ -229,8 +235,8 @@ async def find(request: web.Request) -> Json[answers.SearchResult]:
     explorer.charge(request, SEARCH_PRICE)
     found = await search(request.app[GATEWAY], request.app[LOGS], text.strip(), kinds)
     if not found and (root := hash_or_none(text.strip())) is not None:
-        return answer({"found": found, "note": ROOTS_NOTE.format(root=root.hex())})
-    return answer({"found": found})
+        return respond({"found": found, "note": ROOTS_NOTE.format(root=root.hex())})
+    return respond({"found": found})
 
 
 def setup(app: web.Application) -> None:

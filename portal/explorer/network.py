@@ -5,11 +5,11 @@ import contextlib
 
 from aiohttp import WSCloseCode, WSMsgType, web
 
-from gateway.api.common import GATEWAY, GUARD, Json, answer, has_scope
+from gateway.api.common import GATEWAY, GUARD, Json, has_scope, respond
 from gateway.api.csrf import refuse_cross_origin
 from gateway.api.operations import Admission, Reply, operation
 from gateway.messages.problems import Problem
-from portal.explorer import answers
+from portal.explorer import responses
 from portal.explorer.live import Live, network_view
 from serving.admission.fairness import CLIENT
 from serving.http.fast_requests import bytes_after_upgrade
@@ -21,20 +21,20 @@ SOCKETS: web.AppKey[set[web.WebSocketResponse]] = web.AppKey("sockets", set)
 HEARTBEAT_S = 30.0  # interval of WebSocket pings, which detect viewers that left without closing the connection
 CLOSING_S = 2.0
 SENT_BYTES_MAX = 1_024  # size limit for messages from a viewer; the gateway ignores their content
-_UPGRADED = Reply(answers.LiveMessage, "The connection is now a WebSocket. Each message follows this schema.")
+_UPGRADED = Reply(responses.LiveMessage, "The connection is now a WebSocket. Each message follows this schema.")
 
 
-@operation("GET /api/network", "read", "network", answers.NetworkAnswer, admission=Admission.READ)
-async def network(request: web.Request) -> Json[answers.NetworkAnswer]:
+@operation("GET /api/network", "read", "network", responses.NetworkResponse, admission=Admission.READ)
+async def network(request: web.Request) -> Json[responses.NetworkResponse]:
     """The state of the network: its chain, its last final block, and each validator."""
     gateway = request.app[GATEWAY]
     demo = gateway.config.elections.auto_create and has_scope(request, "admin")
     pages = gateway.config.pages
-    shown: answers.NetworkAnswer = {**network_view(gateway), "pages_url": pages.url or None, "demo": demo}
+    shown: responses.NetworkResponse = {**network_view(gateway), "pages_url": pages.url or None, "demo": demo}
     if demo:
         rpc_url = pages.rpc_url or gateway.config.validators[0].rpc_url
         shown["developers"] = {"rpc_url": rpc_url, "kill_command": pages.kill_command or None}
-    return answer(shown)
+    return respond(shown)
 
 
 @operation("GET /api/live", "read", "network", {101: _UPGRADED}, problems=(426, 503), admission=Admission.READ)

@@ -18,7 +18,7 @@ from light.checking.identifiers import (
 )
 from light.checking.records import Anchor
 from light.reading.logs import Logs, UnknownBlock
-from portal.explorer.answers import Hit, HitKind
+from portal.explorer.responses import Hit, HitKind
 
 ELECTIONS_SEARCHED = 100  # a ballot's id is looked up only in this many of the newest elections
 ROOTS_NOTE = (

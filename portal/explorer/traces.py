@@ -19,7 +19,7 @@ from light.following.pool import Validator
 from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from light.following.traces import HEIGHTS_KEPT, OWN_WORD, explain, merge
 from portal.diagram import drawing
-from portal.explorer import answers
+from portal.explorer import responses
 from portal.explorer.lookups import EXPLORER, TRANSACTION_PRICE
 from serving.admission.fairness import FairLock
 from serving.admission.rate_limit import RateLimiter
@@ -28,7 +28,7 @@ from serving.network.link_estimate import SLOWEST_ROUND_TRIP_S
 from serving.process.tasks import in_thread
 
 FRESH_S = 1.0  # for so long, all callers get the same drawing of a height
-ANSWER_WITHIN_S = 3.0
+RESPONSE_WITHIN_S = 3.0
 DRAWING_PRICE = 50  # for the caller who causes a new drawing
 # For all callers together, since each drawing asks every validator. One of n > 10 validators counts (n / 10)² times.
 DRAWINGS_PER_S = 4.0
@@ -42,12 +42,12 @@ class Drawings:
     """Makes one drawing at a time, at a limited rate, and shares it among callers."""
 
     def __init__(self) -> None:
-        self._made: dict[int, tuple[float, bytes]] = {}  # by height: when (monotonic), and the answer
+        self._made: dict[int, tuple[float, bytes]] = {}  # by height: when (monotonic), and the response
         self._lock = FairLock()
         self._rate = RateLimiter(DRAWINGS_PER_S, DRAWINGS_BURST)
 
     async def get(self, request: web.Request, height: int) -> bytes:
-        """The JSON of `answers.ShownTrace`. Raises Problem 429."""
+        """The JSON of `responses.ShownTrace`. Raises Problem 429."""
         gateway = request.app[GATEWAY]
         async with self._lock:
             self._made = {key: made for key, made in self._made.items() if made[0] > time.monotonic() - FRESH_S}
@@ -68,12 +68,12 @@ DRAWINGS: web.AppKey[Drawings] = web.AppKey("drawings", Drawings)
     "GET /api/traces/{height}",
     "read",
     "network",
-    answers.ShownTrace,
+    responses.ShownTrace,
     _HEIGHT,
     problems=(404,),
     admission=Admission.READ,
 )
-async def trace(request: web.Request) -> Json[answers.ShownTrace]:
+async def trace(request: web.Request) -> Json[responses.ShownTrace]:
     """How the validators agreed on a block, or who waits for whom: in words, and as a space-time diagram.
 
     It is made from `poa_getTrace` of each validator that answers. That is their own word, which nobody can check.
@@ -95,7 +95,7 @@ async def trace(request: web.Request) -> Json[answers.ShownTrace]:
 
 async def _collect(gateway: Gateway, height: int) -> bytes:
     async def ask(validator: Validator) -> object:
-        within_s = ANSWER_WITHIN_S + 3 * min(validator.link.assumed_round_trip_s, SLOWEST_ROUND_TRIP_S)
+        within_s = RESPONSE_WITHIN_S + 3 * min(validator.link.assumed_round_trip_s, SLOWEST_ROUND_TRIP_S)
         # Not the call's own timeout, which would mark the validator as unreachable for ballots, too.
         with suppress(RpcFailure, ValidatorRefusal, TimeoutError):
             async with asyncio.timeout(within_s):
@@ -113,7 +113,7 @@ async def _collect(gateway: Gateway, height: int) -> bytes:
 def _encode(height: int, names: dict[str, str], traces: dict[str, object]) -> bytes:
     merged = merge(height, names, traces)
     shapes = drawing(merged) if merged.lanes else []
-    shown: answers.ShownTrace = {
+    shown: responses.ShownTrace = {
         "height": height,
         "says": explain(merged),
         "note": OWN_WORD,

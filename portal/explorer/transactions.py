@@ -11,7 +11,7 @@ from chain.receipt import EventLog
 from chain.transaction import Transaction, decode_transaction
 from gateway.service import Gateway
 from light.checking.proofs import FinalBlock, receipt_at
-from portal.explorer import answers
+from portal.explorer import responses
 from portal.explorer.blocks import CONTRACTS, EVENTS_MAX, cut, function_called, named, native_event, transaction_view
 from portal.explorer.live import seals_view
 
@@ -21,7 +21,7 @@ VALUE_CHARS_MAX = 2_050  # of an argument, an event's data or a reason: 1 KiB in
 
 async def whole_transaction(
     gateway: Gateway, block: FinalBlock, index: int, *, with_bytes: bool
-) -> answers.ShownTransaction:
+) -> responses.ShownTransaction:
     """The transaction at `index` of a verified block. Raises NoValidator.
 
     Without `with_bytes`, the result has nothing that could be part of a ballot: no input, and no bytes that a
@@ -47,13 +47,13 @@ async def whole_transaction(
     }
 
 
-def _foreign_event(log: EventLog, with_bytes: bool) -> answers.ShownEvent:
+def _foreign_event(log: EventLog, with_bytes: bool) -> responses.ShownEvent:
     arguments = {f"topic{at}": hex_of(topic) for at, topic in enumerate(log.topics)}
     arguments["data"] = cut(hex_of(log.data), VALUE_CHARS_MAX)
     return {"address": hex_of(log.address), "event": None, "arguments": arguments if with_bytes else {}}
 
 
-def _call(transaction: Transaction, succeeded: bool, with_bytes: bool) -> answers.ShownCall | None:
+def _call(transaction: Transaction, succeeded: bool, with_bytes: bool) -> responses.ShownCall | None:
     contract = CONTRACTS.get(transaction.to)
     data = transaction.data
     if contract is None or (name := function_called(contract.abi, data)) is None:

@@ -106,13 +106,13 @@ def _snapshot(config: NodeConfig) -> Iterator[dict[bytes, bytes]]:
             timeout=IDLE_TIMEOUT_S_MAX,
             trust_env=False,
             verify=HTTPS,
-        ) as answer:
-            if answer.status_code != httpx.codes.OK:
+        ) as response:
+            if response.status_code != httpx.codes.OK:
                 raise CommandError(
-                    f"{url} answers {answer.status_code}: is that {config.name}, and has {operators.jwt_secret} "
+                    f"{url} answers {response.status_code}: is that {config.name}, and has {operators.jwt_secret} "
                     "stayed the same since it started?"
                 )
-            for received in answer.iter_raw():
+            for received in response.iter_raw():
                 pieces.feed(received)
                 for piece in pieces:
                     if piece is None:

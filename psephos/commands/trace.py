@@ -10,7 +10,7 @@ from chain.errors import CommandError
 from chain.hexes import data
 from cluster.network import NODES, NetworkLayout, Process
 from light.checking.identifiers import number_of_text
-from light.following.rpc_client import RpcClient, RpcFailure, gather_answers, hex_int, hex_list
+from light.following.rpc_client import RpcClient, RpcFailure, gather_responses, hex_int, hex_list
 from light.following.traces import MESSAGES, OWN_WORD, Event, MergedTrace, event_view, explain, merge
 from psephos.helpers.output import add_json, result
 from psephos.helpers.target import add_target, open_target
@@ -90,14 +90,14 @@ async def _collect(network: NetworkLayout, wanted: int | str) -> MergedTrace | N
     client = RpcClient(connections_max=2 * len(nodes), hosts=len(nodes))
 
     async def ask(asked: Sequence[Process], method: str, *parameters: object) -> Mapping[Process, Any]:
-        answers = await gather_answers(client.call(node.url, method, parameters, TIMEOUT_S) for node in asked)
-        return dict(zip(asked, answers, strict=True))
+        responses = await gather_responses(client.call(node.url, method, parameters, TIMEOUT_S) for node in asked)
+        return dict(zip(asked, responses, strict=True))
 
     try:
         heads = {}
-        for node, answer in (await ask(nodes, "eth_blockNumber")).items():
+        for node, response in (await ask(nodes, "eth_blockNumber")).items():
             with suppress(RpcFailure):
-                heads[node] = hex_int(answer)
+                heads[node] = hex_int(response)
         if not heads:
             return None
         head = max(heads.values())
@@ -109,8 +109,8 @@ async def _collect(network: NetworkLayout, wanted: int | str) -> MergedTrace | N
     finally:
         await client.close()
     names = {node.address: node.name for node in nodes}
-    for answer in sets.values():
+    for response in sets.values():
         with suppress(RpcFailure, KeyError, TypeError):
-            validators = {address: names.get(address, "") for address in map(data, hex_list(answer["next"]))}
+            validators = {address: names.get(address, "") for address in map(data, hex_list(response["next"]))}
             return merge(height, validators, {node.address: trace for node, trace in traces.items()})
     return None

@@ -18,12 +18,12 @@ from serving.text.bounded_json import parse_json
 WAIT_S = 30
 FINAL_WITHIN_S = 600  # while the network works, a change may wait so long behind a backlog on slow links
 AGAIN_S = 1.0
-ANSWER_BYTES_MAX = 16 << 20
-ANSWER_VALUES_MAX = 200_000
+RESPONSE_BYTES_MAX = 16 << 20
+RESPONSE_VALUES_MAX = 200_000
 
 
 class GatewayFault(CommandError):
-    """A request has failed. `status` is the answer's HTTP status, or 0 if there was no answer."""
+    """A request has failed. `status` is the response's HTTP status, or 0 if there was no response."""
 
     def __init__(self, message: str, status: int) -> None:
         super().__init__(message)
@@ -53,45 +53,45 @@ class GatewayClient:
         self._http.close()
 
     def get(self, path: str) -> dict[str, Any]:
-        """Send a GET request and return the answer."""
+        """Send a GET request and return the response."""
         return self._ask("GET", path, None)
 
     def send(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
-        """Send a POST request and return the answer, even if the change is not final."""
+        """Send a POST request and return the response, even if the change is not final."""
         return self._ask("POST", path, body)
 
     def post(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
         """Send a change of an election, and return the election once that is final. Gives up if the gateway warns."""
         began_s = time.monotonic()
-        answer = first = self.send(path, body)
-        while "state" not in answer:  # it is pending, or the gateway has yet to read the changed election
+        response = first = self.send(path, body)
+        while "state" not in response:  # it is pending, or the gateway has yet to read the changed election
             waited_s = time.monotonic() - began_s
-            if answer.get("level") not in (1, 2) or waited_s > FINAL_WITHIN_S:
+            if response.get("level") not in (1, 2) or waited_s > FINAL_WITHIN_S:
                 raise CommandError(
                     f"{self.url} accepted the request, but shows no final result after {waited_s:.0f} s: "
-                    f"{answer.get('warning') or 'the network is slow'}. "
+                    f"{response.get('warning') or 'the network is slow'}. "
                     "It is safe to repeat the command: the change will not be applied twice"
                 )
             time.sleep(AGAIN_S)
-            answer = self.send(path, body)
-        if answer.get("repeated") and not first.get("repeated"):
-            answer["repeated"] = False  # we have repeated it, not the user
-        return answer
+            response = self.send(path, body)
+        if response.get("repeated") and not first.get("repeated"):
+            response["repeated"] = False  # we have repeated it, not the user
+        return response
 
     def _ask(self, method: str, path: str, body: dict[str, Any] | None) -> dict[str, Any]:
         try:
-            status, content = fetch(self._http, method, self.url + path, ANSWER_BYTES_MAX, body)
-            answer = parse_json(content, ANSWER_VALUES_MAX)
+            status, content = fetch(self._http, method, self.url + path, RESPONSE_BYTES_MAX, body)
+            response = parse_json(content, RESPONSE_VALUES_MAX)
         except httpx.HTTPError as error:
             raise GatewayFault(f"no answer from {self.url} ({describe(error)}): {self._advice}", 0) from None
         except ValueError:
-            answer = None
-        if not isinstance(answer, dict):
+            response = None
+        if not isinstance(response, dict):
             raise CommandError(f"{self.url} is not a gateway: name one with --gateway")
         if status >= 400:
             hint = " Pass an API key with --api-key-file." if status == 401 else ""
-            raise GatewayFault(f"{self.url} refuses: {answer.get('detail', status)}{hint}", status)
-        return answer
+            raise GatewayFault(f"{self.url} refuses: {response.get('detail', status)}{hint}", status)
+        return response
 
 
 def api_key_in(file: Path, content: bytes) -> str:

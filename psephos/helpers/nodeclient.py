@@ -16,7 +16,7 @@ from chain.signing import SigningKey
 from chain.transaction import sign_transaction
 from cluster.network import NetworkLayout, load, require
 from cluster.processes import ProcessTable
-from light.following.rpc_client import ANSWER_BYTES_MAX, ANSWER_VALUES_MAX
+from light.following.rpc_client import RESPONSE_BYTES_MAX, RESPONSE_VALUES_MAX
 from serving.monitoring.conditions import Condition, read_conditions
 from serving.network.authorities import HTTPS
 from serving.network.fetching import fetch
@@ -58,16 +58,16 @@ class NodeClient:
 
     def ask(self, method: str, *parameters: object) -> Any:
         """Call a JSON-RPC method and return its result."""
-        answer = self._post(method, parameters)
-        if "error" in answer:
-            raise CommandError(f"{self.url} refused {method}: {answer['error'].get('message')}")
-        return answer["result"]
+        response = self._post(method, parameters)
+        if "error" in response:
+            raise CommandError(f"{self.url} refused {method}: {response['error'].get('message')}")
+        return response["result"]
 
     def conditions(self) -> tuple[Condition, ...]:
         """The problems that the node names in `GET /ready`."""
         try:
-            _, content = fetch(self._http, "GET", f"{self.url}/ready", ANSWER_BYTES_MAX)
-            return read_conditions(parse_json(content, ANSWER_VALUES_MAX))
+            _, content = fetch(self._http, "GET", f"{self.url}/ready", RESPONSE_BYTES_MAX)
+            return read_conditions(parse_json(content, RESPONSE_VALUES_MAX))
         except (httpx.HTTPError, ValueError) as error:
             raise CommandError(f"{self.url}/ready cannot be read ({describe(error)}): read the node's log") from None
 
@@ -110,10 +110,10 @@ class NodeClient:
 
     def _call(self, contract: NativeContract, data: bytes, sender: bytes) -> bytes:
         call = {"from": "0x" + sender.hex(), "to": "0x" + contract.address.hex(), "data": "0x" + data.hex()}
-        answer = self._post("eth_call", (call, "latest"))
-        if "error" not in answer:
-            return bytes.fromhex(answer["result"][2:])
-        error = answer["error"]
+        response = self._post("eth_call", (call, "latest"))
+        if "error" not in response:
+            return bytes.fromhex(response["result"][2:])
+        error = response["error"]
         named = contract.abi.decode_error(bytes.fromhex(str(error.get("data") or "0x")[2:]))
         if named is None:
             raise CommandError(f"{self.url} refused the call: {error.get('message')}")
@@ -143,15 +143,15 @@ class NodeClient:
     def _post(self, method: str, parameters: tuple[object, ...]) -> dict[str, Any]:
         body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": list(parameters)}
         try:
-            _, content = fetch(self._http, "POST", self.url, ANSWER_BYTES_MAX, body)
-            answer = parse_json(content, ANSWER_VALUES_MAX)
+            _, content = fetch(self._http, "POST", self.url, RESPONSE_BYTES_MAX, body)
+            response = parse_json(content, RESPONSE_VALUES_MAX)
         except httpx.HTTPError as error:
             raise CommandError(f"no answer from {self.url} ({describe(error)}): name another node with --rpc") from None
         except ValueError:
-            answer = None
-        if not isinstance(answer, dict) or not answer.keys() & {"result", "error"}:
+            response = None
+        if not isinstance(response, dict) or not response.keys() & {"result", "error"}:
             raise CommandError(f"{self.url} does not speak JSON-RPC: name a node with --rpc")
-        return answer
+        return response
 
 
 def _event_log(log: dict[str, Any]) -> EventLog:

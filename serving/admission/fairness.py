@@ -54,10 +54,10 @@ SLICE_S = 0.002  # after this many seconds of work, a Budget yields to the event
 CLIENT: ContextVar[str] = ContextVar("client", default="")
 """The client whose request is being served: an IP address, or an API key's name."""
 
-ANSWER_STARTED: ContextVar[bool] = ContextVar("answer_started", default=False)
-"""Whether the current request's answer is partly built, and so already uses memory."""
-# A request with a partly built answer holds memory, so it skips ahead in its client's queue. At most this many requests
-# stay in front of it.
+RESPONSE_STARTED: ContextVar[bool] = ContextVar("response_started", default=False)
+"""Whether the current request's response is partly built, and so already uses memory."""
+# A request with a partly built response holds memory, so it skips ahead in its client's queue. At most this many
+# requests stay in front of it.
 AHEAD_MAX = 3
 
 
@@ -98,7 +98,7 @@ class FairSlots:
 class FairQueue(Generic[Item]):
     """A queue that serves clients in turns (round-robin), and each client's items in the order of arrival.
 
-    A request with a partly built answer skips ahead in its client's queue (see AHEAD_MAX).
+    A request with a partly built response skips ahead in its client's queue (see AHEAD_MAX).
     """
 
     def __init__(self) -> None:
@@ -118,7 +118,7 @@ class FairQueue(Generic[Item]):
         client = CLIENT.get() if client is None else client
         if (items := self._by_client.get(client)) is None:
             items = self._by_client[client] = deque()
-        items.insert(AHEAD_MAX if ANSWER_STARTED.get() else len(items), item)
+        items.insert(AHEAD_MAX if RESPONSE_STARTED.get() else len(items), item)
 
     def take(self) -> Item:
         """Remove and return the next item. Raises StopIteration if there is none."""

@@ -115,7 +115,7 @@ class Ticket:
 
     Args:
         caller: whose work it is, such as an API key or an address.
-        connection: where the answer would go; None if that is closed already.
+        connection: where the response would go; None if that is closed already.
         queue_timeout_s: how long it may wait in all. A timeout above the default is not shortened by shedding.
 
     Attributes:
@@ -153,7 +153,7 @@ class Ticket:
 
     @property
     def is_gone(self) -> bool:
-        """Whether nobody would get the answer."""
+        """Whether nobody would get the response."""
         return self.connection is None or self.connection.transport is None or self.connection.transport.is_closing()
 
     def end_wait(self, outcome: WaitOutcome) -> None:

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
-from serving.admission.fairness import ANSWER_STARTED, Budget
+from serving.admission.fairness import RESPONSE_STARTED, Budget
 
 SLICE_S = 0.004
 # The time slice of a long read. A message between validators can be delayed by one slice at each hop.
@@ -80,7 +80,7 @@ class Turn:
         if self.is_held:
             self.is_held = False  # set first: a task cancelled below must not release a turn that it does not hold
             self._lock.release()
-            ANSWER_STARTED.set(True)
+            RESPONSE_STARTED.set(True)
         await self._lock.acquire()  # queues behind the reads that are already waiting
         self.is_held = True
         self._slice_s = READ_SLICE_S
@@ -116,7 +116,7 @@ class Turns:
         """
         await asyncio.sleep(0)
         async with self._budget:
-            ANSWER_STARTED.set(True)
+            RESPONSE_STARTED.set(True)
 
     @asynccontextmanager
     async def take(self, *, immediate: bool = False) -> AsyncIterator[Turn]:

@@ -5,8 +5,9 @@ proofs. A turn on the event loop does not limit that: the work comes later, when
 would have to know the cost in advance, which depends on the size of blocks and on the speed of links.
 
 **The solution** is a limit on concurrency, also called a bulkhead. A read needs one of a few *places* before it calls
-validators, and keeps it until its answer is built. That bounds the calls under way, their memory, and the length of the
-event loop's passes. `overload.Overload` has the places, gives them to callers in turns, and has fewer while votes wait.
+validators, and keeps it until its response is built. That bounds the calls under way, their memory, and the length of
+the event loop's passes. `overload.Overload` has the places, gives them to callers in turns, and has fewer while votes
+wait.
 
 **Invariants.**
 
@@ -115,7 +116,7 @@ async def take_place(*, is_bulk: bool = False) -> None:
 
 
 async def take_small_place() -> None:
-    """As `take_place`, for a lookup that has a short answer, and keeps no block while it waits for something else.
+    """As `take_place`, for a lookup that has a short response, and keeps no block while it waits for something else.
 
     There are more of these places, since such a lookup mostly waits: for a slow link, or for a validator that stalls.
     """

@@ -50,11 +50,11 @@ class Relays:
             there, back = links
             with contextlib.suppress(OSError):
                 from_server, to_server = await asyncio.open_connection(*target)
-                answers = asyncio.create_task(_carry(from_server, back, to_caller, finishes=True))
+                responses = asyncio.create_task(_carry(from_server, back, to_caller, finishes=True))
                 try:
                     await _carry(from_caller, there, to_server, finishes=False)  # a caller that hangs up frees the link
                 finally:
-                    await cancel_and_wait(answers)
+                    await cancel_and_wait(responses)
 
         task = asyncio.create_task(relay())
         self._connections.add(task)

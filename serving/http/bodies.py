@@ -43,7 +43,7 @@ class BodyRefused(Exception):
 
     @property
     def headers(self) -> dict[str, str]:
-        """The headers that the answer must carry."""
+        """The headers that the response must carry."""
         return {hdrs.ACCEPT_ENCODING: ACCEPTED_ENCODINGS} if self.code == UNKNOWN_ENCODING else {}
 
 
@@ -68,7 +68,7 @@ async def read_body(request: web.Request, guard: ConnectionGuard, bytes_max: int
             raw = request.content.read_nowait()
         else:
             raw = await _receive(request, guard, bytes_max)
-    except ConnectionError:  # nobody is there to read the answer
+    except ConnectionError:  # nobody is there to read the response
         raise BodyRefused(400, "cut-off", "The connection ended before the body did.") from None
     except web.RequestPayloadError as error:
         raise BodyRefused(400, "unreadable-body", f"The body cannot be read: {error}.") from None
@@ -113,7 +113,7 @@ async def _receive(request: web.Request, guard: ConnectionGuard, bytes_max: int)
 async def skip_body(request: web.Request, guard: ConnectionGuard) -> None:
     """Receive a body of declared length without keeping it. Raises BodyRefused or ConnectionError.
 
-    Many clients read no answer until they have sent everything, so a refusal must not cut their upload off.
+    Many clients read no response until they have sent everything, so a refusal must not cut their upload off.
     """
 
     async def read_on() -> None:

@@ -2,7 +2,7 @@
 
 aiohttp's own timeouts start only once a request's headers have arrived. Without this guard, a client could stay
 connected for ever by sending incomplete headers, or by never reading the response. Headers have a fixed time.
-A body or an answer may take as long as it moves at the least rate of `serving.network.link_estimate`.
+A body or a response may take as long as it moves at the least rate of `serving.network.link_estimate`.
 """
 
 import asyncio
@@ -75,9 +75,9 @@ class GuardedConnection(asyncio.Protocol):
         self.unparsed = bytearray()  # received bytes that wait to be parsed in slices
         self._parsing: asyncio.Task[None] | None = None
         self.unpacked_bytes = 0  # the size of the current request's body after decompression, if it is compressed
-        self.paused_at: float | None = None  # while answers wait for the client: from when it counts as not reading
+        self.paused_at: float | None = None  # while responses wait for the client: from when it counts as not reading
         self._unsent_bytes = 0  # at the last `note_reading`
-        self._unread_peak_bytes = 0  # see `measure_answers`
+        self._unread_peak_bytes = 0  # see `measure_responses`
         self.address = ""  # the peer's IP address
         self.is_aborted = False  # the connection was aborted, and is not closed yet
         self.is_queued = (
@@ -208,11 +208,11 @@ class GuardedConnection(asyncio.Protocol):
         self.paused_at = time.monotonic()
         self._unsent_bytes = 0
         self._guard.count_unread(self.unread_bytes)
-        self.measure_answers()
+        self.measure_responses()
         self._inner.pause_writing()
 
     def resume_writing(self) -> None:
-        self.measure_answers()
+        self.measure_responses()
         self.paused_at = None
         self.heard_at = time.monotonic()
         if not self.started:
@@ -226,13 +226,13 @@ class GuardedConnection(asyncio.Protocol):
 
     @property
     def unread_bytes(self) -> int:
-        """Bytes of answers that wait here until the client reads them."""
+        """Bytes of responses that wait here until the client reads them."""
         return 0 if self.transport is None else self.transport.get_write_buffer_size()
 
-    def measure_answers(self) -> int:
-        """The memory that unread answers take: the most `unread_bytes` seen since there were none.
+    def measure_responses(self) -> int:
+        """The memory that unread responses take: the most `unread_bytes` seen since there were none.
 
-        An answer is freed only when its last byte is sent, so reading most of it must not lower the count.
+        A response is freed only when its last byte is sent, so reading most of it must not lower the count.
         """
         unread = self.unread_bytes
         self._unread_peak_bytes = max(self._unread_peak_bytes, unread) if unread else 0
@@ -251,7 +251,7 @@ class GuardedConnection(asyncio.Protocol):
                 self.since = now  # restart the timeout: the server is not reading while it answers earlier calls
             return self.started and now - self.since > sender_s
         if self.paused_at is not None:
-            return now - self.paused_at > sender_s  # the client does not read its answer
+            return now - self.paused_at > sender_s  # the client does not read its response
         if self.requests:
             return False
         return now - self.since > (sender_s if self.started else idle_s)
@@ -280,13 +280,13 @@ class ConnectionGuard:
     Args:
         connections_max: the maximum number of open connections.
         per_address_max: the maximum number of connections from one address (default: `connections_max`).
-        sender_s: how long a client may take to send a request's headers, or be silent amid a body or an answer.
+        sender_s: how long a client may take to send a request's headers, or be silent amid a body or a response.
         idle_s: how long a connection is kept between two requests.
         bytes_max: the limit on the total size of all requests in progress. The same limit applies separately to
-            unread answers. Above either limit, the address that holds the most bytes loses its largest connection.
+            unread responses. Above either limit, the address that holds the most bytes loses its largest connection.
             It also limits the total size of decompressed bodies.
-        stop: after this signal, each connection closes after its next answer, so that a load balancer moves the client
-            to another process.
+        stop: after this signal, each connection closes after its next response, so that a load balancer moves the
+            client to another process.
     """
 
     def __init__(
@@ -327,7 +327,7 @@ class ConnectionGuard:
 
     @property
     def is_stopping(self) -> bool:
-        """Whether the server is shutting down, and so closes each connection after its next answer."""
+        """Whether the server is shutting down, and so closes each connection after its next response."""
         return self._stop is not None and self._stop.requested
 
     def end_if_stopping(self, response: web.StreamResponse) -> web.StreamResponse:
@@ -454,7 +454,7 @@ class ConnectionGuard:
         connection.pipelined_bytes = count
 
     def count_unread(self, count: int) -> None:
-        """Note an answer that its client does not take at once. Many bytes of these bring the next sweep forward."""
+        """Note a response that its client does not take at once. Many bytes of these bring the next sweep forward."""
         self._unread_since_sweep_bytes += count
         if self._unread_since_sweep_bytes > self._bytes_max // 4:
             self._sweep_due.set()
@@ -495,12 +495,12 @@ class ConnectionGuard:
         return self._sender_s - (time.monotonic() - connection.since if connection is not None else 0)
 
     def not_reading_s(self, request: web.Request) -> float:
-        """For how many seconds the request's client counts as not reading; 0 unless answers wait for it."""
+        """For how many seconds the request's client counts as not reading; 0 unless responses wait for it."""
         connection = self._by_transport.get(request.transport)
         return 0 if connection is None or connection.paused_at is None else time.monotonic() - connection.paused_at
 
     def quiet_s(self, request: web.Request) -> float:
-        """For how many seconds a WebSocket's client has sent nothing; 0 while answers wait for it."""
+        """For how many seconds a WebSocket's client has sent nothing; 0 while responses wait for it."""
         connection = self._by_transport.get(request.transport)
         return 0 if connection is None or connection.paused_at is not None else time.monotonic() - connection.heard_at
 
@@ -545,10 +545,10 @@ class ConnectionGuard:
                 if connection.is_timed_out(now, self._sender_s, self.idle_s):
                     self.abort(connection)
             unread_bytes = 0
-            for connection in self._lightest_first(GuardedConnection.measure_answers):
-                if unread_bytes > self._bytes_max:  # the last answer that is kept may exceed the limit
+            for connection in self._lightest_first(GuardedConnection.measure_responses):
+                if unread_bytes > self._bytes_max:  # the last response that is kept may exceed the limit
                     self.abort(connection)
-                unread_bytes += connection.measure_answers()
+                unread_bytes += connection.measure_responses()
 
 
 def raise_file_limit() -> int:

@@ -1,4 +1,4 @@
-"""Reads the header Content-Length of a request or an answer that aiohttp has parsed."""
+"""Reads the header Content-Length of a request or a response that aiohttp has parsed."""
 
 from collections.abc import Mapping
 

@@ -9,7 +9,7 @@ from serving.http.hosts import ANY
 if TYPE_CHECKING:  # every process reads settings, but not every process has aiohttp
     from aiohttp import web
 
-PREFLIGHT_KEPT_S = 600  # how long a browser may remember the answer to a preflight request
+PREFLIGHT_KEPT_S = 600  # how long a browser may remember the response to a preflight request
 
 _ORIGIN = re.compile(r"[a-z][a-z0-9+.-]*://([a-z0-9_.-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5})?", re.ASCII)
 _USUAL_PORTS = {"http": ":80", "https": ":443"}
@@ -25,7 +25,7 @@ def parse_origin(text: str) -> str:
 
 
 class Cors:
-    """The origins whose pages may call a listener and read its answers; "*" stands for any. Cookies are not allowed."""
+    """The origins whose pages may call a listener and read its responses; "*" means any. Cookies are not allowed."""
 
     def __init__(self, origins: Iterable[str]) -> None:
         self._origins = frozenset(origins)
@@ -41,7 +41,7 @@ class Cors:
         return is_asking and self.allows(headers.get("Origin"))
 
     def install(self, app: "web.Application") -> None:
-        """Add the CORS headers to all answers of an application, including errors and streams.
+        """Add the CORS headers to all responses of an application, including errors and streams.
 
         The fast lane adds none, so it must leave requests from listed origins to the application.
         """
@@ -51,7 +51,7 @@ class Cors:
     async def _add_headers(self, request: "web.Request", response: "web.StreamResponse") -> None:
         headers = response.headers
         origin = request.headers.get("Origin")
-        headers.add("Vary", "Origin")  # a cache must not give one origin's answer to another
+        headers.add("Vary", "Origin")  # a cache must not give one origin's response to another
         if origin is None or not self.allows(origin):
             return
         headers["Access-Control-Allow-Origin"] = ANY if ANY in self._origins else origin

@@ -80,7 +80,7 @@ def bytes_after(request: web.Request, connection: GuardedConnection | None) -> i
 def _later_bytes(handler: object, connection: GuardedConnection | None, headers: RawHeaders, body_bytes: int) -> int:
     """Subtract an answered request from what its connection has received.
 
-    A client may pipeline 32 requests, and a part of another. If the first answer cleared the count, all that memory
+    A client may pipeline 32 requests, and a part of another. If the first response cleared the count, all that memory
     would be outside the limit. The difference also includes bytes that nobody holds, such as the lengths of chunks. So
     that these do not add up, whatever was carried over is dropped when no further request is queued.
     """
@@ -101,7 +101,7 @@ def _parsed_bytes(message: object) -> int:
 
 
 class PendingRequest:
-    """A request that was accepted and has no answer yet. Until it has one, its connection does not count as idle."""
+    """A request that was accepted and has no response yet. Until it has one, its connection does not count as idle."""
 
     __slots__ = ("connection", "message", "task")
 
@@ -137,7 +137,7 @@ class FastHandler(ConnectionHandler):
 
     @abstractmethod
     def begin(self, message: RawRequestMessage, body: bytes) -> PendingRequest | None:
-        """Start to handle a JSON POST without aiohttp. Call `answer` later to send the response.
+        """Start to handle a JSON POST without aiohttp. Call `respond` later to send the response.
 
         Return None to let aiohttp handle the request instead.
         """
@@ -188,7 +188,7 @@ class FastHandler(ConnectionHandler):
     def _hold_if_early(self) -> None:
         """Keep a plain request from aiohttp for one pass of the event loop, if aiohttp's task is about to wait.
 
-        That task starts, and comes back from an answer, one pass late. On a busy server, the next request is there by
+        That task starts, and comes back from a response, one pass late. On a busy server, the next request is there by
         then. So a connection would miss the fast lane at first, and then for as long as the server is busy.
         """
         if self._waiter is None and not self._request_in_progress and self._has_one_plain_request():
@@ -214,7 +214,7 @@ class FastHandler(ConnectionHandler):
         self._continue_serving()
 
     def _continue_serving(self) -> None:
-        """Continue after an answer: let aiohttp serve the next request, or end the connection if it is closing."""
+        """Continue after a response: let aiohttp serve the next request, or end the connection if it is closing."""
         waiter = self._waiter
         if self._pending is not None or self._paused or waiter is None or waiter.done():
             return
@@ -265,7 +265,7 @@ class FastHandler(ConnectionHandler):
         if self._reading_paused:
             super().resume_reading(resume_parser)
 
-    def answer(
+    def respond(
         self, pending: PendingRequest, status: int, body: bytes, headers: str = "", media_type: str = JSON
     ) -> None:
         """Send a response with a JSON body or no body. `headers` holds extra header lines, each ending in CRLF."""
@@ -287,7 +287,7 @@ class FastHandler(ConnectionHandler):
         self._continue_serving()
 
     def replace(self, pending: PendingRequest, successor: PendingRequest) -> None:
-        """Let `successor` answer the request that `pending` has stood for."""
+        """Let `successor` response the request that `pending` has stood for."""
         self._pending = successor
         pending.release()
 
@@ -305,14 +305,14 @@ class FastHandler(ConnectionHandler):
             self._handler_waiter.set_result(None)
 
     def close(self) -> None:
-        """Stop accepting requests. An answer that is pending or partly sent is still delivered."""
+        """Stop accepting requests. A response that is pending or partly sent is still delivered."""
         if self._pending is None and not self._paused:
             super().close()
         else:
             self._close = True
 
     async def shutdown(self, timeout: float | None = 15.0) -> None:  # noqa: ASYNC109 - the signature is aiohttp's
-        """End the connection. Like aiohttp, cancel a request that has no answer after `timeout` seconds."""
+        """End the connection. Like aiohttp, cancel a request that has no response after `timeout` seconds."""
         await super().shutdown(timeout)
         if self._pending is not None and self._pending.task is not None:
             self._pending.task.cancel()

@@ -17,9 +17,9 @@ def header_bytes(headers: RawHeaders) -> int:
 
 
 class ConnectionHandler(web.RequestHandler):
-    """aiohttp keeps a connection's last request and answer until the next request, where no limit counts them.
+    """aiohttp keeps a connection's last request and response until the next request, where no limit counts them.
 
-    A client could thus pin megabytes with each idle connection. So this class drops both bodies once the answer is
+    A client could thus pin megabytes with each idle connection. So this class drops both bodies once the response is
     sent. Headers cannot be dropped, so a request with very large ones closes its connection.
     """
 

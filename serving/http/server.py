@@ -15,7 +15,7 @@ from serving.http.handler import HEADER_BYTES_MAX, ConnectionHandler, header_byt
 
 log = logging.getLogger(__name__)
 
-LINGERING_S = 1.0  # keep reading a refused request's body for this long, so that the client can receive the answer
+LINGERING_S = 1.0  # keep reading a refused request's body for this long, so that the client can receive the response
 
 
 async def _refuse_large_headers(

@@ -88,7 +88,7 @@ class ConditionLog:
 
 
 def read_conditions(ready: Mapping[str, object]) -> tuple[Condition, ...]:
-    """The conditions in `ready`, the JSON answer to `GET /ready`. Malformed items are left out."""
+    """The conditions in `ready`, the JSON response to `GET /ready`. Malformed items are left out."""
     items = ready.get("conditions")
     if not isinstance(items, list):
         return ()

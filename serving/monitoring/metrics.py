@@ -29,9 +29,9 @@ from serving.process.tasks import cancel_and_wait, spawn
 log = logging.getLogger(__name__)
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-REQUEST_S_MAX = 5.0  # the time limit for a scraper to send its request, and again to read the answer
+REQUEST_S_MAX = 5.0  # the time limit for a scraper to send its request, and again to read the response
 CONNECTIONS_MAX = 16  # a further one takes the place of an idle one
-BYTES_MAX = 4 << 20  # of all requests, and of all unread answers
+BYTES_MAX = 4 << 20  # of all requests, and of all unread responses
 BACKLOG = 128
 SHUTDOWN_S = 0.1
 LAG_EVERY_S = 0.25
@@ -58,7 +58,7 @@ _FAMILIES: dict[str, Callable[..., Family]] = {
 
 
 class Page(Collector):
-    """The answer to one scrape. It lists all `metrics` in order, including those without samples."""
+    """The response to one scrape. It lists all `metrics` in order, including those without samples."""
 
     def __init__(self, metrics: Iterable[Metric]) -> None:
         self._families = {

@@ -1,4 +1,4 @@
-"""Reads the HTTP answers of servers that are not trusted, within limits of size, idle time and rate."""
+"""Reads the HTTP responses of servers that are not trusted, within limits of size, idle time and rate."""
 
 import asyncio
 import json
@@ -12,42 +12,42 @@ CONNECTING_S = 3 * SLOWEST_ROUND_TRIP_S  # TCP and TLS 1.2
 
 
 def fetch(client: httpx.Client, method: str, url: str, bytes_max: int, body: object = None) -> tuple[int, bytes]:
-    """Send a request, with `body` as JSON unless it is None. Returns the answer's status and body.
+    """Send a request, with `body` as JSON unless it is None. Returns the response's status and body.
 
-    The client's timeout is an idle timeout. An answer may take longer while it keeps the least rate.
-    Raises httpx.HTTPError, also if `url` is malformed, or the answer exceeds `bytes_max` or is compressed.
+    The client's timeout is an idle timeout. A response may take longer while it keeps the least rate.
+    Raises httpx.HTTPError, also if `url` is malformed, or the response exceeds `bytes_max` or is compressed.
     """
     sent = _encoded(body)
     limit_s = _idle_timeout_s(client, sent)
-    with client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as answer:
-        download = _Download(answer, bytes_max, limit_s)
-        for part in answer.iter_bytes():
+    with client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as response:
+        download = _Download(response, bytes_max, limit_s)
+        for part in response.iter_bytes():
             download.append(part)
-    return answer.status_code, bytes(download.content)
+    return response.status_code, bytes(download.content)
 
 
 async def fetch_async(
     client: httpx.AsyncClient, method: str, url: str, bytes_max: int, body: object = None
 ) -> tuple[int, bytes]:
-    """Like `fetch`, on the event loop. Also raises TimeoutError, if the answer's headers trickle."""
+    """Like `fetch`, on the event loop. Also raises TimeoutError, if the response's headers trickle."""
     sent = _encoded(body)
     limit_s = _idle_timeout_s(client, sent)
     async with (
         asyncio.timeout(CONNECTING_S + limit_s) as for_headers,
-        client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as answer,
+        client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as response,
     ):
         for_headers.reschedule(None)
-        download = _Download(answer, bytes_max, limit_s)
-        async for part in answer.aiter_bytes():
+        download = _Download(response, bytes_max, limit_s)
+        async for part in response.aiter_bytes():
             download.append(part)
-    return answer.status_code, bytes(download.content)
+    return response.status_code, bytes(download.content)
 
 
 class _Download:
-    """The body of an answer, as far as it has arrived."""
+    """The body of a response, as far as it has arrived."""
 
-    def __init__(self, answer: httpx.Response, bytes_max: int, idle_timeout_s: float) -> None:
-        if answer.headers.get("Content-Encoding", "identity") != "identity":
+    def __init__(self, response: httpx.Response, bytes_max: int, idle_timeout_s: float) -> None:
+        if response.headers.get("Content-Encoding", "identity") != "identity":
             raise httpx.ReadError("the answer is compressed, which was not asked for")
         self.content = bytearray()
         self._bytes_max = bytes_max

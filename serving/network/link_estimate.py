@@ -12,7 +12,7 @@ the same timeout, so it never succeeds. A long one makes every crash expensive. 
 
 Invariants:
 
-- A timeout stays between its floor and its ceiling, whatever the samples are. The peer can delay its own answers, so
+- A timeout stays between its floor and its ceiling, whatever the samples are. The peer can delay its own responses, so
   it controls the samples.
 - A rate is never below LEAST_BYTES_PER_S, so every time that is derived from it is finite.
 - A failure makes the next attempt easier: `back_off` doubles a timeout, and halves a rate.
@@ -63,7 +63,7 @@ class RoundTrips:
         self.limit_s = self._bounded(3 * SLOWEST_ROUND_TRIP_S)
 
     def note(self, sample_s: float) -> None:
-        """Take the time from a small request to its answer. This ends a back-off."""
+        """Take the time from a small request to its response. This ends a back-off."""
         sample_s = min(max(sample_s, 0.0), self._ceiling_s)
         if self.smoothed_s is None:
             self.smoothed_s = sample_s

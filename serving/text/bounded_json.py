@@ -1,4 +1,4 @@
-"""Parses untrusted JSON with bounded work: the one parser of request bodies and of other servers' answers.
+"""Parses untrusted JSON with bounded work: the one parser of request bodies and of other servers' responses.
 
 A limit on size is not enough. Three bytes of JSON can become an object of 60 bytes or more, and an error message.
 

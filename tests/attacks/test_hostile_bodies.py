@@ -96,7 +96,7 @@ def request(route: str, name: str, body: Hostile | bytes, more: str = "") -> Sen
 
 
 async def exchange(port: int, sent: Sent) -> tuple[int, bytes]:
-    """Send a request. Returns the answer's status and body, or 0 if the server ends the connection instead."""
+    """Send a request. Returns the response's status and body, or 0 if the server ends the connection instead."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
         async with asyncio.timeout(120):
@@ -219,8 +219,10 @@ async def test_gateway(tmp_path: Path) -> None:
         port = int(api.url.rpartition(":")[2])
         for route, one in with_body.items():
             example = orjson.dumps(dict(one.body_example or {}))
-            status, answer = await exchange(port, request(route, "twice", example[:-1] + b"," + example[1:]))
-            assert (status, b"same name twice" in answer) == (422, True), f"{route} does not read its body: {answer!r}"
+            status, response = await exchange(port, request(route, "twice", example[:-1] + b"," + example[1:]))
+            assert (status, b"same name twice" in response) == (422, True), (
+                f"{route} does not read its body: {response!r}"
+            )
         await hold_to_budget(port, requests())
 
 
@@ -276,8 +278,8 @@ async def test_bootnode(tmp_path: Path) -> None:
     server = HttpServer(app, bootnode._guard, backlog=8, shutdown_s=1)
     _, port = await server.start("127.0.0.1", 0)
     try:
-        status, answer = await exchange(port, request("POST /records", "twice", b'{"name":"a","name":"b"}'))
-        assert (status, b"same name twice" in answer) == (400, True)
+        status, response = await exchange(port, request("POST /records", "twice", b'{"name":"a","name":"b"}'))
+        assert (status, b"same name twice" in response) == (400, True)
         await hold_to_budget(port, (sent for route in routes_of(app) for sent in for_any_route(route)))
     finally:
         await server.stop()

@@ -83,17 +83,17 @@ async def test_a_record_is_passed_on_unchanged(url: str) -> None:
 
 async def test_older_record_gets_409_with_the_stored_sequence(url: str) -> None:
     await post(url, json.dumps(document_of(sequence=7)).encode())
-    status, answer = await post(url, json.dumps(document_of(sequence=6)).encode())
-    assert (status, answer["sequence"]) == (409, 7)
+    status, response = await post(url, json.dumps(document_of(sequence=6)).encode())
+    assert (status, response["sequence"]) == (409, 7)
 
 
 @pytest.mark.parametrize(
     "body", [b"", b"{", b"[]", b"1e999", b"\xff", b"[" * 4000, json.dumps(document_of(life_s=-5)).encode()]
 )
 async def test_invalid_record_is_refused_with_a_reason(url: str, body: bytes) -> None:
-    status, answer = await post(url, body)
+    status, response = await post(url, body)
     assert status == 400
-    assert answer["error"]
+    assert response["error"]
     assert (await get(url, "/records"))[1]["records"] == []
 
 
@@ -102,8 +102,8 @@ async def test_bodies_are_bounded_in_size_and_time(serving: tuple[str, int]) -> 
     assert (await post(url, b" " * 5000))[0] == 413
     reader, writer = await asyncio.open_connection("127.0.0.1", int(url.rpartition(":")[2]))
     writer.write(b"POST /records HTTP/1.1\r\nHost: b\r\nContent-Length: 100\r\n\r\n{")
-    answer = await asyncio.wait_for(reader.readline(), 5)
-    assert b" 408 " in answer
+    response = await asyncio.wait_for(reader.readline(), 5)
+    assert b" 408 " in response
     writer.close()
     await writer.wait_closed()
 
@@ -181,9 +181,9 @@ async def test_bootnode_cannot_be_used_for_traffic_amplification(url: str) -> No
     marked = good | {"name": "mark" * 16}
     for document in (good, good, good | {"sequence": 4}, marked, {"mark": ["mark" * 400]}):
         body = json.dumps(document).encode()
-        _, answer = await post(url, body)
-        assert len(json.dumps(answer)) < len(body)
-        assert "markmark" not in json.dumps(answer)
+        _, response = await post(url, body)
+        assert len(json.dumps(response)) < len(body)
+        assert "markmark" not in json.dumps(response)
     assert (await get(url, "/records"))[1]["records"] == [good]
     assert called == []
     listener.close()
@@ -233,7 +233,7 @@ def start_process(folder: Path, port: int) -> subprocess.Popen[bytes]:
     return subprocess.Popen([sys.executable, "-c", program, str(folder / "bootnode.toml")], env=environment)
 
 
-async def answer_of(url: str, path: str, process: subprocess.Popen[bytes]) -> dict[str, object]:
+async def response_of(url: str, path: str, process: subprocess.Popen[bytes]) -> dict[str, object]:
     deadline = time.monotonic() + 20
     while True:
         try:
@@ -252,14 +252,14 @@ async def test_a_process_keeps_its_records_and_stops_cleanly(folder: Path) -> No
     document = document_of()
     process = start_process(folder, port)
     try:
-        await answer_of(url, "/health", process)
+        await response_of(url, "/health", process)
         assert (await post(url, json.dumps(document).encode()))[0] == 200
     finally:
         process.send_signal(signal.SIGTERM)
         assert await asyncio.to_thread(process.wait, 20) == 0
     process = start_process(folder, port)
     try:
-        assert (await answer_of(url, "/records", process))["records"] == [document]
+        assert (await response_of(url, "/records", process))["records"] == [document]
     finally:
         process.send_signal(signal.SIGINT)
         assert await asyncio.to_thread(process.wait, 20) == 0

@@ -23,7 +23,7 @@ from bootnode.records import (
 from bootnode.table import InvalidRecordTable, OutdatedRecord, RecordRefused, RecordTable
 from chain.domain import Domain
 from chain.signing import SigningKey
-from node.p2p.discovery import ANSWER_BYTES_MAX
+from node.p2p.discovery import RESPONSE_BYTES_MAX
 from serving.network.endpoint import HOST_CHARACTERS_MAX
 
 DOMAIN = Domain(7770, bytes(range(32)))
@@ -172,5 +172,5 @@ def test_full_table_fits_the_response_size_limit_of_nodes() -> None:
     for record in (*members, *map(largest, range(1_000, 1_000 + at_most + 5))):
         put(table, record)
     assert len(table) == len(members) + at_most
-    assert len(orjson.dumps(table.document())) < ANSWER_BYTES_MAX
+    assert len(orjson.dumps(table.document())) < RESPONSE_BYTES_MAX
     assert {record.address for record in table.records()[: len(members)]} == reserved

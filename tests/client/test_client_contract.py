@@ -19,7 +19,7 @@ import pytest
 from gateway.anchors.callbacks import sign
 from gateway.extensions.reference.documentation import openapi
 from gateway.server import OPERATIONS
-from psephos_client import AsyncClient, Client, InvalidCallback, answers, bodies, calls, overloads, verify_callback
+from psephos_client import AsyncClient, Client, InvalidCallback, bodies, calls, overloads, responses, verify_callback
 from serving.disk.keyfiles import read_or_make_secret
 from tests.support.processes import ROOT
 
@@ -38,7 +38,7 @@ def form_of_type(type_: Any) -> Any:
 def form_of_schema(schema: Any, named: Any) -> Any:
     if name := schema.get("$ref", "").rpartition("/")[2]:
         is_class = "properties" in named[name]
-        return frozenset([getattr(answers, name)]) if is_class else form_of_schema(named[name], named)
+        return frozenset([getattr(responses, name)]) if is_class else form_of_schema(named[name], named)
     if "anyOf" in schema:
         return frozenset().union(*(form_of_schema(one, named) for one in schema["anyOf"]))
     if "enum" in schema or "const" in schema:
@@ -49,9 +49,9 @@ def form_of_schema(schema: Any, named: Any) -> Any:
     return frozenset([SCALARS[schema["type"]]])
 
 
-def test_the_types_of_answers_are_those_of_the_openapi_document() -> None:
+def test_the_types_of_responses_are_those_of_the_openapi_document() -> None:
     named = openapi(OPERATIONS, body_bytes_max=1)["components"]["schemas"]
-    types = {name: one for name, one in vars(answers).items() if is_typeddict(one) and not name.startswith("_")}
+    types = {name: one for name, one in vars(responses).items() if is_typeddict(one) and not name.startswith("_")}
     assert len(types) > 20
     for name, type_ in types.items():
         wanted = {field: form_of_schema(one, named) for field, one in named[name]["properties"].items()}

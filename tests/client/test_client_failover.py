@@ -260,7 +260,7 @@ def test_waiting_only_polls_and_takes_no_other_record_for_the_callers() -> None:
 
 
 @pytest.mark.parametrize("delay_s", [4.9, 12, 17])
-def test_the_idle_timeout_grows_until_a_slow_answer_passes_and_is_remembered(delay_s: float) -> None:
+def test_the_idle_timeout_grows_until_a_slow_response_passes_and_is_remembered(delay_s: float) -> None:
     world = World(a=[ok()], b=[ok()], delay_s=delay_s)
     world.run(calls.get_election, 1)
     world.sent.clear()
@@ -280,9 +280,9 @@ def test_a_batch_resends_only_what_was_not_taken_and_keeps_each_voters_order(siz
         return {"status": "confirmed"} if taken[-1] % 7 else {"status": "rejected", "code": "not-on-roll"}
 
     votes = [{"voter_id": n // 2, "transaction_id": n, "encrypted_vote": "x" * size} for n in range(2_100)]
-    answer = World(a=[batches(take)], b=[batches(take)]).run(calls.submit_votes, votes)
-    assert [(one["index"], one["transaction_id"]) for one in answer["results"]] == [(n, n) for n in range(2_100)]
-    assert answer["summary"] == {"total": 2_100, "confirmed": 1_800, "rejected": 300}
+    response = World(a=[batches(take)], b=[batches(take)]).run(calls.submit_votes, votes)
+    assert [(one["index"], one["transaction_id"]) for one in response["results"]] == [(n, n) for n in range(2_100)]
+    assert response["summary"] == {"total": 2_100, "confirmed": 1_800, "rejected": 300}
     assert sorted(taken, key=lambda n: n // 2) == list(range(2_100))
 
 
@@ -332,7 +332,7 @@ FOREIGN = [b"{}", b'{"message":"ok"}', b'{"status":"error"}', b'{"status":"faile
 
 
 @hypothesis.given(st.text('"\\[]{}a'), st.integers(DEPTH_MAX - 2, DEPTH_MAX + 2))
-def test_an_answer_is_not_parsed_if_it_is_too_deep_whatever_its_strings_hold(text: str, depth: int) -> None:
+def test_a_response_is_not_parsed_if_it_is_too_deep_whatever_its_strings_hold(text: str, depth: int) -> None:
     nested: Any = text
     for _ in range(depth - 1):
         nested = [text, nested]
@@ -342,7 +342,7 @@ def test_an_answer_is_not_parsed_if_it_is_too_deep_whatever_its_strings_hold(tex
 
 
 @pytest.mark.parametrize("content", FOREIGN, ids=lambda content: content[:20].decode())
-def test_a_success_that_is_no_gateways_is_no_answer(content: bytes) -> None:
+def test_a_success_that_is_no_gateways_is_no_response(content: bytes) -> None:
     anchored = ok("completed", merkle_root="ab" * 32, product_count=3, algorithm="unspecified")
     cases: list[tuple[Any, Any, Any]] = [
         (calls.submit_choice, VOTE, ok()),
@@ -373,7 +373,7 @@ TAKEN = {"status": "confirmed", "election_id": 42}
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         ok(results=[TAKEN]),
         *(ok(results=rows, summary={}) for rows in ([], [TAKEN] * 2, [1], [TAKEN | {"standing": 1}])),
@@ -382,8 +382,8 @@ TAKEN = {"status": "confirmed", "election_id": 42}
         Response(502, b"[" * 100_000),
     ],
 )
-def test_a_batch_goes_to_the_next_gateway_after_a_malformed_answer(answer: Response) -> None:
-    world = World(a=[answer], b=[batches(lambda _: TAKEN)])
+def test_a_batch_goes_to_the_next_gateway_after_a_malformed_response(response: Response) -> None:
+    world = World(a=[response], b=[batches(lambda _: TAKEN)])
     assert (world.run(calls.submit_votes, ONE_VOTE)["summary"]["confirmed"], world.posts) == (1, "ab")
 
 

@@ -234,13 +234,13 @@ async def test_a_vote_that_makes_its_batch_unreadable_is_rejected_alone(tmp_path
 async def test_retries_and_failovers_are_logged_without_secrets(connect: Any, caplog: pytest.LogCaptureFixture) -> None:
     statuses = [403, 503, 200]
 
-    async def answer(request: web.BaseRequest) -> web.Response:
+    async def respond(request: web.BaseRequest) -> web.Response:
         status = statuses.pop(0)
         problem = {"status": 503, "code": "overloaded", "detail": request.path_qs}
         return web.json_response({"format": "", "record": {}} if status == 200 else problem, status=status)
 
     caplog.set_level(logging.DEBUG, "psephos_client")
-    async with RawTestServer(answer) as server:
+    async with RawTestServer(respond) as server:
         first, second = (str(server.make_url(path)) for path in ("/1", "/2"))
         await connect([first, second], "SECRET").get_vote_receipt("SECRET", 1, choice="SECRET")
     assert [(level, text) for name, level, text in caplog.record_tuples if name == "psephos_client"] == [
@@ -329,7 +329,7 @@ async def test_retry_after_is_read_from_the_header(connect: Any, retry_after: st
 
 
 @pytest.mark.parametrize("pause_s", [0.02, 3600])
-async def test_the_deadline_ends_an_answer_that_never_does(connect: Any, pause_s: float) -> None:
+async def test_the_deadline_ends_a_response_that_never_does(connect: Any, pause_s: float) -> None:
     async def endless(request: web.BaseRequest) -> web.StreamResponse:
         response = web.StreamResponse()
         await response.prepare(request)
@@ -378,13 +378,13 @@ async def test_a_retry_after_that_is_no_date_is_ignored(connect: Any) -> None:
 
 
 @pytest.mark.parametrize("is_compressed", [False, True])
-async def test_an_answer_that_is_too_large_or_compressed_is_no_answer(
+async def test_a_response_that_is_too_large_or_compressed_is_no_response(
     connect: Any, monkeypatch: pytest.MonkeyPatch, is_compressed: bool
 ) -> None:
     body, asked = b'{"election_id": 1}'.ljust(200_000), []
-    monkeypatch.setattr(clients, "ANSWER_BYTES_MAX", len(body))
+    monkeypatch.setattr(clients, "RESPONSE_BYTES_MAX", len(body))
 
-    async def answer(request: web.BaseRequest) -> web.Response:
+    async def respond(request: web.BaseRequest) -> web.Response:
         asked.append(request.headers.get("Accept-Encoding"))
         if len(asked) > 1:
             return web.Response(body=body.replace(b"1", b"2"))
@@ -392,7 +392,7 @@ async def test_an_answer_that_is_too_large_or_compressed_is_no_answer(
             return web.Response(body=gzip.compress(gzip.compress(body)), headers={"Content-Encoding": "gzip, gzip"})
         return web.Response(body=body + b" ")
 
-    async with RawTestServer(answer) as server:
+    async with RawTestServer(respond) as server:
         assert await connect(str(server.make_url(""))).get_election(1) == {"election_id": 2}
     assert asked == ["identity"] * 2
 
@@ -407,7 +407,9 @@ async def test_an_answer_that_is_too_large_or_compressed_is_no_answer(
     ],
     ids=["header", "interim", "chunk"],
 )
-async def test_the_deadline_ends_an_answer_that_drips(connect: Any, start: bytes, drop: bytes, is_reused: bool) -> None:
+async def test_the_deadline_ends_a_response_that_drips(
+    connect: Any, start: bytes, drop: bytes, is_reused: bool
+) -> None:
     ran_dry = asyncio.Event()
 
     async def drip(request: web.BaseRequest) -> web.Response:

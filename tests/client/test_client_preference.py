@@ -14,7 +14,7 @@ PLAIN = ok(revote=False, voter_key="shared")
 
 
 def cut_off(*, then: Any = CONFIRMED, election: Response = PLAIN) -> World:
-    """`b` shows this election, and `then` gives this answer to everything else."""
+    """`b` shows this election, and `then` gives this response to everything else."""
 
     def healthy(request: Any) -> Any:
         if request.path == "/api/elections/42":
@@ -98,8 +98,8 @@ def test_a_vote_that_was_accepted_stays_pending_if_the_other_gateway_does_not_ta
 
 @pytest.mark.parametrize("once", [Response(403, b""), problem(422, "not-on-roll")])
 def test_a_waiting_vote_tries_the_abler_gateway_again(once: Response) -> None:
-    answers = iter([once, CONFIRMED])
-    assert cut_off(then=lambda _: next(answers)).vote(wait=True)["status"] == "confirmed"
+    responses = iter([once, CONFIRMED])
+    assert cut_off(then=lambda _: next(responses)).vote(wait=True)["status"] == "confirmed"
 
 
 @pytest.mark.parametrize("code", ["starting", "no-validator"])
@@ -151,7 +151,7 @@ def test_a_batch_moves(wait: bool) -> None:
     assert world.posts.count("a") == 1
 
 
-def test_an_anchor_moves_although_its_answer_has_no_level() -> None:
+def test_an_anchor_moves_although_its_response_has_no_level() -> None:
     world = cut_off(then=ok("completed"))
     world.results["a"] = [ok("processing")]
     assert (world.run(calls.anchor, *ANCHOR, wait=True)["status"], world.posts) == ("completed", "ab")

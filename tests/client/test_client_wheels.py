@@ -155,8 +155,8 @@ class Load:
 
             def is_acknowledged() -> bool:
                 with contextlib.suppress(httpx.ConnectError):  # the service is starting
-                    if (answer := http.post("/votes", json={"choice": "Ada", "vote_id": "1"})).status_code != 503:
-                        self.ballots.append(answer.raise_for_status().json()["record_id"])
+                    if (response := http.post("/votes", json={"choice": "Ada", "vote_id": "1"})).status_code != 503:
+                        self.ballots.append(response.raise_for_status().json()["record_id"])
                         return True
                 return False
 

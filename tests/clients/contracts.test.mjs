@@ -107,12 +107,12 @@ test("Foundry cannot run a native contract, but the stand-in of CONTRACTS.md can
   const shown = [...section.matchAll(/```solidity\n(?:import.*?\n)?(.*?)```/gs)].map(([, code]) => words(code));
   assert.deepEqual(shown.map((code) => words(readFileSync(file, "utf8")).includes(code)), [true, true]);
 
-  const answer = await fetch(`${process.env.PSEPHOS_GATEWAY_URL}/api/votes/submit`, {
+  const response = await fetch(`${process.env.PSEPHOS_GATEWAY_URL}/api/votes/submit`, {
     method: "POST",
     headers: { "content-type": "application/json", prefer: "wait=30" },
     body: JSON.stringify({ voter_id: "ann", election_id: 1, choice: 0 }),
   });
-  assert.equal(answer.status, 200);
+  assert.equal(response.status, 200);
   const key = ["--rpc-url", url, "--private-key", account(46).privateKey, "--broadcast", "--skip-simulation"];
   const script = (etch) => start("forge", ["script", `${file}:Tally`, ...forge, ...remapped, ...key, "--sig", "run(bool)", etch]);
   await assert.rejects(script("false"), ({ stdout }) => stdout.includes("InvalidFEOpcode"));

@@ -1,4 +1,4 @@
-// Checks every answer against its method's schema in the execution API specification (from `@metamask/api-specs`).
+// Checks every response against its method's schema in the execution API specification (from `@metamask/api-specs`).
 // This file must list every difference from the specification, with its reason.
 // The test also fails if a listed difference no longer exists.
 import assert from "node:assert/strict";
@@ -314,14 +314,14 @@ test("what subscriptions tell: headers, event logs and hashes, each as the docum
 
 test("the schemas refuse what is wrong: a field that is missing, unknown or not canonical", async () => {
   const { blockNumber, logs } = await call("eth_getTransactionReceipt", chain.cast);
-  const answers = [
+  const responses = [
     ["eth_getBlockByNumber", [blockNumber, false], "parentHash", "gasUsed"],
     ["eth_getTransactionReceipt", [chain.hashes[0]], "effectiveGasPrice", "gasUsed"],
     ["eth_getProof", [me.address, ["0x0"], "latest"], "storageHash", "balance"],
     ["eth_feeHistory", ["0x1", "latest", []], "gasUsedRatio", "oldestBlock"],
     ["eth_getTransactionByHash", [chain.hashes[1]], "accessList", "value"],
   ];
-  for (const [method, params, required, quantity] of answers) {
+  for (const [method, params, required, quantity] of responses) {
     const good = await call(method, ...params);
     const meets = validator(method, []);
     assert.ok(meets(good));

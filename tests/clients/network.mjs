@@ -23,25 +23,25 @@ export const account = (index) => root.deriveChild(index);
 
 let lastId = 0;
 
-/** Make a JSON-RPC call over HTTP, and return the whole answer. Operator methods go to the operators' listener. */
+/** Make a JSON-RPC call over HTTP, and return the whole response. Operator methods go to the operators' listener. */
 export async function ask(method, params = [], to = url) {
   const body = JSON.stringify({ jsonrpc: "2.0", id: ++lastId, method, params });
   const isOperators = to === url && /^(admin|debug|txpool)_/.test(method);
   return isOperators ? send(body, operatorsUrl, { authorization: `Bearer ${token()}` }) : send(body, to);
 }
 
-/** POST `body` unchanged. Returns the parsed JSON answer, or null if the answer is empty. */
+/** POST `body` unchanged. Returns the parsed JSON response, or null if the response is empty. */
 export async function send(body, to = url, headers = {}) {
-  const answer = await fetch(to, { method: "POST", body, headers: { "content-type": "application/json", ...headers } });
-  const text = await answer.text();
+  const response = await fetch(to, { method: "POST", body, headers: { "content-type": "application/json", ...headers } });
+  const text = await response.text();
   return text ? JSON.parse(text) : null;
 }
 
-/** Make a JSON-RPC call, and return its result. Throws if the answer is an error. */
+/** Make a JSON-RPC call, and return its result. Throws if the response is an error. */
 export async function call(method, ...params) {
-  const answer = await ask(method, params);
-  if (answer.error) throw new Error(`${method}: ${JSON.stringify(answer.error)}`);
-  return answer.result;
+  const response = await ask(method, params);
+  if (response.error) throw new Error(`${method}: ${JSON.stringify(response.error)}`);
+  return response.result;
 }
 
 export const contracts = await call("poa_getContracts");

@@ -1,4 +1,4 @@
-// Sends unusual requests to a node and to a fresh anvil, and compares the error codes and the shapes of the answers.
+// Sends unusual requests to a node and to a fresh anvil, and compares the error codes and the shapes of the responses.
 // This file must list a reason for each difference. The test also fails if a listed difference no longer exists.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -111,20 +111,20 @@ before(async () => {
 });
 after(() => anvil.kill());
 
-/** Reduce an answer to its error code or the type of its result, for comparison. For a batch, reduce each member. */
-function shape(answer) {
-  if (answer === null) return "nothing";
-  if (Array.isArray(answer)) return `[${answer.map(shape).join(", ")}]`;
-  if (answer.error) return `error ${answer.error.code}`;
-  if (answer.result === null) return "null";
-  return Array.isArray(answer.result) ? "array" : typeof answer.result;
+/** Reduce a response to its error code or the type of its result, for comparison. For a batch, reduce each member. */
+function shape(response) {
+  if (response === null) return "nothing";
+  if (Array.isArray(response)) return `[${response.map(shape).join(", ")}]`;
+  if (response.error) return `error ${response.error.code}`;
+  if (response.result === null) return "null";
+  return Array.isArray(response.result) ? "array" : typeof response.result;
 }
 
 function compare(ours, theirs, reason, what) {
   const [here, there] = [shape(ours), shape(theirs)];
-  const answers = `${what}: here ${here} ${JSON.stringify(ours)?.slice(0, 300)}, anvil ${there} ${JSON.stringify(theirs)?.slice(0, 300)}`;
-  if (reason) assert.notEqual(here, there, `no difference left to explain: ${answers}`);
-  else assert.equal(here, there, answers);
+  const details = `${what}: here ${here} ${JSON.stringify(ours)?.slice(0, 300)}, anvil ${there} ${JSON.stringify(theirs)?.slice(0, 300)}`;
+  if (reason) assert.notEqual(here, there, `no difference left to explain: ${details}`);
+  else assert.equal(here, there, details);
 }
 
 test("messages", async () => {

@@ -7,7 +7,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.clients import answers, generated
+from tests.clients import generated, responses
 from tests.support.processes import Cluster
 
 FOLDER = Path(__file__).resolve().parent
@@ -41,7 +41,7 @@ def install() -> None:
 
 def types() -> int:
     """Lint the web pages' scripts, and type-check them against the gateway's API. Returns the exit code."""
-    answers.write()
+    responses.write()
     commands = (["npm", "run", script, "--silent"] for script in ("lint", "types"))
     return any(subprocess.run(one, cwd=FOLDER, check=False, timeout=TESTS_WITHIN_S).returncode for one in commands)
 

@@ -37,20 +37,20 @@ async function verified(root, key, proof) {
   return verifyMPTWithMerkleProof(trie, bytes(root), key, proof.map(bytes));
 }
 
-/** Check an answer of eth_getProof against a state root. Returns whether the account exists. */
-async function checkProof(answer, stateRoot) {
-  const encoded = await verified(stateRoot, bytes(answer.address), answer.accountProof);
+/** Check a response of eth_getProof against a state root. Returns whether the account exists. */
+async function checkProof(response, stateRoot) {
+  const encoded = await verified(stateRoot, bytes(response.address), response.accountProof);
   if (encoded === null) {
-    assert.deepEqual([answer.nonce, answer.balance, answer.storageHash], ["0x0", "0x0", EMPTY]);
+    assert.deepEqual([response.nonce, response.balance, response.storageHash], ["0x0", "0x0", EMPTY]);
   } else {
     const found = createAccountFromRLP(encoded);
-    assert.equal(found.nonce, BigInt(answer.nonce));
-    assert.equal(found.balance, BigInt(answer.balance));
-    assert.equal(bytesToHex(found.storageRoot), answer.storageHash);
-    assert.equal(bytesToHex(found.codeHash), answer.codeHash);
+    assert.equal(found.nonce, BigInt(response.nonce));
+    assert.equal(found.balance, BigInt(response.balance));
+    assert.equal(bytesToHex(found.storageRoot), response.storageHash);
+    assert.equal(bytesToHex(found.codeHash), response.codeHash);
   }
-  for (const slot of answer.storageProof) {
-    const value = await verified(answer.storageHash, setLengthLeft(bytes(slot.key), 32), slot.proof);
+  for (const slot of response.storageProof) {
+    const value = await verified(response.storageHash, setLengthLeft(bytes(slot.key), 32), slot.proof);
     assert.equal(value === null ? 0n : BigInt(bytesToHex(RLP.decode(value))), BigInt(slot.value));
   }
   return encoded !== null;
@@ -98,9 +98,9 @@ test("proofs of accounts and slots, present and absent, at the head and at past 
     const tag = "0x" + height.toString(16);
     const { stateRoot } = await call("eth_getBlockByNumber", tag, false);
     for (const address of present) {
-      const answer = await call("eth_getProof", address, slots, tag);
-      assert.ok(await checkProof(answer, stateRoot));
-      nonzero += answer.storageProof.filter(({ value }) => value !== "0x0").length;
+      const response = await call("eth_getProof", address, slots, tag);
+      assert.ok(await checkProof(response, stateRoot));
+      nonzero += response.storageProof.filter(({ value }) => value !== "0x0").length;
     }
     for (const address of absent) {
       assert.equal(await checkProof(await call("eth_getProof", address, slots, tag), stateRoot), false);
@@ -111,8 +111,8 @@ test("proofs of accounts and slots, present and absent, at the head and at past 
 
 test("a proof that was tampered with is refused", async () => {
   const { stateRoot } = await call("eth_getBlockByNumber", "latest", false);
-  const answer = await call("eth_getProof", account(0).address, [], "latest");
-  const [first, ...rest] = answer.accountProof;
+  const response = await call("eth_getProof", account(0).address, [], "latest");
+  const [first, ...rest] = response.accountProof;
   const flipped = first.slice(0, -1) + (first.endsWith("0") ? "1" : "0");
-  await assert.rejects(checkProof({ ...answer, accountProof: [flipped, ...rest] }, stateRoot));
+  await assert.rejects(checkProof({ ...response, accountProof: [flipped, ...rest] }, stateRoot));
 });

@@ -30,9 +30,9 @@ class Anvil:
 
     async def __call__(self, method: str, *parameters: object) -> Any:
         body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": parameters}
-        answer = (await self._client.post(self.url, json=body)).json()
-        assert "error" not in answer, answer
-        return answer["result"]
+        response = (await self._client.post(self.url, json=body)).json()
+        assert "error" not in response, response
+        return response["result"]
 
     async def mine(self, count: int = 1, base_fee_gwei: int | None = None) -> None:
         if base_fee_gwei is not None:
@@ -72,7 +72,7 @@ async def front(anvil: Anvil) -> AsyncIterator[Callable[..., Any]]:
     runners = []
 
     async def make(**lies: Lie) -> tuple[str, web.AppRunner]:
-        async def answer(request: web.Request) -> web.Response:
+        async def respond(request: web.Request) -> web.Response:
             body = await request.json()
             async with httpx.AsyncClient(trust_env=False, timeout=30) as client:
                 said = (await client.post(anvil.url, json=body)).json()
@@ -81,7 +81,7 @@ async def front(anvil: Anvil) -> AsyncIterator[Callable[..., Any]]:
             return web.json_response(said)
 
         app = web.Application()
-        app.router.add_post("/", answer)
+        app.router.add_post("/", respond)
         runner = web.AppRunner(app)
         await runner.setup()
         await web.TCPSite(runner, "127.0.0.1", 0).start()

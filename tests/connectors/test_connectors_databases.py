@@ -140,7 +140,7 @@ async def test_mirror_leaves_a_frozen_connection(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     """The server hears nothing more of that connection, not even its end, so its transaction keeps its locks."""
-    monkeypatch.setattr(postgres, "ANSWER_S", 1.0)
+    monkeypatch.setattr(postgres, "RESPONSE_S", 1.0)
     address, _, behind = database.url.partition("?host=")
     triggers: list[bytes] = []
     writers: list[asyncio.StreamWriter] = []
@@ -155,9 +155,9 @@ async def test_mirror_leaves_a_frozen_connection(
             writer.close()
 
     async def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        answers, requests = await asyncio.open_unix_connection(f"{behind}/{SOCKET}")
+        responses, requests = await asyncio.open_unix_connection(f"{behind}/{SOCKET}")
         writers.extend((writer, requests))
-        await asyncio.gather(forward(reader, requests), forward(answers, writer))
+        await asyncio.gather(forward(reader, requests), forward(responses, writer))
 
     server = await asyncio.start_unix_server(connected, sockets / SOCKET)
     async with mirroring(network, f"{address}?host={sockets}"):

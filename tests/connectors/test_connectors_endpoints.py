@@ -1,4 +1,4 @@
-"""Tests that the publisher takes no missing answer for a no: endpoints lag, lose receipts or limit requests."""
+"""Tests that the publisher takes no missing response for a no: endpoints lag, lose receipts or limit requests."""
 
 from collections.abc import AsyncIterator, Callable
 from typing import Any
@@ -18,16 +18,16 @@ Begin = Callable[..., PublisherHarness]
 
 
 class Endpoint:
-    """A proxy to the public chain. For each method in `answers`, it gives that answer, or that HTTP status."""
+    """A proxy to the public chain. For each method in `responses`, it gives that response, or that HTTP status."""
 
     def __init__(self, node: LoneNode, behind: str, client: httpx.AsyncClient) -> None:
         self.node, self._behind, self._client = node, behind, client
-        self.answers: dict[str, dict[str, Any] | int] = {}
+        self.responses: dict[str, dict[str, Any] | int] = {}
         self.url = ""
 
-    async def answer(self, request: web.Request) -> web.Response:
+    async def respond(self, request: web.Request) -> web.Response:
         body = await request.json()
-        said = self.answers.get(body["method"])
+        said = self.responses.get(body["method"])
         if isinstance(said, int):
             return web.Response(status=said)
         return web.json_response(said or (await self._client.post(self._behind, json=body)).json())
@@ -41,7 +41,7 @@ class Endpoint:
 async def endpoint(public: tuple[LoneNode, str]) -> AsyncIterator[Endpoint]:
     async with httpx.AsyncClient(trust_env=False, timeout=30) as client:
         one, app = Endpoint(*public, client), web.Application()
-        app.router.add_post("/", one.answer)
+        app.router.add_post("/", one.respond)
         runner = web.AppRunner(app)
         await runner.setup()
         await web.TCPSite(runner, "127.0.0.1", 0).start()
@@ -57,7 +57,7 @@ async def endpoint(public: tuple[LoneNode, str]) -> AsyncIterator[Endpoint]:
 async def test_a_transaction_without_a_receipt_is_found_in_the_blocks(
     endpoint: Endpoint, begin: Begin, receipt: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    endpoint.answers = {"eth_getTransactionReceipt": receipt, "eth_getTransactionByHash": NULL}
+    endpoint.responses = {"eth_getTransactionReceipt": receipt, "eth_getTransactionByHash": NULL}
     harness = begin(endpoint.url, interval_s=HOUR_S)
     gas_used = 0
     for now_s in (0, 10, 20, 500, HOUR_S - 1):
@@ -76,7 +76,7 @@ async def test_the_search_waits_for_a_missing_block_and_resumes_after_a_restart(
     endpoint: Endpoint, begin: Begin, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(publisher, "SEARCH_BLOCKS_MAX", 2)
-    endpoint.answers = {"eth_getTransactionReceipt": NULL}
+    endpoint.responses = {"eth_getTransactionReceipt": NULL}
     harness = begin(endpoint.url, confirmations=1)
     await harness.step(0)
     for _ in range(3):
@@ -84,9 +84,9 @@ async def test_the_search_waits_for_a_missing_block_and_resumes_after_a_restart(
     for _ in range(2):
         endpoint.node.mine()
     assert (await harness.step(1)).endswith("not in public blocks up to 2")
-    endpoint.answers["eth_getBlockByNumber"] = NULL
+    endpoint.responses["eth_getBlockByNumber"] = NULL
     assert (await harness.step(2)).startswith("waiting for the endpoints")
-    del endpoint.answers["eth_getBlockByNumber"]
+    del endpoint.responses["eth_getBlockByNumber"]
     harness.open()
     assert (await harness.step(3)).startswith("✓ published block 1000 in block 4")
 
@@ -94,12 +94,12 @@ async def test_the_search_waits_for_a_missing_block_and_resumes_after_a_restart(
 @pytest.mark.slow
 @pytest.mark.parametrize("limit", [LIMITED, 429, {"message": "slow down"}], ids=["error", "429", "proxy"])
 async def test_a_rate_limit_is_no_reason_to_raise_the_fee(endpoint: Endpoint, begin: Begin, limit: Any) -> None:
-    endpoint.answers = {"eth_sendRawTransaction": limit}
+    endpoint.responses = {"eth_sendRawTransaction": limit}
     harness = begin(endpoint.url)
     assert "refused" in await harness.step(0)
     for now_s in (10, 500):
         assert (await harness.step(now_s)).startswith("waiting for the endpoints")
-    endpoint.answers = {}
+    endpoint.responses = {}
     for now_s in (510, 600):  # `raise_after_s` counts from the first of these
         assert (await harness.step(now_s)).startswith("waiting until a public block")
     assert len(harness.publisher.state.sent) == 1

@@ -11,10 +11,10 @@ from connectors.publish.fees import Market, Offer, choose_offer
 from merkle.keccak import keccak256
 from tests.support.processes import ROOT
 
-ANSWERS = json.loads((ROOT / "tests/data/public-chains/answers.json").read_text())
+RESPONSES = json.loads((ROOT / "tests/data/public-chains/responses.json").read_text())
 
 
-@pytest.mark.parametrize("shown", ANSWERS["transactions"], ids=lambda shown: f"type {shown['type']}")
+@pytest.mark.parametrize("shown", RESPONSES["transactions"], ids=lambda shown: f"type {shown['type']}")
 def test_encoded_transaction_of_each_type_matches_its_hash(shown: dict[str, object]) -> None:
     assert "0x" + keccak256(encode_transaction(shown)).hex() == shown["hash"]
     with pytest.raises(BadEvidence):
@@ -22,17 +22,17 @@ def test_encoded_transaction_of_each_type_matches_its_hash(shown: dict[str, obje
 
 
 def test_encoded_header_matches_its_hash_and_unknown_fields_are_refused() -> None:
-    block = ANSWERS["block"]
+    block = RESPONSES["block"]
     assert "0x" + keccak256(encode_header(block)).hex() == block["hash"]
     with pytest.raises(BadEvidence, match="does not know"):
         encode_header(block | {"requestsHash": "0x" + "00" * 32})
 
 
 def test_transaction_is_provable_only_in_its_own_block() -> None:
-    block = ANSWERS["block"]
+    block = RESPONSES["block"]
     raw = [encode_transaction(shown) for shown in block["transactions"]]
     assert make_publication(1337, block, raw, keccak256(raw[0]), 21_000).index == 0
-    other = encode_transaction(ANSWERS["transactions"][2])
+    other = encode_transaction(RESPONSES["transactions"][2])
     with pytest.raises(BadEvidence, match="not the one in its header"):
         make_publication(1337, block, [*raw, other], keccak256(other), 21_000)
 

@@ -1,4 +1,4 @@
-"""A gateway's answer cannot fill the memory of a mirror or a publisher, or hold them for ever."""
+"""A gateway's response cannot fill the memory of a mirror or a publisher, or hold them for ever."""
 
 import asyncio
 import gzip
@@ -19,7 +19,7 @@ async def endless(part: bytes, pause_s: float) -> AsyncIterator[bytes]:
         yield part
 
 
-ANSWERS: dict[str, Callable[[], httpx.Response]] = {
+RESPONSES: dict[str, Callable[[], httpx.Response]] = {
     "has more than 65536 bytes": lambda: httpx.Response(200, content=endless(b" " * 50_000, 0)),
     "is compressed": lambda: httpx.Response(200, content=gzip.compress(b"{}"), headers={"Content-Encoding": "gzip"}),
     "values": lambda: httpx.Response(200, json=[0] * 10_000),
@@ -28,14 +28,14 @@ ANSWERS: dict[str, Callable[[], httpx.Response]] = {
 }
 
 
-@pytest.mark.parametrize("reason", ANSWERS)
-async def test_hostile_answer_is_given_up_with_its_reason(
+@pytest.mark.parametrize("reason", RESPONSES)
+async def test_hostile_response_is_given_up_with_its_reason(
     reason: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(publications, "PAGE_BYTES_MAX", delivery.ANSWER_BYTES_MAX)
+    monkeypatch.setattr(publications, "PAGE_BYTES_MAX", delivery.RESPONSE_BYTES_MAX)
     reader = publications.PublicationReader("http://gateway", DOMAIN)
     deliveries = delivery.Deliveries(("http://gateway",), 137, None)
-    async with httpx.AsyncClient(transport=httpx.MockTransport(lambda _: ANSWERS[reason]()), timeout=0.05) as http:
+    async with httpx.AsyncClient(transport=httpx.MockTransport(lambda _: RESPONSES[reason]()), timeout=0.05) as http:
         reader._http = deliveries._http = http
         assert await reader.read() == []
         await deliveries.deliver([Path("7.json")])

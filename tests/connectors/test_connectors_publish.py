@@ -109,9 +109,9 @@ async def test_mismatched_receipt_or_publication_is_refused(
         after = await call.get(path, **asked | {"transaction_id": "tx-2"})
         outsider = publication_document(replace(parse_publication(file.read_bytes()), index=1))
         assert (await call.post("/api/publications", outsider)).status_code == 422
-    for answer, reason in ((late, "it is dated 7"), (after, "ask for a receipt made at that block")):
+    for response, reason in ((late, "it is dated 7"), (after, "ask for a receipt made at that block")):
         receipt = tmp_path / "receipt.json"
-        receipt.write_bytes(answer.content)
+        receipt.write_bytes(response.content)
         arguments = ["verify", str(receipt), "--genesis-hash", domain.genesis_hash.hex(), "--checkpoint", str(file)]
         assert await asyncio.to_thread(main, arguments) == 1
         assert reason in capsys.readouterr().out
@@ -133,10 +133,10 @@ async def test_gateway_refuses_a_second_publication_of_the_same_height(
             await one.step(1)
             (file,) = one.config.folder.glob("*.json")
             bodies.append(json.loads(file.read_bytes()))
-        answers = [await call.post("/api/publications", body) for body in (bodies[0], *bodies)]
-        assert [one.status_code for one in answers] == [201, 200, 409]
+        responses = [await call.post("/api/publications", body) for body in (bodies[0], *bodies)]
+        assert [one.status_code for one in responses] == [201, 200, 409]
         (kept,) = harness.published(network.node.chain.domain)
-        assert kept.block_hash.hex() in answers[2].json()["detail"]
+        assert kept.block_hash.hex() in responses[2].json()["detail"]
         assert (await call.get("/api/publications")).json()["publications"] == bodies[:1]
 
 

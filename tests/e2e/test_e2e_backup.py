@@ -43,8 +43,8 @@ def test_a_validator_is_backed_up_under_load_wiped_and_restored(cluster: Cluster
     cluster.psephos("restore", str(backup), "--node", str(second), "--at-next-start")
     cluster.verb("kill", "validator-2")
     ballot = {"election_id": ELECTION, "voter_id": "last", "transaction_id": "last", "choice": 0}
-    answer = cluster.http.post(f"{cluster.gateway_url}/api/votes/submit", json=ballot, headers={"prefer": "wait=25"})
-    assert answer.status_code == 200, answer.text
+    response = cluster.http.post(f"{cluster.gateway_url}/api/votes/submit", json=ballot, headers={"prefer": "wait=25"})
+    assert response.status_code == 200, response.text
     cluster.verb("start", "validator-2")
     until(lambda: is_ready(cluster, 2), 60, "validator-2 may sign again")
     assert (second / "chain.replaced-1").is_dir()

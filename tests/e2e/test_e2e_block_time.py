@@ -16,8 +16,8 @@ def test_blocks_keep_their_period_and_a_vote_is_confirmed(cluster: Cluster) -> N
     before = cluster.height(1)
     until(lambda: cluster.height(1) > before, 60, "a period begins")
     vote = {"election_id": 1, "voter_id": "ann", "choice": 0}
-    answer = cluster.http.post(f"{cluster.gateway_url}/api/votes/submit", json=vote)
-    assert (answer.status_code, answer.json()["status"]) == (200, "confirmed")
+    response = cluster.http.post(f"{cluster.gateway_url}/api/votes/submit", json=vote)
+    assert (response.status_code, response.json()["status"]) == (200, "confirmed")
     blocks = [cluster.call(1, "eth_getBlockByNumber", hex(one), False) for one in range(1, cluster.height(1) + 1)]
     times_s = [int(block["timestamp"], 16) for block in blocks]
     assert min(map(int.__sub__, times_s[1:], times_s)) >= PERIOD_S

@@ -12,8 +12,8 @@ pytestmark = pytest.mark.e2e
 
 def total_after_vote(cluster: Cluster, voter: str) -> int:
     vote = {"voter_id": voter, "election_id": 1, "choice": 0}
-    answer = cluster.http.post(f"{cluster.gateway_url}/api/votes/submit", json=vote, headers={"prefer": "wait=25"})
-    assert answer.json()["status"] == "confirmed", answer.text
+    response = cluster.http.post(f"{cluster.gateway_url}/api/votes/submit", json=vote, headers={"prefer": "wait=25"})
+    assert response.json()["status"] == "confirmed", response.text
     return int(cluster.http.get(f"{cluster.gateway_url}/api/votes/results?election_id=1").json()["total"])
 
 

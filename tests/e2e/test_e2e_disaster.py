@@ -93,8 +93,8 @@ class Disaster:
         for id_ in elections:
             choice: dict[str, Any] = {"answers": [{"ash": 2, "elm": 1}]} if id_ == RANKED else {"choice": 2}
             body = {"election_id": id_, "voter_id": voter, "transaction_id": voter} | choice
-            answer = self.cluster.http.post(f"{self.cluster.gateway_url}/api/votes/submit", json=body)
-            self.records.append(answer.raise_for_status().json()["record_id"])
+            response = self.cluster.http.post(f"{self.cluster.gateway_url}/api/votes/submit", json=body)
+            self.records.append(response.raise_for_status().json()["record_id"])
         self.records.append(batch := str(uuid.UUID(int=len(self.records))))
         self.api.post("/v1/anchor", batch_id=batch, merkle_root="ab" * 32, product_count=7).raise_for_status()
 

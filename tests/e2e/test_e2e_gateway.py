@@ -58,7 +58,7 @@ def test_schemathesis_finds_nothing(shared: Cluster, pytestconfig: pytest.Config
 async def test_guarantees_hold_in_each_order_of_killing_gateway_and_validators(cluster: Cluster) -> None:
     """The gateway and the validators are killed in each order, under load, and restarted in reverse order.
 
-    Each answer to a caller is compared with each validator's disk. By default, the test runs three of the six orders.
+    Each response to a caller is compared with each validator's disk. By default, the test runs three of the six orders.
     If PSEPHOS_LONG is set, it runs all six.
     """
     await asyncio.to_thread(cluster.up)

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(420)]
 
 @pytest.fixture(params=["1.0.0", "1.1.0"])
 def facts(tmp_path: Path, request: pytest.FixtureRequest) -> Any:
-    """Unpacks the archive, so that its network is that of the fixture `cluster`. Returns the answers that it gave."""
+    """Unpacks the archive, so that its network is that of the fixture `cluster`. Returns the responses that it gave."""
     with tarfile.open(ROOT / "tests" / "data" / f"release-{request.param}" / "network.tar.xz") as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python before 3.11.4 has no filters
         archive.extractall(tmp_path)

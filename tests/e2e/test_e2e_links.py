@@ -18,8 +18,8 @@ def status(cluster: Cluster) -> Any:
 
 def vote(cluster: Cluster, voter: str) -> int:
     body, headers = {"voter_id": voter, "election_id": 1, "choice": 0}, {"prefer": "wait=25"}
-    answer = cluster.http.post(f"{cluster.gateway_url}/api/votes/submit", json=body, headers=headers)
-    return int(answer.json()["block_number"])
+    response = cluster.http.post(f"{cluster.gateway_url}/api/votes/submit", json=body, headers=headers)
+    return int(response.json()["block_number"])
 
 
 def test_a_cut_survives_a_restart_and_ends_with_heal_or_down(cluster: Cluster) -> None:

@@ -67,18 +67,20 @@ class Proxies:
         if lie == "height" and method == "poa_getBlocks" and int(call["params"][0], 16) == 10**6:
             call["params"][0] = (await self._ask(self._stale_url, {"id": 1, "method": "eth_blockNumber"}))["result"]
         is_stale |= lie == "height" and method == "eth_getProof"
-        answer = await self._ask(self._stale_url if is_stale else self._true_urls[name], call)
+        response = await self._ask(self._stale_url if is_stale else self._true_urls[name], call)
         if method == "poa_getBlocks" and is_stale:
-            self.stale_blocks += len(answer["result"])
+            self.stale_blocks += len(response["result"])
         if method == "poa_status" and name in IMPOSTORS:
-            answer["result"]["address"] = self._addresses[name]
+            response["result"]["address"] = self._addresses[name]
         if method == "poa_status" and lie == "height":
-            answer["result"]["height"] = hex(10**6)
-        return web.json_response(answer)
+            response["result"]["height"] = hex(10**6)
+        return web.json_response(response)
 
     async def _ask(self, url: str, call: Any) -> Any:
-        async with self._client.post(url, json={"jsonrpc": "2.0"} | call if isinstance(call, dict) else call) as answer:
-            return await answer.json()
+        async with self._client.post(
+            url, json={"jsonrpc": "2.0"} | call if isinstance(call, dict) else call
+        ) as response:
+            return await response.json()
 
 
 class Recovered:
@@ -172,14 +174,14 @@ def lose_disk(gateway: Path) -> None:
 
 @contextlib.contextmanager
 def running(cluster: Cluster, verb: str, config: Path, url: str) -> Iterator[None]:
-    def answers() -> bool:
+    def responds() -> bool:
         with contextlib.suppress(httpx.HTTPError):
             return not has_code(read_conditions(cluster.http.get(url + "/ready").json()), Code.STARTING)
         return False
 
     with subprocess.Popen(command(verb, "--config", str(config)), env=ENVIRONMENT) as process:
         try:
-            until(answers, WITHIN_S, f"{config} runs")
+            until(responds, WITHIN_S, f"{config} runs")
             yield
         finally:
             process.kill()

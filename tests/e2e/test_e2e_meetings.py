@@ -80,9 +80,9 @@ def in_an_hour() -> int:
     return int(time.time()) + 3600
 
 
-def done(answer: httpx.Response, status: int = 200) -> Any:
-    assert answer.status_code == status, answer.text
-    return answer.json()
+def done(response: httpx.Response, status: int = 200) -> Any:
+    assert response.status_code == status, response.text
+    return response.json()
 
 
 def cast(election: Organiser, ballots: Sequence[dict[str, str]]) -> list[Any]:

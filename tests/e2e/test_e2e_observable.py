@@ -86,8 +86,8 @@ def observed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ObservedClust
         assert cluster.http.get(url, headers=headers).status_code == 200
         assert cluster.http.get(url + "/" + one.voters[0], headers=headers).status_code == 404
         anchor = {"batch_id": str(uuid.uuid4()), "merkle_root": secrets.token_hex(32), "product_count": 3}
-        answer = cluster.http.post(f"{cluster.gateway_url}/v1/anchor", json=anchor, headers=headers)
-        assert answer.status_code in (200, 201, 202), answer.text
+        response = cluster.http.post(f"{cluster.gateway_url}/v1/anchor", json=anchor, headers=headers)
+        assert response.status_code in (200, 201, 202), response.text
         cluster.call(1, "eth_chainId")
         yield one
     finally:
@@ -190,8 +190,8 @@ def test_log_does_not_grow_by_a_line_per_ballot(observed: ObservedCluster) -> No
     before = {name: len(observed.log(name)) for name in ("gateway", "validator-1")}
     votes = [{"voter_id": f"bulk-{number}", "election_id": 1, "choice": 0} for number in range(ballots)]
     url = f"{observed.cluster.gateway_url}/api/votes/batch"
-    answer = observed.cluster.http.post(url, json={"votes": votes}, headers={"X-API-Key": observed.api_key})
-    assert answer.status_code < 300, answer.text
+    response = observed.cluster.http.post(url, json={"votes": votes}, headers={"X-API-Key": observed.api_key})
+    assert response.status_code < 300, response.text
     until(lambda: (observed.value("validator-1", "psephos_stored_ballots") or 0) >= 6 + ballots, 20, "all are final")
     ones = [entry for name, count in before.items() for entry in observed.log(name)[count:] if "bulk-" in str(entry)]
     assert not ones

@@ -151,7 +151,7 @@ class Hosts:
         return self.http.post(f"http://{_address(host)}:{self.port(8001)}", json=body).json()["result"]
 
     def get(self, path: str, host: str = "host-4") -> Any:
-        """A gateway's JSON answer to a request with the backend's API key."""
+        """A gateway's JSON response to a request with the backend's API key."""
         url = f"http://{_address(host)}:{self.port(8000)}{path}"
         return self.http.get(url, headers={"authorization": f"Bearer {self.key}"}).json()
 
@@ -165,8 +165,8 @@ class Hosts:
         """Cast one more voter's ballot, which must become final."""
         self._voters += 1
         ballot = {"election_id": ELECTION, "voter_id": f"voter-{self._voters}", "choice": self._voters % 2}
-        answer = self.post("/api/votes/submit", ballot, host)
-        assert (answer.status_code, answer.json().get("status")) == (200, "confirmed"), answer.text
+        response = self.post("/api/votes/submit", ballot, host)
+        assert (response.status_code, response.json().get("status")) == (200, "confirmed"), response.text
 
 
 def _address(host: str) -> str:
@@ -305,8 +305,8 @@ def says_too_few_sign(hosts: Hosts, host: str, *, is_lost: bool) -> None:
     url = f"http://{_address(host)}:{hosts.port(8001)}/ready"
 
     def refuses() -> bool:
-        answer = hosts.http.get(url)  # only one: the next may be 200, while another restored validator catches up
-        return answer.status_code == 503 and "too few validators can sign" in answer.json()["reason"]
+        response = hosts.http.get(url)  # only one: the next may be 200, while another restored validator catches up
+        return response.status_code == 503 and "too few validators can sign" in response.json()["reason"]
 
     until(refuses, 60, f"{url} is 503, and says why")
     metrics = re.findall(r"metrics on (\S+)", hosts.log(host))[-1]

@@ -54,10 +54,10 @@ def test_readme_commands_work(cluster: Cluster) -> None:
             outputs["vote without a validator"] = cluster.http.post(url, json=body, headers={"Prefer": "wait=25"}).text
     assert json.loads(outputs["vote without a validator"])["status"] == "confirmed"
     assert len(outputs) >= 6
-    answers = {line: json.loads(output) for line, output in outputs.items() if line.startswith("curl")}
-    vote = next(answer for line, answer in answers.items() if "votes/submit" in line)
-    results = next(answer for line, answer in answers.items() if "votes/results" in line)
-    anchor = next(answer for line, answer in answers.items() if "/v1/anchor" in line)
+    responses = {line: json.loads(output) for line, output in outputs.items() if line.startswith("curl")}
+    vote = next(response for line, response in responses.items() if "votes/submit" in line)
+    results = next(response for line, response in responses.items() if "votes/results" in line)
+    anchor = next(response for line, response in responses.items() if "/v1/anchor" in line)
     assert vote["status"] == "confirmed"
     assert (results["total"], results["verified"]) == (1, True)
     assert anchor["status"] in ("pending", "processing", "completed")

@@ -18,11 +18,11 @@ def fetched(client: httpx.Client, path: str, within_s: float = 60, **query: Any)
     """The document at `path`, as soon as the record is final."""
     deadline = time.monotonic() + within_s
     while True:
-        answer = client.get(path, params=query)
-        if answer.status_code == 200:
-            return answer.content
-        assert answer.status_code in (202, 404, 503), answer.text
-        assert time.monotonic() < deadline, answer.text
+        response = client.get(path, params=query)
+        if response.status_code == 200:
+            return response.content
+        assert response.status_code in (202, 404, 503), response.text
+        assert time.monotonic() < deadline, response.text
         time.sleep(0.1)
 
 

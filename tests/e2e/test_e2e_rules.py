@@ -88,9 +88,9 @@ def check_programs_that_missed_the_upgrade(cluster: Cluster) -> None:
     until(lambda: "newer psephos" in get(f"elections/{newer}").text, 30, "the gateway has caught up")
     another = post("elections", election_id=newer + 1, title="Another", options=["a", "b"])
     votes = [{"election_id": id_, "voter_id": "late", "choice": 0} for id_ in (newer, ELECTION)]
-    for answer in (post("votes/submit", **votes[0]), get("elections"), another):
-        assert answer.status_code == 503, answer.text
-        assert "run a newer psephos that knows version 3" in answer.text
+    for response in (post("votes/submit", **votes[0]), get("elections"), another):
+        assert response.status_code == 503, response.text
+        assert "run a newer psephos that knows version 3" in response.text
     assert [one["status"] for one in post("votes/batch", votes=votes).json()["results"]] == ["not_taken", "confirmed"]
     database = f"sqlite:///{cluster.data_dir}/mirror.db"
     mirror = cluster.psephos("mirror", database, "--data-dir", str(cluster.data_dir), "--until", "head", check=False)

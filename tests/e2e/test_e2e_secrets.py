@@ -1,4 +1,4 @@
-"""Checks that keys and other secrets do not leak into other files, logs, command output or HTTP answers."""
+"""Checks that keys and other secrets do not leak into other files, logs, command output or HTTP responses."""
 
 from pathlib import Path
 
@@ -22,8 +22,8 @@ def test_no_secret_leaves_its_file(running: Cluster) -> None:
     secrets = secrets_of(running.data_dir)
     assert len(secrets) == 7
     ballot = {"voter_id": VOTER, "election_id": 6021, "choice": 1, "transaction_id": TRANSACTION}
-    answer = running.http.post(f"{running.gateway_url}/api/votes/submit", json=ballot)
-    assert answer.status_code in (200, 202)
+    response = running.http.post(f"{running.gateway_url}/api/votes/submit", json=ballot)
+    assert response.status_code in (200, 202)
     refused = running.http.post(f"{running.gateway_url}/api/votes/submit", json=ballot | {"choice": "x" * 99})
     assert refused.status_code == 422
     status = running.verb("status") + running.verb("status", "--json")
@@ -31,7 +31,7 @@ def test_no_secret_leaves_its_file(running: Cluster) -> None:
     assert str(running.data_dir / "gateway" / "gateway.key") in listing
     wanted = [*secrets.values(), VOTER, TRANSACTION]
     for found in wanted:
-        assert found not in status + listing + answer.text.replace(TRANSACTION, "")
+        assert found not in status + listing + response.text.replace(TRANSACTION, "")
     for path in (path for path in running.data_dir.rglob("*") if path.is_file() and path not in secrets):
         content = path.read_bytes()
         for found in wanted:

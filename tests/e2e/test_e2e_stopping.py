@@ -22,7 +22,7 @@ def test_requests_are_served_during_the_drain_period(
     cluster.verb("init", *cluster.up_arguments[3:])
     url = cluster.gateway_url if verb == "gateway" else cluster.rpc_url(1)
 
-    def answer(path: str) -> tuple[int, str]:
+    def get(path: str) -> tuple[int, str]:
         try:
             response = cluster.http.get(url + path)
         except httpx.TransportError:
@@ -37,12 +37,12 @@ def test_requests_are_served_during_the_drain_period(
             stderr=subprocess.STDOUT,
         )
     try:
-        until(lambda: answer("/health")[0] == 200, 60, (tmp_path / "log.txt").read_text())
-        until(lambda: '"starting"' not in answer("/ready")[1], 60, "its start is over")
+        until(lambda: get("/health")[0] == 200, 60, (tmp_path / "log.txt").read_text())
+        until(lambda: '"starting"' not in get("/ready")[1], 60, "its start is over")
         process.send_signal(signal.SIGTERM)
-        until(lambda: "stopping" in answer("/ready")[1], 20, "says that it is being stopped")
-        assert answer("/ready")[0] == 503
-        assert answer("/health")[0] == 200
+        until(lambda: "stopping" in get("/ready")[1], 20, "says that it is being stopped")
+        assert get("/ready")[0] == 503
+        assert get("/health")[0] == 200
         for call in (cluster.http.get(f"{url}/health"), cluster.http.post(url, json=CALL)):
             assert call.headers["connection"] == "close", "a connection left open could lose a call at shutdown"
         process.send_signal(signal.SIGTERM)  # a second signal ends the process at once

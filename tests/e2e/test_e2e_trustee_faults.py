@@ -26,8 +26,8 @@ def hold(cluster: Cluster, id_: int, questions: int) -> Organiser:
         {"election_id": id_, "voter_id": f"v{n}", "answers": [{"birch" if n % 4 else "ash": 1}] * questions}
         for n in range(20)
     ]
-    answer = election.post("/api/votes/batch", votes=votes)
-    assert answer.status_code in (200, 202), answer.text
+    response = election.post("/api/votes/batch", votes=votes)
+    assert response.status_code in (200, 202), response.text
     return election
 
 

@@ -45,8 +45,10 @@ def test_foreground_network_handles_kill_start_and_ctrl_c(cluster: Cluster, fore
 
     # Each run of the printed curl command casts another vote.
     line = next(text for text in told(cluster).splitlines() if text.startswith("curl") and "submit" in text)
-    answers = [subprocess.run(["sh", "-c", line], capture_output=True, text=True, check=True).stdout for _ in range(2)]
-    assert all("transaction_id" in answer for answer in answers), answers
+    responses = [
+        subprocess.run(["sh", "-c", line], capture_output=True, text=True, check=True).stdout for _ in range(2)
+    ]
+    assert all("transaction_id" in response for response in responses), responses
     results = f"{cluster.gateway_url}/api/votes/results?election_id=1"
     until(lambda: httpx.get(results, trust_env=False).json()["total"] == 2, 15, "two ballots are counted")
 

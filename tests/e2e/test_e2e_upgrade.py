@@ -108,10 +108,10 @@ class Upgrade:
         url, deadline = self.cluster.gateway_url + path, time.monotonic() + WITHIN_S
         while time.monotonic() < deadline:
             with suppress(httpx.TransportError):
-                answer = self.cluster.http.post(url, json=body, headers={"prefer": "wait=0"})
-                if answer.status_code != 503:
-                    assert answer.is_success, answer.text
-                    return answer
+                response = self.cluster.http.post(url, json=body, headers={"prefer": "wait=0"})
+                if response.status_code != 503:
+                    assert response.is_success, response.text
+                    return response
             time.sleep(0.2)
         raise AssertionError(f"no gateway takes {body}")
 

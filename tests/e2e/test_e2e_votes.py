@@ -57,17 +57,17 @@ class Voters:
     async def _vote(self, client: httpx.AsyncClient, number: int) -> None:
         while time.monotonic() < self._deadline:
             try:
-                answer = await client.post("/api/votes/submit", json=self.ballot(number))
+                response = await client.post("/api/votes/submit", json=self.ballot(number))
             except httpx.TransportError:
                 self.failures += 1
                 await asyncio.sleep(0.05)
                 continue
-            if answer.status_code in (200, 202):
-                status = answer.json()["status"]
-                assert status == ("confirmed" if answer.status_code == 200 else "pending"), answer.text
+            if response.status_code in (200, 202):
+                status = response.json()["status"]
+                assert status == ("confirmed" if response.status_code == 200 else "pending"), response.text
                 self.acknowledged[number] = status
                 return
-            assert answer.status_code in (429, 503), f"vote {number}: {answer.status_code} {answer.text}"
+            assert response.status_code in (429, 503), f"vote {number}: {response.status_code} {response.text}"
             self.failures += 1
             await asyncio.sleep(0.05)
         raise AssertionError(f"vote {number} was not acknowledged within {DEADLINE_S} s")
@@ -103,8 +103,8 @@ async def chaos(cluster: Cluster, voters: Voters) -> None:
 def election(cluster: Cluster) -> None:
     """Create the election, and wait until it is final."""
     document = {"election_id": ELECTION, "title": "Chaos", "options": ["a", "b", "c"], "kinds": "open"}
-    answer = httpx.post(f"{cluster.gateway_url}/api/elections", json=document, timeout=30, trust_env=False)
-    assert answer.is_success, answer.text
+    response = httpx.post(f"{cluster.gateway_url}/api/elections", json=document, timeout=30, trust_env=False)
+    assert response.is_success, response.text
     url = f"{cluster.gateway_url}/api/elections/{ELECTION}"
     until(lambda: httpx.get(url, trust_env=False).is_success, 20, "the election is there")
 
@@ -116,8 +116,8 @@ def wait_confirmed(cluster: Cluster, numbers: list[int]) -> None:
     with httpx.Client(timeout=30, trust_env=False) as client:
         for number in numbers:
             query = {"transaction_id": f"transaction-{number}", "election_id": str(ELECTION)}
-            while (answer := client.get(url, params=query)).json().get("status") != "confirmed":
-                assert time.monotonic() < deadline, f"vote {number} stays {answer.status_code} {answer.text}"
+            while (response := client.get(url, params=query)).json().get("status") != "confirmed":
+                assert time.monotonic() < deadline, f"vote {number} stays {response.status_code} {response.text}"
                 time.sleep(0.1)
 
 
@@ -143,8 +143,8 @@ def test_votes_held_only_in_the_journal_survive_a_gateway_crash(cluster: Cluster
     numbers = list(range(200))
     with httpx.Client(base_url=cluster.gateway_url, timeout=30, trust_env=False) as client:
         for number in numbers:
-            answer = client.post("/api/votes/submit", json=Voters.ballot(number), headers={"prefer": "wait=0"})
-            assert answer.status_code == 202, answer.text
+            response = client.post("/api/votes/submit", json=Voters.ballot(number), headers={"prefer": "wait=0"})
+            assert response.status_code == 202, response.text
     cluster.verb("kill", "gateway")
     for name in ("gateway", "validator-1", "validator-2", "validator-3"):
         cluster.verb("start", name)

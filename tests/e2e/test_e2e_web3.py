@@ -135,8 +135,8 @@ def test_web3_sees_records_submitted_through_the_gateway(running: Cluster) -> No
     root = secrets.token_hex(32)
     body = {"batch_id": batch, "merkle_root": root, "product_count": 12, "algorithm": "rfc6962-sha256"}
     with httpx.Client(base_url=running.gateway_url, trust_env=False, timeout=15) as client:
-        answer = client.post("/v1/anchor", json=body)
-        assert answer.is_success, answer.text
+        response = client.post("/v1/anchor", json=body)
+        assert response.is_success, response.text
         told = client.get(f"/v1/anchor/{batch}")
     assert told.is_success, told.text
     anchors = contract(w3, "Anchors")

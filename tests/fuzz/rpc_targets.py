@@ -1,6 +1,6 @@
 """Fuzzes the real JSON-RPC dispatcher and methods with arbitrary bytes and parameters, using an in-process node.
 
-Every answer must be valid JSON-RPC, and never an internal error.
+Every response must be valid JSON-RPC, and never an internal error.
 """
 
 import asyncio
@@ -49,12 +49,12 @@ def _world() -> World:
 
 
 def check_jsonrpc(data: bytes) -> None:
-    """Every body gets well-formed answers, and no internal error."""
+    """Every body gets well-formed responses, and no internal error."""
     world = _world()
-    answer = world.loop.run_until_complete(world.dispatcher.answer(data))
-    if answer is None:
+    content = world.loop.run_until_complete(world.dispatcher.respond(data))
+    if content is None:
         return
-    document = orjson.loads(answer)
+    document = orjson.loads(content)
     responses = document if isinstance(document, list) else [document]
     for response in responses:
         assert response["jsonrpc"] == "2.0"

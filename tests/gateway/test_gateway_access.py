@@ -57,11 +57,11 @@ async def test_every_call_needs_a_key_with_its_scope(network: Network) -> None:
             assert (bare.status_code, bare.headers["www-authenticate"]) == (401, "Bearer"), one.path
             assert (await ask(api, one.method, one.path, KEY_PREFIX + "A" * 43)).status_code == 401
             for scope, (key, _) in keys.items():
-                answer = await ask(api, one.method, one.path, key)
+                response = await ask(api, one.method, one.path, key)
                 if scope in (*scopes_for(one.need), "admin"):
-                    assert answer.status_code not in (401, 403), f"{scope} on {one.path}: {answer.text}"
+                    assert response.status_code not in (401, 403), f"{scope} on {one.path}: {response.text}"
                 else:
-                    assert (answer.status_code, answer.json()["code"]) == (403, "scope-missing")
+                    assert (response.status_code, response.json()["code"]) == (403, "scope-missing")
         by_header = await api.get("/api/elections", headers={"X-API-Key": keys["read"][0]})
         assert by_header.status_code == 200
 
@@ -71,9 +71,9 @@ async def test_endpoints_that_the_pages_read_need_no_key(network: Network) -> No
     _, entry = key_for("vote")
     async with network.gateway(api_keys=(ApiKeyConfig(**entry),)) as (_, api):
         for one in OPERATIONS:
-            answer = await ask(api, one.method, one.path, None)
+            response = await ask(api, one.method, one.path, None)
             is_free = not one.needs_key or (one.method == "GET" and one.need == "read" and one.path in PUBLIC)
-            assert (answer.status_code != 401) == is_free, f"{one.method} {one.path}"
+            assert (response.status_code != 401) == is_free, f"{one.method} {one.path}"
         assert (await api.get("/api/network", headers={"X-API-Key": "other"})).status_code == 401
 
 
@@ -97,8 +97,8 @@ async def test_a_valid_key_may_do_all_that_an_untrusted_client_may(network: Netw
             open_paths.add(one.path)
             for scope, (key, _) in keys.items():
                 for headers in ways_to_send(key):
-                    answer = await ask(api, one.method, one.path, None, **headers)
-                    assert answer.status_code == outsider.status_code, f"{scope} in {headers} on {one.path}"
+                    response = await ask(api, one.method, one.path, None, **headers)
+                    assert response.status_code == outsider.status_code, f"{scope} in {headers} on {one.path}"
     assert open_paths >= set(public)
 
 
@@ -150,10 +150,10 @@ def test_rate_limit_allows_a_burst_and_then_a_steady_rate() -> None:
 async def test_clients_and_voters_are_rate_limited(network: Network) -> None:
     rates = {"client_per_s": 0.01, "client_burst": 6, "voter_per_minute": 0.01, "voter_burst": 2}
     async with network.gateway(rates=rates) as (_, api):
-        answers = [await api.vote("ann", 0, wait=20) for _ in range(3)]
-        assert [answer.status_code for answer in answers] == [200, 200, 429]
-        assert int(answers[2].headers["retry-after"]) >= 1
-        assert answers[2].json()["detail"] == "This voter has sent too many votes (setting `rates.voter_per_minute`)."
+        responses = [await api.vote("ann", 0, wait=20) for _ in range(3)]
+        assert [response.status_code for response in responses] == [200, 200, 429]
+        assert int(responses[2].headers["retry-after"]) >= 1
+        assert responses[2].json()["detail"] == "This voter has sent too many votes (setting `rates.voter_per_minute`)."
         assert (await api.vote("bob", 0, wait=20)).status_code == 200
         batch = {
             "votes": [
@@ -178,9 +178,9 @@ async def test_oversized_and_non_json_bodies_are_refused(network: Network) -> No
         fixed = await api.post("/api/elections/1/extend", {"closes_at": "x" * (1 << 15)})
         assert fixed.json()["detail"].endswith("16384 bytes. No setting raises it for this call.")
         for content in (b"", b"{", b"\xff", b"[1]", b"null", b'{"voter_id": 1e400}'):
-            answer = await network.client.post(f"{api.url}/api/votes/submit", content=content, headers=JSON)
-            assert answer.status_code in (400, 422), content
-            assert answer.headers["content-type"] == "application/problem+json"
+            response = await network.client.post(f"{api.url}/api/votes/submit", content=content, headers=JSON)
+            assert response.status_code in (400, 422), content
+            assert response.headers["content-type"] == "application/problem+json"
         unknown = await network.client.get(f"{api.url}/nothing")
         assert (unknown.status_code, unknown.json()["code"]) == (404, "not-found")
         wrong = await network.client.delete(f"{api.url}/v1/anchor")
@@ -278,12 +278,12 @@ async def test_slow_body_gets_408_with_the_reason(network: Network) -> None:
         raw = await Raw.open(api)
         raw.writer.write(HEAD + b"{")
         async with asyncio.timeout(20):
-            answer = await raw.reader.read()
+            response = await raw.reader.read()
         raw.writer.close()
         with contextlib.suppress(ConnectionError):
             await raw.writer.wait_closed()
-        assert b" 408 " in answer.split(b"\r\n")[0]
-        assert b"slow-body" in answer
+        assert b" 408 " in response.split(b"\r\n")[0]
+        assert b"slow-body" in response
 
 
 async def connect(api: Caller) -> socket.socket:
@@ -328,7 +328,7 @@ async def test_busy_connection_is_not_evicted_for_a_new_one(network: Network) ->
         await until(lambda: gateway.outbox.pending_count == 7, "all wait", 20)
         idle = [await connect(api) for _ in range(20)]
         network.mining = True
-        assert {answer.status_code for answer in await asyncio.gather(*waiting)} == {200}
+        assert {response.status_code for response in await asyncio.gather(*waiting)} == {200}
         for one in idle:
             one.close()
 

@@ -1,8 +1,8 @@
 """Whichever of two gateways a backend asks, it hears the truth.
 
 A seed generates requests, outages and restarts. Once all is delivered:
-1. each read route gives the same answer at both gateways, but for OWN_ROUTES and OWN_FIELDS;
-2. that answer agrees with the blocks, and the blocks with a model of what was accepted;
+1. each read route gives the same response at both gateways, but for OWN_ROUTES and OWN_FIELDS;
+2. that response agrees with the blocks, and the blocks with a model of what was accepted;
 3. nothing that was said on the way has turned out false;
 4. no attempt of a call of `psephos-client` that was `Refused` counts.
 
@@ -31,7 +31,7 @@ from light.checking.records import Ballot
 from light.reading.contents import read_anchored, read_cast
 from light.reading.definitions import ProvenElection
 from psephos_client import OutcomeUnknown, Refused, calls
-from psephos_client.pool import Gateway, NoAnswer, Pool, Response, Send
+from psephos_client.pool import Gateway, NoResponse, Pool, Response, Send
 from tests.support.gateway_network import OPERATIONS, Network, until
 from tests.support.meeting import Meeting
 from tests.support.two_gateways import WITHIN_S, Site, two_sites
@@ -84,7 +84,7 @@ class AnchorRequest(NamedTuple):
 
 
 class Said(NamedTuple):
-    """A gateway's answer to a request, or to a question about it. `was_open`: no close had been asked for before."""
+    """A gateway's response to a request, or to a question about it. `was_open`: no close had been asked for before."""
 
     site: str
     verb: str
@@ -102,7 +102,7 @@ class Logged(NamedTuple):
     """A ballot in a block."""
 
     ballot: Ballot
-    place: dict[str, Any]  # as answers show it
+    place: dict[str, Any]  # as responses show it
 
 
 class Backend:
@@ -143,11 +143,11 @@ class Backend:
                 await self.close(site, closing_at[number])
             await step(site)
 
-    def _note(self, site: Site, verb: str, request: Any, answer: httpx.Response) -> None:
+    def _note(self, site: Site, verb: str, request: Any, response: httpx.Response) -> None:
         was_open = not isinstance(request, Vote) or request.election_id not in self.closed
-        self.said.append(Said(site.name, verb, request, answer.status_code, answer.json(), was_open))
-        print(site.name, verb, request, answer.status_code, answer.text)
-        assert answer.status_code in (200, 202, 404, 409, 503)
+        self.said.append(Said(site.name, verb, request, response.status_code, response.json(), was_open))
+        print(site.name, verb, request, response.status_code, response.text)
+        assert response.status_code in (200, 202, 404, 409, 503)
 
     def _wait(self, site: Site) -> str:
         """Half of the callers wait for the outcome, if it can come."""
@@ -249,22 +249,22 @@ class Backend:
             if isinstance(end, Refused):
                 self.refused.append(record)
 
-    async def _attempt(self, site: Site, step: Send, record: Vote | AnchorRequest) -> Response | NoAnswer:
-        """Make one of the client's attempts. Its answer may be lost, and a rival may reach the other gateway first."""
+    async def _attempt(self, site: Site, step: Send, record: Vote | AnchorRequest) -> Response | NoResponse:
+        """Make one attempt of the client. Its response may be lost, and a rival may reach the other gateway first."""
         if not site.is_up:
-            return NoAnswer("down", was_sent=False)
+            return NoResponse("down", was_sent=False)
         if step.request.method == "GET":
             url = httpx.URL(step.request.path)
-            answer = await site.api.get(url.path, **url.params)
-            return Response(answer.status_code, answer.content)
-        answer = await site.api.post(step.request.path, step.request.body, Prefer=self._wait(site))
-        self._note(site, "vote" if isinstance(record, Vote) else "anchor", record, answer)
+            response = await site.api.get(url.path, **url.params)
+            return Response(response.status_code, response.content)
+        response = await site.api.post(step.request.path, step.request.body, Prefer=self._wait(site))
+        self._note(site, "vote" if isinstance(record, Vote) else "anchor", record, response)
         if self._chance.random() < 0.6:
-            return Response(answer.status_code, answer.content)
+            return Response(response.status_code, response.content)
         (other,) = (one for one in self._sites if one is not site)
         if other.is_up and isinstance(record, Vote):
             await self._send(other, record._replace(choice=1 - record.choice))
-        return NoAnswer("lost", was_sent=True)
+        return NoResponse("lost", was_sent=True)
 
 
 class Blocks:
@@ -325,7 +325,7 @@ class Blocks:
         return None
 
 
-# -- 1. both gateways give the same answers
+# -- 1. both gateways give the same responses
 
 
 def urls_of(operation: Operation, values: dict[str, list[Any]]) -> Iterator[tuple[str, dict[str, Any]]]:
@@ -342,7 +342,7 @@ def urls_of(operation: Operation, values: dict[str, list[Any]]) -> Iterator[tupl
 
 
 def shared_part(value: Any, parent: str) -> Any:
-    """An answer without OWN_FIELDS."""
+    """A response without OWN_FIELDS."""
     if isinstance(value, list):
         return [shared_part(item, parent) for item in value]
     if not isinstance(value, dict):
@@ -352,22 +352,22 @@ def shared_part(value: Any, parent: str) -> Any:
 
 
 async def compare(sites: tuple[Site, Site], method: str, path: str, fields: dict[str, Any]) -> tuple[int, Any]:
-    """Ask both gateways, with `fields` as the query or the body. Returns the status, and what the answers share."""
-    answers = []
+    """Ask both gateways, with `fields` as the query or the body. Returns the status, and what the responses share."""
+    responses = []
     for site in sites:
         if method == "GET":
-            answer = await site.api.get(path, **fields)
+            response = await site.api.get(path, **fields)
         else:
-            answer = await site.api.post(path, fields, Prefer="wait=30")
-        assert answer.status_code < 500, (site.name, path, fields, answer.text)
-        is_json = "json" in answer.headers["content-type"]
-        content = answer.content.replace(answer.url.netloc, b"")  # the curl lines of /docs name the gateway
-        answers.append((answer.status_code, shared_part(answer.json(), path) if is_json else content))
-    assert answers[0] == answers[1], (path, fields)
-    return answers[0]
+            response = await site.api.post(path, fields, Prefer="wait=30")
+        assert response.status_code < 500, (site.name, path, fields, response.text)
+        is_json = "json" in response.headers["content-type"]
+        content = response.content.replace(response.url.netloc, b"")  # the curl lines of /docs name the gateway
+        responses.append((response.status_code, shared_part(response.json(), path) if is_json else content))
+    assert responses[0] == responses[1], (path, fields)
+    return responses[0]
 
 
-async def same_answer(sites: tuple[Site, Site], path: str, **query: Any) -> Any:
+async def same_response(sites: tuple[Site, Site], path: str, **query: Any) -> Any:
     return (await compare(sites, "GET", path, query))[1]
 
 
@@ -408,14 +408,14 @@ async def check_all_routes(sites: tuple[Site, Site], backend: Backend, blocks: B
     assert never_found <= NEVER_FOUND.keys(), "two equal refusals say little of a route"
 
 
-# -- 2. the answers agree with the blocks, and these with the model
+# -- 2. the responses agree with the blocks, and these with the model
 
 
 async def check_elections(sites: tuple[Site, Site], backend: Backend, blocks: Blocks) -> None:
     for id_, log in blocks.logs.items():
         last = {one.ballot.nullifier: one for one in log}
         assert id_ == REVOTE or len(last) == len(log), "a voter is counted twice"
-        results = await same_answer(sites, "/api/votes/results", election_id=id_)
+        results = await same_response(sites, "/api/votes/results", election_id=id_)
         assert (results["total"], results["pending"], results["waiting_for_gateways"]) == (len(last), 0, [])
         if id_ != SECRET:
             counts = Counter(map(blocks.choice_of, last.values()))
@@ -426,25 +426,25 @@ async def check_elections(sites: tuple[Site, Site], backend: Backend, blocks: Bl
                 {"transaction_id": vote.transaction_id} for vote in set(backend.votes) if blocks.with_id(vote) == one
             ]
             for name in names[:2]:
-                status = await same_answer(sites, "/api/votes/transaction-status", election_id=id_, **name)
+                status = await same_response(sites, "/api/votes/transaction-status", election_id=id_, **name)
                 assert status | one.place | {"status": "confirmed"} == status
                 assert status.get("superseded", False) == (one is not last[one.ballot.nullifier])
-                assert "record" in await same_answer(sites, "/api/votes/receipt", election_id=id_, **name)
+                assert "record" in await same_response(sites, "/api/votes/receipt", election_id=id_, **name)
 
 
 async def check_anchors(sites: tuple[Site, Site], backend: Backend, blocks: Blocks) -> None:
-    listed = (await same_answer(sites, "/v1/anchors", limit=100))["anchors"]
+    listed = (await same_response(sites, "/v1/anchors", limit=100))["anchors"]
     assert [anchor_in(one) for one in listed] == list(blocks.anchors.values())[::-1]
-    stats = await same_answer(sites, "/v1/anchors/stats")
+    stats = await same_response(sites, "/v1/anchors/stats")
     assert stats["completed"] == stats["total"] == len(blocks.anchors)
     for anchor in set(backend.anchors):
         stands = blocks.anchors[anchor.batch_id]
-        verdict = await same_answer(sites, f"/v1/verify/{anchor.batch_id}", merkle_root=anchor.merkle_root)
+        verdict = await same_response(sites, f"/v1/verify/{anchor.batch_id}", merkle_root=anchor.merkle_root)
         assert (anchor_in(verdict), verdict["valid"]) == (stands, anchor.merkle_root == stands.merkle_root)
 
 
-def anchor_in(answer: dict[str, Any]) -> AnchorRequest:
-    return AnchorRequest(*(answer[name] for name in AnchorRequest._fields))
+def anchor_in(response: dict[str, Any]) -> AnchorRequest:
+    return AnchorRequest(*(response[name] for name in AnchorRequest._fields))
 
 
 def check_model(backend: Backend, blocks: Blocks) -> None:

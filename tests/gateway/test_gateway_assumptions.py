@@ -267,8 +267,12 @@ async def test_only_the_first_request_for_an_election_is_no_repeat(network: Netw
     body = {"election_id": 1, "title": "Lunch", "options": ["soup"]}
     async with network.gateway() as (gateway, api):
         network.kill_all()
-        answers = [await api.post("/api/elections", body, Prefer="wait=0") for _ in range(2)]
+        responses = [await api.post("/api/elections", body, Prefer="wait=0") for _ in range(2)]
         network.revive_all()
         await until(lambda: not gateway.outbox.pending_count, "the election is delivered")
-        answers.append(await api.post("/api/elections", body))
-    assert [(one.status_code, "repeated" in one.json()) for one in answers] == [(202, False), (202, True), (200, True)]
+        responses.append(await api.post("/api/elections", body))
+    assert [(one.status_code, "repeated" in one.json()) for one in responses] == [
+        (202, False),
+        (202, True),
+        (200, True),
+    ]

@@ -28,8 +28,8 @@ PAUSE_S = 0.01  # the pause between two requests; real backends wait longer
 async def voting_service(gateway: httpx.AsyncClient, voters: int) -> dict[str, int]:
     """Open an election, cast a vote for each voter, wait until all are final, close, and read the tally."""
     election = {"election_id": 42, "title": "Board", "options": ["Ada", "Grace"], "kinds": "open"}
-    answer = await gateway.post("/api/elections", json=election)
-    answer.raise_for_status()
+    response = await gateway.post("/api/elections", json=election)
+    response.raise_for_status()
 
     async def cast(voter: int) -> str:
         vote = {
@@ -39,12 +39,12 @@ async def voting_service(gateway: httpx.AsyncClient, voters: int) -> dict[str, i
             "transaction_id": f"vote-{voter}",
         }
         while True:
-            answer = await gateway.post("/api/votes/submit", json=vote)
-            if answer.status_code in (429, 503):  # the gateway has kept nothing, so send the same request again
+            response = await gateway.post("/api/votes/submit", json=vote)
+            if response.status_code in (429, 503):  # the gateway has kept nothing, so send the same request again
                 await asyncio.sleep(PAUSE_S)
                 continue
-            answer.raise_for_status()
-            return str(answer.json()["transaction_id"])
+            response.raise_for_status()
+            return str(response.json()["transaction_id"])
 
     for transaction_id in await asyncio.gather(*(cast(voter) for voter in range(voters))):
         query = {"transaction_id": transaction_id, "election_id": "42"}
@@ -101,8 +101,8 @@ async def factory_service(gateway: httpx.AsyncClient, batches: int) -> int:
             "product_count": len(products),
             "algorithm": "rfc6962-sha256",
         }
-        answer = await gateway.post("/v1/anchor", json=anchor)
-        assert answer.status_code in (200, 202), answer.text
+        response = await gateway.post("/v1/anchor", json=anchor)
+        assert response.status_code in (200, 202), response.text
     good = 0
     for batch_id, products in made.items():
         while (shown := (await gateway.get(f"/v1/anchor/{batch_id}")).json())["status"] != "completed":
@@ -202,8 +202,8 @@ async def test_the_guides_programs_work_behind_a_round_robin_balancer_and_give_u
                 return web.Response(status=503)
             headers = {name: value for name, value in request.headers.items() if name in ("Content-Type", "Prefer")}
             url = site.api.url + request.path_qs
-            answer = await network.client.request(request.method, url, content=await request.read(), headers=headers)
-            return web.Response(status=answer.status_code, body=answer.content)
+            response = await network.client.request(request.method, url, content=await request.read(), headers=headers)
+            return web.Response(status=response.status_code, body=response.content)
 
         async with RawTestServer(balance) as balancer:
             await run_example(title, str(balancer.make_url("")), "key", receiver)

@@ -1,4 +1,4 @@
-"""A validator that lies about itself or the chain may delay the gateway's answers, but never changes them."""
+"""A validator that lies about itself or the chain may delay the gateway's responses, but never changes them."""
 
 import asyncio
 import uuid
@@ -50,7 +50,7 @@ async def test_false_head_is_found_out_even_if_its_validator_was_slow_before(net
     async with network.gateway() as (gateway, _):
         byzantine = gateway.pool.validators[0]
         await until(lambda: gateway.follower.caught_up and gateway.pool.reachable_count() == 3, "the gateway is idle")
-        gateway.follower._avoid(byzantine)  # as after one slow answer
+        gateway.follower._avoid(byzantine)  # as after one slow response
         network.proxies[0].tamper = claim_false_head(500)
         await until(lambda: byzantine.faults > 0, "the false head is found out")
         await until(lambda: gateway.follower.caught_up, "the gateway no longer waits for the false head")
@@ -68,8 +68,8 @@ async def test_a_byzantine_node_is_followed_when_nobody_else_is_alive(network: N
             await until(lambda: gateway.follower.head.header == network.node.chain.head, "the head moves on")
 
 
-def corrupt_answers(*methods: str) -> Any:
-    """Changes the last byte of all data in the answers to these methods."""
+def corrupt_responses(*methods: str) -> Any:
+    """Changes the last byte of all data in the responses to these methods."""
 
     def forge(value: Any) -> Any:
         if isinstance(value, str) and value.startswith("0x") and len(value) > 66:
@@ -82,7 +82,7 @@ def corrupt_answers(*methods: str) -> Any:
 
 
 async def test_validator_that_forges_proofs_is_skipped(network: Network) -> None:
-    network.proxies[0].tamper = corrupt_answers("eth_getProof")
+    network.proxies[0].tamper = corrupt_responses("eth_getProof")
     async with network.gateway() as (gateway, api):
         for one in gateway.pool.validators[1:]:
             one.latency_ms = 1e6  # so the Byzantine validator is asked first
@@ -169,7 +169,7 @@ JUNK = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize("junk", JUNK, ids=range(len(JUNK)))
-async def test_junk_answers_do_not_stop_the_gateway(network: Network, junk: bytes) -> None:
+async def test_junk_responses_do_not_stop_the_gateway(network: Network, junk: bytes) -> None:
     async with network.gateway() as (gateway, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
         network.proxies[0].junk = junk
@@ -182,9 +182,9 @@ async def test_junk_answers_do_not_stop_the_gateway(network: Network, junk: byte
         assert all(not task.done() for task in (gateway.follower._task, *gateway.sender._tasks) if task is not None)
 
 
-async def test_validator_answers_have_a_size_limit(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_validator_responses_have_a_size_limit(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     async with network.gateway() as (gateway, _):
-        monkeypatch.setattr(gateway._rpc, "_answer_bytes_max", 1 << 20)
+        monkeypatch.setattr(gateway._rpc, "_response_bytes_max", 1 << 20)
         network.proxies[0].junk = b" " * (2 << 20)
         told = "more than 1048576 bytes"  # wait for the new limit: earlier calls may still report the old limit
         await until(lambda: told in (gateway.pool.validators[0].last_error or ""), "the answer is given up")
@@ -212,7 +212,7 @@ async def test_validator_that_returns_another_voters_ballot_is_not_believed(netw
 
 
 async def test_forged_nonce_proof_does_not_stop_sending(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
-    network.proxies[0].tamper = corrupt_answers("eth_getProof")
+    network.proxies[0].tamper = corrupt_responses("eth_getProof")
     monkeypatch.setattr(Pool, "ordered", lambda self: list(self.validators))  # asks the Byzantine validator first
     async with network.gateway() as (_, api):
         assert (await api.vote("ann", wait=20)).status_code == 200

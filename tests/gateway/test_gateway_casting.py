@@ -10,7 +10,7 @@ import pytest
 from gateway.api.fast_records import SUBMIT
 from tests.support.fake_time import on_fake_time
 from tests.support.gateway_meetings import change
-from tests.support.raw_requests import ROUTED, open_connection, post, read_answer
+from tests.support.raw_requests import ROUTED, open_connection, post, read_response
 from tests.support.two_gateways import Site, two_sites
 
 pytestmark = pytest.mark.slow
@@ -35,7 +35,7 @@ async def decision(site: Site, way: str, voter: str, transaction_id: str, choice
     body = {"votes": [vote]} if WAYS[way] == BATCH else vote
     reader, writer = await open_connection(site.api)
     writer.write(post(WAYS[way], orjson.dumps(body), f"Prefer: wait={wait_s}\r\n"))
-    _, _, document = await read_answer(reader)
+    _, _, document = await read_response(reader)
     writer.close()
     await writer.wait_closed()
     outcome: dict[str, Any] = document["results"][0] if "results" in document else document

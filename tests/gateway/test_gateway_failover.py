@@ -29,8 +29,8 @@ async def pair(tmp_path: Path) -> AsyncIterator[Pair]:
 
 
 async def post_anchor(api: Caller, root: str) -> tuple[int, dict[str, Any]]:
-    answer = await api.post("/v1/anchor", {"batch_id": BATCH, "merkle_root": root, "product_count": 3})
-    return answer.status_code, answer.json()
+    response = await api.post("/v1/anchor", {"batch_id": BATCH, "merkle_root": root, "product_count": 3})
+    return response.status_code, response.json()
 
 
 async def create(api: Caller, **fields: Any) -> None:

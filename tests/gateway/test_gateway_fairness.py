@@ -21,10 +21,10 @@ async def test_one_election_or_caller_cannot_fill_the_journal(network: Network) 
         async def cast(caller: str, election: int, count: int) -> int:
             """Send `count` votes; return how many of them are accepted."""
             votes = [{"voter_id": str(n), "election_id": election, "choice": 0} for n in range(count)]
-            answer = await api.post("/api/votes/batch", {"votes": votes}, Prefer="wait=0", **{"X-API-Key": caller})
-            if answer.status_code == 503:
+            response = await api.post("/api/votes/batch", {"votes": votes}, Prefer="wait=0", **{"X-API-Key": caller})
+            if response.status_code == 503:
                 return 0
-            return int(answer.json()["summary"]["pending"])
+            return int(response.json()["summary"]["pending"])
 
         assert 155 <= await cast("greedy", 1, 300) <= 165, "an election has four fifths at most"
         for election in range(2, 8):

@@ -1,4 +1,4 @@
-"""A gateway's caches and counts are bounded in bytes, and its answers do not show it."""
+"""A gateway's caches and counts are bounded in bytes, and its responses do not show it."""
 
 import pytest
 
@@ -59,8 +59,8 @@ async def test_recounts_share_a_budget_and_one_that_cannot_fit_names_the_setting
 async def test_large_blocks_leave_the_cache_early(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("light.reading.reads.BLOCK_BYTES_KEPT", 50_000)
     async with network.gateway() as (gateway, api):
-        answers = [await api.vote(voter, None, encrypted_vote="a" * 20_000, wait=30) for voter in "abcd"]
-        heights = [answer.json()["block_number"] for answer in answers]
+        responses = [await api.vote(voter, None, encrypted_vote="a" * 20_000, wait=30) for voter in "abcd"]
+        heights = [response.json()["block_number"] for response in responses]
         for height in heights:
             await gateway.chain.block(height)
         assert list(gateway.chain._blocks) == heights[-2:]

@@ -76,9 +76,9 @@ async def test_invalid_requests_get_specific_errors_and_cast_nothing(
 ) -> None:
     async with network.gateway() as (gateway, api):
         await api.post("/api/elections", {"election_id": 1, "title": "t", "options": ["a", "b"]})
-        answer = await api.post("/api/votes/submit", body)
-        assert answer.status_code == status, answer.text
-        assert answer.json()["request_id"] == answer.headers["x-request-id"]
+        response = await api.post("/api/votes/submit", body)
+        assert response.status_code == status, response.text
+        assert response.json()["request_id"] == response.headers["x-request-id"]
         assert gateway.outbox.pending_count == 0
         assert tally(network).voters == 0
 
@@ -89,10 +89,10 @@ async def test_without_validators_votes_wait_in_the_journal_and_arrive_once_in_o
         network.kill_all()
         await until(lambda: gateway.health.level() == 3, "level 3")
         bodies = [{"voter_id": f"v{n}", "election_id": 1, "choice": 0, "transaction_id": f"t{n}"} for n in range(20)]
-        answers = await asyncio.gather(*(api.post("/api/votes/submit", body) for body in bodies))
-        assert {answer.status_code for answer in answers} == {202}
-        assert {answer.json()["status"] for answer in answers} == {"pending"}
-        assert all("journal" in answer.json()["warning"] for answer in answers)
+        responses = await asyncio.gather(*(api.post("/api/votes/submit", body) for body in bodies))
+        assert {response.status_code for response in responses} == {202}
+        assert {response.json()["status"] for response in responses} == {"pending"}
+        assert all("journal" in response.json()["warning"] for response in responses)
         assert (await api.get("/ready")).status_code == 200
         assert (await api.get("/ready", max_level=2)).status_code == 503
         status = await api.get("/api/votes/transaction-status", transaction_id="t3", election_id=1)
@@ -201,8 +201,8 @@ async def test_byzantine_node_cannot_confirm_a_vote_and_one_honest_validator_can
     for proxy in network.proxies:
         proxy.tamper = _lie_in(part)
     async with network.gateway() as (gateway, api):
-        answer = await api.vote("ann", wait=0.5)
-        assert answer.status_code == 202, answer.text
+        response = await api.vote("ann", wait=0.5)
+        assert response.status_code == 202, response.text
         assert gateway.follower.head.header.number == 0
         network.proxies[1].tamper = None
         await until(lambda: gateway.outbox.pending_count == 0, "confirmed by the honest one", 15)
@@ -232,20 +232,20 @@ async def test_two_gateways_race_for_the_same_voters(network: Network) -> None:
     async with network.gateway("one") as (_, left), network.gateway("two") as (_, right):
         await left.vote("first")
         votes = [api.vote(f"v{n}", choice, wait=15) for n in range(12) for choice, api in enumerate((left, right))]
-        answers = await asyncio.gather(*votes)
-        for mine, theirs in zip(answers[::2], answers[1::2], strict=True):
+        responses = await asyncio.gather(*votes)
+        for mine, theirs in zip(responses[::2], responses[1::2], strict=True):
             assert sorted((mine.status_code, theirs.status_code)) == [200, 409], (mine.text, theirs.text)
     counts = tally(network)
     assert counts.voters == 13
-    assert sum(answer.status_code == 200 for answer in answers[::2]) + 1 == (counts.marks or [0])[0]
+    assert sum(response.status_code == 200 for response in responses[::2]) + 1 == (counts.marks or [0])[0]
 
 
 async def test_a_gateway_with_another_secret_refuses_to_cast(network: Network) -> None:
     async with network.gateway("one") as (_, api):
         await api.vote("ann")
     async with network.gateway("two", secret=bytes([6] * 32)) as (_, api):
-        answer = await api.vote("ann")
-        assert (answer.status_code, answer.json()["code"]) == (409, "key-mismatch")
+        response = await api.vote("ann")
+        assert (response.status_code, response.json()["code"]) == (409, "key-mismatch")
 
 
 @pytest.mark.slow
@@ -255,14 +255,14 @@ async def test_ballot_refused_by_the_chain_gets_its_error_and_the_others_count(n
         await api.vote("ann")
         close = ABIS["Elections"].encode_call("close", 1)
         network.mining = False
-        answers = asyncio.gather(*(api.vote(f"late{n}", wait=10) for n in range(3)))
+        responses = asyncio.gather(*(api.vote(f"late{n}", wait=10) for n in range(3)))
         await until(lambda: gateway.outbox.pending_count == 3, "accepted")
         nonce = network.node.chain.state().nonce(GATEWAY_KEY.address)
         closing = network.node.sign(GATEWAY_KEY, ADDRESSES["Elections"], close, nonce=nonce)
         network.node.include(closing)
         network.mining = True
         # These ballots arrived before closing, and were delivered within the grace period.
-        assert {answer.status_code for answer in await answers} == {200}
+        assert {response.status_code for response in await responses} == {200}
         late = await api.vote("later")
         while late.status_code == 200:  # the gateway's copy of the definition may be two seconds old
             late = await api.vote(f"later{network.node.chain.head.number}")

@@ -39,7 +39,7 @@ async def test_the_document_is_built_once_at_first_use_while_votes_go_on(
         await until(lambda: builds, "the build begins")
         assert (await api.vote("alice")).is_success
         may_end.set()
-        assert all("/api/votes/submit" in answer.text for answer in await asking)
+        assert all("/api/votes/submit" in response.text for response in await asking)
         assert len(builds) == 1
 
 

@@ -1,4 +1,4 @@
-"""Reads from the Service `rpc` until the process is told to stop, and checks that the answers keep coming.
+"""Reads from the Service `rpc` until the process is told to stop, and checks that the responses keep coming.
 
     python -m tests.kubernetes.reads URL CALLS
 
@@ -13,11 +13,11 @@ import time
 import httpx
 
 PAUSE_S = 0.1
-GAP_S_MAX = 30.0  # a deadline for the next answer
+GAP_S_MAX = 30.0  # a deadline for the next response
 
 
 def read_until_input_ends(url: str, calls: int) -> str:
-    """Return a line with the number of answers, the pods that answered in turn, and why requests failed."""
+    """Return a line with the number of responses, the pods that answered in turn, and why requests failed."""
     batch = [{"jsonrpc": "2.0", "id": number, "method": "poa_status"} for number in range(calls)]
     pods: list[str] = []
     failures: list[str] = []
@@ -25,12 +25,12 @@ def read_until_input_ends(url: str, calls: int) -> str:
     with httpx.Client(headers={"connection": "close"}, timeout=10, trust_env=False) as http:
         while not select.select([sys.stdin], [], [], PAUSE_S)[0]:
             try:
-                answers = http.post(url, json=batch).raise_for_status().json()
+                responses = http.post(url, json=batch).raise_for_status().json()
             except httpx.HTTPError as error:
                 failures.append(f"after {len(pods)} answers: {error!r}")
                 assert time.monotonic() - answered_s < GAP_S_MAX, f"no observer answers: {failures[-1]}"
                 continue
-            pods.append(answers[0]["result"]["name"])
+            pods.append(responses[0]["result"]["name"])
             answered_s = time.monotonic()
     turns = [name for name, _ in itertools.groupby(pods)]
     assert {name.partition("-")[0] for name in turns} == {"observer"}

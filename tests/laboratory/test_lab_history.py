@@ -58,8 +58,8 @@ class Run:
         self.requests = [
             request("a", (0.0, 1.0), "ok", place(1, 0)),
             request("b", (0.5, 1.5), "pending"),
-            request("c", (1.2, 1.3), "unknown"),  # no answer came, but the ballot is on the disks
-            request("d", (1.2, 1.4), "unknown"),  # no answer came, and the ballot is not on the disks
+            request("c", (1.2, 1.3), "unknown"),  # no response came, but the ballot is on the disks
+            request("d", (1.2, 1.4), "unknown"),  # no response came, and the ballot is not on the disks
             request("a", (1.5, 1.6), "ok", place(1, 0)),  # a retry
             request("e", (1.7, 1.8), "refused", voter="a", choice="1"),  # a second ballot of voter `a`
             request("f", (2.0, 2.1), "pending", voter="c", choice="2"),  # also a second ballot, refused only later

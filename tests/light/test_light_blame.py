@@ -1,4 +1,4 @@
-"""A failure is put down to its cause: a validator's answer, the link, or a bug of our own."""
+"""A failure is put down to its cause: a validator's response, the link, or a bug of our own."""
 
 import asyncio
 import contextlib
@@ -67,7 +67,7 @@ def test_our_own_bug_is_logged_with_its_traceback_and_blamed_on_nobody(
 
 
 def test_our_own_bug_does_not_end_the_sending(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """A validator's answer may trigger it."""
+    """A validator's response may trigger it."""
     bug = KeyError("a bug")
     batch = Pool.batch
     failed: set[Validator] = set()
@@ -118,7 +118,7 @@ def damaged(value: Any, chance: random.Random) -> Any:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [3])
-def test_no_malformed_answer_passes_for_our_own_bug(
+def test_no_malformed_response_passes_for_our_own_bug(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, seed: int
 ) -> None:
     """Otherwise a Byzantine validator could fill the log with tracebacks."""
@@ -126,10 +126,10 @@ def test_no_malformed_answer_passes_for_our_own_bug(
 
     async def story(world: TwoHistories) -> None:
         async def exchange(_client: RpcClient, *given: Any) -> Any:
-            answer = await world.exchange(*given)
-            if "result" in answer and chance.random() < 0.4:
-                answer["result"] = damaged(answer["result"], chance)
-            return answer
+            response = await world.exchange(*given)
+            if "result" in response and chance.random() < 0.4:
+                response["result"] = damaged(response["result"], chance)
+            return response
 
         async with world.gateway() as gateway:
             for voter in "abc":

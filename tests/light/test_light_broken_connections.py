@@ -85,7 +85,7 @@ def test_an_upload_is_not_aborted_on_a_congested_link_nor_twice_in_a_row() -> No
             async with transfer.limit(1_000_000, 2):
                 link.note_recovery(probe_s)
                 await asyncio.sleep(20)
-                transfer.note_answer(0)
+                transfer.note_response(0)
         except TimeoutError:
             return True
         finally:

@@ -23,7 +23,7 @@ from tests.support.old_receipts import DATA, OLD, domain, genesis_hash, named
 from tests.support.outside_checkers import (
     FOLDER,
     Case,
-    CheckerAnswer,
+    CheckerResponse,
     ask_javascript,
     ask_pages,
     ask_python,
@@ -145,7 +145,7 @@ def altered_cases(tmp_path_factory: pytest.TempPathFactory) -> dict[Case, tuple[
     return found
 
 
-def differences(altered_cases: dict[Case, tuple[str, str | None]], verdicts: dict[Case, CheckerAnswer]) -> list[str]:
+def differences(altered_cases: dict[Case, tuple[str, str | None]], verdicts: dict[Case, CheckerResponse]) -> list[str]:
     return [
         f"{change}: {verdicts[case]} (we: {reason})"
         for case, (change, reason) in altered_cases.items()

@@ -84,8 +84,8 @@ async def test_wanted_block_contents_must_match_the_header() -> None:
 
 async def test_jump_is_reported_if_contents_become_wanted_during_a_step() -> None:
     validator = OneValidator()
-    answers = chain((False,), repeat(True))
-    follower, told = validator.follow(lambda: next(answers))
+    responses = chain((False,), repeat(True))
+    follower, told = validator.follow(lambda: next(responses))
     assert await follower._step(validator)  # type: ignore[arg-type]
     assert (follower.head.header.number, told) == (1, [None])
 

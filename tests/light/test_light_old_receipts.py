@@ -11,12 +11,12 @@ from light.checking.receipt import InvalidReceipt, Receipt, parse, receipt_docum
 from light.checking.receipt_check import verify_receipt
 from tests.support.forgeries import FORGERIES, forged
 from tests.support.old_receipts import DATA, OLD, ROOT, domain, genesis_hash, named
-from tests.support.outside_checkers import Case, CheckerAnswer, ask_javascript, ask_python
+from tests.support.outside_checkers import Case, CheckerResponse, ask_javascript, ask_python
 from tests.support.receipt_world import encode
 
 OLD_RECEIPTS = [path for path in OLD if json.loads(path.read_text())["format"] == "psephos-receipt"]
 
-Model = Callable[[Case], CheckerAnswer]
+Model = Callable[[Case], CheckerResponse]
 
 
 def test_there_are_old_receipts() -> None:

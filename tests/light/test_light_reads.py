@@ -32,21 +32,21 @@ LIES = pytest.mark.parametrize(
 
 
 class Rpc:
-    """A fake RPC client. The URLs are "0", "1" and so on, and each URL selects that item of `answers`."""
+    """A fake RPC client. The URLs are "0", "1" and so on, and each URL selects that item of `responses`."""
 
-    def __init__(self, answers: tuple[bytes | ValidatorRefusal, ...]) -> None:
-        self._answers = answers
+    def __init__(self, responses: tuple[bytes | ValidatorRefusal, ...]) -> None:
+        self._responses = responses
 
     async def call(self, url: str, *_: object) -> str:
-        answer = self._answers[int(url)]
-        if isinstance(answer, ValidatorRefusal):
-            raise answer
-        return "0x" + answer.hex()
+        response = self._responses[int(url)]
+        if isinstance(response, ValidatorRefusal):
+            raise response
+        return "0x" + response.hex()
 
 
-def reader(*answers: bytes | ValidatorRefusal) -> ChainReader:
-    nodes = [ValidatorNode(str(at), str(at), "") for at in range(len(answers))]
-    return ChainReader(Pool(nodes, cast(Any, Rpc(answers)), DOMAIN, timeout_s=1, probe_interval_s=1), cast(Any, None))
+def reader(*responses: bytes | ValidatorRefusal) -> ChainReader:
+    nodes = [ValidatorNode(str(at), str(at), "") for at in range(len(responses))]
+    return ChainReader(Pool(nodes, cast(Any, Rpc(responses)), DOMAIN, timeout_s=1, probe_interval_s=1), cast(Any, None))
 
 
 @LIES
@@ -77,15 +77,15 @@ async def test_one_honest_validator_shows_that_a_ballot_was_replaced(monkeypatch
         assert first is not None
         assert election is not None
 
-        def answer(found: bool, height: int) -> str:
+        def response(found: bool, height: int) -> str:
             ballot = (0, log[0].nullifier, bytes(32), 0, 0, b"", height)
             return "0x" + encode(["bool", "(uint256,bytes32,bytes32,uint64,uint8,bytes,uint64)"], [found, ballot]).hex()
 
         async def ask_all(_method: str, _parameters: object, read: Any) -> list[Any]:
-            old, wrong = answer(True, first.location.block_number), answer(True, node.chain.head.number)
+            old, wrong = response(True, first.location.block_number), response(True, node.chain.head.number)
             with pytest.raises(RpcFailure):
                 read("0x01")
-            return list(map(read, [old, answer(False, 0), answer(True, node.chain.head.number - 1), wrong]))
+            return list(map(read, [old, response(False, 0), response(True, node.chain.head.number - 1), wrong]))
 
         assert await source.follower.wait_for(node.mine().block.header.number, 30)
         monkeypatch.setattr(source.pool, "ask_all", ask_all)

@@ -1,4 +1,4 @@
-"""Tests the RPC client: its limits on validators' answers, and its behaviour when one validator hangs."""
+"""Tests the RPC client: its limits on validators' responses, and its behaviour when one validator hangs."""
 
 import asyncio
 import contextlib
@@ -19,10 +19,10 @@ from tests.support.records import DOMAIN
 
 
 class Server:
-    """An HTTP server that gives the same answer to every POST. If `hangs` is set, it never answers."""
+    """An HTTP server that gives the same response to every POST. If `hangs` is set, it never answers."""
 
-    def __init__(self, answer: object, *, hangs: bool = False, packed: bool = False) -> None:
-        self._body = orjson.dumps(answer)
+    def __init__(self, response: object, *, hangs: bool = False, packed: bool = False) -> None:
+        self._body = orjson.dumps(response)
         self._hangs, self._packed = hangs, packed
         self.waiting = 0
         self.url = ""
@@ -68,15 +68,15 @@ async def test_hanging_validator_uses_only_its_share_of_connections() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("part_bytes", "parts", "passes"), [(20_000, 30, True), (1, 600, False)])
-async def test_an_answer_may_outlast_the_limit_unless_it_trickles(part_bytes: int, parts: int, passes: bool) -> None:
+async def test_a_response_may_outlast_the_limit_unless_it_trickles(part_bytes: int, parts: int, passes: bool) -> None:
     async def slowly(request: web.Request) -> web.StreamResponse:
-        await (answer := web.StreamResponse()).prepare(request)
+        await (response := web.StreamResponse()).prepare(request)
         with contextlib.suppress(ConnectionError):
             for _ in range(parts):
-                await answer.write(b" " * part_bytes)
+                await response.write(b" " * part_bytes)
                 await asyncio.sleep(0.1)
-            await answer.write(b'{"id": 1, "result": 7}')
-        return answer
+            await response.write(b'{"id": 1, "result": 7}')
+        return response
 
     client, server = RpcClient(connections_max=2), Server({})
     server._post = slowly  # type: ignore[assignment]
@@ -157,7 +157,7 @@ async def test_unreachable_validators_are_asked_only_if_the_rest_are_no_quorum()
         await pool.ask_quorum("m", ())
 
 
-async def test_a_rate_limit_is_not_taken_for_the_answer_that_there_is_none() -> None:
+async def test_a_rate_limit_is_not_taken_for_the_response_that_there_is_none() -> None:
     client = RpcClient(connections_max=2)
     async with Server({"message": "too many requests"}) as proxy:
         with pytest.raises(RpcFailure, match="neither a result nor an error"):
@@ -178,8 +178,8 @@ class Refusing:
         return [ValidatorRefusal(REVERTED, "reverted", 7)]
 
 
-async def test_unreadable_revert_data_counts_as_no_answer() -> None:
-    """The gateway treats unreadable revert data like a missing answer, so that it asks the validators again."""
+async def test_unreadable_revert_data_counts_as_no_response() -> None:
+    """The gateway treats unreadable revert data like a missing response, so that it asks the validators again."""
     chain = ChainReader(cast(Pool, cast(Any, Refusing())), cast(Any, None))
     with pytest.raises(NoValidator, match="too few validators agree"):
         await chain.revert_data(bytes(20), bytes(20), b"", 1)

@@ -340,7 +340,7 @@ def test_a_validator_that_trickles_or_withholds_holds_nobody(
     run(story)
 
 
-def test_a_byzantine_node_that_promises_to_be_done_sooner_gains_only_the_time_of_an_honest_answer() -> None:
+def test_a_byzantine_node_that_promises_to_be_done_sooner_gains_only_the_time_of_an_honest_response() -> None:
     async def story(world: TwoHistories) -> None:
         fill(world, [1_000_000] + [100] * 6)
         shape(world, [QUICK[0], *LOW_BANDWIDTH[1:]])
@@ -446,7 +446,7 @@ def test_a_vote_that_waits_for_the_fixed_block_time_is_no_stall() -> None:
 
 
 def test_a_peer_that_is_listed_many_times_counts_once() -> None:
-    """Otherwise a Byzantine validator would choose how much work each answer of a stalled gateway takes."""
+    """Otherwise a Byzantine validator would choose how much work each response of a stalled gateway takes."""
 
     async def story(world: TwoHistories) -> None:
         world.status = {"peers": [{"address": "0x" + KEYS[0].address.hex()}] * 100}

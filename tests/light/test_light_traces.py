@@ -3,7 +3,7 @@
 import pytest
 
 from light.following.traces import EVENTS_MAX, explain, merge
-from tests.support.traces import answers, dead_proposer, merged, names, split, started
+from tests.support.traces import dead_proposer, merged, names, responses, split, started
 
 
 async def test_a_split_names_who_waits_for_whom() -> None:
@@ -17,7 +17,7 @@ async def test_a_split_names_who_waits_for_whom() -> None:
 @pytest.mark.parametrize("error_ms", [0, -300, 3_600_000])
 async def test_a_wrong_clock_is_set_by_the_others(error_ms: int) -> None:
     net = await dead_proposer()
-    given, first = answers(net, 2), next(iter(names(net)))
+    given, first = responses(net, 2), next(iter(names(net)))
     for event in given[first]["events"]:
         event["timeMs"] = hex(int(event["timeMs"], 16) + error_ms)
     trace = merge(2, names(net), given)
@@ -27,7 +27,7 @@ async def test_a_wrong_clock_is_set_by_the_others(error_ms: int) -> None:
 
 async def test_a_byzantine_node_spoils_only_its_own_lane() -> None:
     net, _ = await started()
-    given, (byzantine, other, *_) = answers(net, 1), names(net)
+    given, (byzantine, other, *_) = responses(net, 1), names(net)
     event = given[byzantine]["events"][0]
     lies: list[object] = [None, 5, "x", [], {}, {"height": "0x2", "events": [event]}]
     wrong: list[object] = [[], {}, 1.5, "<b>", "-0x1", "0x" + "f" * 99]

@@ -60,10 +60,10 @@ async def test_failed_jump_keeps_the_old_validator_sets(monkeypatch: pytest.Monk
     validator = OneValidator(world)
     follower, jumps = follower_of(world, validator)
 
-    async def no_answer(*_: object) -> None:
+    async def no_response(*_: object) -> None:
         raise NotProven("the next validators are not named")
 
-    monkeypatch.setattr(follower, "_advance", no_answer)
+    monkeypatch.setattr(follower, "_advance", no_response)
     with pytest.raises(NotProven):
         await follower._jump(validator)  # type: ignore[arg-type]
     assert (jumps, follower.head.header, len(follower.sets.entries())) == ([], world.headers[0], 1)

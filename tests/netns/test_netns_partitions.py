@@ -44,9 +44,9 @@ class NetworkClient:
 
     async def call(self, name: str, method: str, *parameters: object) -> object:
         body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": list(parameters)}
-        answer = (await self._http.post(self.network.named(name).url, json=body)).json()
-        assert "error" not in answer, answer
-        return answer["result"]
+        response = (await self._http.post(self.network.named(name).url, json=body)).json()
+        assert "error" not in response, response
+        return response["result"]
 
     async def height(self, name: str) -> int:
         return int(str(await self.call(name, "eth_blockNumber")), 16)
@@ -70,8 +70,8 @@ class NetworkClient:
         """Create election 5, in which `vote` casts ballots."""
         election = {"election_id": 5, "title": "Split", "options": ["a", "b"], "kinds": "open"}
         gateway = self.network.named("gateway")
-        answer = await self._http.post(f"{gateway.url}/api/elections", json=election, headers={"prefer": "wait=8"})
-        assert answer.status_code == 201, answer.text
+        response = await self._http.post(f"{gateway.url}/api/elections", json=election, headers={"prefer": "wait=8"})
+        assert response.status_code == 201, response.text
 
     async def vote(self, voter: str) -> httpx.Response:
         body = {"election_id": 5, "voter_id": voter, "choice": 0, "transaction_id": f"t-{voter}"}
@@ -81,8 +81,8 @@ class NetworkClient:
     async def confirmed(self, voter: str) -> bool:
         gateway = self.network.named("gateway")
         query = {"election_id": "5", "transaction_id": f"t-{voter}"}
-        answer = await self._http.get(f"{gateway.url}/api/votes/transaction-status", params=query)
-        return bool(answer.json().get("status") == "confirmed")
+        response = await self._http.get(f"{gateway.url}/api/votes/transaction-status", params=query)
+        return bool(response.json().get("status") == "confirmed")
 
     async def ready(self) -> bool:
         """Whether each validator is connected to the other two, and the gateway is connected to all three."""
@@ -92,8 +92,8 @@ class NetworkClient:
                 assert isinstance(status, dict)
                 if int(str(status["peerCount"]), 16) < 2:
                     return False
-            answer = await self._http.get(f"{self.network.named('gateway').url}/ready")
-            return bool(answer.json().get("level") == 1)
+            response = await self._http.get(f"{self.network.named('gateway').url}/ready")
+            return bool(response.json().get("level") == 1)
         except httpx.HTTPError:
             return False
 
@@ -138,9 +138,9 @@ async def test_majority_continues_when_one_validator_is_cut_off(namespaces: Name
         for number in range(3):  # validators 1 and 2 still make blocks
             transaction = await wire.send("validator-1")
             await wire.final("validator-2", transaction, GOES_ON_S)
-            answer = await wire.vote(f"cut-off-{number}")  # the gateway reaches only validator-3
-            assert answer.status_code == 202, answer.text
-            assert answer.json()["status"] == "pending"
+            response = await wire.vote(f"cut-off-{number}")  # the gateway reaches only validator-3
+            assert response.status_code == 202, response.text
+            assert response.json()["status"] == "pending"
         assert await wire.height("validator-2") >= height + 3
         assert await wire.height("validator-3") == height
         namespaces.heal()
@@ -156,8 +156,8 @@ async def test_chain_halts_until_isolated_validators_reconnect(namespaces: Names
         namespaces.split(["validator-1", "gateway"], ["validator-2"], ["validator-3", "bootnode"])
         await asyncio.sleep(DEAD_PEER_S)
         heights = [await wire.height(f"validator-{number}") for number in (1, 2, 3)]
-        answer = await wire.vote("alone")
-        assert answer.status_code == 202, answer.text
+        response = await wire.vote("alone")
+        assert response.status_code == 202, response.text
         transaction = await wire.send("validator-2")
         await asyncio.sleep(DEAD_PEER_S)  # rounds pass, but no validator can decide alone
         assert [await wire.height(f"validator-{number}") for number in (1, 2, 3)] == heights

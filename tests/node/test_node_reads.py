@@ -1,4 +1,4 @@
-"""Reads never wait for a write: a block that is written slowly delays no answer."""
+"""Reads never wait for a write: a block that is written slowly delays no response."""
 
 import asyncio
 import threading

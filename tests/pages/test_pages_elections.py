@@ -257,13 +257,13 @@ def test_voting_page_waits_for_a_ballot_that_another_gateway_may_hold(network: C
     create_by_http(network, 9_055, title="Tea?", options=["yes", "no"])
     voter = open_page(f"{network.gateway_url}/v/9055#{CODE}", viewport=PHONE)
     late = {"code": "election-not-open", "state": "delivering", "detail": "The election has closed."}
-    first_answers = [(202, {"status": "pending"}), (409, late)]
+    first_responses = [(202, {"status": "pending"}), (409, late)]
 
     def balance(route: Route) -> None:
-        if not first_answers:
+        if not first_responses:
             route.continue_()
             return
-        status, body = first_answers.pop(0)
+        status, body = first_responses.pop(0)
         route.fulfill(status=status, json=body)
 
     voter.route("**/ballot", balance)

@@ -50,8 +50,8 @@ def batch(lan: Cluster) -> str:
 def vote(lan: Cluster) -> dict[str, Any]:
     """Cast a vote, wait until it is final, and return the gateway's response."""
     body = {"voter_id": "ann", "election_id": 1, "choice": 0}
-    answer = lan.http.post(f"{lan.gateway_url}/api/votes/submit", json=body, headers={"Prefer": "wait=20"})
-    found: dict[str, Any] = answer.raise_for_status().json()
+    response = lan.http.post(f"{lan.gateway_url}/api/votes/submit", json=body, headers={"Prefer": "wait=20"})
+    found: dict[str, Any] = response.raise_for_status().json()
     return found
 
 
@@ -133,9 +133,9 @@ def test_node_serves_its_own_status_page(lan: Cluster, open_page: OpenPage) -> N
 
     def still(route: Route) -> None:
         """Serve the page without its `refresh` header, so that it does not reload during the check."""
-        answer = route.fetch()
-        headers = {name: value for name, value in answer.headers.items() if name != "refresh"}
-        route.fulfill(response=answer, headers=headers)
+        response = route.fetch()
+        headers = {name: value for name, value in response.headers.items() if name != "refresh"}
+        route.fulfill(response=response, headers=headers)
 
     page.route("**/*", still)
     page.reload()

@@ -125,11 +125,11 @@ def test_page_of_a_batch_shows_the_chains_anchor_in_place_of_one_that_waited(
     expect(page.get_by_text("Final.", exact=True)).to_be_visible()
     final = network.http.get(f"{network.gateway_url}/v1/anchor/{batch}").json()
     refused = {"merkle_root": "bb" * 32, "reason": "AnchorExists"}
-    answers = [
+    responses = [
         final | {"status": "processing", "merkle_root": "bb" * 32, "anchored_at": None},
         final | {"refused": refused, "network": "polygon", "block_number": 77},
     ]
-    page.route(f"**/v1/anchor/{batch}", lambda route: route.fulfill(json=answers.pop(0)))
+    page.route(f"**/v1/anchor/{batch}", lambda route: route.fulfill(json=responses.pop(0)))
     page.reload()
     expect(page.get_by_text("was sent here and refused")).to_contain_text("bbbb")
     expect(page.locator("#facts")).to_contain_text("aaaa")

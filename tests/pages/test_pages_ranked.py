@@ -136,13 +136,13 @@ def check_sheet(sheet: Page) -> None:
 def shown_with(sheet: Page, change: Callable[[dict[str, Any]], object]) -> None:
     """Load the sheet again, from a gateway whose results `change` has altered."""
 
-    def answer(route: Route) -> None:
+    def respond(route: Route) -> None:
         results = route.fetch().json()
         change(results)
         route.fulfill(body=json.dumps(results), content_type="application/json")
 
     sheet.unroute_all(behavior="ignoreErrors")
-    sheet.route("**/api/votes/results*", answer)
+    sheet.route("**/api/votes/results*", respond)
     sheet.reload()
 
 

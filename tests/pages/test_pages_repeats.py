@@ -45,13 +45,13 @@ def test_the_same_election_twice_makes_two_where_an_id_is_above_the_count(
     assert list(rolls.values()) == [1, 1]
 
 
-def test_a_lost_answer_makes_no_second_election(network: Cluster, open_page: OpenPage) -> None:
-    def lose_the_answer(route: Route) -> None:
+def test_a_lost_response_makes_no_second_election(network: Cluster, open_page: OpenPage) -> None:
+    def lose_the_response(route: Route) -> None:
         route.fetch()
         route.abort()
 
     before, form = count_of(network), form_of(network, open_page)
-    form.route("**/api/elections", lose_the_answer, times=2)
+    form.route("**/api/elections", lose_the_response, times=2)
     submit(form, "Lost?", ["yes", "no"], 1, secret=False)
     assert list(rolls_of(network, [form]).values()) == [1]
     assert count_of(network) == before + 1

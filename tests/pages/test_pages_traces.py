@@ -13,8 +13,8 @@ pytestmark = pytest.mark.pages
 
 def vote(network: Cluster, wait_s: int) -> int | None:
     body, headers = {"voter_id": str(uuid.uuid4()), "election_id": 1, "choice": 0}, {"prefer": f"wait={wait_s}"}
-    answer = network.http.post(f"{network.gateway_url}/api/votes/submit", json=body, headers=headers)
-    return dict[str, int](answer.json()).get("block_number")
+    response = network.http.post(f"{network.gateway_url}/api/votes/submit", json=body, headers=headers)
+    return dict[str, int](response.json()).get("block_number")
 
 
 def test_the_block_after_a_dead_proposer_shows_the_round_change(network: Cluster, open_page: OpenPage) -> None:

@@ -11,7 +11,7 @@ from chain.block import decode_header
 from gateway.api.operations import adapter_of
 from gateway.config import ApiKeyConfig, ElectionsConfig
 from portal.explorer import lookups
-from portal.explorer.answers import BlockPage
+from portal.explorer.responses import BlockPage
 from tests.support.gateway_network import Caller, Network, key_for, until
 
 
@@ -27,7 +27,7 @@ async def anchored(api: Caller) -> str:
 
 
 async def cast(api: Caller, voter: str, **more: Any) -> dict[str, Any]:
-    """Cast a vote, and return the answer when it is final."""
+    """Cast a vote, and return the response when it is final."""
     vote: dict[str, Any] = (await api.vote(voter, wait=30, **more)).json()
     assert vote["status"] == "confirmed"
     return vote

@@ -12,7 +12,7 @@ import pytest
 from gateway.api.operations import adapter_of
 from gateway.config import PagesConfig
 from portal.explorer import live
-from portal.explorer.answers import LiveMessage
+from portal.explorer.responses import LiveMessage
 from serving.admission.fairness import FairSlots
 from tests.support.gateway_network import Caller, Network
 

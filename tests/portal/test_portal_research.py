@@ -32,9 +32,9 @@ async def network(tmp_path: Path) -> AsyncIterator[Network]:
 
 
 async def shown(api: Caller, transaction: Transaction, **headers: str) -> dict[str, Any]:
-    answer = await api.get(f"/api/transactions/{hex_of(transaction.hash)}", headers=headers)
-    assert answer.status_code == 200, answer.text
-    return dict(answer.json())
+    response = await api.get(f"/api/transactions/{hex_of(transaction.hash)}", headers=headers)
+    assert response.status_code == 200, response.text
+    return dict(response.json())
 
 
 async def test_a_transaction_shows_input_events_created_contract_and_revert_reason(network: Network) -> None:

@@ -22,9 +22,9 @@ READING = [one for one in OPERATIONS if one.method == "GET" and one.path != "/ap
 
 async def cast(api: Caller) -> dict[str, Any]:
     vote = {"voter_id": "ann", "election_id": 1, "encrypted_vote": SEALED, "transaction_id": "vote-17"}
-    answer = await api.post("/api/votes/submit", vote, Prefer="wait=20", **KEYED)
-    assert answer.status_code == 200
-    return dict(answer.json())
+    response = await api.post("/api/votes/submit", vote, Prefer="wait=20", **KEYED)
+    assert response.status_code == 200
+    return dict(response.json())
 
 
 async def ask(api: Caller, one: Operation, values: dict[str, object], headers: dict[str, str]) -> str:

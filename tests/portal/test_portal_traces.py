@@ -11,7 +11,7 @@ from light.following.traces import KINDS, Event, event_view, explain, merge
 from portal.diagram import PLOT, draw, drawing
 from portal.explorer import traces
 from tests.support.gateway_network import Network, until
-from tests.support.traces import answers, names, started
+from tests.support.traces import names, responses, started
 
 
 def test_quick_steps_have_room_after_a_long_stand() -> None:
@@ -33,7 +33,7 @@ def test_steps_that_are_all_slow_keep_one_scale() -> None:
 
 async def test_two_proposals_and_a_fork_are_shown() -> None:
     net, _ = await started()
-    given = answers(net, 1)
+    given = responses(net, 1)
     assert "FORK" not in draw(merge(1, names(net), given))
     for event in next(iter(given.values()))["events"]:
         event["blockHash"] = "0x" + "ab" * 32
@@ -78,9 +78,9 @@ async def test_callers_share_drawings_and_their_number_is_limited(
         network.node.mine()
     async with network.gateway() as (running, api):
         await until(lambda: running.follower.head.header.number == 4 and running.health.level() == 1, "all are known")
-        for answer in await asyncio.gather(*(api.get("/api/traces/4") for _ in range(10))):
-            assert answer.json()["diagram"][0]["tag"] == "svg"
-            assert "no trace from validator-2:" in answer.json()["says"][-1]
+        for response in await asyncio.gather(*(api.get("/api/traces/4") for _ in range(10))):
+            assert response.json()["diagram"][0]["tag"] == "svg"
+            assert "no trace from validator-2:" in response.json()["says"][-1]
         assert (await api.get("/api/traces/1")).json()["diagram"] == []
         assert calls.count("poa_getTrace") == 1
         codes = [(await api.get(f"/api/traces/{one}")).status_code for one in ("pending", 3, 0, 6, "x")]

@@ -321,20 +321,20 @@ class TestMerkle:
 
 
 class Site:
-    """A fake gateway that serves an election's log to the monitor. `answers` maps each URL path to its response."""
+    """A fake gateway that serves an election's log to the monitor. `responses` maps each URL path to its response."""
 
     def __init__(self, url: str) -> None:
         self.url = url
-        self.answers: dict[str, bytes] = {}
+        self.responses: dict[str, bytes] = {}
 
     def show(self, world: World, election: int, old_size: int | None = None) -> None:
         head = world.head(election)
-        self.answers = {f"/log/{election}/head": encode(head_document(head))}
+        self.responses = {f"/log/{election}/head": encode(head_document(head))}
         if old_size is not None:
             hashes = [log.leaf_hash(leaf) for leaf in leaves_of(world, election)]
             proof = _consistency(hashes, old_size, head.size)
             path = f"/log/{election}/proof/consistency?from={old_size}&to={head.size}"
-            self.answers[path] = json.dumps({"proof": ["0x" + part.hex() for part in proof]}).encode()
+            self.responses[path] = json.dumps({"proof": ["0x" + part.hex() for part in proof]}).encode()
 
 
 def leaves_of(world: World, election: int) -> list[bytes]:
@@ -351,7 +351,7 @@ def serving() -> Iterator[Site]:
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            body = site.answers.get(self.path)
+            body = site.responses.get(self.path)
             self.send_response(404 if body is None else 200)
             self.send_header("Content-Length", str(len(body or b"")))
             self.end_headers()
@@ -483,7 +483,7 @@ class TestMonitor:
     def test_invalid_heads_are_rejected(self, watch: Watch, site: Site) -> None:
         world = grown(3)
         site.show(world, 1)
-        honest = json.loads(site.answers["/log/1/head"])
+        honest = json.loads(site.responses["/log/1/head"])
         for change in (
             {"log": honest["log"] | {"size": 4}},
             {
@@ -492,15 +492,15 @@ class TestMonitor:
             },
             {"chainId": 5},
         ):
-            site.answers["/log/1/head"] = encode(honest | change)
+            site.responses["/log/1/head"] = encode(honest | change)
             assert watch.look() == 1
         world.create(2)
-        site.answers["/log/1/head"] = encode(head_document(world.head(2)))
+        site.responses["/log/1/head"] = encode(head_document(world.head(2)))
         assert watch.look() == 1
-        site.answers["/log/1/head"] = encode(receipt_document(world.receipt(make_ballot(1, 1), 1)))
+        site.responses["/log/1/head"] = encode(receipt_document(world.receipt(make_ballot(1, 1), 1)))
         assert watch.look() == 1
 
-    def test_missing_answer_gives_no_verdict(self, watch: Watch, site: Site) -> None:
+    def test_missing_response_gives_no_verdict(self, watch: Watch, site: Site) -> None:
         assert watch.look() == 2
         site.show(grown(3), 1)
         assert watch.look() == 0
@@ -513,9 +513,9 @@ class TestMonitor:
         site.show(grown(3), 1)
         assert watch.look() == 0
         site.show(grown(3, 8), 1, 3)
-        (path,) = (path for path in site.answers if "consistency" in path)
+        (path,) = (path for path in site.responses if "consistency" in path)
         for proof in (b"{}", b"[]", b'{"proof": ["0x00"]}', b'{"proof": [5]}', b'{"proof": []}'):
-            site.answers[path] = proof
+            site.responses[path] = proof
             assert watch.look() == 1
 
     def test_state_file_pins_the_network_and_must_be_intact(self, watch: Watch, site: Site) -> None:

@@ -17,7 +17,7 @@ from psephos.healthcheck import BINDS, Unhealthy, endpoint, find_config, main
 SCRIPT = Path(__file__).resolve().parents[2] / "deploy/compose/healthcheck.sh"
 
 
-class Answers(BaseHTTPRequestHandler):
+class HealthHandler(BaseHTTPRequestHandler):
     """Answers /health with the server's `status` (200 by default), and /ready with the next of its `readiness`."""
 
     def do_GET(self) -> None:
@@ -33,7 +33,7 @@ class Answers(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def server() -> Iterator[HTTPServer]:
-    one = HTTPServer(("127.0.0.1", 0), Answers)
+    one = HTTPServer(("127.0.0.1", 0), HealthHandler)
     thread = threading.Thread(target=one.serve_forever, kwargs={"poll_interval": 0.05})
     thread.start()
     yield one
@@ -79,10 +79,10 @@ def test_under_compose_a_process_must_get_ready_once_and_then_only_live(
     assert (main(["--when-ready"]), capsys.readouterr().out) == (1, "")
 
     (tmp_path / "note").touch()  # as such a failure leaves it
-    answers = iter([503, 200])
-    server.readiness = itertools.chain(answers, itertools.repeat(503))  # type: ignore[attr-defined]
+    responses = iter([503, 200])
+    server.readiness = itertools.chain(responses, itertools.repeat(503))  # type: ignore[attr-defined]
     assert is_healthy()
-    assert list(answers) == []
+    assert list(responses) == []
     assert is_healthy(), "a quorum that is lost later does not count"
     assert not is_healthy(str(server.server_port)), "it has no /metrics"
     server.status = 503  # type: ignore[attr-defined]

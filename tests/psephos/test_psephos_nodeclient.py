@@ -1,4 +1,4 @@
-"""Tests how the command line waits for a transaction, and reads answers."""
+"""Tests how the command line waits for a transaction, and reads responses."""
 
 import gzip
 import itertools
@@ -9,22 +9,22 @@ import httpx
 import pytest
 
 from chain.errors import CommandError
-from psephos.helpers.gatewayclient import ANSWER_BYTES_MAX, GatewayClient
+from psephos.helpers.gatewayclient import RESPONSE_BYTES_MAX, GatewayClient
 from psephos.helpers.nodeclient import NodeClient
 from serving.network.fetching import fetch
 
 
 def test_the_wait_for_a_receipt_outlasts_a_restart_and_a_rate_limit() -> None:
     receipt = {"status": "0x1", "logs": []}
-    answers = [None, {"error": {"message": "too many requests"}}, {"result": None}, {"result": receipt}]
+    responses = [None, {"error": {"message": "too many requests"}}, {"result": None}, {"result": receipt}]
 
-    def answer(_: httpx.Request) -> httpx.Response:
-        if (body := answers.pop(0)) is None:
+    def respond(_: httpx.Request) -> httpx.Response:
+        if (body := responses.pop(0)) is None:
             raise httpx.ConnectError("refused")
         return httpx.Response(200, json=body)
 
     with closing(NodeClient("http://127.0.0.1:8001")) as client:
-        client._http = httpx.Client(transport=httpx.MockTransport(answer))
+        client._http = httpx.Client(transport=httpx.MockTransport(respond))
         assert client._receipt("0x01") == receipt
 
 
@@ -33,14 +33,14 @@ def test_the_wait_for_a_receipt_outlasts_a_restart_and_a_rate_limit() -> None:
     [(bytes(101), {}, "more than 100 bytes"), (gzip.compress(b"{}"), {"Content-Encoding": "gzip"}, "is compressed")],
     ids=["long", "compressed"],
 )
-def test_an_answer_cannot_fill_the_memory(content: bytes, headers: dict[str, str], reason: str) -> None:
+def test_a_response_cannot_fill_the_memory(content: bytes, headers: dict[str, str], reason: str) -> None:
     transport = httpx.MockTransport(lambda _: httpx.Response(200, content=content, headers=headers))
     with httpx.Client(transport=transport) as client, pytest.raises(httpx.ReadError, match=reason):
         fetch(client, "GET", "http://127.0.0.1:8001", 100)
 
 
 def test_a_gateway_cannot_fill_the_memory() -> None:
-    transport = httpx.MockTransport(lambda _: httpx.Response(200, content=b"{}" + b" " * ANSWER_BYTES_MAX))
+    transport = httpx.MockTransport(lambda _: httpx.Response(200, content=b"{}" + b" " * RESPONSE_BYTES_MAX))
     with closing(GatewayClient("http://127.0.0.1:8000")) as client:
         client._http = httpx.Client(transport=transport)
         with pytest.raises(CommandError, match="has more than"):
@@ -48,7 +48,7 @@ def test_a_gateway_cannot_fill_the_memory() -> None:
 
 
 @pytest.mark.parametrize(("parts", "is_read"), [([4_000] * 60, True), ([10**6] + [2_000] * 60, False)])
-def test_an_answer_may_take_long_but_not_trickle(
+def test_a_response_may_take_long_but_not_trickle(
     parts: list[int], is_read: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """One part comes each second. A quick beginning buys no time in advance."""
@@ -64,7 +64,7 @@ def test_an_answer_may_take_long_but_not_trickle(
 def test_a_change_is_awaited_while_the_network_works(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(f"{GatewayClient.__module__}.AGAIN_S", 0)
     pending = {"status": "pending", "level": 2}
-    answers = [
+    responses = [
         pending,
         pending | {"status": "confirmed"},
         {"state": "open", "repeated": True},
@@ -72,7 +72,7 @@ def test_a_change_is_awaited_while_the_network_works(monkeypatch: pytest.MonkeyP
         pending | {"level": 3, "warning": "why"},
     ]
     with closing(GatewayClient("http://127.0.0.1:8000")) as client:
-        client._http = httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200, json=answers.pop(0))))
+        client._http = httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200, json=responses.pop(0))))
         assert client.post("/api/elections", {}) == {"state": "open", "repeated": False}
         with pytest.raises(CommandError, match=r"no final result after \d+ s: why"):
             client.post("/api/elections", {})

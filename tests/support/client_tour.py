@@ -1,7 +1,7 @@
 """A program that holds an election and anchors a batch with the `psephos_client` of either release.
 
 Arguments: the release's source folder, a gateway's URL, and an unused election id. It leaves BALLOTS ballots and one
-anchor on the chain, and exits with an error if any answer is wrong.
+anchor on the chain, and exits with an error if any response is wrong.
 """
 
 import inspect

@@ -71,8 +71,10 @@ def vote(page: Page, option: str) -> None:
 def cast_by_http(link: str, answers: list[Any]) -> None:
     """Vote with the code in a slip's link, without a browser."""
     body = {"code": link.partition("#")[2], "transaction_id": link[-8:], "answers": answers}
-    answer = httpx.post(f"{api_of(link)}/ballot", json=body, headers={"Prefer": "wait=30"}, timeout=60, trust_env=False)
-    assert answer.status_code in (200, 202), answer.text
+    response = httpx.post(
+        f"{api_of(link)}/ballot", json=body, headers={"Prefer": "wait=30"}, timeout=60, trust_env=False
+    )
+    assert response.status_code in (200, 202), response.text
 
 
 def confirm(page: Page, name: str) -> None:

@@ -186,12 +186,12 @@ class Node:
                 network.crash(self)
                 return []
             self.disk.guard += record
-        answers: list[Event] = []
+        responses: list[Event] = []
         for unsigned in ready.sign:
             message = unsigned.signed(self.key.sign(unsigned.digest(network.signers.domain)))
             network.watch(self, message)
             network.broadcast(self, message)
-            answers.append(MessageReceived(message, self.key.address))
+            responses.append(MessageReceived(message, self.key.address))
             if network.crashes_now():
                 network.crash(self)
                 return []
@@ -199,16 +199,16 @@ class Node:
             network.broadcast(self, send.message, send.to)
         if ready.build is not None:
             block = Block(make_header(self.head, self.key.address, salt=network.random.getrandbits(32)))
-            answers.append(Built(ready.build.height, ready.build.round, block))
-        answers.extend(Validated(validate.block.hash, True) for validate in ready.validate)
+            responses.append(Built(ready.build.height, ready.build.round, block))
+        responses.extend(Validated(validate.block.hash, True) for validate in ready.validate)
         self.evidence.extend(ready.evidence)
         if ready.decided is not None:
-            answers.extend(self.append(ready.decided.block, ready.decided.certificate))
+            responses.extend(self.append(ready.decided.block, ready.decided.certificate))
         if ready.behind is not None:
             network.after(5, partial(network.fetch, self, ready.behind.peer))
         for lagging in ready.lagging:
             network.after(5, partial(network.fetch, network.node_of(lagging.peer), self.key.address))
-        return answers
+        return responses
 
     def append(self, block: Block, certificate: Certificate) -> list[Event]:
         network = self.network

@@ -19,7 +19,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 EPOCH_S = 1_750_000_000  # the Unix time at which each run begins
-PASS_S = 0.000_01  # what a pass of the loop takes while sockets are open, so that no answer comes in zero time
+PASS_S = 0.000_01  # what a pass of the loop takes while sockets are open, so that no response comes in zero time
 # Linux delivers a loopback packet during the call that sends it. Other systems need a moment of real time.
 LOOPBACK_S = 0 if sys.platform == "linux" else 0.002
 

@@ -55,11 +55,11 @@ class ValidatorProxy:
         self._server: asyncio.Server | None = None
         self.port = 0
         self.alive = True
-        self.delay_s = 0.0  # how long each answer is on its way
+        self.delay_s = 0.0  # how long each response is on its way
         self.drops_transactions = False  # accepts transactions, but loses them
         self.hangs = False  # accepts calls, but never answers
         self.tamper: Tamper | None = None
-        self.junk: bytes | None = None  # the answer to every call, if set
+        self.junk: bytes | None = None  # the response to every call, if set
 
     async def start(self) -> None:
         # Not httpx: a request that is cancelled while its pool closes old connections leaves the rest of them open.
@@ -81,7 +81,7 @@ class ValidatorProxy:
 
     async def _post(self, request: web.Request) -> web.Response:
         if self._is_reachable():
-            response = await self._answer(request)
+            response = await self._respond(request)
             if self.delay_s:
                 await asyncio.sleep(self.delay_s)
             if self._is_reachable():  # a cut also ends the long polls that began before it
@@ -93,7 +93,7 @@ class ValidatorProxy:
     def _is_reachable(self) -> bool:
         return self.alive and not self._is_down()
 
-    async def _answer(self, request: web.Request) -> web.Response:
+    async def _respond(self, request: web.Request) -> web.Response:
         document = orjson.loads(await request.read())
         if self.hangs:
             await asyncio.Event().wait()
@@ -101,18 +101,18 @@ class ValidatorProxy:
             return web.Response(body=self.junk, content_type="application/json")
         calls = document if isinstance(document, list) else [document]
         if self.drops_transactions and calls[0]["method"] == "eth_sendRawTransaction":
-            answers: Any = [{"jsonrpc": "2.0", "id": call["id"], "result": "0x" + "00" * 32} for call in calls]
+            rpc_responses: Any = [{"jsonrpc": "2.0", "id": call["id"], "result": "0x" + "00" * 32} for call in calls]
         else:
             headers = {"X-Request-Id": request.headers.get("X-Request-Id", "")}
             async with self._client.post(self.behind, json=document, headers=headers) as response:
-                answers = await response.json() if isinstance(document, list) else [await response.json()]
-        for call, answer in zip(calls, answers, strict=True):
+                rpc_responses = await response.json() if isinstance(document, list) else [await response.json()]
+        for call, rpc_response in zip(calls, rpc_responses, strict=True):
             if call["method"] == "poa_status":
-                assert "result" in answer, answer
-                answer["result"]["address"] = self.address
-            if self.tamper is not None and "result" in answer:
-                answer["result"] = self.tamper(call["method"], answer["result"])
-        return web.json_response(answers if isinstance(document, list) else answers[0])
+                assert "result" in rpc_response, rpc_response
+                rpc_response["result"]["address"] = self.address
+            if self.tamper is not None and "result" in rpc_response:
+                rpc_response["result"] = self.tamper(call["method"], rpc_response["result"])
+        return web.json_response(rpc_responses if isinstance(document, list) else rpc_responses[0])
 
 
 def validators_at(proxies: Iterable[ValidatorProxy]) -> tuple[ValidatorConfig, ...]:
@@ -124,7 +124,7 @@ def validators_at(proxies: Iterable[ValidatorProxy]) -> tuple[ValidatorConfig, .
 
 
 class OpenApiChecker:
-    """Checks each answer against the OpenAPI document."""
+    """Checks each response against the OpenAPI document."""
 
     def __init__(self) -> None:
         self._document = documentation.openapi(OPERATIONS, body_bytes_max=1)
@@ -136,15 +136,15 @@ class OpenApiChecker:
         ]
         self._validators: dict[tuple[str, str, str, str], jsonschema_rs.Draft202012Validator] = {}
 
-    def check(self, answer: httpx.Response) -> None:
-        """Fail if the answer's status, media type or schema is not documented."""
-        method, path = answer.request.method.lower(), answer.request.url.path
+    def check(self, response: httpx.Response) -> None:
+        """Fail if the response's status, media type or schema is not documented."""
+        method, path = response.request.method.lower(), response.request.url.path
         template = next((template for pattern, template in self._paths if pattern.match(path)), None)
         if template is None or method not in self._document["paths"][template]:
             return
         replies = self._document["paths"][template][method]["responses"]
-        status, media_type = str(answer.status_code), answer.headers["content-type"].partition(";")[0]
-        assert status in replies, f"{method} {path}: {status} is not documented: {answer.text[:300]}"
+        status, media_type = str(response.status_code), response.headers["content-type"].partition(";")[0]
+        assert status in replies, f"{method} {path}: {status} is not documented: {response.text[:300]}"
         assert media_type in replies[status]["content"], f"{method} {path}: {status} {media_type}"
         if "json" not in media_type:
             return
@@ -153,18 +153,18 @@ class OpenApiChecker:
             schema = replies[status]["content"][media_type]["schema"]
             whole = {"allOf": [schema], "components": self._document["components"]}
             self._validators[key] = jsonschema_rs.Draft202012Validator(whole)
-        faults = [str(fault) for fault in self._validators[key].iter_errors(answer.json())]
-        assert not faults, f"{method} {path} {status}: {faults} in {answer.text[:500]}"
+        faults = [str(fault) for fault in self._validators[key].iter_errors(response.json())]
+        assert not faults, f"{method} {path} {status}: {faults} in {response.text[:500]}"
 
 
 @cache
 def openapi_checker() -> OpenApiChecker:
-    """The checker of answers, shared by all tests."""
+    """The checker of responses, shared by all tests."""
     return OpenApiChecker()
 
 
 class Caller:
-    """Calls one gateway's HTTP API, and checks each answer against the OpenAPI document."""
+    """Calls one gateway's HTTP API, and checks each response against the OpenAPI document."""
 
     def __init__(self, client: httpx.AsyncClient, url: str) -> None:
         self._client, self.url = client, url
@@ -173,19 +173,19 @@ class Caller:
         """Send a GET request. Parameters that are None are left out; `headers` are sent as headers."""
         headers: Any = query.pop("headers", None)
         params = {name: str(value) for name, value in query.items() if value is not None}
-        answer = await self._client.get(self.url + path, params=params, headers=headers)
-        openapi_checker().check(answer)
-        return answer
+        response = await self._client.get(self.url + path, params=params, headers=headers)
+        openapi_checker().check(response)
+        return response
 
     async def post(self, path: str, body: object = None, **headers: str) -> httpx.Response:
         if body is None:
-            answer = await self._client.post(self.url + path, headers=headers)
+            response = await self._client.post(self.url + path, headers=headers)
         else:
             headers = {"Content-Type": "application/json"} | headers
             content = body if isinstance(body, bytes) else orjson.dumps(body)
-            answer = await self._client.post(self.url + path, content=content, headers=headers)
-        openapi_checker().check(answer)
-        return answer
+            response = await self._client.post(self.url + path, content=content, headers=headers)
+        openapi_checker().check(response)
+        return response
 
     async def vote(self, voter: object, choice: object = 0, *, wait: float = 5, **more: object) -> httpx.Response:
         body = {"voter_id": voter, "election_id": 1, "choice": choice} | more

@@ -41,9 +41,9 @@ UNCOUNTED_OPEN_S = 40
 LEFT_OUT = ("logs", "run", "LOG", "LOG.old", "metrics.url", "operators.url")
 
 
-def done(answer: httpx.Response, status: int = 200) -> Any:
-    assert answer.status_code == status, answer.text
-    return answer.json()
+def done(response: httpx.Response, status: int = 200) -> Any:
+    assert response.status_code == status, response.text
+    return response.json()
 
 
 class Maker:

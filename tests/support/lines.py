@@ -34,8 +34,8 @@ class Line:
         self._up, self._down = asyncio.Lock(), asyncio.Lock()
         self._idle_connections = 0
 
-    async def carry(self, body: bytes, transfer: Transfer, answer: Callable[[], Awaitable[Any]]) -> Any:
-        """Send a request, let the host `answer` it, and bring that back."""
+    async def carry(self, body: bytes, transfer: Transfer, respond: Callable[[], Awaitable[Any]]) -> Any:
+        """Send a request, call `respond`, and bring the host's response back."""
         if self._idle_connections:
             self._idle_connections -= 1
         else:
@@ -46,10 +46,10 @@ class Line:
         await asyncio.sleep(self.round_trip_s / 2)
         if self.trickle and any(method.encode() in body for method in self.trickle.methods or [""]):
             await _trickle(self.trickle, transfer)
-        document = await answer()
+        document = await respond()
         await asyncio.sleep(self.round_trip_s / 2)
         await self._send(self._down, HEADERS_BYTES)
-        transfer.note_answer(length := len(orjson.dumps(document)))
+        transfer.note_response(length := len(orjson.dumps(document)))
         for size in self._parts(length):
             await self._send(self._down, size)
             self.down_bytes += size
@@ -67,7 +67,7 @@ class Line:
 
 
 async def _trickle(trickle: Trickle, transfer: Transfer) -> None:
-    transfer.note_answer(trickle.announced_bytes)
+    transfer.note_response(trickle.announced_bytes)
     while trickle.announced_bytes is None or transfer.received_bytes < trickle.announced_bytes:
         await asyncio.sleep(0.2)
         is_slowed = transfer.receiving_s > trickle.slows_after_s

@@ -279,7 +279,7 @@ class RpcFailure(Exception):
 
 
 class Caller:
-    """A JSON-RPC client that gives tests the raw answers."""
+    """A JSON-RPC client that gives tests the raw responses."""
 
     def __init__(self, client: httpx.AsyncClient, url: str) -> None:
         self.url = url
@@ -288,13 +288,13 @@ class Caller:
     async def __call__(self, method: str, *params: Any) -> Any:
         """Call a method; return its result. Raises RpcFailure."""
         response = await self.post({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
-        answer = response.json()
-        assert answer["jsonrpc"] == "2.0"
-        assert answer["id"] == 1
-        if "error" in answer:
-            assert "result" not in answer
-            raise RpcFailure(answer["error"])
-        return answer["result"]
+        document = response.json()
+        assert document["jsonrpc"] == "2.0"
+        assert document["id"] == 1
+        if "error" in document:
+            assert "result" not in document
+            raise RpcFailure(document["error"])
+        return document["result"]
 
     async def post(self, document: Any) -> httpx.Response:
         """Post a JSON document unchanged."""

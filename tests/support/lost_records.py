@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from connectors.publish.config import PublishConfig
 from gateway.messages.requests import read_vote
-from gateway.messages.responses import VoteAnswer
+from gateway.messages.responses import VoteResponse
 from gateway.service import Gateway
-from gateway.votes.casting import answer_for, cast_vote
+from gateway.votes.casting import cast_vote, response_for
 from light.checking.records import Anchor
 from light.following.follower import Follower
 from light.following.pool import Pool, ValidatorStatus
@@ -32,11 +32,11 @@ class Case(NamedTuple):
     keeps_head: bool = True  # whether the gateway that is rewound still has its verified.json
 
 
-async def vote(gateway: Gateway, voter: str, election: int = 1, wait_s: float = BOUND_S) -> VoteAnswer:
+async def vote(gateway: Gateway, voter: str, election: int = 1, wait_s: float = BOUND_S) -> VoteResponse:
     request = read_vote({"voter_id": voter, "election_id": election, "choice": 0, "transaction_id": voter})
     cast = await cast_vote(gateway, request)
     await cast.entry.final(wait_s)
-    return await answer_for(gateway, cast)
+    return await response_for(gateway, cast)
 
 
 async def lose_records(world: TwoHistories, case: Case, *, is_declared: bool = True) -> int:
@@ -80,9 +80,9 @@ async def reaches_head(world: TwoHistories, follower: Follower) -> None:
     await soon(lambda: follower.caught_up and follower.head.header.number == world.height, "the true head", BOUND_S)
 
 
-def assert_confirmed(world: TwoHistories, answer: VoteAnswer) -> None:
-    assert answer["status"] == "confirmed"
-    assert world.is_true(answer["block_number"] or 0, bytes.fromhex((answer["block_hash"] or "")[2:]))
+def assert_confirmed(world: TwoHistories, response: VoteResponse) -> None:
+    assert response["status"] == "confirmed"
+    assert world.is_true(response["block_number"] or 0, bytes.fromhex((response["block_hash"] or "")[2:]))
 
 
 def publish_config(world: TwoHistories) -> PublishConfig:

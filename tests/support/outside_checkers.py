@@ -24,7 +24,7 @@ PAGES = ROOT / "portal" / "static" / "lib"
 # A checker's arguments: a receipt, the hash of block 0, and a checkpoint. The checker in the web pages also accepts
 # a publication instead of the checkpoint.
 Case = tuple[str, ...]
-CheckerAnswer = tuple[bool, str]  # (is valid, output)
+CheckerResponse = tuple[bool, str]  # (is valid, output)
 
 # One process checks all cases, since Node.js starts slowly. Node.js runs a module only on its first import, so the
 # driver appends a different number to the module's name for each case.
@@ -67,7 +67,7 @@ console.log(JSON.stringify(answers))
 """
 
 
-def ask_pages(cases: Iterable[Case], recoveries: Iterable[RecoveryPoint] = ()) -> dict[Case, CheckerAnswer]:
+def ask_pages(cases: Iterable[Case], recoveries: Iterable[RecoveryPoint] = ()) -> dict[Case, CheckerResponse]:
     """Return the verdict of the web page /check for each case. Skips the test if Node.js is missing."""
     node, asked = shutil.which("node"), list(cases)
     if node is None:
@@ -94,7 +94,7 @@ def install_javascript() -> str:
     return node
 
 
-def ask_javascript(cases: Iterable[Case]) -> dict[Case, CheckerAnswer]:
+def ask_javascript(cases: Iterable[Case]) -> dict[Case, CheckerResponse]:
     """Run docs/verify/javascript on each case. Skips if Node.js is missing."""
     asked = list(cases)
     done = subprocess.run(
@@ -116,7 +116,7 @@ def _python_main() -> Any:
         return runpy.run_path(str(FOLDER / "python" / "verify_receipt.py"))["main"]
 
 
-def ask_python(case: Case) -> CheckerAnswer:
+def ask_python(case: Case) -> CheckerResponse:
     """The verdict of docs/verify/python on a case."""
     said = io.StringIO()
     try:

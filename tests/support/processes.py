@@ -59,9 +59,9 @@ class Cluster(Network):
     def call(self, number: int, method: str, *parameters: Any) -> Any:
         """Call a JSON-RPC method of validator `number`; return the result."""
         body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": list(parameters)}
-        answer = self.http.post(self.rpc_url(number), json=body).json()
-        assert "error" not in answer, f"{method}{parameters}: {answer}"
-        return answer["result"]
+        response = self.http.post(self.rpc_url(number), json=body).json()
+        assert "error" not in response, f"{method}{parameters}: {response}"
+        return response["result"]
 
     def height(self, number: int) -> int:
         """The final height of validator `number`, or -1 if it does not answer, or is still starting."""

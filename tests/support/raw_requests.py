@@ -1,4 +1,4 @@
-"""HTTP requests to a gateway as raw bytes, and the parser for their answers."""
+"""HTTP requests to a gateway as raw bytes, and the parser for their responses."""
 
 import asyncio
 import contextlib
@@ -33,8 +33,8 @@ async def open_connection(api: Caller) -> tuple[asyncio.StreamReader, asyncio.St
     return await asyncio.open_connection(url.host, url.port)
 
 
-async def read_answer(reader: asyncio.StreamReader) -> tuple[str, dict[str, str], Any]:
-    """Status line, headers and document of the next answer."""
+async def read_response(reader: asyncio.StreamReader) -> tuple[str, dict[str, str], Any]:
+    """Status line, headers and document of the next response."""
     async with asyncio.timeout(10):
         status, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().split("\r\n")[:-2]
         fields = dict(line.split(": ", 1) for line in lines)
@@ -44,7 +44,7 @@ async def read_answer(reader: asyncio.StreamReader) -> tuple[str, dict[str, str]
 async def exchange(
     streams: tuple[asyncio.StreamReader, asyncio.StreamWriter], pieces: Iterable[bytes], question: bytes
 ) -> bytes:
-    """Send `pieces` one by one, wait for the first answer, and then send `question`. Return all bytes received."""
+    """Send `pieces` one by one, wait for the first response, and then send `question`. Return all bytes received."""
     reader, writer = streams
     async with asyncio.timeout(10):
         for piece in pieces:

@@ -38,7 +38,7 @@ Record = tuple[bytes, bytes, int, bytes]
 
 
 def header_hash(block: dict[str, Any]) -> str:
-    """Compute a block's hash from an eth_getBlockByNumber answer: keccak256(rlp(the sixteen London header fields))."""
+    """A block's hash, from an eth_getBlockByNumber response: keccak256(rlp(the sixteen London header fields))."""
     fields = []
     for name, is_number in HEADER_FIELDS:
         text = block[name]

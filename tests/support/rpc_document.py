@@ -90,10 +90,10 @@ Both listeners are protected against:
   listed in `[rpc] cors_origins`, which is empty by default. The operators' listener allows no page.
 - **Overload**: the node limits the size and nesting depth of messages, and the length and duration of batches. It also
   limits the number of connections, both in total and per IP address. The node closes a connection that takes longer
-  than `sender_timeout_s` to send its headers. A body or an answer may take longer, unless it stops for that long,
+  than `sender_timeout_s` to send its headers. A body or a response may take longer, unless it stops for that long,
   or falls that far behind a rate of 3.9 kB/s. A message with escapes or non-ASCII text may have a quarter of
   `body_bytes_max`.
-- **Too many large answers at once**: all calls in progress share `working_bytes_max`. Above it, the IP address that
+- **Too many large responses at once**: all calls in progress share `working_bytes_max`. Above it, the IP address that
   holds the most loses its largest message. A batch keeps the results that it has, and its other calls get the error
   `-32005 too much memory is in use: ask for less at a time`. A subscriber is disconnected with that reason. Gateways
   are spared, and so is a caller who is nearly alone. `poa_getBlocks` returns shorter pages while memory is tight.
@@ -128,7 +128,7 @@ two pages against `psephos up --observer`, but not the pages themselves.
 - A block parameter is a height, a tag, a hash or an EIP-1898 object. The node keeps the state at every height, unless
   `keep_states` is set in the table `[chain]`. In that case, a request for a deleted state gets the error
   `-32000 historical state of block … is not available`.
-- The answer for a block, transaction or receipt that does not exist is `null`. A request for the state of a block
+- The response for a block, transaction or receipt that does not exist is `null`. A request for the state of a block
   that does not exist gets the error `-32000 header not found`.
 - The suggested gas price is 0, and transactions with price 0 are accepted. `eth_estimateGas` is exact for
   native contracts, and at most 2 % too high for others.
@@ -138,7 +138,7 @@ two pages against `psephos up --observer`, but not the pages themselves.
   one step.
 - If a client reads a WebSocket too slowly, the node closes the connection with code 1008. The close frame gives the
   reason.
-- The ethers library caches answers for 250 ms. A new block can arrive within that time and make a cached nonce stale.
+- The ethers library caches responses for 250 ms. A new block can arrive within that time and make a cached nonce stale.
   The same holds for calls and gas estimates. To avoid this, set `cacheTimeout: -1`.
 
 | code | meaning |
@@ -233,8 +233,8 @@ def section(method: Method, params: list[Any], result: Any) -> str:
     return "\n".join(lines)
 
 
-async def answers(node: LoneNode, methods: Mapping[str, Method]) -> dict[str, tuple[list[Any], Any]]:
-    """An example for each method: its parameters, and a real node's answer."""
+async def responses(node: LoneNode, methods: Mapping[str, Method]) -> dict[str, tuple[list[Any], Any]]:
+    """An example for each method: its parameters, and a real node's response."""
     first: dict[str, list[Any]] = {}
     for name, params in examples(node):
         first.setdefault(name, params)
@@ -270,7 +270,7 @@ async def render() -> str:
     """The whole text of docs/RPC.md."""
     node = LoneNode()
     methods = Api(node, Limits(), dev_accounts(node.chain.genesis)).operators
-    found = await answers(node, methods)
+    found = await responses(node, methods)
     parts = [INTRODUCTION + limits_table()]
     for group, names in in_groups(methods).items():
         parts.append(f"\n## {group}\n\n{GROUPS[group]}\n\n")

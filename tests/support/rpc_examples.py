@@ -14,7 +14,7 @@ TYPED_DATA = {
 
 
 def examples(node: LoneNode) -> list[tuple[str, list[Any]]]:
-    """Return example calls for every method, chosen to have a non-empty answer where possible."""
+    """Return example calls for every method, chosen to have a non-empty response where possible."""
     create = node.create_election(1)
     ballot = bytes(64) + bytes(7) + (2).to_bytes(4, "big") + b"\0\1"
     cast = node.call_contract(GATEWAY_KEY, "Elections", "castBatch", 1, ballot)

@@ -1,4 +1,4 @@
-"""Runs the client's rules on a fake clock, against gateways whose answers a test writes down."""
+"""Runs the client's rules on a fake clock, against gateways whose responses a test writes down."""
 
 import json
 import random
@@ -8,16 +8,16 @@ from typing import Any, NamedTuple
 import pytest
 
 from psephos_client import calls
-from psephos_client.pool import Gateway, NoAnswer, Pause, Pool, Response, Send, Steps
+from psephos_client.pool import Gateway, NoResponse, Pause, Pool, Response, Send, Steps
 
-DEAD, LOST, PAUSED = NoAnswer("refused", False), NoAnswer("reset", True), NoAnswer("silent", True)
+DEAD, LOST, PAUSED = NoResponse("refused", False), NoResponse("reset", True), NoResponse("silent", True)
 VOTE = ("voter-17", 42, "Ada", "vote-of-voter-17")
 ANCHOR = ("batch", "0x" + "AB" * 32, 3)
 RANDOM_KEY: Any = {"election_id": 1, "voter_key": "random"}
 
 
 def ok(status: str = "confirmed", **fields: object) -> Response:
-    """An answer with the fields that mark it as a gateway's, for any route."""
+    """A response with the fields that mark it as a gateway's, for any route."""
     marks = {"election_id": 42, "merkle_root": "", "product_count": 0, "algorithm": "", "progress_url": "/job"}
     return Response(200, json.dumps({"status": status, **marks, **fields}).encode())
 
@@ -84,7 +84,7 @@ class World:
 
 
 def batches(outcome_of: Callable[[dict[str, Any]], dict[str, Any]]) -> Callable[[Any], Response]:
-    def answer(request: Any) -> Response:
+    def respond(request: Any) -> Response:
         votes = json.loads(request.body)["votes"]
         assert len(votes) <= 1_000
         assert len(request.body) <= 1 << 17
@@ -92,4 +92,4 @@ def batches(outcome_of: Callable[[dict[str, Any]], dict[str, Any]]) -> Callable[
         results = [{"transaction_id": one["transaction_id"], **same, **outcome_of(one)} for one in votes]
         return ok(results=results, summary={"confirmed": 0, "rejected": 0})
 
-    return answer
+    return respond

@@ -14,12 +14,12 @@ def names(net: RuntimeNetwork) -> dict[str, str]:
     return {"0x" + one.hex(): f"validator-{number}" for number, one in enumerate(net.genesis.validators, 1)}
 
 
-def answers(net: RuntimeNetwork, height: int) -> dict[str, Any]:
+def responses(net: RuntimeNetwork, height: int) -> dict[str, Any]:
     return {address(node): node.runtime.trace.view(height) for node in net.nodes.values() if node.runtime}
 
 
 def merged(net: RuntimeNetwork, height: int) -> MergedTrace:
-    return merge(height, names(net), answers(net, height))
+    return merge(height, names(net), responses(net, height))
 
 
 async def started() -> tuple[RuntimeNetwork, list[Node]]:

@@ -40,7 +40,7 @@ T = TypeVar("T")
 KEYS = sorted((SigningKey(bytes([7] * 31 + [n])) for n in (1, 2, 3, 4)), key=lambda key: key.address)
 SECRET = bytes([5] * 32)
 PUBLIC_URL = "http://public"  # a public chain with the id 137, on which each transaction is final at once
-HONEST_S, BYZANTINE_S, LATE_S = 0.004, 0.001, 0.9  # how long an answer takes
+HONEST_S, BYZANTINE_S, LATE_S = 0.004, 0.001, 0.9  # how long a response takes
 INVENTED = RecoveryPoint(0, EPOCH_S + 10**9)
 LIES = ("true", "lost", "another height", "one block", "refused", "late", "late and lost", "never", "nonsense")
 BY_HEIGHT = ("poa_getBlocks", "poa_getCertificate", "poa_getValidators")
@@ -140,19 +140,19 @@ class TwoHistories:
         if url.startswith(PUBLIC_URL):
             return await _ask(self._public, document)
         host = int(url.rpartition("-")[2])
-        answer = partial(self._answer_all, host, document)
-        return await (self.lines[host].carry(body, transfer, answer) if host in self.lines else answer())
+        respond = partial(self._respond_to_all, host, document)
+        return await (self.lines[host].carry(body, transfer, respond) if host in self.lines else respond())
 
-    async def _answer_all(self, host: int, document: Any) -> Any:
+    async def _respond_to_all(self, host: int, document: Any) -> Any:
         if isinstance(document, list):
-            return await asyncio.gather(*(self._answer(host, call) for call in document))
-        return await self._answer(host, document)
+            return await asyncio.gather(*(self._respond(host, call) for call in document))
+        return await self._respond(host, document)
 
     def _next(self, host: int, what: str, choices: Sequence[T]) -> T:
         self._turns[host, what] += 1
         return choices[(self._turns[host, what] - 1) % len(choices)]
 
-    async def _answer(self, host: int, call: dict[str, Any]) -> Any:
+    async def _respond(self, host: int, call: dict[str, Any]) -> Any:
         conduct, method = self.byzantine_nodes.get(host, Conduct(host)), call["method"]
         lie = self._next(host, method, conduct.lies.get(method) or conduct.lies.get("*") or ["true"])
         stall_s = max(self.stalled_until_s - time.monotonic(), 0)
@@ -174,10 +174,10 @@ class TwoHistories:
             call["params"][0] = hex(min(other, self.height))
         if lie == "one block" and method == "poa_getBlocks":
             call["params"][1] = "0x1"
-        answer = await _ask(self._lost if lie.endswith("lost") else self._true, call)
+        response = await _ask(self._lost if lie.endswith("lost") else self._true, call)
         if method == "poa_status":
-            answer["result"] |= self._claims(host, conduct) | self.status
-        return answer
+            response["result"] |= self._claims(host, conduct) | self.status
+        return response
 
     def _claims(self, host: int, conduct: Conduct) -> dict[str, Any]:
         points, height = self._next(host, "points", conduct.points), self._next(host, "heights", conduct.heights)
@@ -231,7 +231,7 @@ class TwoHistories:
 
 
 async def _ask(served: Served, document: Any) -> Any:
-    return orjson.loads(await served.dispatcher.answer(orjson.dumps(document)) or b"null")
+    return orjson.loads(await served.dispatcher.respond(orjson.dumps(document)) or b"null")
 
 
 def play(folder: Path, story: Callable[[TwoHistories], Awaitable[None]]) -> None:

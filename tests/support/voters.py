@@ -26,14 +26,14 @@ class Voters(threading.Thread):
             while not self._stop_asked.is_set():
                 ballot = {"election_id": ELECTION, "voter_id": f"voter-{number}", "choice": number % 2}
                 try:
-                    answer = client.post(self._url, json=ballot | {"transaction_id": f"t-{number}"})
+                    response = client.post(self._url, json=ballot | {"transaction_id": f"t-{number}"})
                 except httpx.TransportError as error:
                     self.refused.append(repr(error))
                     return
-                if answer.status_code in (200, 202):
+                if response.status_code in (200, 202):
                     self.acknowledged.append(number)
                 else:
-                    self.refused.append(answer.text)
+                    self.refused.append(response.text)
                 number += 1
                 time.sleep(0.02)
 
@@ -44,8 +44,8 @@ class Voters(threading.Thread):
 
 def create_election(cluster: Cluster) -> None:
     document = {"election_id": ELECTION, "title": "Change", "options": ["a", "b"], "kinds": "open"}
-    answer = httpx.post(f"{cluster.gateway_url}/api/elections", json=document, timeout=30, trust_env=False)
-    assert answer.is_success, answer.text
+    response = httpx.post(f"{cluster.gateway_url}/api/elections", json=document, timeout=30, trust_env=False)
+    assert response.is_success, response.text
     url = f"{cluster.gateway_url}/api/elections/{ELECTION}"
     until(lambda: httpx.get(url, trust_env=False).is_success, 20, "the election is there")
 

@@ -9,7 +9,7 @@ from aiohttp import web
 from chain.election.content import open_marks
 from chain.hexes import data as hex_of
 from gateway.api.anchors import BATCH_PATH, batch_in, unknown_anchor
-from gateway.api.common import GATEWAY, LOGS, Json, answer, election_id_of, hash_in, number_of
+from gateway.api.common import GATEWAY, LOGS, Json, election_id_of, hash_in, number_of, respond
 from gateway.api.operations import Admission, Handler, Parameter, Reply, in_query, number, number_or_name, operation
 from gateway.api.votes import ELECTION_QUERY, RECORD_QUERY
 from gateway.elections.ballots import UNLOGGED
@@ -109,7 +109,7 @@ def _translate_errors(handler: Handler) -> Handler:
 async def head(request: web.Request) -> Json[_Document]:
     """The log's size and root, with their proof. `psephos verify` checks this document."""
     found = await request.app[LOGS].head(_election(request))
-    return answer(head_document(found))
+    return respond(head_document(found))
 
 
 @operation(
@@ -130,7 +130,7 @@ async def block(request: web.Request) -> Json[responses.LogBlock]:
     if height > gateway.follower.head.header.number:
         raise Problem(404, "unknown-block", f"There is no final block {height}.")
     found = (await gateway.chain.block(height)).header.hash
-    return answer({"block_number": height, "block_hash": hex_of(found)})
+    return respond({"block_number": height, "block_hash": hex_of(found)})
 
 
 @operation(
@@ -142,7 +142,7 @@ async def inclusion(request: web.Request) -> Json[responses.InclusionProof]:
     index = number_of(request, _INDEX, 0)
     size = number_of(request, _SIZE, None)
     found = await request.app[LOGS].inclusion(_election(request), index, size)
-    return answer(
+    return respond(
         {
             "log": request.match_info["log"],
             "index": found.index,
@@ -161,7 +161,7 @@ async def consistency(request: web.Request) -> Json[responses.ConsistencyProof]:
     old_size = number_of(request, _OLD_SIZE, 0)
     new_size = number_of(request, _NEW_SIZE, None)
     found = await request.app[LOGS].consistency(_election(request), old_size, new_size)
-    return answer(
+    return respond(
         {
             "log": request.match_info["log"],
             "from": found.old_size,
@@ -193,7 +193,7 @@ async def leaves(request: web.Request) -> Json[responses.LogLeaves]:
     shown: list[responses.LogLeaf] = [
         {"index": leaf.index, "block_number": leaf.block_number, "leaf": hex_of(leaf.data)} for leaf in found
     ]
-    return answer({"log": request.match_info["log"], "size": size, "leaves": shown})
+    return respond({"log": request.match_info["log"], "size": size, "leaves": shown})
 
 
 @operation(
@@ -236,7 +236,7 @@ async def ballot_receipt(request: web.Request) -> Json[_Document | responses.Rec
     if isinstance(on_chain, Json):
         return on_chain
     receipt = await _receipt(request, on_chain, checkpoint)
-    return answer(receipt_document(await _redact_receipt(request, gateway, receipt, is_owner)))
+    return respond(receipt_document(await _redact_receipt(request, gateway, receipt, is_owner)))
 
 
 @operation(
@@ -253,13 +253,13 @@ async def anchor_receipt(request: web.Request) -> Json[_Document | responses.Rec
         return _pending({"status": "pending", "batch_id": show_batch_id(batch_id)})
     if not isinstance(on_chain, ChainRecord):
         raise unknown_anchor(batch_id)
-    return answer(receipt_document(await _receipt(request, on_chain, checkpoint)))
+    return respond(receipt_document(await _receipt(request, on_chain, checkpoint)))
 
 
 async def _by_id(
     gateway: Gateway, election: int, record_ids: list[bytes], named: responses.RecordPending
 ) -> tuple[bytes, ChainRecord | Json[_Document | responses.RecordPending]]:
-    """The first of these ids that a ballot has, and that ballot; or the answer `named` while it is pending."""
+    """The first of these ids that a ballot has, and that ballot; or the response `named` while it is pending."""
     entries = {record_id: await own_ballot(gateway, election, record_id, by_quorum=True) for record_id in record_ids}
     for record_id, entry in entries.items():
         if entry is not None and entry.is_durable and entry.record.election == election:
@@ -320,7 +320,7 @@ def _claimed_vote(request: web.Request) -> VoteRequest | None:
 
 
 def _pending(record: responses.RecordPending) -> Json[_Document | responses.RecordPending]:
-    return answer(record, 202, {"Retry-After": "1"})
+    return respond(record, 202, {"Retry-After": "1"})
 
 
 def _election(request: web.Request) -> int | None:

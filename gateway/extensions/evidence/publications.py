@@ -6,12 +6,12 @@ import orjson
 from aiohttp import web
 from pydantic import Field, GetPydanticSchema
 
-from gateway.api.common import GATEWAY, Json, answer, number_of, read_body
+from gateway.api.common import GATEWAY, Json, number_of, read_body, respond
 from gateway.api.operations import Admission, Reply, example_of, number, operation
 from gateway.messages.bodies import Body
 from gateway.messages.problems import Problem
 from gateway.messages.requests import Count, FirstVersion, Integer, Size
-from gateway.messages.responses import Answer, PublicationKept
+from gateway.messages.responses import PublicationKept, Response
 from light.checking.identifiers import JSON_SAFE_MAX
 from light.checking.publication import DOCUMENT_BYTES_MAX, PROOF_NODES_MAX, parse_publication
 from light.checking.receipt import InvalidReceipt
@@ -42,7 +42,7 @@ class PublicationBody(Body):
     gas_used: Count = Field(description="as reported by the public chain's nodes", examples=[24_160])
 
 
-class PublicationPage(Answer):
+class PublicationPage(Response):
     """Publications, oldest first. `latest_height` is the highest published block, or null if there is none."""
 
     publications: Annotated[
@@ -82,7 +82,7 @@ async def submit(request: web.Request) -> Json[PublicationKept]:
         raise Problem(503, "not-durable", f"The publication could not be stored: {error.strerror}.") from None
     if is_new:
         gateway.anchors.on_published()
-    return answer({"status": "kept" if is_new else "known"}, 201 if is_new else 200)
+    return respond({"status": "kept" if is_new else "known"}, 201 if is_new else 200)
 
 
 @operation(
@@ -102,4 +102,4 @@ async def listing(request: web.Request) -> Json[PublicationPage]:
     request.app[GATEWAY].pool.require()  # else a publisher would go on after a lost block's height
     publications = request.app[GATEWAY].publications
     page = publications.page(network, after, PAGE_MAX)
-    return answer({"publications": page, "latest_height": publications.latest_height(network)})
+    return respond({"publications": page, "latest_height": publications.latest_height(network)})

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 from aiohttp import hdrs, web
 
-from gateway.api.common import GATEWAY, election_id_of, problem_answer
+from gateway.api.common import GATEWAY, election_id_of, problem_response
 from gateway.api.elections import ELECTION_PARAMETER
 from gateway.api.operations import Reply, operation
 from gateway.extensions.evidence.record_files import RecordFile, RecordFiles
@@ -118,7 +118,7 @@ async def _send(request: web.Request, file: RecordFile, whole: range, tag: str, 
         return response
     part = _part(request, len(whole)) if request.headers.get(hdrs.IF_RANGE, f'"{tag}"') == f'"{tag}"' else None
     if part is not None and not part:
-        refusal = problem_answer(
+        refusal = problem_response(
             Problem(416, "range-outside", f"Range: expected a part of the file's {len(whole)} bytes."), REQUEST_ID.get()
         )
         refusal.headers[hdrs.CONTENT_RANGE] = f"bytes */{len(whole)}"
@@ -131,7 +131,7 @@ async def _send(request: web.Request, file: RecordFile, whole: range, tag: str, 
     try:
         await response.prepare(request)
         await file.send(range(0) if request.method == hdrs.METH_HEAD else whole, response.write)
-    except (OSError, Overloaded):  # e.g. the file was evicted. The answer is shorter than its stated length
+    except (OSError, Overloaded):  # e.g. the file was evicted. The response is shorter than its stated length
         if request.transport is not None:
             request.transport.abort()
     return response

@@ -1,4 +1,4 @@
-"""Creates, extends, closes and cancels elections, and changes their rolls. Each returns the answer for its caller."""
+"""Creates, extends, closes and cancels elections, and changes their rolls. Each returns the response for its caller."""
 
 import contextlib
 import unicodedata
@@ -57,9 +57,9 @@ _ENDED = {"close": (ElectionState.DELIVERING, ElectionState.CLOSED), "cancel": (
 async def create(
     gateway: Gateway, body: ElectionBody, wait_s: float, caller: ApiKeyConfig | None = None
 ) -> tuple[responses.ElectionChanged, bool]:
-    """Create an election. Returns the answer, and False if the same election existed already. Raises Problem.
+    """Create an election. Returns the response, and False if the same election existed already. Raises Problem.
 
-    The answer says `repeated` if an earlier request has made the same election, even if that is not final yet.
+    The response says `repeated` if an earlier request has made the same election, even if that is not final yet.
     """
     elections = gateway.elections
     id_ = body.election_id
@@ -269,7 +269,7 @@ def _refusal(gateway: Gateway, election: ProvenElection, refusal: Refusal, **ext
 async def _changed(
     gateway: Gateway, id_: int, entry: Entry[CallRecord], *, is_repeat: bool = False
 ) -> responses.ElectionChanged:
-    """The answer to a call that was not refused. It shows the election if the call is final."""
+    """The response to a call that was not refused. It shows the election if the call is final."""
     location = entry.proven
     place: responses.BlockPlace = {} if location is None or entry.outcome == "repeated" else location_view(location)
     with contextlib.suppress(NoValidator):  # the change is final all the same
@@ -288,7 +288,7 @@ async def _changed(
 def _confirmed(
     gateway: Gateway, election: ProvenElection, place: responses.BlockPlace, *, is_repeat: bool = False
 ) -> responses.ChangedElection:
-    """The answer to a change that is final. `place` is empty if an earlier call has made it. Raises NoValidator."""
+    """The response to a change that is final. `place` is empty if an earlier call has made it. Raises NoValidator."""
     gateway.pool.require()
     return {
         "status": "confirmed",

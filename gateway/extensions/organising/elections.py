@@ -9,7 +9,7 @@ import time
 from aiohttp import web
 
 from gateway.api.callers import api_key_of
-from gateway.api.common import GATEWAY, Json, answer, number_of, read_body, wait_s
+from gateway.api.common import GATEWAY, Json, number_of, read_body, respond, wait_s
 from gateway.api.elections import ELECTION_PARAMETER, election_named
 from gateway.api.operations import Admission, Reply, in_query, number, operation
 from gateway.config import ApiKeyConfig
@@ -43,7 +43,7 @@ def _caller(request: web.Request) -> ApiKeyConfig | None:
 
 
 def _change(shown: responses.ElectionChanged, status: int = 200) -> Json[responses.ElectionChanged]:
-    return answer(shown, 202 if shown["status"] == "pending" else status)
+    return respond(shown, 202 if shown["status"] == "pending" else status)
 
 
 @operation(
@@ -85,7 +85,7 @@ async def listing(request: web.Request) -> Json[responses.ElectionPage]:
     total, found = await gateway.elections.page(first, limit)
     behind = first + limit
     shown = [election_view(gateway.elections, election, gateway.follower.now_s()) for election in found]
-    return answer({"elections": shown, "total": total, "next_cursor": str(behind) if behind < total else None})
+    return respond({"elections": shown, "total": total, "next_cursor": str(behind) if behind < total else None})
 
 
 @operation(
@@ -103,7 +103,7 @@ async def roll(request: web.Request) -> Json[responses.ElectionChanged]:
     """Add and revoke voters, before or during the vote: all of them or none. A repeat changes nothing.
 
     A voter who has voted cannot be revoked, a revoked one never returns, and a weight never changes. `freeze` ends all
-    changes. The answer has a `warning` if a weight is so rare that the result could reveal its voter's choice.
+    changes. The response has a `warning` if a weight is so rare that the result could reveal its voter's choice.
     """
     gateway, id_ = election_named(request)
     body = await read_body(request, RollBody)

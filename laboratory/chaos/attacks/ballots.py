@@ -43,11 +43,11 @@ class _Validator:
     async def _post(self, calls: list[dict[str, object]]) -> list[Any]:
         """The result of each call; None where there is none."""
         try:
-            async with self._session.post(next(self._urls), json=calls, allow_redirects=False) as answer:
-                answers = await answer.json()
+            async with self._session.post(next(self._urls), json=calls, allow_redirects=False) as response:
+                responses = await response.json()
         except (OSError, aiohttp.ClientError, TimeoutError):
-            answers = None
-        return [each.get("result") for each in answers] if isinstance(answers, list) else [None] * len(calls)
+            responses = None
+        return [each.get("result") for each in responses] if isinstance(responses, list) else [None] * len(calls)
 
     async def ask(self, method: str, *parameters: object) -> Any:
         """The result of a call; None if there is none."""

@@ -37,7 +37,7 @@ class Retries:
     phases: list[AttackPhase] = field(default_factory=list)
     figures: Figures = field(default_factory=dict)
     acknowledged: dict[int, range | list[int]] = field(default_factory=dict)  # each batch's places
-    only_refused: dict[int, bool] = field(default_factory=dict)  # by batch: whether each answer was `overloaded`
+    only_refused: dict[int, bool] = field(default_factory=dict)  # by batch: whether each response was `overloaded`
 
     async def run(self, load: Load) -> None:
         """Measure the capacity, and play the attack. The honest clients of `load` send throughout."""
@@ -68,7 +68,7 @@ class Retries:
             self.acknowledged[batch] = [one["index"] for one in results if one["status"] in ("confirmed", "pending")]
 
     def check(self, key: ElectionKey, disks: Mapping[str, Counter[bytes]]) -> Goal:
-        """Compare the answers with how often each validator's disk has each record id."""
+        """Compare the responses with how often each validator's disk has each record id."""
         wanted = [
             key.record_id(record_name(RETRIES, n, place)) for n, all_ in self.acknowledged.items() for place in all_
         ]

@@ -39,7 +39,7 @@ class AttackPhase:
 def ballot_latencies(requests: Iterable[BallotRequest], from_s: float, to_s: float) -> list[float]:
     """Return the sorted latencies, in seconds, of the ballots that were first sent between `from_s` and `to_s`.
 
-    A latency ends when the client learns that the ballot is final or refused. Without such an answer, it is infinite.
+    A latency ends when the client learns that the ballot is final or refused. Without such a response, it is infinite.
     """
     first: dict[bytes, float] = {}
     told: dict[bytes, float] = {}

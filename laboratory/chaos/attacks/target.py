@@ -122,10 +122,10 @@ class AttackTarget:
     ) -> None:
         headers = {"content-type": "application/json"} | ({"content-encoding": coding} if coding else {})
         for url, body in zip(islice(urls, REQUESTS_MAX), bodies, strict=False):
-            self.sent["requests"] += 1  # counted before the answer, which may come after the attack's end
+            self.sent["requests"] += 1  # counted before the response, which may come after the attack's end
             try:
-                async with session.post(url, data=body, headers=headers, allow_redirects=False) as answer:
-                    async for _ in answer.content.iter_any():
+                async with session.post(url, data=body, headers=headers, allow_redirects=False) as response:
+                    async for _ in response.content.iter_any():
                         pass
             except (OSError, aiohttp.ClientError, TimeoutError):
                 self.sent["refused"] += 1

@@ -79,7 +79,7 @@ def _breaches(phase: AttackPhase, p99_s: float, missing: int, peak_bytes: int) -
 
 
 def _ms(seconds: float) -> int | None:
-    """Seconds as milliseconds; None for infinity, which means that no answer came."""
+    """Seconds as milliseconds; None for infinity, which means that no response came."""
     return None if seconds == float("inf") else round(1000 * seconds)
 
 

@@ -85,7 +85,7 @@ class Arrivals:
 
 
 class LogMethods(MethodGroup):
-    """Methods that return event logs, in one answer or by polling."""
+    """Methods that return event logs, in one response or by polling."""
 
     def __init__(self, node: NodePort, blocks: Blocks, limits: Limits) -> None:
         super().__init__(node, blocks, limits)

@@ -280,7 +280,7 @@ class Subscriptions(MethodGroup):
         return NewHeads(self._blocks, self._limits, next_height) if kind == "newHeads" else SyncingChanges(self._node)
 
     def start(self) -> None:
-        """Start the subscriptions that this task has made. Call this once the answer with their ids is sent."""
+        """Start the subscriptions that this task has made. Call this once the response with their ids is sent."""
         task = asyncio.current_task()
         for identifier in [key for key, (_, maker) in self._unstarted.items() if maker is task]:
             self._running[identifier] = self._unstarted.pop(identifier)[0]

@@ -2,8 +2,8 @@
 
 /**
  * @template {string} P
- * @typedef {import('answers').Answer<'get', P>} Got - The type of the response to a GET request for the path P.
- *   tests/clients/answers.py generates these types.
+ * @typedef {import('responses').Response<'get', P>} Got - The type of the response to a GET request for the path P.
+ *   tests/clients/responses.py generates these types.
  */
 /** @typedef {Got<'/api/network'>} Network */
 /** @typedef {Network['validators'][number]} Validator */
@@ -49,12 +49,12 @@ export const apiKey = () => sessionStorage.getItem(KEY)
 export const useApiKey = (key) => (key ? sessionStorage.setItem(KEY, key) : sessionStorage.removeItem(KEY))
 
 /**
- * The gateway's answer to a GET, or to a POST if there is a `body`. Throws Refusal.
+ * The gateway's response to a GET, or to a POST if there is a `body`. Throws Refusal.
  * @template {string} P
  * @template {object | undefined} [B=undefined]
  * @param {P} path
  * @param {{ body?: B, wait?: number }} [options] `wait`: how long the gateway may wait for a final result, in seconds
- * @returns {Promise<import('answers').Answer<[B] extends [object] ? 'post' : 'get', P>>}
+ * @returns {Promise<import('responses').Response<[B] extends [object] ? 'post' : 'get', P>>}
  */
 export async function ask(path, { body, wait } = {}) {
   /** @type {Record<string, string>} */
@@ -63,27 +63,27 @@ export async function ask(path, { body, wait } = {}) {
   if (key) headers.Authorization = `Bearer ${key}`
   if (body) headers['Content-Type'] = 'application/json'
   if (wait !== undefined) headers.Prefer = `wait=${wait}`
-  let answer, document
+  let response, document
   try {
-    answer = await fetch(path, body ? { method: 'POST', headers, body: JSON.stringify(body) } : { headers })
-    if (key && !body && answer.status === 401) {
+    response = await fetch(path, body ? { method: 'POST', headers, body: JSON.stringify(body) } : { headers })
+    if (key && !body && response.status === 401) {
       // what is public needs no key, but refuses one that the gateway does not know
       const plain = await fetch(path)
-      if (plain.status !== 401) answer = plain
+      if (plain.status !== 401) response = plain
     }
-    document = await answer.json()
+    document = await response.json()
   } catch {
     throw new Refusal('The gateway does not answer. Is this device still in the network?', 0, 'no-answer', {})
   }
-  if (answer.ok) return document
-  throw new Refusal(document.detail ?? answer.statusText, answer.status, document.code ?? '', document)
+  if (response.ok) return document
+  throw new Refusal(document.detail ?? response.statusText, response.status, document.code ?? '', document)
 }
 
 /** @param {number} ms */
 export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms))
 
 /**
- * Repeat an idempotent POST until its result is final, and return the answer. Throws Refusal if the gateway refuses it.
+ * Repeat an idempotent POST until its result is final, and return the response. Throws Refusal if it is refused.
  * @param {string} path @param {object} body
  * @param {(fault: Refusal | null) => void} waits - A callback that runs before each retry. It receives the error,
  *   or null if the gateway has stored the request and the result is still pending.
@@ -92,8 +92,8 @@ export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms))
 export async function settle(path, body, waits) {
   for (let mayBeKept = false; ; ) {
     try {
-      const answer = await ask(path, { body, wait: WAIT_S })
-      if (answer.status !== 'pending') return answer
+      const response = await ask(path, { body, wait: WAIT_S })
+      if (response.status !== 'pending') return response
       mayBeKept = true
       waits(null)
     } catch (error) {

@@ -1,4 +1,4 @@
-// The search box #search, which finds records, blocks and accounts by any kind of id. Its answers appear in #found.
+// The search box #search, which finds records, blocks and accounts by any kind of id. Its responses appear in #found.
 
 import { ask } from './api.js'
 import { byId, h, link, show } from './dom.js'

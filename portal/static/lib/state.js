@@ -20,7 +20,7 @@ const CAUSES = /** @type {const} */ ({
   history: ['bad', 'The validators may lack the newest blocks of this gateway.', 'not counted yet'],
 })
 
-/** Turn the answer of /api/network into a readable description of the network's state.
+/** Turn the response of /api/network into a readable description of the network's state.
  * @param {import('./api.js').Network} network @returns {State} */
 function stateOf(network) {
   const deciding = network.validators.filter((one) => one.decides)

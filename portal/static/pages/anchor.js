@@ -12,7 +12,7 @@ const SAFE = /^(rfc6962-sha256|unspecified)$/
 const batch = location.pathname.split('/')[2]
 /** @type {import('../lib/batch.js').Tree | null} */
 let tree = null
-/** @type {import('../lib/api.js').Anchor | null} the gateway's answer about the batch */
+/** @type {import('../lib/api.js').Anchor | null} the gateway's response about the batch */
 let anchor = null
 let timer = 0
 

@@ -274,7 +274,7 @@ async function isTaken(id) {
 
 /**
  * Send a request for the first time. Returns false if its id belongs to an earlier request. Throws Refusal.
- * Only this first answer can tell: to a retry, the gateway says "repeated" also of this tab's own election.
+ * Only this first response can tell: to a retry, the gateway says "repeated" also of this tab's own election.
  * @param {{ election_id: number }} body
  */
 async function begin(body) {
@@ -304,7 +304,7 @@ async function create() {
       if (!isRetry(id) && !(await begin(bodyOf(id)))) continue
       const made = await sent('/api/elections', bodyOf(id))
       sessionStorage.removeItem(ATTEMPT)
-      if (!made.roll?.voters) return id // else the first answer was lost, and somebody else was faster
+      if (!made.roll?.voters) return id // else the first response was lost, and somebody else was faster
     } catch (error) {
       if (!(error instanceof Refusal) || error.code !== 'election-exists') throw error
     }

@@ -235,7 +235,7 @@ async function ballotOf(paper, code, answers) {
 /**
  * Tell the voter that the ballot counts, and offer its receipt.
  * @param {Ballot} ballot
- * @param {any} found the gateway's answer
+ * @param {any} found the gateway's response
  */
 async function showCounted({ body, tracker }, found) {
   const keep = button(

@@ -20,7 +20,7 @@ from psephos.helpers.gatewayclient import GatewayClient, GatewayFault, add_gatew
 from psephos.helpers.options import add_data_dir
 from psephos.helpers.output import add_json, printable
 
-Answer = dict[str, Any]
+Response = dict[str, Any]
 
 SUMMARIES = {
     "list": "list all elections",
@@ -53,17 +53,17 @@ def add_options(parser: argparse.ArgumentParser, action: str) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Ask the gateway, and print its answer."""
+    """Ask the gateway, and print its response."""
     with closing(find_gateway(options)) as gateway:
-        answer, describe = _ask(gateway, options)
-    print(json.dumps(answer) if options.json else "\n".join(map(printable, describe(answer))))
+        response, describe = _ask(gateway, options)
+    print(json.dumps(response) if options.json else "\n".join(map(printable, describe(response))))
     if options.action == "results" and options.table is not None:
         asyncio.run(_compare(options))
     return 0
 
 
-def _ask(gateway: GatewayClient, options: argparse.Namespace) -> tuple[Answer, Callable[[Answer], Iterable[str]]]:
-    """Returns the answer, and the function that turns it into lines."""
+def _ask(gateway: GatewayClient, options: argparse.Namespace) -> tuple[Response, Callable[[Response], Iterable[str]]]:
+    """Returns the response, and the function that turns it into lines."""
     if options.action == "list":
         pages = [gateway.get(f"/api/elections?limit={PAGE}")]
         while cursor := pages[-1]["next_cursor"]:
@@ -91,27 +91,27 @@ async def _compare(options: argparse.Namespace) -> None:
         print(f"✓ the roll equals {options.table}")
 
 
-# --- answers as lines --------------------------------------------------------------------------------------------
+# --- responses as lines --------------------------------------------------------------------------------------------
 
 
-def _list(answer: Answer) -> Iterator[str]:
+def _list(response: Response) -> Iterator[str]:
     rows = [
         (str(one["election_id"]), one["state"], one["kinds"], date_text(one["closes_at"]))
-        for one in answer["elections"]
+        for one in response["elections"]
     ]
     rows.insert(0, ("ID", "STATE", "KIND", "END"))
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for row, title in zip(rows, ["TITLE", *(one["title"] for one in answer["elections"])], strict=True):
+    for row, title in zip(rows, ["TITLE", *(one["title"] for one in response["elections"])], strict=True):
         yield "  ".join([*map(str.ljust, row, widths), title])
 
 
-def _changed(election: Answer) -> Iterator[str]:
+def _changed(election: Response) -> Iterator[str]:
     yield f"✓ election {election['election_id']} is {election['state']}. Its end: {date_text(election['closes_at'])}"
     if election["state"] == "delivering":
         yield "  Voting has ended. The result is final once the gateways have delivered the ballots that they accepted."
 
 
-def _heading(election: Answer) -> Iterator[str]:
+def _heading(election: Response) -> Iterator[str]:
     yield f"Election {election['election_id']}: {election['title']}"
     yield f"State        {election['state']}"
     if election["opens_at"]:
@@ -127,7 +127,7 @@ def _heading(election: Answer) -> Iterator[str]:
         yield f"Roll         {roll['voters']:,} voters with the weight {roll['weight']:,}{', frozen' * roll['frozen']}"
 
 
-def _show(election: Answer) -> Iterator[str]:
+def _show(election: Response) -> Iterator[str]:
     yield from _heading(election)
     readers = _READERS.get(election["kinds"]) or "{trustees_needed} of {trustees} trustees together".format(**election)
     yield f"Ballots      {election['kinds']}; a voter's {'last' if election['revote'] else 'first'} one counts"
@@ -158,7 +158,7 @@ def _show(election: Answer) -> Iterator[str]:
             yield f"   - {option['name']}{ratio}: {option['description']}".removesuffix(": ")
 
 
-def _sheet(election: Answer, result: Answer) -> Iterator[str]:
+def _sheet(election: Response, result: Response) -> Iterator[str]:
     yield from _heading(election | {"state": result["state"]})
     if election["kinds"] == "secret":
         names = ", ".join(election.get("trustee_names", ())) or election["trustees"]
@@ -193,7 +193,7 @@ def _sheet(election: Answer, result: Answer) -> Iterator[str]:
         yield "The gateway could not verify these numbers at the newest block: ask again later."
 
 
-def _delivery(result: Answer) -> Iterator[str]:
+def _delivery(result: Response) -> Iterator[str]:
     """A warning if votes may be missing. It stays if the gateways that it would name have been voted out."""
     if result["delivery"] == "timed-out":
         yield TIMEOUT_WARNING
@@ -201,7 +201,7 @@ def _delivery(result: Answer) -> Iterator[str]:
         yield from (f"No word from gateway {address}" for address in result["undelivered_gateways"] or ())
 
 
-def _counts(question: Answer, beside: dict[str, int], *, lacks_quorum: bool) -> Iterator[str]:
+def _counts(question: Response, beside: dict[str, int], *, lacks_quorum: bool) -> Iterator[str]:
     """The counts of a question and its outcome. `beside` has the rows below those of the options."""
     if question["blank_count"] is None:
         yield "Not counted: the gateway cannot read the ballots now."

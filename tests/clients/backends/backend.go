@@ -24,9 +24,9 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func check(holds bool, answer []byte) {
+func check(holds bool, response []byte) {
 	if !holds {
-		log.Panicf("unexpected answer: %s", answer)
+		log.Panicf("unexpected response: %s", response)
 	}
 }
 

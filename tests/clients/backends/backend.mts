@@ -3,8 +3,8 @@ import createClient from "openapi-fetch";
 import { baseUrl } from "./examples.mjs";
 import type { paths } from "./psephos.js";
 
-function check(holds: unknown, answer: object): asserts holds {
-  if (!holds) throw new Error(JSON.stringify(answer));
+function check(holds: unknown, response: object): asserts holds {
+  if (!holds) throw new Error(JSON.stringify(response));
 }
 
 const client = createClient<paths>({ baseUrl });

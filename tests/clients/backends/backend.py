@@ -21,7 +21,7 @@ assert isinstance(election, models.ChangedElection), election
 id_ = election.election_id
 
 vote = votes_submit.sync(client=client, body=models.VoteBody(id_, voter_id="ann", choice="Ada"), prefer=WAIT)
-assert isinstance(vote, models.VoteAnswer), vote
+assert isinstance(vote, models.VoteResponse), vote
 second = votes_submit.sync(client=client, body=models.VoteBody(id_, voter_id="ann", choice=1))
 assert isinstance(second, models.ProblemDocument), second
 assert isinstance(second.standing, models.Standing)
@@ -37,5 +37,5 @@ assert isinstance(records_record.sync(id_, client=client), File)
 batch = models.AnchorBody(batch_id=str(uuid.uuid4()), merkle_root="ab" * 32, product_count=250)
 assert isinstance(anchors_submit.sync(client=client, body=batch), models.AnchorReceived)
 anchor = anchors_show.sync(batch.batch_id, client=client)
-assert isinstance(anchor, models.AnchorAnswer), anchor
+assert isinstance(anchor, models.AnchorResponse), anchor
 assert (anchor.product_count, anchor.callback) == (250, None)

@@ -147,8 +147,8 @@ async def test_a_restart_forgets_no_callback(network: Network, backend: Backend)
 )
 async def test_other_hosts_are_never_called(network: Network, url: str) -> None:
     async with network.gateway(callbacks=settings(network, "allowed.test")) as (gateway, api):
-        answer = await api.post("/v1/anchor", body(uuid.uuid4(), url))
-        assert answer.status_code in (403, 422), answer.text
+        response = await api.post("/v1/anchor", body(uuid.uuid4(), url))
+        assert response.status_code in (403, 422), response.text
         assert gateway.outbox.pending_count == 0, "and nothing is anchored on the way"
         gateway.callbacks.check("http://allowed.test/x")
         gateway.callbacks.check("https://ALLOWED.test:443/x")

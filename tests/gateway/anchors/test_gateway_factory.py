@@ -94,9 +94,9 @@ def anchor(number: int, **more: object) -> dict[str, object]:
 
 
 async def verdict(api: Caller, **body: object) -> dict[str, Any]:
-    answer = await api.post("/v1/verify/proof", body)
-    assert answer.status_code == 200, answer.text
-    return dict(answer.json())
+    response = await api.post("/v1/verify/proof", body)
+    assert response.status_code == 200, response.text
+    return dict(response.json())
 
 
 async def completed(api: Caller, batch: object) -> dict[str, Any]:
@@ -216,11 +216,11 @@ async def test_a_recount_takes_its_election_from_the_query_or_the_body(network: 
     async with network.gateway() as (_, api):
         await api.vote("ann", wait=20)
         for body in (None, b"", {}, {"election_id": "0x1"}):
-            answer = await api.post(f"{path}?election_id=1", body, Prefer="wait=20")
-            assert (answer.json()["valid"], answer.json()["ballots_counted"]) == (True, 1)
+            response = await api.post(f"{path}?election_id=1", body, Prefer="wait=20")
+            assert (response.json()["valid"], response.json()["ballots_counted"]) == (True, 1)
         for query, sent in (("", None), ("?election_id=x", None), ("?election_id=1", {"election_id": 2})):
-            answer = await api.post(path + query, sent)
-            assert (answer.status_code, "election_id" in answer.json()["detail"]) == (422, True)
+            response = await api.post(path + query, sent)
+            assert (response.status_code, "election_id" in response.json()["detail"]) == (422, True)
 
 
 @pytest.mark.slow

@@ -30,9 +30,9 @@ def steps(how: trees.Algorithm, hashes: list[bytes], index: int) -> list[dict[st
 
 
 async def verdict(api: Caller, body: object) -> dict[str, Any]:
-    answer = await api.post("/v1/verify/proof", body)
-    assert answer.status_code == 200, answer.text
-    found: dict[str, Any] = answer.json()
+    response = await api.post("/v1/verify/proof", body)
+    assert response.status_code == 200, response.text
+    found: dict[str, Any] = response.json()
     return found
 
 
@@ -65,14 +65,14 @@ async def test_leaf_that_parsing_would_alter_is_refused(network: Network, leaf: 
     async with network.gateway() as (_, api):
         for body in (b'{"leaves":[%s]}', b'{"leaf":%s,"proof":[],"root":"%s"}' % (b"%s", b"00" * 32)):
             path = "/v1/merkle/build" if b"leaves" in body else "/v1/verify/proof"
-            answer = await api.post(path, body % leaf)
-            assert answer.status_code in (400, 422), answer.text
+            response = await api.post(path, body % leaf)
+            assert response.status_code in (400, 422), response.text
 
 
 async def test_body_with_too_many_values_is_refused(network: Network) -> None:
     async with network.gateway() as (_, api):
-        answer = await api.post("/v1/merkle/build", b'{"leaves":[[%s{}]]}' % (b"{}," * BULK_VALUES_MAX))
-        assert (answer.status_code, "more than" in answer.json()["detail"]) == (422, True)
+        response = await api.post("/v1/merkle/build", b'{"leaves":[[%s{}]]}' % (b"{}," * BULK_VALUES_MAX))
+        assert (response.status_code, "more than" in response.json()["detail"]) == (422, True)
 
 
 async def test_a_leaf_has_only_its_canonical_form(network: Network) -> None:

@@ -132,9 +132,9 @@ async def test_batch_is_built_anchored_and_proven_by_a_product_receipt(
         receipt = (await api.get(f"/v1/anchor/{BATCH}/receipt")).json()
         for number, product in enumerate(PRODUCTS):
             body = {"product_id": product, "proof": built["proofs"][number], "root": ROOT.hex(), "batch_id": BATCH}
-            answer = (await api.post("/v1/verify/proof", body | {"anchor_receipt": receipt})).json()
-            assert (answer["valid"], answer["reason"]) == (True, None)
-            assert len(answer["checked"]) == 3
+            response = (await api.post("/v1/verify/proof", body | {"anchor_receipt": receipt})).json()
+            assert (response["valid"], response["reason"]) == (True, None)
+            assert len(response["checked"]) == 3
         document = proof_document(proof_of(1))
         assert (await api.post("/v1/verify/proof", document | {"batch_id": BATCH})).json()["valid"]
         lies: list[tuple[dict[str, Any], str]] = [
@@ -149,9 +149,9 @@ async def test_batch_is_built_anchored_and_proven_by_a_product_receipt(
             ({"anchor_receipt": receipt | {"chainId": 5}}, "the network"),
         ]
         for lie, words in lies:
-            answer = (await api.post("/v1/verify/proof", document | {"batch_id": BATCH} | lie)).json()
-            assert answer["valid"] is False, lie
-            assert any(word in answer["reason"] for word in words.split("|")), answer
+            response = (await api.post("/v1/verify/proof", document | {"batch_id": BATCH} | lie)).json()
+            assert response["valid"] is False, lie
+            assert any(word in response["reason"] for word in words.split("|")), response
     assert threads
     assert threading.get_ident() not in threads, "an untrusted client's receipt must not hold the event loop"
 
@@ -171,8 +171,8 @@ async def test_unsafe_trees_can_be_verified_but_not_built(network: Network) -> N
         assert not (await api.post("/v1/merkle/build", body | {"expected_root": "00" * 32})).json()["matches"]
         steps = [{"hash": step.hash.hex(), "position": step.position} for step in trees.prove(how, hashes, 0)]
         proof = {"leaf": PRODUCTS[0], "proof": steps, "root": root, "algorithm": how.name}
-        answer = (await api.post("/v1/verify/proof", proof)).json()
-        assert (answer["valid"], answer["safe"]) == (True, False)
+        response = (await api.post("/v1/verify/proof", proof)).json()
+        assert (response["valid"], response["safe"]) == (True, False)
         swapped = [step | {"position": "left"} for step in steps]
         assert not (await api.post("/v1/verify/proof", proof | {"proof": swapped})).json()["valid"]
 
@@ -197,5 +197,5 @@ async def test_unsafe_trees_can_be_verified_but_not_built(network: Network) -> N
 )
 async def test_invalid_tree_requests_are_refused(network: Network, path: str, body: dict[str, Any]) -> None:
     async with network.gateway() as (_, api):
-        answer = await api.post(path, body)
-        assert answer.status_code == 422, answer.text
+        response = await api.post(path, body)
+        assert response.status_code == 422, response.text

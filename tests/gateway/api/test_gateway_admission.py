@@ -27,7 +27,7 @@ from serving.admission.overload import BULK_READ_PLACES, LOOKUP_PLACES, SLICE_BY
 from serving.http.connections import ConnectionGuard
 from serving.process.logs import REQUEST_ID
 from tests.support.gateway_network import Caller, Network, key_for, until
-from tests.support.raw_requests import ROUTED, open_connection, post, read_answer, request
+from tests.support.raw_requests import ROUTED, open_connection, post, read_response, request
 
 pytestmark = pytest.mark.slow
 
@@ -63,16 +63,16 @@ def unanswered(network: Network, method: str) -> Iterator[list[str]]:
     """The validators hold calls of this method until the block ends. Yields the request ids of those that they got."""
     released = asyncio.Event()
     calls = []
-    answer = type(network.proxies[0])._answer
+    respond = type(network.proxies[0])._respond
 
-    async def answer_later(proxy: Any, call: Any) -> Any:
+    async def respond_later(proxy: Any, call: Any) -> Any:
         if method.encode() in await call.read():
             calls.append(call.headers["X-Request-Id"])
             await released.wait()
-        return await answer(proxy, call)
+        return await respond(proxy, call)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(type(network.proxies[0]), "_answer", answer_later)
+        patch.setattr(type(network.proxies[0]), "_respond", respond_later)
         yield calls
         released.set()
 
@@ -96,10 +96,10 @@ async def test_every_route_but_health_waits_for_its_turn(
         for method, route in sorted(routes | refused):
             path = re.sub(r"\{\w+\}", "1", route)
             reader, writer = await send(api, post(path, b"{}") if method == "POST" else get(path, method=method))
-            answer = asyncio.create_task(reader.read(1))
-            await until(lambda: queued(*queues) or answer.done(), f"{method} {path} has arrived")  # noqa: B023
+            response = asyncio.create_task(reader.read(1))
+            await until(lambda: queued(*queues) or response.done(), f"{method} {path} has arrived")  # noqa: B023
             writer.close()
-            if await answer:
+            if await response:
                 answered.add((method, route))
             while queued(*queues):
                 await asyncio.sleep(0)
@@ -160,7 +160,7 @@ async def test_reads_take_turns_by_caller_and_end_when_it_leaves(network: Networ
     )
     settings: Any = {"api_keys": [key for _, key in keys]} if by == "key" else {"trusted_proxies": ["127.0.0.1"]}
     async with network.gateway(rpc=NO_TIMEOUT, **settings) as (gateway, api):
-        await read_answer((await send(api, request("first", more=flood)))[0])
+        await read_response((await send(api, request("first", more=flood)))[0])
         places = gateway.overload.bulk_reads
         with unanswered(network, "poa_getLogLeaves") as calls:
             writers = {str(n): (await send(api, get(LEAVES, f"{flood}X-Request-Id: {n}\r\n")))[1] for n in range(20)}
@@ -244,7 +244,7 @@ async def test_status_lookups_have_more_places_and_do_not_wait_behind_others(net
             await until(lambda: len(set(calls)) >= LOOKUP_PLACES + SMALL_LOOKUP_PLACES, "all ask at once")
             await until(lambda: queued(gateway.overload.small_lookups) == 2, "the rest wait")
         for reader, _ in waiting:
-            assert (await read_answer(reader))[0].endswith("200 OK")
+            assert (await read_response(reader))[0].endswith("200 OK")
         await until(lambda: not gateway.overload.small_lookups._used, "the places are free")
 
 
@@ -256,7 +256,7 @@ async def test_readers_who_wait_for_the_same_tally_need_one_place(network: Netwo
             await api.get("/genesis.json")
             await until(lambda: gateway.overload.lookups._used <= 2, "at most the election and the tally are read")
         for reader, _ in waiting:
-            assert (await read_answer(reader))[0].endswith("200 OK")
+            assert (await read_response(reader))[0].endswith("200 OK")
 
 
 async def test_reads_yield_while_a_vote_is_queued(network: Network, send: Send) -> None:
@@ -304,7 +304,7 @@ async def test_stalled_requests_on_all_connections_shut_out_no_vote(
             late, _ = await send(api, request("late", wait=30))
             network.mining = True
             for reader in (stored, late):
-                assert (await read_answer(reader))[2]["status"] == "confirmed"
+                assert (await read_response(reader))[2]["status"] == "confirmed"
 
 
 @pytest.mark.parametrize("is_compressed", [False, True])
@@ -327,14 +327,14 @@ async def test_bodies_count_until_their_request_ends_and_only_against_their_call
         for writer in writers:
             writer.close()
         reader, writer = await send(api, batch("c"))
-        assert (await read_answer(reader))[2]["code"] == "overloaded"
+        assert (await read_response(reader))[2]["code"] == "overloaded"
         other, _ = await send(api, batch("d", "Prefer: wait=0\r\nX-Forwarded-For: 10.0.0.1\r\n"))
-        assert (await read_answer(other))[2]["summary"]["pending"] == 1
+        assert (await read_response(other))[2]["summary"]["pending"] == 1
         assert gateway.outbox.pending_count == 3
         network.mining = True
         await api.vote("last")
         writer.write(batch("c", "Prefer: wait=30\r\n"))
-        assert (await read_answer(reader))[2]["summary"]["confirmed"] == 1, "on the connection that was refused"
+        assert (await read_response(reader))[2]["summary"]["confirmed"] == 1, "on the connection that was refused"
 
 
 @pytest.mark.parametrize("row", [0, {"voter_id": "x", "election_id": 1, "choice": 99}], ids=["invalid", "refused"])
@@ -353,15 +353,15 @@ async def test_a_batch_does_not_wait_for_its_block_without_room_for_its_errors(
         waiting, _ = await send(api, batch("a"))
         await until(lambda: gateway.outbox.pending_count, "it waits for a block")
         hurried, _ = await send(api, batch("b"))
-        assert (await read_answer(hurried))[2]["summary"]["pending"] == 1
+        assert (await read_response(hurried))[2]["summary"]["pending"] == 1
         network.mining = True
-        assert (await read_answer(waiting))[2]["summary"]["confirmed"] == 1
+        assert (await read_response(waiting))[2]["summary"]["confirmed"] == 1
 
 
-async def test_unread_answers_count_against_their_caller(
+async def test_unread_responses_count_against_their_caller(
     network: Network, send: Send, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    long_file = orjson.dumps("x" * server.ANSWERS_BYTES)  # more than the budget, or any buffer
+    long_file = orjson.dumps("x" * server.RESPONSES_BYTES)  # more than the budget, or any buffer
     monkeypatch.setattr("gateway.extensions.evidence.genesis.genesis_file", lambda _: long_file)
     async with network.gateway(trusted_proxies=["127.0.0.1"]) as (_, api):
         slow, _ = await send(api, get("/genesis.json"))
@@ -401,7 +401,7 @@ async def test_a_declared_length_counts_only_against_its_own_caller(
             await send(api, batch("stalled", address)[:500])
         await until(lambda: sum(upload.is_uploading for upload in guards[0]._connections) == 10, "the uploads stall")
         refused, _ = await send(api, batch("one too many", 1))
-        assert (await read_answer(refused))[2]["code"] == "overloaded"
+        assert (await read_response(refused))[2]["code"] == "overloaded"
         for voter in "abc":
             await send(api, batch(voter, 99))
         await until(lambda: gateway.outbox.pending_count == 3, "the backend's batches are stored")
@@ -429,12 +429,12 @@ async def test_pipelined_requests_count_until_they_are_answered(
             await until(lambda: calls, "two requests are answered")
             assert guards[0].received_bytes > 80_000
         for _ in range(13):
-            await read_answer(reader)
+            await read_response(reader)
         writer.write(b"\r\n")
-        await read_answer(reader)
+        await read_response(reader)
         assert guards[0].received_bytes == 0
         writer.write(get("/health") + get("/health", 3 * LONG_HEADER)[:-2])
-        await read_answer(reader)
+        await read_response(reader)
         await until(lambda: guards[0].received_bytes > 20_000, "unfinished headers count, too")
 
 
@@ -463,8 +463,8 @@ async def test_pipelined_requests_count_by_their_memory(
                 tracemalloc.stop()
             taken = sum(trace.size for trace in traces.traces)
             await until(lambda: guard.received_bytes >= taken > 50_000, f"{taken} bytes are counted")
-        for _answer in range(26 + bool(before)):
-            await read_answer(reader)
+        for _response in range(26 + bool(before)):
+            await read_response(reader)
         await until(lambda: not any(held.pipelined_bytes for held in guard._connections), "nothing is left")
 
 
@@ -489,7 +489,7 @@ async def test_headers_are_limited_in_sum(network: Network, send: Send) -> None:
         await api.vote("first")
         for count, status in ((4, " 200 "), (5, " 431 ")):
             for sent in (get("/health", count * LONG_HEADER), request("second", wait=30, more=count * LONG_HEADER)):
-                assert status in (await read_answer((await send(api, sent))[0]))[0]
+                assert status in (await read_response((await send(api, sent))[0]))[0]
 
 
 async def test_a_download_holds_no_part_while_it_queues(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

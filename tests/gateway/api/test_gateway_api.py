@@ -1,4 +1,4 @@
-"""Tests each documented rule of the HTTP API over real HTTP, and checks every answer against its schema."""
+"""Tests each documented rule of the HTTP API over real HTTP, and checks every response against its schema."""
 
 import asyncio
 import json
@@ -32,7 +32,7 @@ def anchor_body(batch: object, root: str = "ab" * 32, **more: object) -> dict[st
 
 
 async def settled(api: Caller, path: str, statuses: set[str]) -> dict[str, Any]:
-    """The answer at `path`, once its status is one of `statuses`."""
+    """The response at `path`, once its status is one of `statuses`."""
     deadline = asyncio.get_running_loop().time() + 30
     while True:
         shown: dict[str, Any] = (await api.get(path)).json()
@@ -43,7 +43,7 @@ async def settled(api: Caller, path: str, statuses: set[str]) -> dict[str, Any]:
 
 
 async def completed(api: Caller, batch: object) -> dict[str, Any]:
-    """The answer about the anchor, once it is on the chain."""
+    """The response about the anchor, once it is on the chain."""
     return await settled(api, f"/v1/anchor/{batch}", {"completed"})
 
 
@@ -93,9 +93,9 @@ async def test_a_batch_has_an_outcome_for_each_vote(network: Network) -> None:
         votes = [vote(f"v{n}", n % 2) for n in range(20)]
         votes += [vote("early", 0, "t-early"), vote("early", 1, "t-other"), vote("v0", 1), vote("x", 7)]
         votes += [vote("y", 0, election=2), {"voter_id": "z", "election_id": 2, "encrypted_vote": "§"}]
-        answer = await api.post("/api/votes/batch", {"votes": votes}, Prefer="wait=20")
-        assert answer.status_code == 200, answer.text
-        results = answer.json()["results"]
+        response = await api.post("/api/votes/batch", {"votes": votes}, Prefer="wait=20")
+        assert response.status_code == 200, response.text
+        results = response.json()["results"]
         assert [one["index"] for one in results] == list(range(26))
         assert {one["status"] for one in results[:21]} == {"confirmed"}
         assert [(one["status"], one.get("code")) for one in results[21:]] == [
@@ -107,7 +107,7 @@ async def test_a_batch_has_an_outcome_for_each_vote(network: Network) -> None:
         ]
         assert results[21]["standing"]["transaction_hash"] == results[20]["transaction_hash"]
         summary = {"total": 26, "confirmed": 22, "pending": 0, "repeated": 0, "rejected": 4, "not_taken": 0}
-        assert answer.json()["summary"] == summary
+        assert response.json()["summary"] == summary
         sealed = (await api.get("/api/votes/results", election_id=2)).json()
         assert (sealed["sealed"], sealed["sealed_count"], sealed["preliminary"]) == (True, 1, True)
         assert (await api.post("/api/votes/batch", {"votes": []})).status_code == 422
@@ -197,14 +197,14 @@ async def test_two_gateways_with_keys_of_their_own_race_for_the_same_voters(netw
     async with network.gateway("one") as (_, left), network.gateway("two", key=OTHER_KEY) as (_, right):
         await make_election(left, registrars=both)
         votes = [api.vote(f"v{n}", choice, wait=20) for n in range(30) for choice, api in enumerate((left, right))]
-        answers = await asyncio.gather(*votes)
-        for mine, theirs in zip(answers[::2], answers[1::2], strict=True):
+        responses = await asyncio.gather(*votes)
+        for mine, theirs in zip(responses[::2], responses[1::2], strict=True):
             assert sorted((mine.status_code, theirs.status_code)) == [200, 409], (mine.text, theirs.text)
             winner, loser = sorted((mine, theirs), key=lambda one: one.status_code)
             assert loser.json()["standing"]["transaction_hash"] == winner.json()["transaction_hash"]
         result = (await right.get("/api/votes/results", election_id=1)).json()
         assert result["total"] == 30
-        assert result["results"][0]["count"] == sum(answer.status_code == 200 for answer in answers[::2])
+        assert result["results"][0]["count"] == sum(response.status_code == 200 for response in responses[::2])
 
 
 # -- anchors --------------------------------------------------------------------------------------------------------
@@ -269,8 +269,8 @@ async def test_an_outage_leaves_an_anchor_processing_and_counts_as_no_attempt(ne
         await api.vote("someone")
         network.kill_all()
         await until(lambda: gateway.health.level() == 3, "level 3")
-        answer = await api.post("/v1/anchor", anchor_body(batch))
-        assert (answer.status_code, answer.json()["status"]) == (202, "pending")
+        response = await api.post("/v1/anchor", anchor_body(batch))
+        assert (response.status_code, response.json()["status"]) == (202, "pending")
         shown = (await api.get(f"/v1/anchor/{batch}")).json()
         assert (shown["status"], shown["retry_count"]) == ("processing", 0)
         verdict = (await api.get(f"/v1/verify/{batch}")).json()
@@ -316,8 +316,8 @@ async def test_refused_anchors_back_off_fail_and_are_tried_again(
     async with network.gateway(anchors=settings) as (gateway, api):
         await until(lambda: len(gateway.anchors.kind.failed()) == 1, "it has failed again", 20)
         refusing.on = False
-        answer = await api.post(f"/v1/anchor/{shown['anchor_id']}/retry")
-        assert (answer.status_code, answer.json()["anchor_id"]) == (200, shown["anchor_id"])
+        response = await api.post(f"/v1/anchor/{shown['anchor_id']}/retry")
+        assert (response.status_code, response.json()["anchor_id"]) == (200, shown["anchor_id"])
         assert (await completed(api, batch))["error"] is None
 
 

@@ -9,7 +9,7 @@ import pytest
 from pydantic import ValidationError
 
 from gateway.messages.requests import VoteBody
-from light.following.rpc_client import ANSWER_VALUES_MAX, RpcClient, RpcFailure
+from light.following.rpc_client import RESPONSE_VALUES_MAX, RpcClient, RpcFailure
 from tests.support.gateway_network import Network, until
 from tests.support.json_names import COLLIDING
 from tests.support.rpc_requests import post
@@ -88,16 +88,16 @@ async def test_a_field_named_twice_is_refused_in_the_fast_lane(network: Network,
 async def test_errors_are_bounded_in_number(network: Network) -> None:
     wrong = {f"unknown{number}": 0 for number in range(100)}
     async with network.gateway() as (_, api):
-        answer = await api.post("/api/votes/batch", {"votes": [wrong] * 1_000})
-    assert [len(row["errors"]) for row in answer.json()["results"]] == [8] * 20 + [1] * 980
+        response = await api.post("/api/votes/batch", {"votes": [wrong] * 1_000})
+    assert [len(row["errors"]) for row in response.json()["results"]] == [8] * 20 + [1] * 980
     with pytest.raises(ValidationError) as refused:
         VoteBody.model_validate(wrong)
     assert refused.value.error_count() == 9
 
 
-async def test_a_validators_answer_is_limited_in_values(network: Network) -> None:
-    network.proxies[0].junk = b'{"result":[%s0]}' % (b"0," * ANSWER_VALUES_MAX)
+async def test_a_validators_response_is_limited_in_values(network: Network) -> None:
+    network.proxies[0].junk = b'{"result":[%s0]}' % (b"0," * RESPONSE_VALUES_MAX)
     client = RpcClient(connections_max=2)
-    with pytest.raises(RpcFailure, match=f"more than {ANSWER_VALUES_MAX} values"):
+    with pytest.raises(RpcFailure, match=f"more than {RESPONSE_VALUES_MAX} values"):
         await client.call(f"http://127.0.0.1:{network.proxies[0].port}", "poa_status", [], 60)
     await client.close()

@@ -64,8 +64,8 @@ async def test_a_flood_through_a_trusted_proxy_limits_only_its_sender(
 ) -> None:
     async with network.gateway(trusted_proxies=trusted, rates={"client_per_s": 0.001, "client_burst": 1}) as (_, api):
         senders = ("192.0.2.1", "192.0.2.7, 192.0.2.1", "192.0.2.2")
-        answers = [await api.get("/api/network", headers={"X-Forwarded-For": one}) for one in senders]
-    assert [one.status_code for one in answers] == [200, 429, status]
+        responses = [await api.get("/api/network", headers={"X-Forwarded-For": one}) for one in senders]
+    assert [one.status_code for one in responses] == [200, 429, status]
 
 
 def test_every_limit_by_address_goes_through_the_proxies() -> None:

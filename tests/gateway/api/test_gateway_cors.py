@@ -15,7 +15,7 @@ ANCHOR = {"batch_id": "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11", "merkle_root": "ab
 
 @pytest.mark.usefixtures("fast_lane")
 @pytest.mark.parametrize("has_keys", [False, True])
-async def test_a_listed_origin_reads_every_answer(network: Network, has_keys: bool) -> None:
+async def test_a_listed_origin_reads_every_response(network: Network, has_keys: bool) -> None:
     key, entry = key_for("admin")
     page = {"Origin": APP, "Sec-Fetch-Site": "cross-site"}
     keyed = page | {"Authorization": f"Bearer {key}", "Prefer": "wait=20"}
@@ -25,15 +25,15 @@ async def test_a_listed_origin_reads_every_answer(network: Network, has_keys: bo
         assert preflight.headers["access-control-allow-headers"] == "authorization,content-type"
         assert "POST" in preflight.headers["access-control-allow-methods"]
         votes = [{"voter_id": voter, "election_id": 1, "choice": 0} for voter in "abc"]
-        answers = [await api.post("/api/votes/submit", vote, **keyed) for vote in votes]
-        answers += [await api.post("/v1/anchor", body, **keyed) for body in (ANCHOR, {})]
-        answers += [await network.client.get(f"{api.url}/nothing", headers=page)]
-        answers += [await api.get("/api/admin/validators/health", headers=page)]
-        assert [one.status_code for one in answers] == [200, 200, 200, 202, 422, 404, 401 if has_keys else 200]
-        for answer in answers:
-            assert (answer.headers[ALLOW], answer.headers["vary"]) == (APP, "Origin")
-            assert "X-Request-Id" in answer.headers["access-control-expose-headers"]
-            assert "access-control-allow-credentials" not in answer.headers
+        responses = [await api.post("/api/votes/submit", vote, **keyed) for vote in votes]
+        responses += [await api.post("/v1/anchor", body, **keyed) for body in (ANCHOR, {})]
+        responses += [await network.client.get(f"{api.url}/nothing", headers=page)]
+        responses += [await api.get("/api/admin/validators/health", headers=page)]
+        assert [one.status_code for one in responses] == [200, 200, 200, 202, 422, 404, 401 if has_keys else 200]
+        for response in responses:
+            assert (response.headers[ALLOW], response.headers["vary"]) == (APP, "Origin")
+            assert "X-Request-Id" in response.headers["access-control-expose-headers"]
+            assert "access-control-allow-credentials" not in response.headers
         async with aiohttp.ClientSession() as session, session.ws_connect(f"{api.url}/api/live", origin=APP) as socket:
             assert "network" in await socket.receive_json(timeout=20)
 
@@ -41,19 +41,19 @@ async def test_a_listed_origin_reads_every_answer(network: Network, has_keys: bo
 @pytest.mark.parametrize("listed", [(), ("http://app.example", "https://app.example:8443", "https://p.example")])
 async def test_other_origins_get_no_permission(network: Network, listed: tuple[str, ...]) -> None:
     async with network.gateway(cors_origins=listed) as (_, api):
-        answers = [
+        responses = [
             await network.client.options(f"{api.url}/v1/anchor", headers={"Origin": APP} | ASKING),
             await api.post("/v1/anchor", ANCHOR, Origin=APP),
             await api.get("/health", headers={"Origin": APP}),
         ]
-        assert [one.status_code for one in answers] == [405, 403, 200]
-        assert not [name for one in answers for name in one.headers if name.startswith("access-control")]
+        assert [one.status_code for one in responses] == [405, 403, 200]
+        assert not [name for one in responses for name in one.headers if name.startswith("access-control")]
 
 
 async def test_any_origin_does_not_mean_any_host(network: Network) -> None:
     async with network.gateway(cors_origins=("*",)) as (_, api):
-        answer = await api.post("/v1/anchor", ANCHOR, Origin=APP)
-        assert (answer.status_code, answer.headers[ALLOW]) == (202, "*")
+        response = await api.post("/v1/anchor", ANCHOR, Origin=APP)
+        assert (response.status_code, response.headers[ALLOW]) == (202, "*")
         rebound = await api.post("/v1/anchor", ANCHOR, Origin=APP, Host="evil.example")
         assert rebound.json()["code"] == "host-not-listed"
 

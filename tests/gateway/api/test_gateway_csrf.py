@@ -39,16 +39,16 @@ def fill_path(path: str) -> str:
 
 
 async def send(api: Caller, method: str, path: str, content: bytes | None, **headers: str) -> httpx.Response:
-    """Send a request with these headers, and check the answer against its schema."""
+    """Send a request with these headers, and check the response against its schema."""
     shown = {name.replace("_", "-"): value for name, value in headers.items()}
-    answer = await api._client.request(method, api.url + path, content=content, headers=shown)
-    openapi_checker().check(answer)
-    return answer
+    response = await api._client.request(method, api.url + path, content=content, headers=shown)
+    openapi_checker().check(response)
+    return response
 
 
-def code(answer: httpx.Response) -> tuple[int, Any]:
-    assert answer.headers["content-type"] == "application/problem+json", answer.text
-    return answer.status_code, answer.json()["code"]
+def code(response: httpx.Response) -> tuple[int, Any]:
+    assert response.headers["content-type"] == "application/problem+json", response.text
+    return response.status_code, response.json()["code"]
 
 
 @pytest.mark.slow
@@ -57,8 +57,8 @@ async def test_form_content_types_are_refused(api: Caller, path: str) -> None:
     body = orjson.dumps(VOTE)
     for form in FORMS:
         for content in (body, b"", None):
-            answer = await send(api, "POST", fill_path(path), content, Content_Type=form)
-            assert code(answer) == (415, "not-json-type"), (form, content)
+            response = await send(api, "POST", fill_path(path), content, Content_Type=form)
+            assert code(response) == (415, "not-json-type"), (form, content)
     bare = await send(api, "POST", fill_path(path), body)  # as from a script that posts a Blob without a type
     assert code(bare) == (415, "not-json-type")
 
@@ -68,8 +68,8 @@ async def chunks() -> AsyncIterator[bytes]:
 
 
 async def test_chunked_body_also_needs_the_json_content_type(api: Caller) -> None:
-    answer = await api._client.post(f"{api.url}/api/votes/submit", content=chunks())
-    assert code(answer) == (415, "not-json-type")
+    response = await api._client.post(f"{api.url}/api/votes/submit", content=chunks())
+    assert code(response) == (415, "not-json-type")
 
 
 async def test_html_form_cannot_cast_a_vote(api: Caller) -> None:
@@ -81,8 +81,8 @@ async def test_html_form_cannot_cast_a_vote(api: Caller) -> None:
 
 @pytest.mark.parametrize("type_", OURS)
 async def test_json_content_type_is_accepted_in_every_spelling(api: Caller, type_: str) -> None:
-    answer = await send(api, "POST", "/api/votes/submit", orjson.dumps(VOTE), Content_Type=type_, Prefer="wait=20")
-    assert answer.status_code == 200, answer.text
+    response = await send(api, "POST", "/api/votes/submit", orjson.dumps(VOTE), Content_Type=type_, Prefer="wait=20")
+    assert response.status_code == 200, response.text
 
 
 async def test_post_without_a_body_needs_no_content_type(api: Caller) -> None:
@@ -94,8 +94,8 @@ async def test_post_without_a_body_needs_no_content_type(api: Caller) -> None:
     ]
     for path in BODILESS:
         for more in ({}, {"Content_Type": "application/json"}):
-            answer = await send(api, "POST", fill_path(path), None, **more)
-            assert answer.status_code not in (403, 415), (path, answer.text)
+            response = await send(api, "POST", fill_path(path), None, **more)
+            assert response.status_code not in (403, 415), (path, response.text)
 
 
 @pytest.mark.slow
@@ -114,8 +114,8 @@ async def test_post_without_a_body_needs_no_content_type(api: Caller) -> None:
 )
 async def test_posts_from_other_origins_are_refused(api: Caller, page: dict[str, str]) -> None:
     for path in POSTS:
-        answer = await send(api, "POST", fill_path(path), None, **page)
-        assert code(answer) == (403, "foreign-page"), path
+        response = await send(api, "POST", fill_path(path), None, **page)
+        assert code(response) == (403, "foreign-page"), path
     reading = await send(api, "GET", "/health", None, **page)
     assert reading.status_code == 200, "reading does no harm: the page is not shown the answer"
     assert not [name for name in reading.headers if name.startswith("access-control")]
@@ -126,8 +126,8 @@ async def test_posts_from_the_same_origin_are_accepted(api: Caller, site: str | 
     own = {"Origin": api.url, "Content-Type": "application/json"}
     if site is not None:  # a browser behind a proxy that changes the Host header
         own |= {"Sec-Fetch-Site": site, "Origin": "https://votes.example"}
-    answer = await send(api, "POST", "/api/votes/submit", orjson.dumps(VOTE), Prefer="wait=20", **own)
-    assert answer.status_code == 200, answer.text
+    response = await send(api, "POST", "/api/votes/submit", orjson.dumps(VOTE), Prefer="wait=20", **own)
+    assert response.status_code == 200, response.text
 
 
 @pytest.mark.slow
@@ -143,9 +143,9 @@ async def test_unlisted_host_name_is_refused(api: Caller, host: str) -> None:
         "/api/votes/results?election_id=1",
         "/log/anchors/head",
     ):
-        answer = await send(api, "GET", path, None, Host=host)
-        assert code(answer) == (403, "host-not-listed")
-        assert "'hosts'" in answer.json()["detail"]
+        response = await send(api, "GET", path, None, Host=host)
+        assert code(response) == (403, "host-not-listed")
+        assert "'hosts'" in response.json()["detail"]
     posted = await send(api, "POST", "/api/votes/submit", orjson.dumps(VOTE), Host=host, Content_Type=OURS[0])
     assert code(posted) == (403, "host-not-listed")
 
@@ -169,8 +169,8 @@ async def test_request_with_an_api_key_skips_host_and_origin_checks(network: Net
         assert code(bare) == (401, "no-api-key")
         with_key = proxied | {"Authorization": f"Bearer {key}", "Prefer": "wait=20"}
         assert code(await send(api, "POST", "/api/votes/submit", body, **with_key)) == (415, "not-json-type")
-        answer = await send(api, "POST", "/api/votes/submit", body, Content_Type=OURS[0], **with_key)
-        assert answer.status_code == 200, answer.text
+        response = await send(api, "POST", "/api/votes/submit", body, Content_Type=OURS[0], **with_key)
+        assert response.status_code == 200, response.text
 
 
 def test_listed_host_with_a_port_is_a_configuration_error(tmp_path: Path) -> None:

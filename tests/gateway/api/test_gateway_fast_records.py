@@ -1,4 +1,4 @@
-"""Ordinary votes and anchors take the fast lane, which bypasses the router but gives the same answers."""
+"""Ordinary votes and anchors take the fast lane, which bypasses the router but gives the same responses."""
 
 import asyncio
 from collections.abc import Sequence
@@ -19,18 +19,18 @@ from gateway.messages.requests import parse_batch_id
 from gateway.outbox.outbox import Outbox
 from gateway.server import make_app, make_server
 from tests.support.gateway_network import Caller, Network, key_for, openapi_checker, until
-from tests.support.raw_requests import JSON, ROUTED, open_connection, post, read_answer, request
+from tests.support.raw_requests import JSON, ROUTED, open_connection, post, read_response, request
 from tests.support.records import FragileDisk
 
 
-async def test_fast_lane_answer_matches_the_routers_answer(network: Network, fast_lane: list[str]) -> None:
+async def test_fast_lane_response_matches_the_routers_response(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway() as (_, api):
         await api.vote("first")  # creates the election
         reader, writer = await open_connection(api)
         told = []
         for voter, path in (("here", SUBMIT), ("there", ROUTED)):
             writer.write(request(voter, path, more=f"X-Request-Id: my-{voter}\r\n"))
-            told.append(await read_answer(reader))
+            told.append(await read_response(reader))
         assert fast_lane == ["here"]
         (status, fields, document), (routed_status, routed_fields, routed_document) = told
         assert status == routed_status == "HTTP/1.1 200 OK"
@@ -42,7 +42,7 @@ async def test_fast_lane_answer_matches_the_routers_answer(network: Network, fas
         assert list(document) == list(routed_document)
         assert (document["status"], document["transaction_id"]) == ("confirmed", "t-here")
         writer.write(request("here"))  # the same vote again returns the same record
-        assert (await read_answer(reader))[2] == document
+        assert (await read_response(reader))[2] == document
         writer.close()
 
 
@@ -53,12 +53,12 @@ async def test_vote_is_answered_as_pending_when_its_wait_expires(network: Networ
         network.mining = False
         reader, writer = await open_connection(api)
         writer.write(request("late", wait=0.9))  # longer than a connection may be idle
-        status, _, document = await read_answer(reader)
+        status, _, document = await read_response(reader)
         assert (status, document["status"]) == ("HTTP/1.1 202 Accepted", "pending")
         assert fast_lane == ["late"]
         network.mining = True
         writer.write(request("late"))
-        assert (await read_answer(reader))[2]["status"] == "confirmed"
+        assert (await read_response(reader))[2]["status"] == "confirmed"
         assert await asyncio.wait_for(reader.read(), 5) == b""  # the connection is idle again, so it is closed
         writer.close()
 
@@ -73,12 +73,12 @@ async def test_second_ballot_of_a_voter_is_refused_as_already_cast(network: Netw
         waiting = [asyncio.create_task(call) for call in calls]
         await until(lambda: fast_lane.count("v") == 2, "both are taken")
         network.mining = True
-        answers = sorted(await asyncio.gather(*waiting), key=lambda answer: answer.status_code)
-        assert [answer.status_code for answer in answers] == [200, 409]
-        refusal = answers[1].json()
+        responses = sorted(await asyncio.gather(*waiting), key=lambda response: response.status_code)
+        assert [response.status_code for response in responses] == [200, 409]
+        refusal = responses[1].json()
         assert refusal["code"] == "already-cast"
-        assert refusal["request_id"] == answers[1].headers["x-request-id"]
-        assert refusal["standing"]["record_id"] == answers[0].json()["record_id"]
+        assert refusal["request_id"] == responses[1].headers["x-request-id"]
+        assert refusal["standing"]["record_id"] == responses[0].json()["record_id"]
 
 
 async def test_pipelined_requests_are_answered_in_order(network: Network, fast_lane: list[str]) -> None:
@@ -89,12 +89,12 @@ async def test_pipelined_requests_are_answered_in_order(network: Network, fast_l
         await until(lambda: "a" in fast_lane, "a is taken")
         writer.write(request("b") + request("c"))
         writer.write(request("d"))
-        names = [(await read_answer(reader))[2]["transaction_id"] for _ in range(4)]
+        names = [(await read_response(reader))[2]["transaction_id"] for _ in range(4)]
         assert names == ["t-a", "t-b", "t-c", "t-d"]
         writer.write(request("e") + request("f"))
-        assert [(await read_answer(reader))[2]["transaction_id"] for _ in range(2)] == ["t-e", "t-f"]
+        assert [(await read_response(reader))[2]["transaction_id"] for _ in range(2)] == ["t-e", "t-f"]
         writer.write(request("g", more="Connection: close\r\n"))
-        assert (await read_answer(reader))[1]["Connection"] == "close"
+        assert (await read_response(reader))[1]["Connection"] == "close"
         assert await reader.read() == b""
         assert fast_lane == ["a"]
         writer.close()
@@ -105,8 +105,8 @@ async def test_vote_is_refused_if_it_cannot_be_stored_durably(network: Network, 
     async with network.gateway(disk=disk) as (_, api):
         await api.vote("first")
         disk.refuse = lambda operation, count, path: operation in ("sync", "create")
-        answer = await api.vote("v")
-        assert (answer.status_code, answer.json()["code"]) == (503, "not-durable")
+        response = await api.vote("v")
+        assert (response.status_code, response.json()["code"]) == (503, "not-durable")
         assert fast_lane == ["v"]
         disk.refuse = lambda operation, count, path: False
 
@@ -143,7 +143,7 @@ async def test_waiting_caller_is_answered_during_shutdown(network: Network, fast
         stopping = asyncio.create_task(server.stop())
         await asyncio.sleep(0)
         network.mining = True
-        assert (await read_answer(reader))[2]["status"] == "confirmed"
+        assert (await read_response(reader))[2]["status"] == "confirmed"
         assert await reader.read() == b""
         await stopping
         writer.close()
@@ -167,9 +167,9 @@ async def test_unusual_requests_go_through_the_router(network: Network, fast_lan
         assert [(await api.vote("w", choice=99)).status_code for _ in range(3)] == [422, 422, 429]
     async with network.gateway("plain") as (_, api):
         await api.vote("first")
-        answer = await network.client.post(api.url + SUBMIT, content=b'{"voter_id":', headers=JSON)
-        openapi_checker().check(answer)
-        assert answer.status_code == 400
+        response = await network.client.post(api.url + SUBMIT, content=b'{"voter_id":', headers=JSON)
+        openapi_checker().check(response)
+        assert response.status_code == 400
         assert (await api.vote("x", wait=0)).status_code == 202
         body = {"voter_id": "y", "election_id": 1, "choice": 0}
         assert (await api.post(SUBMIT, body, origin=api.url, prefer="wait=5")).status_code == 200
@@ -182,7 +182,7 @@ async def test_internal_error_closes_only_its_own_connection(
     async with network.gateway() as (_, api):
         await api.vote("first")
         with monkeypatch.context() as patched:
-            patched.setattr(FastRecordHandler, "answer", lambda *_: 1 // 0)
+            patched.setattr(FastRecordHandler, "respond", lambda *_: 1 // 0)
             with pytest.raises(httpx.RemoteProtocolError):
                 await api.vote("v")
         assert fast_lane == ["v"]
@@ -214,32 +214,32 @@ async def send_together(
     connections = [await open_connection(api) for _ in bodies]
     for reader, writer in connections:  # a first request shows that the gateway has accepted the connection
         writer.write(post(ANCHOR, b"{}"))
-        await read_answer(reader)
+        await read_response(reader)
     for (_, writer), body, key in zip_longest(connections, bodies, keys):
         writer.write(post(ANCHOR, orjson.dumps(body), f"X-API-Key: {key}\r\n" if key else ""))
     return connections
 
 
 async def post_together(api: Caller, bodies: list[dict[str, Any]], keys: Sequence[str] = ()) -> list[tuple[int, str]]:
-    """Post anchors together. Returns the HTTP status of each answer, with its error code or the anchor's status."""
+    """Post anchors together. Returns the HTTP status of each response, with its error code or the anchor's status."""
     connections = await send_together(api, bodies, keys)
-    answers = [await read_answer(reader) for reader, _ in connections]
+    responses = [await read_response(reader) for reader, _ in connections]
     for _, writer in connections:
         writer.close()
-    return [(int(status.split()[1]), document.get("code") or document["status"]) for status, _, document in answers]
+    return [(int(status.split()[1]), document.get("code") or document["status"]) for status, _, document in responses]
 
 
 @pytest.mark.usefixtures("patient_anchor_lookups")
-async def test_each_anchor_of_a_group_gets_its_own_answer(network: Network, anchor_groups: list[list[str]]) -> None:
+async def test_each_anchor_of_a_group_gets_its_own_response(network: Network, anchor_groups: list[list[str]]) -> None:
     async with network.gateway("earlier") as (gateway, api):
         await post_together(api, [fields("aa", 1), fields("aa", 2)])
         await until(lambda: gateway.outbox.pending_count == 0, "both anchors are final")
     async with network.gateway("later") as (gateway, api):
         on_chain, new = [fields("aa", 1), fields("bb", 2)], [fields("cc", 3), fields("dd", 4), fields("ee", 5)]
-        answers = await post_together(api, [*on_chain, *new, fields("cc", 3), fields("ff", 4)])
+        responses = await post_together(api, [*on_chain, *new, fields("cc", 3), fields("ff", 4)])
         assert sorted(anchor_groups[-1]) == ["aa", "bb", "cc", "cc", "dd", "ee", "ff"]
-        assert answers[:2] == [(200, "completed"), (409, "anchor-exists")]
-        statuses = [status for status, _ in answers]
+        assert responses[:2] == [(200, "completed"), (409, "anchor-exists")]
+        statuses = [status for status, _ in responses]
         assert ({statuses[2], statuses[5]}, {statuses[3], statuses[6]}, statuses[4]) == ({200, 202}, {202, 409}, 202)
         await until(lambda: gateway.outbox.pending_count == 0, "the new anchors are final")
         assert await gateway.chain.anchor_count() == 5
@@ -277,8 +277,8 @@ async def test_full_quota_refuses_only_its_own_anchor_of_a_group(
 ) -> None:
     monkeypatch.setattr(Outbox, "_exceeds_quota", lambda _outbox, entry: entry.record.merkle_root[0] == 0xBB)
     async with network.gateway() as (_, api):
-        answers = await post_together(api, [fields("aa", 1), fields("bb", 2), fields("cc", 3)])
-        assert answers == [(202, "pending"), (503, "journal-full"), (202, "pending")]
+        responses = await post_together(api, [fields("aa", 1), fields("bb", 2), fields("cc", 3)])
+        assert responses == [(202, "pending"), (503, "journal-full"), (202, "pending")]
         assert list(map(len, anchor_groups)) == [3]
 
 
@@ -296,7 +296,7 @@ async def test_groups_are_limited_and_each_anchor_counts_for_its_own_caller(
         assert [item and item.caller for item in items] == ["caller-0", "caller-1", "caller-2"]
 
 
-async def test_anchors_get_the_same_answer_from_fast_lane_and_router(
+async def test_anchors_get_the_same_response_from_fast_lane_and_router(
     network: Network, anchor_groups: list[list[str]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with network.gateway() as (gateway, api):
@@ -304,7 +304,7 @@ async def test_anchors_get_the_same_answer_from_fast_lane_and_router(
 
         async def told(path: str, body: dict[str, Any]) -> tuple[str, Any]:
             writer.write(post(path, orjson.dumps(body)))
-            status, _, document = await read_answer(reader)
+            status, _, document = await read_response(reader)
             document.pop("request_id", None)
             return status, document
 
@@ -329,7 +329,7 @@ async def test_votes_stay_in_the_lane_while_their_election_is_refreshed(network:
             now_s = asyncio.get_running_loop().time()
             read_at[1] = now_s - age_s
             writer.write(request(voter))
-            assert (await read_answer(reader))[2]["status"] == "confirmed"
+            assert (await read_response(reader))[2]["status"] == "confirmed"
             await until(partial(lambda since_s: read_at[1] >= since_s, now_s), "the election is read again")
         assert fast_lane == ["due"]
         writer.close()

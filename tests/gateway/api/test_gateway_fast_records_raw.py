@@ -1,4 +1,4 @@
-"""The fast lane and the router give a vote the same answer, even if the request is malformed or split up."""
+"""The fast lane and the router give a vote the same response, even if the request is malformed or split up."""
 
 import asyncio
 import contextlib
@@ -18,13 +18,13 @@ from gateway.config import LimitsConfig
 from gateway.server import make_app, make_server
 from gateway.service import Gateway
 from tests.support.gateway_network import Caller, Network, until
-from tests.support.raw_requests import ROUTED, exchange, open_connection, read_answer, request
+from tests.support.raw_requests import ROUTED, exchange, open_connection, read_response, request
 from tests.support.records import FragileDisk
 
 BODY_BYTES_MAX = 1 << 17
 CLOSING_REQUEST = b"GET /nowhere HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
-# Matches the parts to ignore when comparing two answers: times, ids, the ballot's position on the chain, and the suffix
-# of the voter's name, which is -x for the fast lane and -y for the router.
+# Matches the parts to ignore when comparing two responses: times, ids, the ballot's position on the chain, and the
+# suffix of the voter's name, which is -x for the fast lane and -y for the router.
 VARYING_PARTS = re.compile(
     rb"Date: [^\r]+|Content-Length: \d+|X-Request-Id: [0-9a-f]{32}|\"request_id\":\"[0-9a-f]{32}\"|0x[0-9a-f]+"
     rb"|\"(?:block_number|ballot_index)\":\d+|\"(?:validator|tracker)\":\"[^\"]+\"|-[xy]\b"
@@ -55,13 +55,13 @@ async def test_pipelined_requests_beyond_the_queue_limit_are_answered_in_order(
         writer.write(b"".join(request(voter) for voter in voters))
         await writer.drain()
         network.mining = True
-        names = [(await read_answer(reader))[2]["transaction_id"] for _ in range(71)]
+        names = [(await read_response(reader))[2]["transaction_id"] for _ in range(71)]
         assert names == ["t-a", *(f"t-{voter}" for voter in voters)]
         writer.close()
 
 
 @pytest.mark.parametrize("voters", ["a", "abc"])
-@pytest.mark.parametrize("after", ["connection_made", "log_access"])  # aiohttp calls the second after each answer
+@pytest.mark.parametrize("after", ["connection_made", "log_access"])  # aiohttp calls the second after each response
 async def test_a_vote_that_arrives_before_aiohttp_waits_for_it_takes_the_lane(
     network: Network, fast_lane: list[str], monkeypatch: pytest.MonkeyPatch, after: str, voters: str
 ) -> None:
@@ -79,8 +79,8 @@ async def test_a_vote_that_arrives_before_aiohttp_waits_for_it_takes_the_lane(
         reader, writer = await open_connection(api)
         if after == "log_access":
             writer.write(request("routed", ROUTED))
-            await read_answer(reader)
-        assert [(await read_answer(reader))[2]["transaction_id"] for _ in voters] == [f"t-{one}" for one in voters]
+            await read_response(reader)
+        assert [(await read_response(reader))[2]["transaction_id"] for _ in voters] == [f"t-{one}" for one in voters]
         assert "a" in fast_lane or len(voters) > 1
         writer.close()
 
@@ -96,7 +96,7 @@ async def single_write_poster(gateway: Gateway) -> AsyncIterator[Callable[[str, 
 
     async def post(path: str, content: bytes) -> tuple[str, Any]:
         writer.write(body(content)(path, "")[0])
-        status, _, document = await read_answer(reader)
+        status, _, document = await read_response(reader)
         return status, document
 
     try:
@@ -144,7 +144,7 @@ async def test_waiting_caller_gets_its_refusal_during_shutdown(
         aiohttps: Any = server._runner.server
         await until(lambda: next(iter(aiohttps.connections))._force_close, "it stops")
         network.mining = True
-        status, _, document = await read_answer(reader)
+        status, _, document = await read_response(reader)
         assert (status, document["code"]) == ("HTTP/1.1 409 Conflict", "already-cast")
         assert await reader.read() == b""
         async with asyncio.timeout(2):
@@ -160,7 +160,7 @@ async def test_vote_is_not_answered_before_it_is_durable(network: Network, fast_
         disk.refuse = lambda operation, count, path: operation == "sync" and not may_sync.wait(10)
         reader, writer = await open_connection(api)
         writer.write(request("v", wait=0.1))
-        said = asyncio.create_task(read_answer(reader))
+        said = asyncio.create_task(read_response(reader))
         await until(lambda: fast_lane == ["v"], "it is taken")
         await asyncio.sleep(0.4)
         try:
@@ -180,8 +180,8 @@ async def test_invalid_http_after_a_waiting_vote_is_answered_in_order(network: N
         writer.write(b"no http\r\n\r\n")
         await asyncio.sleep(0.05)
         network.mining = True
-        assert (await read_answer(reader))[2]["transaction_id"] == "t-a"
-        assert (await read_answer(reader))[2]["code"] == "not-http"
+        assert (await read_response(reader))[2]["transaction_id"] == "t-a"
+        assert (await read_response(reader))[2]["code"] == "not-http"
         assert await reader.read() == b""
         writer.close()
 

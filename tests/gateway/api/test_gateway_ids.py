@@ -1,4 +1,4 @@
-"""An id that an answer gives works on every route that looks up its record."""
+"""An id that a response gives works on every route that looks up its record."""
 
 import uuid
 

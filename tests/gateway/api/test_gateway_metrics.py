@@ -93,11 +93,11 @@ async def test_request_id_is_forwarded_to_the_validators(
         monkeypatch.setattr(module, "read_request_id", noted)
     async with network.gateway() as (_, caller):
         await caller.vote("anybody")
-        answer = await caller.get("/api/votes/results", election_id=1, headers={"X-Request-Id": "mine-1"})
-        assert answer.headers["X-Request-Id"] == "mine-1"
+        response = await caller.get("/api/votes/results", election_id=1, headers={"X-Request-Id": "mine-1"})
+        assert response.headers["X-Request-Id"] == "mine-1"
         assert "mine-1" in asked, f"no validator was asked under the caller's id: {set(asked)}"
-        answer = await caller.get("/api/votes/results", election_id=1, headers={"X-Request-Id": "not allowed"})
-        assert answer.headers["X-Request-Id"] not in ("", "not allowed")
+        response = await caller.get("/api/votes/results", election_id=1, headers={"X-Request-Id": "not allowed"})
+        assert response.headers["X-Request-Id"] not in ("", "not allowed")
         assert "not allowed" not in asked
         own = [given for given in asked if given and given != "mine-1"]
         assert len(set(own)) > 3, "what nobody asked for has ids of its own"

@@ -26,7 +26,7 @@ from serving.admission.overload import SLICE_BYTES, THREAD_PLACES, WorkQueue
 from tests.support.gateway_meetings import MEETING, change, create
 from tests.support.gateway_network import Caller, Network, key_for, until
 from tests.support.meeting import YES, Meeting
-from tests.support.raw_requests import ROUTED, open_connection, post, read_answer, request
+from tests.support.raw_requests import ROUTED, open_connection, post, read_response, request
 
 pytestmark = pytest.mark.slow
 
@@ -73,14 +73,14 @@ def every_kind(name: str, headers: str = "") -> list[bytes]:
 
 
 async def ask(api: Caller, *requests: bytes) -> list[tuple[str, dict[str, str], Any]]:
-    """Send requests on one connection, each after the answer to the one before."""
+    """Send requests on one connection, each after the response to the one before."""
     reader, writer = await open_connection(api)
     with contextlib.closing(writer):
-        answers = []
+        responses = []
         for one in requests:
             writer.write(one)
-            answers.append(await read_answer(reader))
-        return answers
+            responses.append(await read_response(reader))
+        return responses
 
 
 async def test_what_waits_too_long_is_refused_keeps_nothing_and_is_named_once(
@@ -93,11 +93,11 @@ async def test_what_waits_too_long_is_refused_keeps_nothing_and_is_named_once(
         accepted = gateway.journal.accepted_count
         caplog.clear()
         with no_cpu(gateway):
-            answers = await asyncio.gather(*(ask(api, one, one) for one in every_kind("refused")))
+            responses = await asyncio.gather(*(ask(api, one, one) for one in every_kind("refused")))
             documented = await api.post("/api/elections/1/ballot", {"code": write_code(0), "choice": 0})
             ready = await api.get("/ready", max_level=1)
             assert (await change(api, "close")).status_code == 200, "an organiser's call never queues"
-        for status, headers, problem in (one for both in answers for one in both):
+        for status, headers, problem in (one for both in responses for one in both):
             assert (status, problem["code"]) == ("HTTP/1.1 503 Service Unavailable", "overloaded")
             assert (headers["Retry-After"], headers["Content-Type"]) == ("1", "application/problem+json")
             assert problem | {"request_id": ""} == documented.json() | {"request_id": ""}
@@ -165,7 +165,7 @@ async def test_a_backlog_and_a_slow_upload_are_no_overload_but_a_backlog_is_not_
         ((_, _, shown),) = await ask(api, every_kind("backlog")[3])
         assert shown["summary"]["pending"] == 200
         writer.write(slow[-5:])
-        assert (await read_answer(reader))[2]["status"] == "pending"
+        assert (await read_response(reader))[2]["status"] == "pending"
         writer.close()
         assert (gateway.waits.is_hurried, gateway.overload.refused_count) == (True, 0)
 
@@ -193,10 +193,10 @@ async def test_work_is_that_of_a_verified_key_and_else_of_the_forwarded_address(
         senders += [("", f"2001:db8:0:{network}::{host}") for network in (1, 2) for host in range(4)]
         with no_cpu(gateway):
             headers = [f"{WAIT}X-API-Key: {key}\r\nX-Forwarded-For: {address}\r\n" for key, address in senders]
-            answers = asyncio.gather(*(ask(api, post("/api/elections/1/ballot", b"{}", more)) for more in headers))
+            responses = asyncio.gather(*(ask(api, post("/api/elections/1/ballot", b"{}", more)) for more in headers))
             await until(lambda: queued(gateway) == len(senders), "all are queued")
             assert sorted(Counter(ticket.flow for ticket in loop_queues(gateway)[0]._new).values()) == [1, 2, 3, 4, 4]
-        await answers
+        await responses
 
 
 @pytest.mark.parametrize("more", ["", WAIT], ids=["hasty", "patient"])

@@ -1,4 +1,4 @@
-"""Different spellings of the same value get the same answer, and ambiguous ones are refused."""
+"""Different spellings of the same value get the same response, and ambiguous ones are refused."""
 
 import time
 import uuid
@@ -118,16 +118,16 @@ async def test_malformed_row_does_not_reject_the_rest_of_the_batch(network: Netw
         rows: list[Any] = [{"voter_id": str(number), "election_id": 1, "choice": 0} for number in range(20)]
         rows[3:3] = [{"voter_id": 1610521604143693812, "election_id": 1, "choice": 0}]
         rows[7:7] = [{"voterId": "secret", "election_id": 1, "choice": 0}, None]
-        answer = await api.post("/api/votes/batch", {"votes": rows}, Prefer="wait=20")
-        assert answer.status_code == 200, answer.text
-        shown = answer.json()
+        response = await api.post("/api/votes/batch", {"votes": rows}, Prefer="wait=20")
+        assert response.status_code == 200, response.text
+        shown = response.json()
         refused = {one["index"]: one for one in shown["results"] if one["status"] != "confirmed"}
         assert sorted(refused) == [3, 7, 8]
         assert {one["code"] for one in refused.values()} == {"not-valid"}
         assert "send the digits as a string" in refused[3]["reason"]
         assert "perhaps 'voter_id' is meant" in refused[7]["reason"]
         assert (shown["summary"]["confirmed"], shown["summary"]["rejected"]) == (20, 3)
-        assert "secret" not in answer.text
+        assert "secret" not in response.text
 
 
 async def test_meaningless_query_parameters_are_refused(network: Network) -> None:

@@ -41,8 +41,8 @@ async def create_election(first: Site, second: Site, **fields: Any) -> None:
 async def accept_votes(site: Site, count: int) -> None:
     for number in range(count):
         voter = f"{site.name}-{number}"
-        answer = await site.api.vote(voter, transaction_id=voter, wait=0)
-        assert answer.status_code == 202, answer.text
+        response = await site.api.vote(voter, transaction_id=voter, wait=0)
+        assert response.status_code == 202, response.text
 
 
 async def close(site: Site, wait_s: int) -> int:
@@ -50,9 +50,9 @@ async def close(site: Site, wait_s: int) -> int:
 
 
 async def final_total(site: Site) -> int:
-    answer = await site.api.get("/api/votes/results", election_id=1, final="true", headers={"Prefer": "wait=30"})
-    assert answer.json()["state"] == "closed"
-    return int(answer.json()["total"])
+    response = await site.api.get("/api/votes/results", election_id=1, final="true", headers={"Prefer": "wait=30"})
+    assert response.json()["state"] == "closed"
+    return int(response.json()["total"])
 
 
 @pytest.mark.parametrize("turns", TURNS)

@@ -33,7 +33,7 @@ def test_anchor_calldata_matches_the_abi_encoding(batch: bytes, root: bytes, cou
 class FakeValidators:
     """Fake validators that know the anchors in `anchored`.
 
-    Each item of `faults` is one validator's failure: an exception, or True for an answer of the wrong length.
+    Each item of `faults` is one validator's failure: an exception, or True for a response of the wrong length.
     """
 
     def __init__(self, anchored: set[bytes], faults: Sequence[Exception | bool] = (False,)) -> None:
@@ -61,7 +61,7 @@ def lookups_of(validators: FakeValidators) -> AnchorLookups:
     return AnchorLookups(Pool(nodes, cast(Any, validators), DOMAIN, timeout_s=1, probe_interval_s=1))
 
 
-async def test_concurrent_lookups_are_batched_and_each_gets_its_answer() -> None:
+async def test_concurrent_lookups_are_batched_and_each_gets_its_response() -> None:
     batches = [number.to_bytes(32, "big") for number in range(600)]
     pool = FakeValidators(set(batches[::3]))
     lookups = lookups_of(pool)
@@ -102,7 +102,7 @@ async def test_abandoned_lookup_does_not_affect_other_waiters() -> None:
     await lookups.stop()
 
 
-async def test_lookup_is_cancelled_even_if_its_answer_has_just_arrived() -> None:
+async def test_lookup_is_cancelled_even_if_its_response_has_just_arrived() -> None:
     pool = FakeValidators(set())
     pool.hold.clear()
     lookups = lookups_of(pool)

@@ -29,8 +29,8 @@ RANDOM = {"election_id": 1, "title": "Lunch", "options": ["soup", "bread"], "vot
 
 
 async def status(api: Caller, name: str) -> dict[str, Any]:
-    answer = await api.get("/api/votes/transaction-status", transaction_id=name, election_id=1)
-    return {"http": answer.status_code, **answer.json()}
+    response = await api.get("/api/votes/transaction-status", transaction_id=name, election_id=1)
+    return {"http": response.status_code, **response.json()}
 
 
 async def test_a_record_is_found_by_its_record_id_after_every_loss(network: Network) -> None:

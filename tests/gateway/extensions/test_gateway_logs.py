@@ -1,4 +1,4 @@
-"""Logs and receipts that are served over HTTP stay valid, even if a validator falsifies any part of its answers."""
+"""Logs and receipts that are served over HTTP stay valid, even if a validator falsifies any part of its responses."""
 
 import asyncio
 import copy
@@ -31,11 +31,11 @@ SCHEMA = json.loads((Path(light.__path__[0]) / "checking" / "schemas" / "receipt
 
 
 async def vote(api: Caller, count: int, first: int = 0) -> list[dict[str, Any]]:
-    answers = await asyncio.gather(
+    responses = await asyncio.gather(
         *(api.vote(f"voter {n}", n % 2, transaction_id=f"tx-{n}", wait=25) for n in range(first, first + count))
     )
-    assert {one.status_code for one in answers} == {200}, [one.text for one in answers]
-    return [one.json() for one in answers]
+    assert {one.status_code for one in responses} == {200}, [one.text for one in responses]
+    return [one.json() for one in responses]
 
 
 async def open_election(api: Caller) -> None:
@@ -43,10 +43,10 @@ async def open_election(api: Caller) -> None:
     assert made.status_code == 201, made.text
 
 
-def verified(network: Network, answer: httpx.Response, checkpoint: bytes | None = None) -> Receipt | LogHead:
-    assert answer.status_code == 200, answer.text
-    jsonschema_rs.validate(SCHEMA, answer.json())
-    found = parse(answer.content)
+def verified(network: Network, response: httpx.Response, checkpoint: bytes | None = None) -> Receipt | LogHead:
+    assert response.status_code == 200, response.text
+    jsonschema_rs.validate(SCHEMA, response.json())
+    found = parse(response.content)
     check = verify_receipt if isinstance(found, Receipt) else verify_head
     check(found, network.node.chain.domain, checkpoint=checkpoint)  # type: ignore[arg-type]
     return found
@@ -109,8 +109,8 @@ async def test_anchor_receipts_verify_with_checkpoints(network: Network) -> None
         await until(lambda: running.follower.head.header.number >= later.number, "the gateway has seen it")
         for checkpoint in (later.hash, first.head.header.hash):
             path = f"/v1/anchor/{BATCH}/receipt"
-            answer = await api.get(path, checkpoint=checkpoint.hex())
-            found = verified(network, answer, checkpoint)
+            response = await api.get(path, checkpoint=checkpoint.hex())
+            found = verified(network, response, checkpoint)
             assert isinstance(found, Receipt)
             assert found.head.header.hash == checkpoint
         if before.number > 0:
@@ -126,10 +126,10 @@ async def test_receipt_includes_a_checkpoint_older_than_the_record(network: Netw
         checkpoint = network.node.mine().block
         await until(lambda: running.follower.head.header.number >= checkpoint.number, "the gateway has seen it")
         await vote(api, 1)
-        answer = await api.get(
+        response = await api.get(
             "/api/votes/receipt", transaction_id="tx-0", election_id=1, checkpoint=checkpoint.hash.hex()
         )
-        found = verified(network, answer, checkpoint.hash)
+        found = verified(network, response, checkpoint.hash)
         assert isinstance(found, Receipt)
         assert [one.header.number for one in found.head.sets] == [0, checkpoint.number]
 
@@ -153,16 +153,16 @@ async def test_a_monitor_can_follow_a_log(network: Network) -> None:
         for head in heads:
             assert log.root(hashes[: head.size]) == head.root
             for index in {0, head.size // 2, head.size - 1}:
-                answer = (await api.get("/log/1/proof/inclusion", index=index, size=head.size)).json()
-                assert (answer["root"], answer["leaf_hash"]) == ("0x" + head.root.hex(), "0x" + hashes[index].hex())
-                proof = [bytes.fromhex(part[2:]) for part in answer["proof"]]
+                response = (await api.get("/log/1/proof/inclusion", index=index, size=head.size)).json()
+                assert (response["root"], response["leaf_hash"]) == ("0x" + head.root.hex(), "0x" + hashes[index].hex())
+                proof = [bytes.fromhex(part[2:]) for part in response["proof"]]
                 log.verify_inclusion(index=index, size=head.size, leaf_hash=hashes[index], proof=proof, root=head.root)
         for old in (0, 3, 4, 7):
             for new in (size for size in (old, 5, 8, 9) if size >= old):
-                answer = (await api.get("/log/1/proof/consistency", **{"from": old, "to": new})).json()
+                response = (await api.get("/log/1/proof/consistency", **{"from": old, "to": new})).json()
                 old_root, new_root = log.root(hashes[:old]), log.root(hashes[:new])
-                assert (answer["from_root"], answer["to_root"]) == ("0x" + old_root.hex(), "0x" + new_root.hex())
-                proof = [bytes.fromhex(part[2:]) for part in answer["proof"]]
+                assert (response["from_root"], response["to_root"]) == ("0x" + old_root.hex(), "0x" + new_root.hex())
+                proof = [bytes.fromhex(part[2:]) for part in response["proof"]]
                 log.verify_consistency(old_size=old, new_size=new, proof=proof, old_root=old_root, new_root=new_root)
         empty = verified(network, await api.get("/log/anchors/head"))
         assert isinstance(empty, LogHead)
@@ -204,8 +204,8 @@ async def test_invalid_log_requests_get_specific_error_codes(
     async with network.gateway() as (_, api):
         await open_election(api)
         path, _, query = path.partition("?")
-        answer = await api.get(path, **dict(parse_qsl(query, keep_blank_values=True)))
-        assert (answer.status_code, answer.json()["code"]) == (status, code), answer.text
+        response = await api.get(path, **dict(parse_qsl(query, keep_blank_values=True)))
+        assert (response.status_code, response.json()["code"]) == (status, code), response.text
 
 
 def json_paths(value: Any, at: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
@@ -231,7 +231,7 @@ LIES = (
 
 
 class ByzantineValidator:
-    """Changes one part of the answers to one method; the seed chooses the part."""
+    """Changes one part of the responses to one method; the seed chooses the part."""
 
     def __init__(self, seed: int, method: str) -> None:
         self.seed, self.method = seed, method
@@ -264,10 +264,10 @@ async def retry_log_head(logs: Logs, height: int) -> LogHead:
 async def retry_get(api: Caller, where: str, query: dict[str, Any]) -> Any:
     """GET `where` until it succeeds, and return the JSON. On a slow machine, validators may seem unreachable."""
     async with asyncio.timeout(60):
-        while (answer := await api.get(where, **query)).status_code != 200:
-            assert answer.status_code in (202, 404, 503), answer.text
+        while (response := await api.get(where, **query)).status_code != 200:
+            assert response.status_code in (202, 404, 503), response.text
             await asyncio.sleep(0.1)
-    return answer.json()
+    return response.json()
 
 
 @pytest.mark.slow
@@ -295,14 +295,14 @@ async def test_lying_validators_cannot_cause_a_false_receipt(network: Network, m
             byzantine = ByzantineValidator(seed, method)
             for proxy in network.proxies:
                 proxy.tamper = byzantine
-            app = make_app(running)  # use a new app, because the old one has cached the honest answers
+            app = make_app(running)  # use a new app, because the old one has cached the honest responses
             running.chain._blocks.clear()
             for (where, query), truth in zip(requests, honest, strict=True):
-                answer = await api.get(where, **query)
-                assert answer.status_code in (200, 404, 503), answer.text
-                if answer.status_code == 200:
-                    assert answer.json() == truth
-                refused += answer.status_code == 503
+                response = await api.get(where, **query)
+                assert response.status_code in (200, 404, 503), response.text
+                if response.status_code == 200:
+                    assert response.json() == truth
+                refused += response.status_code == 503
             with_logs = app[LOGS]
             try:
                 assert verify_head(await with_logs.head(1, head), network.node.chain.domain)

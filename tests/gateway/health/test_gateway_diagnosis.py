@@ -23,7 +23,7 @@ def say(network: Network, numbers: range = range(3), **fields: object) -> None:
 
 
 async def told(api: Caller, cause: str | None) -> dict[str, Any]:
-    """The answer of `/ready`, once it and the network's page have this cause."""
+    """The response of `/ready`, once it and the network's page have this cause."""
     async with asyncio.timeout(60):
         while True:
             ready: dict[str, Any] = (await api.get("/ready")).json()

@@ -40,7 +40,7 @@ class FailingDisk(Disk):
 
 
 class Load:
-    """Sends votes without a pause, and remembers the answers."""
+    """Sends votes without a pause, and remembers the responses."""
 
     def __init__(self, api: Caller) -> None:
         self._api = api
@@ -65,13 +65,13 @@ class Load:
         while True:
             self._number += 1
             voter = f"v{self._number}"
-            answer = await self._api.vote(voter, 0, wait=0.2, transaction_id=f"t-{voter}")
-            shown = answer.json()
-            if answer.status_code == 503:
+            response = await self._api.vote(voter, 0, wait=0.2, transaction_id=f"t-{voter}")
+            shown = response.json()
+            if response.status_code == 503:
                 assert shown["code"] == "not-durable", shown
                 self.refused += 1
             else:
-                assert answer.status_code in (200, 202), answer.text
+                assert response.status_code in (200, 202), response.text
                 self.statuses[voter] = shown["status"]
                 self.levels[shown["level"]] += 1
                 assert ("warning" in shown) == (shown["level"] >= 3)
@@ -79,7 +79,7 @@ class Load:
 
 
 async def enter(api: Caller, load: Load, level: int) -> None:
-    """Wait until `/ready` shows `level`. For levels 1 to 4, also wait until answers to new votes show that level."""
+    """Wait until `/ready` shows `level`. For levels 1 to 4, also wait until responses to new votes show that level."""
     seen = load.levels[level]
     deadline = asyncio.get_running_loop().time() + 30
     while True:
@@ -90,9 +90,9 @@ async def enter(api: Caller, load: Load, level: int) -> None:
         await asyncio.sleep(0.02)
     assert ready.status_code == (503 if level == 5 else 200)
     for most in range(1, 5):
-        answer = await api.get("/ready", max_level=most)
-        if answer.json()["level"] == level:
-            assert answer.status_code == (200 if level <= most else 503)
+        response = await api.get("/ready", max_level=most)
+        if response.json()["level"] == level:
+            assert response.status_code == (200 if level <= most else 503)
 
 
 @pytest.mark.slow
@@ -150,8 +150,8 @@ async def test_vote_stays_pending_while_only_one_of_three_validators_runs(
         await api.vote("first", wait=20)
         network.proxies[1].alive = network.proxies[2].alive = network.mining = False
         await until(lambda: gateway.health.level() == 3, "level 3", 20)
-        answer = await api.vote("ann", wait=0.3, transaction_id="ann's")
-        assert (answer.status_code, answer.json()["status"]) == (202, "pending")
+        response = await api.vote("ann", wait=0.3, transaction_id="ann's")
+        assert (response.status_code, response.json()["status"]) == (202, "pending")
         await until(lambda: len(network.node.mempool) == 1, "it is in the living one's mempool", 20)
         status = await api.get("/api/votes/transaction-status", transaction_id="ann's", election_id=1)
         assert (status.json()["status"], status.json()["source"]) == ("pending", "journal")

@@ -56,7 +56,7 @@ async def test_text_choice_is_refused_while_the_option_names_are_unknown(network
 ROOT = "ab" * 32
 ANCHOR = {"batch_id": "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11", "merkle_root": ROOT, "product_count": 1}
 ELECTION = {"election_id": 1, "title": "t", "options": ["a", "b"]}
-SECRET = "k" * 300  # must not appear in any answer
+SECRET = "k" * 300  # must not appear in any response
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Callers who wait for their answers must end up in one batch, also on a slow machine."""
+"""Callers who wait for their responses must end up in one batch, also on a slow machine."""
 
 import time
 from types import SimpleNamespace

@@ -66,8 +66,8 @@ async def test_refusal_is_read_from_its_data_and_never_from_its_message(reason: 
     sender.submit(PendingTransaction(bytes(20), b"", 21_000))
     error = _as_rpc_error(InvalidTransaction(reason), "eth_sendRawTransaction")
     is_sound = isinstance(reason, NotAdmitted)
-    answer = ValidatorRefusal(error.code, "reworded" if is_sound else "nonce too low", error.data)
-    sender._note_answers(validator, list(sender._in_flight.values()), [answer])
+    response = ValidatorRefusal(error.code, "reworded" if is_sound else "nonce too low", error.data)
+    sender._note_responses(validator, list(sender._in_flight.values()), [response])
     assert sender.in_flight_count == is_sound
     assert sender._resync.is_set() == (reason is NotAdmitted.NONCE_TOO_LOW)
     assert sender._resync_at_next_block == (reason is NotAdmitted.UNDERPRICED)

@@ -24,8 +24,8 @@ STANDING = OWN._replace(record_id=b"\x55" * 32)
 @pytest.mark.slow
 async def test_restart_remembers_which_duplicate_is_on_the_chain(network: Network) -> None:
     async def known(api: Any, transaction_id: str) -> tuple[Any, ...]:
-        answer = await api.get("/api/votes/transaction-status", election_id=1, transaction_id=transaction_id)
-        shown = answer.json()
+        response = await api.get("/api/votes/transaction-status", election_id=1, transaction_id=transaction_id)
+        shown = response.json()
         return shown["status"], shown.get("record_id"), shown.get("ballot_index"), shown.get("transaction_hash")
 
     async with network.gateway("first") as (_, api):

@@ -287,6 +287,6 @@ async def test_a_gateway_that_restarts_in_an_outage_still_tells_voters_from_othe
     network.kill_all()
     for name, expected in (("gateway", [422, 202]), ("two", [503, 503])):
         async with network.gateway(name) as (gateway, api):
-            answers = [await change(api, "ballot", {"code": write_code(n), "answers": YES}, wait=0) for n in (1, 0)]
-            assert [one.status_code for one in answers] == expected
+            responses = [await change(api, "ballot", {"code": write_code(n), "answers": YES}, wait=0) for n in (1, 0)]
+            assert [one.status_code for one in responses] == expected
             assert gateway.elections.pending_ballots(1) == expected.count(202)

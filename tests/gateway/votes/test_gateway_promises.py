@@ -61,8 +61,8 @@ async def test_ballot_that_was_not_stored_causes_no_conflict(
         others = [asyncio.create_task(one) for one in (same_voter, same_name)]
         await until(lambda: len(came) == 3, "the others have come")
         disk.released.set()
-        answers = await asyncio.gather(first, *others)
-        assert [(one.status_code, one.json()["code"]) for one in answers] == [(503, "not-durable")] * 3
+        responses = await asyncio.gather(first, *others)
+        assert [(one.status_code, one.json()["code"]) for one in responses] == [(503, "not-durable")] * 3
         assert gateway.outbox.pending_count == 0
         disk.holds = False
         await until(lambda: gateway.health.level() <= 2, "the disk is back", 20)
@@ -87,8 +87,8 @@ async def test_root_that_was_not_stored_causes_no_conflict(network: Network, mon
         other = asyncio.create_task(api.post("/v1/anchor", body | {"merkle_root": "cd" * 32}))
         await until(lambda: any(one.merkle_root[0] == 0xCD for one in came), "the other has come")
         disk.released.set()
-        answers = await asyncio.gather(first, other)
-        assert [(one.status_code, one.json()["code"]) for one in answers] == [(503, "not-durable")] * 2
+        responses = await asyncio.gather(first, other)
+        assert [(one.status_code, one.json()["code"]) for one in responses] == [(503, "not-durable")] * 2
         disk.holds = False
         await until(lambda: gateway.health.level() <= 2, "the disk is back", 20)
         assert (await api.post("/v1/anchor", body | {"merkle_root": "cd" * 32})).status_code == 202
@@ -125,13 +125,13 @@ async def test_internal_error_details_appear_only_in_the_log(
 ) -> None:
     async with network.gateway() as (gateway, api):
         monkeypatch.setattr(gateway.elections, "result", None)  # so the request below raises TypeError
-        answer = await network.client.get(f"{api.url}/api/votes/results?election_id=1")
-        shown = answer.json()
-        assert (answer.status_code, shown["code"], shown["request_id"]) == (
+        response = await network.client.get(f"{api.url}/api/votes/results?election_id=1")
+        shown = response.json()
+        assert (response.status_code, shown["code"], shown["request_id"]) == (
             500,
             "internal-error",
-            answer.headers["x-request-id"],
+            response.headers["x-request-id"],
         )
         assert "TypeError" in caplog.text
         for word in ("TypeError", "Traceback", ".py", "NoneType"):
-            assert word not in answer.text
+            assert word not in response.text

@@ -19,7 +19,7 @@ async def final(api: Caller, wait_s: float = FOR_EVER_S, election: int = 1) -> A
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("end", "state"), [("close", "closed"), ("cancel", "cancelled")])
-async def test_the_answer_comes_when_the_election_has_ended(network: Network, end: str, state: str) -> None:
+async def test_the_response_comes_when_the_election_has_ended(network: Network, end: str, state: str) -> None:
     async with network.gateway(limits={"wait_s_max": FOR_EVER_S}) as (_, api):
         assert (await final(api, election=2))["code"] == "unknown-election"
         assert (await api.get("/api/votes/results", election_id=1, final="soon")).status_code == 422

@@ -18,7 +18,7 @@ from chain.transaction import decode_transaction
 from laboratory.bench import anchors, figures, machine, testbed, transactions, votes
 from laboratory.bench.follower import FinalityWatcher, log_reader, transactions_reader
 from laboratory.bench.generator import Generator, Requests
-from laboratory.bench.wire import ANSWER_BYTES_MAX, HttpTarget, RpcCaller, RpcFailed
+from laboratory.bench.wire import RESPONSE_BYTES_MAX, HttpTarget, RpcCaller, RpcFailed
 from merkle.keccak import keccak256
 from psephos.cli import main
 
@@ -96,7 +96,7 @@ def test_medians_keep_the_shape_and_the_worst_verdict() -> None:
 
 # -- the generator ---------------------------------------------------------------------------------------------------
 
-Answer = Callable[[int, bytes], tuple[float, bytes]]  # (request number, body) → (delay in seconds, response)
+Respond = Callable[[int, bytes], tuple[float, bytes]]  # (request number, body) → (delay in seconds, response)
 
 
 def http(body: bytes, status: int = 200) -> bytes:
@@ -104,10 +104,10 @@ def http(body: bytes, status: int = 200) -> bytes:
 
 
 @asynccontextmanager
-async def server(answer: Answer, *, piece: int = 1 << 20) -> AsyncIterator[tuple[HttpTarget, list[bytes]]]:
-    """Run an HTTP server that sends its answers in pieces. Yields its endpoint and the list of received bodies.
+async def server(respond: Respond, *, piece: int = 1 << 20) -> AsyncIterator[tuple[HttpTarget, list[bytes]]]:
+    """Run an HTTP server that sends its responses in pieces. Yields its endpoint and the list of received bodies.
 
-    If `answer` returns an empty response, the server closes the connection.
+    If `respond` returns an empty response, the server closes the connection.
     """
     bodies: list[bytes] = []
     tasks: set[asyncio.Task[None]] = set()
@@ -121,7 +121,7 @@ async def server(answer: Answer, *, piece: int = 1 << 20) -> AsyncIterator[tuple
                 head = await reader.readuntil(b"\r\n\r\n")
                 length = int(head.lower().partition(b"content-length: ")[2].split(b"\r\n")[0])
                 bodies.append(await reader.readexactly(length))
-                wait_s, said = answer(len(bodies) - 1, bodies[-1])
+                wait_s, said = respond(len(bodies) - 1, bodies[-1])
                 await asyncio.sleep(wait_s)
                 if not said:
                     break
@@ -158,15 +158,15 @@ async def run(generator: Generator) -> None:
 
 
 @pytest.mark.parametrize("piece", [1, 7, 1 << 20])
-async def test_every_request_is_sent_once_and_judged_however_its_answer_arrives(piece: int) -> None:
-    def answer(number: int, body: bytes) -> tuple[float, bytes]:
+async def test_every_request_is_sent_once_and_judged_however_its_response_arrives(piece: int) -> None:
+    def respond(number: int, body: bytes) -> tuple[float, bytes]:
         if int(body) % 5 == 0:
             return 0, http(b"no", 409)
-        if int(body) % 3 == 0:  # a chunked answer, as some servers send
+        if int(body) % 3 == 0:  # a chunked response, as some servers send
             return 0, b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nye\r\n1\r\ns\r\n0\r\n\r\n"
         return 0, http(b"yes")
 
-    async with server(answer, piece=piece) as (endpoint, bodies):
+    async with server(respond, piece=piece) as (endpoint, bodies):
         requests = Requests([endpoint.post(b"%d" % number) for number in range(60)], 1)
         generator = Generator([endpoint], requests, count_accepted, clients=7)
         await run(generator)
@@ -201,10 +201,10 @@ async def test_generator_keeps_lane_order_and_limits_records_in_flight() -> None
 async def test_open_loop_latency_starts_at_the_scheduled_send_time() -> None:
     """A stall of 0.3 s delays all requests that are due during the stall. Their latencies must include that delay."""
 
-    def answer(number: int, _body: bytes) -> tuple[float, bytes]:
+    def respond(number: int, _body: bytes) -> tuple[float, bytes]:
         return (0.3 if number == 20 else 0), http(b"yes")
 
-    async with server(answer) as (endpoint, _):
+    async with server(respond) as (endpoint, _):
         requests = Requests([endpoint.post(b"%d" % number) for number in range(60)], 1)
         generator = Generator([endpoint], requests, count_accepted, clients=1, rate=200)
         await run(generator)
@@ -247,10 +247,10 @@ async def test_finality_watcher_waits_for_a_lagging_node() -> None:
         b"poa_getLog": b'{"result": {"blockNumber": "0x1", "size": "0x5"}}',
     }
 
-    def answer(_number: int, body: bytes) -> tuple[float, bytes]:
+    def respond(_number: int, body: bytes) -> tuple[float, bytes]:
         return 0, http(next(said, None) or later[json.loads(body)["method"].encode()])
 
-    async with server(answer) as (endpoint, _):
+    async with server(respond) as (endpoint, _):
         url = f"http://127.0.0.1:{endpoint.port}/x"
         async with FinalityWatcher({"behind": url}, log_reader(7), {}) as follower:
             assert follower.records == 5
@@ -262,7 +262,7 @@ async def test_finality_watcher_waits_for_a_lagging_node() -> None:
 async def test_finality_watcher_reads_once_for_each_block_and_polls_only_a_foreign_node(can_wait: bool) -> None:
     methods: list[str] = []
 
-    def answer(_number: int, body: bytes) -> tuple[float, bytes]:
+    def respond(_number: int, body: bytes) -> tuple[float, bytes]:
         call = json.loads(body)
         methods.append(call["method"])
         if call["method"] == "poa_getLog":
@@ -271,7 +271,7 @@ async def test_finality_watcher_reads_once_for_each_block_and_polls_only_a_forei
         assert call["params"][1] == 0  # a block's body would cost more than the polling did
         return 0, http(b'{"result": []}' if can_wait else b'{"error": {"message": "method not found"}}')
 
-    async with server(answer) as (endpoint, _):
+    async with server(respond) as (endpoint, _):
         url = f"http://127.0.0.1:{endpoint.port}/x"
         async with FinalityWatcher({"node": url}, log_reader(7), {}) as follower:
             assert await follower.wait_until_final(4, stalled_s=10)
@@ -401,13 +401,13 @@ async def test_a_network_that_runs_is_measured_by_its_urls() -> None:
             assert "the network's processes were not measured" in done.stdout
 
 
-async def test_an_oversized_answer_counts_as_a_lost_connection() -> None:
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def test_an_oversized_response_counts_as_a_lost_connection() -> None:
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"}")
-        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % (ANSWER_BYTES_MAX + 1))
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % (RESPONSE_BYTES_MAX + 1))
         writer.close()
 
-    async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
+    async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
         caller = RpcCaller(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", timeout_s=5)
         with pytest.raises(RpcFailed, match="the connection was closed"):
             await caller.call("m")

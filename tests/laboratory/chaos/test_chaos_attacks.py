@@ -63,7 +63,7 @@ def request(name: str, began_s: float, ended_s: float, outcome: Outcome) -> Ball
     return BallotRequest("submit", record, record, b"\0", began_s, ended_s, outcome)
 
 
-def test_ballot_latency_runs_from_first_send_to_final_answer() -> None:
+def test_ballot_latency_runs_from_first_send_to_final_response() -> None:
     requests = [
         request("before", 0.0, 3.0, "ok"),
         request("quick", 1.0, 1.1, "ok"),

@@ -25,11 +25,11 @@ def record_id(batch: int, place: int) -> bytes:
         (0, 7, 0, "lacks 1"),
         (0, 7, 2, "lacks 1"),
         (1, 7, 1, "has 1 refused"),
-        (2, 7, 1, ""),  # an attempt without an answer may have been stored
+        (2, 7, 1, ""),  # an attempt without a response may have been stored
         (3, 0, 0, "lacks 1"),
     ],
 )
-def test_disks_are_compared_with_the_answers(batch: int, place: int, count: int, fault: str) -> None:
+def test_disks_are_compared_with_the_responses(batch: int, place: int, count: int, fault: str) -> None:
     attack = Retries(Watched("", 0, "", None), 20, print)
     for number, outcomes in enumerate([(OVERLOADED, ACCEPTED), (OVERLOADED, OVERLOADED), (SILENT, OVERLOADED)]):
         for outcome in outcomes:

@@ -57,8 +57,8 @@ def test_a_split_stops_the_chain_until_it_heals() -> None:
 
 def test_a_slow_link_hurts_most_when_the_quorum_needs_it() -> None:
     _, history = play("slow-link")
-    answers = [(line["at_s"], line["ended_s"] - line["at_s"]) for line in history if "outcome" in line]
-    near, far, needed = (median(took for at_s, took in answers if 0 < at_s - begin < 3) for begin in (0, 4, 9))
+    responses = [(line["at_s"], line["ended_s"] - line["at_s"]) for line in history if "outcome" in line]
+    near, far, needed = (median(took for at_s, took in responses if 0 < at_s - begin < 3) for begin in (0, 4, 9))
     assert near <= far < 0.2 < needed
 
 

@@ -260,7 +260,7 @@ def test_a_good_block_cancels_one_fault_and_a_forged_block_none(excess: int, goo
 
 
 def test_blocks_of_another_history_that_nobody_asked_for_do_not_crowd_out_the_true_ones() -> None:
-    """The Byzantine validator pushes them before each answer.
+    """The Byzantine validator pushes them before each response.
 
     It spares the next height, where `fork_detection` would notice it.
     """
@@ -269,15 +269,15 @@ def test_blocks_of_another_history_that_nobody_asked_for_do_not_crowd_out_the_tr
     byzantine, honest = signers.validators[1:3]
     other = [(Block(replace(block.header, parent_hash=bytes(32))), certificate) for block, certificate in true]
     follower.step(PeerStatus(honest, length))
-    answers = 0
+    responses = 0
     while (height := follower.head.header.number) < length:
         follower.step(Fetched(byzantine, other[height + 1 :][: POLICY.range_blocks_max]))
         fetch = follower.asked.pop(0)
         follower.step(Fetched(honest, true[fetch.from_height - 1 :][: fetch.count]))
         follower.apply()
         follower.step(Tick())
-        answers += 1
-    assert answers <= length // POLICY.range_blocks_max + 3
+        responses += 1
+    assert responses <= length // POLICY.range_blocks_max + 3
 
 
 def test_a_peer_that_trickles_gets_one_rival_and_is_late_only_once_it_is_silent() -> None:

@@ -16,8 +16,8 @@ from node.mempool.gossip import (
     OFFER_MAX,
     Gossip,
     Offers,
-    TransactionAnswers,
     TransactionFetches,
+    TransactionResponses,
 )
 from node.p2p.kinds import FrameKind
 from node.p2p.payloads import HASHES_MAX, announcement, unpack_hashes, unpack_transactions
@@ -182,10 +182,10 @@ def test_requested_transactions_wait_for_room_and_are_sent_once_unless_they_are_
         sent.extend(unpack_transactions(payload))
         return True
 
-    answers = TransactionAnswers(pool.get, lambda _peer: link, send)
+    responses = TransactionResponses(pool.get, lambda _peer: link, send)
     for now_ms in (0, 1_000):
-        answers.put(b"peer", pool, now_ms=now_ms)
+        responses.put(b"peer", pool, now_ms=now_ms)
     del pool[final.hash]
     link = Link()
-    answers.serve(now_ms=2_000)
-    assert (sent, answers.deadline_ms()) == ([pending.raw], None)
+    responses.serve(now_ms=2_000)
+    assert (sent, responses.deadline_ms()) == ([pending.raw], None)

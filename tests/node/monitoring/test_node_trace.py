@@ -10,7 +10,7 @@ from node.monitoring.trace import AHEAD_MAX, Trace
 from node.p2p.events import FrameReceived
 from node.p2p.kinds import FrameKind
 from tests.support.runtime_network import Node
-from tests.support.traces import address, answers, dead_proposer, started
+from tests.support.traces import address, dead_proposer, responses, started
 
 OWN, PEER = bytes([1]) * 20, bytes([2]) * 20
 
@@ -28,16 +28,16 @@ async def prepare(victim: Node, sender: Node, height: int, round_: int, number: 
 async def test_a_trace_has_every_message_even_those_that_come_after_the_block() -> None:
     net, nodes = await started()
     for node in nodes[:4]:
-        kinds = sorted(one["kind"] for one in answers(net, 1)[address(node)]["events"])
+        kinds = sorted(one["kind"] for one in responses(net, 1)[address(node)]["events"])
         assert kinds == ["commit"] * 4 + ["final"] + ["prepare"] * 4 + ["proposal"]
-    assert answers(net, 2)[address(nodes[0])] == {"height": "0x2", "events": []}
-    assert answers(net, 3)[address(nodes[0])] is None
+    assert responses(net, 2)[address(nodes[0])] == {"height": "0x2", "events": []}
+    assert responses(net, 3)[address(nodes[0])] is None
 
 
 async def test_a_dead_proposer_shows_as_timeout_round_change_and_new_proposal() -> None:
     net = await dead_proposer()
     first, _, dead, heir, _ = map(address, net.nodes.values())
-    view = answers(net, 2)[first]
+    view = responses(net, 2)[first]
     assert steps(view, first) == [("timeout", 0), ("roundChange", 1), ("prepare", 1), ("commit", 1), ("final", 1)]
     assert steps(view, heir)[:2] == [("roundChange", 1), ("proposal", 1)]
     assert steps(view, dead) == []

@@ -17,7 +17,7 @@ from bootnode.records import PeerRecord, record_document, sign_record
 from bootnode.server import Bootnode
 from chain.domain import Domain
 from chain.genesis import Genesis, domain_of, genesis_document
-from node.p2p.discovery import ANSWER_BYTES_MAX
+from node.p2p.discovery import RESPONSE_BYTES_MAX
 from serving.http.accepting import stop_listening
 from tests.support.peers import DEADLINE_S, DOMAIN, NEVER_MS, QUICK, PeerGroup, key_of, until
 
@@ -135,13 +135,13 @@ async def test_a_bootnode_that_comes_late_is_found(peer_group: PeerGroup, tmp_pa
         await until(lambda: all(node.connected_to() for node in nodes))
 
 
-def lie(answer: Respond) -> web.Application:
+def lie(respond: Respond) -> web.Application:
     async def accept(_request: web.Request) -> web.Response:
         return web.json_response({"new": True})
 
     application = web.Application()
     application.router.add_post("/records", accept)
-    application.router.add_get("/records", answer)
+    application.router.add_get("/records", respond)
     return application
 
 
@@ -164,7 +164,7 @@ async def test_forged_and_non_member_records_from_a_bootnode_are_ignored(peer_gr
     genuine = record(2, member.network.endpoint)
     asked = 0
 
-    async def answer(_request: web.Request) -> web.Response:
+    async def respond(_request: web.Request) -> web.Response:
         nonlocal asked
         asked += 1
         records = [
@@ -179,7 +179,7 @@ async def test_forged_and_non_member_records_from_a_bootnode_are_ignored(peer_gr
         ]
         return web.json_response({"records": records})
 
-    async with serving(lie(answer)) as url:
+    async with serving(lie(respond)) as url:
         node = await peer_group.start(1, bootnodes=[url])
         await until(lambda: node.connected_to() == {member.address})
         await until(lambda: asked >= 3)
@@ -198,12 +198,12 @@ async def test_record_with_another_members_endpoint_opens_no_session(peer_group:
     byzantine = sign_record(key_of(3), DOMAIN, endpoints=(second.network.endpoint,), sequence=1, expires_at_s=expiry_s)
     asked = 0
 
-    async def answer(_request: web.Request) -> web.Response:
+    async def respond(_request: web.Request) -> web.Response:
         nonlocal asked
         asked += 1
         return web.json_response({"records": [record_document(byzantine)]})
 
-    async with serving(lie(answer)) as url:
+    async with serving(lie(respond)) as url:
         node = await peer_group.start(1, bootnodes=[url])
         await until(lambda: asked >= 4)
     assert node.events == []
@@ -224,7 +224,7 @@ async def test_bootnode_redirects_are_not_followed(peer_group: PeerGroup, method
     trap.router.add_route("*", "/records", record)
     async with serving(trap) as trap_url:
 
-        async def answer(request: web.Request) -> web.Response:
+        async def respond(request: web.Request) -> web.Response:
             nonlocal redirected
             if request.method != method:
                 return web.json_response({"records": []})
@@ -232,7 +232,7 @@ async def test_bootnode_redirects_are_not_followed(peer_group: PeerGroup, method
             raise web.HTTPTemporaryRedirect(f"{trap_url}/records")
 
         application = web.Application()
-        application.router.add_route("*", "/records", answer)
+        application.router.add_route("*", "/records", respond)
         async with serving(application) as url:
             await peer_group.start(1, bootnodes=[url])
             await until(lambda: redirected >= 2)
@@ -240,17 +240,17 @@ async def test_bootnode_redirects_are_not_followed(peer_group: PeerGroup, method
 
 
 async def flood(_request: web.Request) -> web.StreamResponse:
-    """The answer is valid JSON, but larger than any table of records."""
-    return web.json_response({"records": [], "more": " " * ANSWER_BYTES_MAX})
+    """The response is valid JSON, but larger than any table of records."""
+    return web.json_response({"records": [], "more": " " * RESPONSE_BYTES_MAX})
 
 
 async def test_discovery_stops_even_if_woken_at_the_same_time(peer_group: PeerGroup) -> None:
     """`stop` must cancel the discovery task even if `wake` wakes that task in the same pass of the event loop."""
 
-    async def answer(_request: web.Request) -> web.Response:
+    async def respond(_request: web.Request) -> web.Response:
         return web.json_response({"records": []})
 
-    async with serving(lie(answer)) as url:
+    async with serving(lie(respond)) as url:
         node = await peer_group.start(1, bootnodes=[url], policy=replace(QUICK, announce_first_ms=60_000))
         discovery = node.network._discovery
         await until(lambda: discovery._record is not None)
@@ -269,13 +269,13 @@ async def other_json(_request: web.Request) -> web.Response:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("answer", [flood, no_json, other_json])
+@pytest.mark.parametrize("respond", [flood, no_json, other_json])
 async def test_a_bad_bootnode_does_no_harm(
-    peer_group: PeerGroup, answer: Respond, tmp_path: Path, caplog: pytest.LogCaptureFixture
+    peer_group: PeerGroup, respond: Respond, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The node still finds its peers through the other bootnode."""
     bootnode, domain = real_bootnode(tmp_path)
-    async with serving(lie(answer)) as bad, serving(bootnode.application()) as good:
+    async with serving(lie(respond)) as bad, serving(bootnode.application()) as good:
         nodes = [await peer_group.start(number, domain=domain, bootnodes=[bad, good]) for number in (1, 2)]
         await until(lambda: all(node.connected_to() for node in nodes))
         await until(lambda: f"bootnode {bad} failed" in caplog.text)

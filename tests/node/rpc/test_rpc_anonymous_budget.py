@@ -23,16 +23,16 @@ async def test_only_untrusted_clients_wait_and_only_while_a_member_does(monkeypa
 
     async def is_answered(client: str) -> bool:
         CLIENT.set(client)
-        answering = asyncio.create_task(dispatcher.answer(call()))
+        answering = asyncio.create_task(dispatcher.respond(call()))
         for _ in range(10):
             await asyncio.sleep(0)
         return not answering.cancel()
 
     CLIENT.set("stranger")
-    await dispatcher.answer(call("eth_sendRawTransaction", "0x" + node.sign(ALICE, BOB.address).raw.hex()))
+    await dispatcher.respond(call("eth_sendRawTransaction", "0x" + node.sign(ALICE, BOB.address).raw.hex()))
     assert [await is_answered("stranger") for _ in range(3)] == [True] * 3
     CLIENT.set("gateway")
-    await dispatcher.answer(call("eth_sendRawTransaction", "0x" + node.sign(GATEWAY_KEY, BOB.address).raw.hex()))
+    await dispatcher.respond(call("eth_sendRawTransaction", "0x" + node.sign(GATEWAY_KEY, BOB.address).raw.hex()))
     answered = [await is_answered(client) for client in ("stranger", "another", "gateway", "gateway")]
     assert answered == [False, False, True, True]  # the gateway's first call, still untrusted, used up the budget
     node.mine()
@@ -44,7 +44,7 @@ async def test_a_crowds_large_messages_begin_one_by_one_and_not_for_callers_who_
     untrusted = UntrustedClients(node.mempool, share=1)
     dispatcher = Dispatcher(Api(node, Limits(), {}).methods, Limits(), untrusted=untrusted)
     CLIENT.set("crowd")
-    reads = [asyncio.create_task(dispatcher.answer(call().ljust(DENSE_BYTES + 1))) for _ in range(50)]
+    reads = [asyncio.create_task(dispatcher.respond(call().ljust(DENSE_BYTES + 1))) for _ in range(50)]
     await reads[0]
     assert sum(one.done() for one in reads) < 5
     assert all(await asyncio.gather(*reads))
@@ -53,9 +53,9 @@ async def test_a_crowds_large_messages_begin_one_by_one_and_not_for_callers_who_
     places, is_connected = untrusted.submissions(), True
     for _ in range(SUBMISSIONS_MAX):
         await places.acquire()
-    waiting = asyncio.create_task(dispatcher.answer(sending, lambda: is_connected))
+    waiting = asyncio.create_task(dispatcher.respond(sending, lambda: is_connected))
     CLIENT.set("another")
-    assert await dispatcher.answer(call("eth_sendRawTransaction", "0x00").ljust(DENSE_BYTES + 1))
+    assert await dispatcher.respond(call("eth_sendRawTransaction", "0x00").ljust(DENSE_BYTES + 1))
     is_connected = False
     places.release()
     assert (await waiting, len(node.mempool)) == (None, 0)
@@ -67,7 +67,7 @@ async def test_one_untrusted_clients_long_read_does_not_lock_the_others_out(monk
     node.mempool.set_members({GATEWAY_KEY.address})
     untrusted = UntrustedClients(node.mempool, share=1e-9)
     dispatcher = Dispatcher(Api(node, Limits(), {}).methods, Limits(), untrusted=untrusted)
-    await dispatcher.answer(call("eth_sendRawTransaction", "0x" + node.sign(GATEWAY_KEY, BOB.address).raw.hex()))
+    await dispatcher.respond(call("eth_sendRawTransaction", "0x" + node.sign(GATEWAY_KEY, BOB.address).raw.hex()))
     assert node.mempool.has_member_transactions  # and the call has cost hours of this budget
     await asyncio.wait_for(untrusted.wait(), 10)
 

@@ -1,4 +1,4 @@
-"""Transactions from simultaneous requests are submitted as a group, and each caller gets its own answer."""
+"""Transactions from simultaneous requests are submitted as a group, and each caller gets its own response."""
 
 import asyncio
 import contextlib
@@ -40,14 +40,14 @@ class RecordingNode(LoneNode):
         return await super().submit(transactions)
 
 
-async def read_answer(reader: asyncio.StreamReader) -> Any:
-    """The next answer's JSON document; None if it has no body."""
+async def read_response(reader: asyncio.StreamReader) -> Any:
+    """The next response's JSON document; None if it has no body."""
     length = (await reader.readuntil(b"\r\n\r\n")).partition(b"Content-Length: ")[2].partition(b"\r")[0]
     return orjson.loads(await reader.readexactly(int(length))) if length else None
 
 
 async def send_together(server: RpcServer, requests: Sequence[tuple[str, bytes]]) -> list[Any]:
-    """Send each (client, request) on its own connection, all in one pass of the event loop. Returns the answers."""
+    """Send each (client, request) on its own connection, all in one pass of the event loop. Returns the responses."""
     assert server.address is not None
     async with contextlib.AsyncExitStack() as stack, asyncio.timeout(20):
         streams = []
@@ -55,11 +55,11 @@ async def send_together(server: RpcServer, requests: Sequence[tuple[str, bytes]]
             reader, writer = await asyncio.open_connection(*server.address, local_addr=(client, 0))
             stack.callback(writer.close)
             writer.write(post())
-            await read_answer(reader)  # now the server is ready for this connection's next request
+            await read_response(reader)  # now the server is ready for this connection's next request
             streams.append((reader, writer))
         for (_, writer), (_, request) in zip(streams, requests, strict=True):
             writer.write(request)
-        return [await read_answer(reader) for reader, _ in streams]
+        return [await read_response(reader) for reader, _ in streams]
 
 
 @needs_loopback_addresses
@@ -69,12 +69,12 @@ async def test_groups_are_limited_in_size_and_never_mix_clients() -> None:
     sent = [node.sign(SigningKey(bytes([100 + at] * 32)), BOB.address) for at in range(len(clients))]
     requests = [post(call(SEND, data(transaction.raw))) for transaction in sent]
     async with served(node=node) as server:
-        answers = await send_together(server, list(zip(clients, requests, strict=True)))
-    assert [answer["result"] for answer in answers] == [data(transaction.hash) for transaction in sent]
+        responses = await send_together(server, list(zip(clients, requests, strict=True)))
+    assert [response["result"] for response in responses] == [data(transaction.hash) for transaction in sent]
     assert sorted(node.groups) == [(ONE, 2), (ONE, SMALL_BATCH_MAX), (OTHER, 3)]
 
 
-async def test_answers_and_metrics_are_the_same_with_and_without_a_group() -> None:
+async def test_responses_and_metrics_are_the_same_with_and_without_a_group() -> None:
     notification = orjson.dumps({"jsonrpc": "2.0", "method": SEND, "params": ["0x02"]})
     bodies = [call(SEND, "no hex", id_="a"), notification, TRANSFER, call(SEND), call(SEND, "0x00", id_=None)]
     bodies += [call(id_=SEND), b"[%s]" % call(SEND, "0x"), TRANSFER[:-1]]
@@ -82,9 +82,9 @@ async def test_answers_and_metrics_are_the_same_with_and_without_a_group() -> No
     for header, largest_group in (("", 3), ("X-Request-Id: alone\r\n", 1)):
         node, calls = RecordingNode(), Calls()
         async with served(node=node, calls=calls) as server:
-            answers = await send_together(server, [(ONE, post(body, header)) for body in bodies])
+            responses = await send_together(server, [(ONE, post(body, header)) for body in bodies])
         assert max(size for _, size in node.groups) == largest_group
-        results.append((answers, calls.failed, {name: times.count for name, times in calls.seconds}))
+        results.append((responses, calls.failed, {name: times.count for name, times in calls.seconds}))
     assert results[0] == results[1]
 
 
@@ -99,7 +99,7 @@ async def test_a_large_call_joins_no_group() -> None:
 async def test_a_timeout_reaches_all_calls_of_a_group_and_no_other_client() -> None:
     async with served(Limits(call_timeout_s=0.5), RecordingNode(stalled=ONE)) as server:
         *late, other = await send_together(server, [(client, post(TRANSFER)) for client in (ONE, ONE, OTHER)])
-    assert [answer["error"]["message"] for answer in late] == [
+    assert [response["error"]["message"] for response in late] == [
         "request timed out (see call_timeout_s in [rpc.limits])"
     ] * 2
     assert other["result"] == data(SENT.hash)

@@ -57,7 +57,7 @@ async def test_fair_lock_serves_clients_round_robin() -> None:
 
 
 async def test_few_long_responses_per_client_are_built_at_a_time() -> None:
-    """Only a few answers per client are built at a time, because hundreds could fill the node's memory."""
+    """Only a few responses per client are built at a time, because hundreds could fill the node's memory."""
     turns, begun, counts = Turns(), set[int](), list[int]()
 
     async def read(number: int) -> None:
@@ -72,7 +72,8 @@ async def test_few_long_responses_per_client_are_built_at_a_time() -> None:
         begun.remove(number)
 
     await asyncio.gather(*map(read, range(20)))
-    # At most: the answer being built, an answer that was just requeued, and AHEAD_MAX answers queued before that one.
+    # At most: the response being built, a response that was just requeued, and AHEAD_MAX responses queued before that
+    # one.
     assert max(counts) <= AHEAD_MAX + 2
 
 
@@ -161,11 +162,11 @@ async def test_expensive_call_runs_in_a_thread_with_the_same_result(
             ABIS["Anchors"].encode_call("log"),
         )
     ]
-    answer = await rpc("eth_call", page)
+    response = await rpc("eth_call", page)
     assert threads.pop() is not threading.main_thread()
-    assert len(answer) > 99 * 6 * 64
+    assert len(response) > 99 * 6 * 64
     monkeypatch.setattr(eth_state, "INLINE_CALL_GAS_MAX", 10**9)
-    assert await rpc("eth_call", page) == answer
+    assert await rpc("eth_call", page) == response
     assert await rpc("eth_call", cheap)
     assert threads.pop() is threading.main_thread()
     gas, outcomes = await rpc("eth_estimateGas", fresh), []

@@ -1,4 +1,4 @@
-"""While the node builds a long answer for one caller, other tasks on the event loop can still run."""
+"""While the node builds a long response for one caller, other tasks on the event loop can still run."""
 
 import asyncio
 import threading
@@ -119,8 +119,8 @@ async def test_large_message_waits_for_a_turn_before_parsing() -> None:
     dispatcher = Dispatcher({}, Limits(), turns=turns)
     call = {"jsonrpc": "2.0", "id": 1, "method": "none", "params": []}
     async with asyncio.timeout(60), turns.take():
-        assert await dispatcher.answer(orjson.dumps(call))
-        large = asyncio.create_task(dispatcher.answer(orjson.dumps(call | {"params": ["x" * LARGE_BYTES]})))
+        assert await dispatcher.respond(orjson.dumps(call))
+        large = asyncio.create_task(dispatcher.respond(orjson.dumps(call | {"params": ["x" * LARGE_BYTES]})))
         for _ in range(5):
             await asyncio.sleep(0)
         assert not large.done()
@@ -211,7 +211,7 @@ async def test_a_batch_ends_when_its_caller_has_gone(
 ) -> None:
     """A caller must not keep a node busy by sending a batch and disconnecting. Covers aiohttp and the fast lane."""
     calls, begun, over = list[object](), asyncio.Event(), asyncio.Event()
-    called, answer = Dispatcher._call, Dispatcher.answer
+    called, respond = Dispatcher._call, Dispatcher.respond
 
     async def slow(self: Dispatcher, request: Request, deadline_s: float) -> object:
         calls.append(request)
@@ -221,12 +221,12 @@ async def test_a_batch_ends_when_its_caller_has_gone(
 
     async def noted(self: Dispatcher, body: bytes, is_connected: Callable[[], bool]) -> bytes | None:
         try:
-            return await answer(self, body, is_connected)
+            return await respond(self, body, is_connected)
         finally:
             over.set()
 
     monkeypatch.setattr(Dispatcher, "_call", slow)
-    monkeypatch.setattr(Dispatcher, "answer", noted)
+    monkeypatch.setattr(Dispatcher, "respond", noted)
     assert server.address is not None
     _, writer = await asyncio.open_connection(*server.address)
     body = orjson.dumps([{"jsonrpc": "2.0", "id": number, "method": "eth_chainId"} for number in range(2_000)])

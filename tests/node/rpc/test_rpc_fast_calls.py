@@ -1,4 +1,4 @@
-"""JSON-RPC calls in the fast lane: the order of answers, timeouts, disconnects, shutdown and limits."""
+"""JSON-RPC calls in the fast lane: the order of responses, timeouts, disconnects, shutdown and limits."""
 
 import asyncio
 import contextlib
@@ -22,18 +22,18 @@ from tests.support.rpc_requests import BODY_BYTES_MAX, NOTICE, SENT, call, open_
 
 WITHIN_S = 20
 
-Answer = tuple[str, dict[str, str], Any]
+Response = tuple[str, dict[str, str], Any]
 
 
-async def read_answer(reader: asyncio.StreamReader) -> Answer:
-    """Status line, headers and document of the next answer."""
+async def read_response(reader: asyncio.StreamReader) -> Response:
+    """Status line, headers and document of the next response."""
     async with asyncio.timeout(WITHIN_S):
         status, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().split("\r\n")[:-2]
         fields = dict(line.split(": ", 1) for line in lines)
         return status, fields, orjson.loads(await reader.readexactly(int(fields["Content-Length"])))
 
 
-# -- order of answers --------------------------------------------------------------------------------------------
+# -- order of responses --------------------------------------------------------------------------------------------
 
 
 async def test_many_calls_pipelined_behind_a_pending_call_are_answered_in_order(fast_lane: list[bytes]) -> None:
@@ -42,11 +42,11 @@ async def test_many_calls_pipelined_behind_a_pending_call_are_answered_in_order(
         writer.write(post(poll(300, "first")))
         await until(lambda: fast_lane, "it is taken")
         writer.write(b"".join(post(call(id_=number)) for number in range(70)))
-        assert [(await read_answer(reader))[2]["id"] for _ in range(71)] == ["first", *range(70)]
+        assert [(await read_response(reader))[2]["id"] for _ in range(71)] == ["first", *range(70)]
         assert len(fast_lane) == 1, "aiohttp handles the calls that arrived while the first was waiting"
         for number in range(40):  # each call must free its slot in the HTTP parser's queue
             writer.write(post(call(id_=number)))
-            assert (await read_answer(reader))[2]["id"] == number
+            assert (await read_response(reader))[2]["id"] == number
         assert len(fast_lane) == 41
         writer.close()
 
@@ -57,7 +57,7 @@ async def test_malformed_http_gets_400_after_the_pending_call_is_answered(fast_l
         writer.write(post(poll(200)))
         await until(lambda: fast_lane, "it is taken")
         writer.write(b"no http\r\n\r\n")
-        assert (await read_answer(reader))[2]["result"] == []
+        assert (await read_response(reader))[2]["result"] == []
         assert (await reader.read()).startswith(b"HTTP/1.0 400 Bad Request\r\n")
         writer.close()
 
@@ -66,7 +66,7 @@ async def test_connection_can_upgrade_to_websocket_after_calls(fast_lane: list[b
     async with served() as server:
         reader, writer = await open_connection(server)
         writer.write(post())
-        assert (await read_answer(reader))[2]["result"] == "0x1e5a"
+        assert (await read_response(reader))[2]["result"] == "0x1e5a"
         writer.write(
             b"GET / HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
             b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
@@ -87,9 +87,9 @@ async def test_pending_call_times_out_at_its_deadline(fast_lane: list[bytes]) ->
     async with served(Limits(call_timeout_s=0.2)) as server:
         reader, writer = await open_connection(server)
         writer.write(post(poll(20_000)))
-        assert (await read_answer(reader))[2]["error"]["code"] == -32002
+        assert (await read_response(reader))[2]["error"]["code"] == -32002
         writer.write(post(b"[" + poll(20_000) + b"," + call(id_=2) + b"]"))
-        assert [one["error"]["code"] for one in (await read_answer(reader))[2]] == [-32002] * 2
+        assert [one["error"]["code"] for one in (await read_response(reader))[2]] == [-32002] * 2
         assert len(fast_lane) == 2
         writer.close()
 
@@ -105,9 +105,9 @@ async def test_connection_with_a_pending_call_is_neither_timed_out_nor_evicted(f
         refused, other = await open_connection(server)  # the limit for this address is reached
         with contextlib.suppress(ConnectionError):
             assert await refused.read() == b""
-        assert (await read_answer(reader))[2]["result"] == []
+        assert (await read_response(reader))[2]["result"] == []
         writer.write(post())
-        assert (await read_answer(reader))[2]["result"] == "0x1e5a"
+        assert (await read_response(reader))[2]["result"] == "0x1e5a"
         assert await asyncio.wait_for(reader.read(), WITHIN_S) == b"", "it is idle now, and so ended"
         for one in (writer, other):
             one.close()
@@ -123,7 +123,7 @@ async def test_idle_connection_is_evicted_for_a_new_one(fast_lane: list[bytes]) 
         with contextlib.suppress(ConnectionError):
             assert await asyncio.wait_for(reader.read(), WITHIN_S) == b""
         other.write(post())
-        assert (await read_answer(newer))[2]["result"] == "0x1e5a"
+        assert (await read_response(newer))[2]["result"] == "0x1e5a"
         assert len(fast_lane) == 2
         for one in (writer, other):
             one.close()
@@ -146,7 +146,7 @@ async def test_pipelined_calls_wait_until_the_client_reads_its_response(fast_lan
         await asyncio.sleep(0.1)
         assert [seconds.count for _, seconds in calls.seconds] == [100], "of four batches one"
         if is_read:
-            assert [len((await read_answer(reader))[2]) for _ in range(4)] == [100] * 4
+            assert [len((await read_response(reader))[2]) for _ in range(4)] == [100] * 4
         else:
             await until(lambda: not len(server._public._guard), "it is ended")
         assert len(fast_lane) == 1
@@ -159,7 +159,7 @@ async def test_a_connection_that_is_used_is_not_idle(fast_lane: list[bytes]) -> 
         reader, writer = await open_connection(server)
         for number in range(6):
             writer.write(post(call(id_=number)))
-            assert (await read_answer(reader))[2]["id"] == number
+            assert (await read_response(reader))[2]["id"] == number
             await asyncio.sleep(0.5)
         assert len(fast_lane) == 6
         writer.close()
@@ -192,19 +192,19 @@ async def test_call_completes_after_its_caller_disconnects(
 async def test_pending_call_is_answered_during_shutdown(
     fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch, shutdown_s: float, wait_ms: int
 ) -> None:
-    """Like aiohttp, a stopping node waits up to SHUTDOWN_S for answers, then up to SHUTDOWN_S for connections."""
+    """Like aiohttp, a stopping node waits up to SHUTDOWN_S for responses, then up to SHUTDOWN_S for connections."""
     monkeypatch.setattr("node.rpc.listener.SHUTDOWN_S", shutdown_s)
     node = LoneNode()
     async with served(node=node) as server:
         reader, writer = await open_connection(server)
         idle, other = await open_connection(server)
         other.write(post())
-        await read_answer(idle)
+        await read_response(idle)
         writer.write(post(poll(wait_ms)))
         await node.polled.wait()
         began_s = time.monotonic()
         stopping = asyncio.create_task(server.stop())
-        assert (await read_answer(reader))[2]["result"] == []
+        assert (await read_response(reader))[2]["result"] == []
         assert await reader.read() == await idle.read() == b""
         await stopping
         assert time.monotonic() - began_s < 6
@@ -229,7 +229,7 @@ async def test_large_response_is_sent_completely_during_shutdown(
         stopping = asyncio.create_task(server.stop())
         await asyncio.sleep(1)
         began_s = time.monotonic()
-        assert len((await read_answer(reader))[2]) == 101
+        assert len((await read_response(reader))[2]) == 101
         assert await reader.read() == b""
         await stopping
         assert time.monotonic() - began_s < 6
@@ -242,7 +242,7 @@ async def test_idle_connection_does_not_delay_shutdown(fast_lane: list[bytes], m
     async with served() as server:
         reader, writer = await open_connection(server)
         writer.write(post())
-        await read_answer(reader)
+        await read_response(reader)
         began_s = time.monotonic()
         await server.stop()
         assert time.monotonic() - began_s < 6
@@ -292,7 +292,7 @@ async def test_internal_error_closes_only_one_connection(
             writer.close()
         reader, writer = await open_connection(server)
         writer.write(post())
-        assert (await read_answer(reader))[2]["result"] == "0x1e5a"
+        assert (await read_response(reader))[2]["result"] == "0x1e5a"
         assert len(fast_lane) == 2
         writer.close()
 
@@ -327,9 +327,9 @@ async def test_large_body_sent_in_one_write_is_answered() -> None:
         reader, writer = await open_connection(server)
         for size in (1_000, 60_000, 70_000, 130_000, 200_000, 600_000, BODY_BYTES_MAX):
             writer.write(post(call(id_=size).ljust(size)))
-            assert (await read_answer(reader))[2] == {"jsonrpc": "2.0", "id": size, "result": "0x1e5a"}
+            assert (await read_response(reader))[2] == {"jsonrpc": "2.0", "id": size, "result": "0x1e5a"}
         writer.write(post(call().ljust(BODY_BYTES_MAX + 1)))
-        assert (await read_answer(reader))[0] == f"HTTP/1.1 413 {HTTPStatus(413).phrase}"
+        assert (await read_response(reader))[0] == f"HTTP/1.1 413 {HTTPStatus(413).phrase}"
         writer.close()
 
 
@@ -339,7 +339,7 @@ async def test_oversized_body_gets_413(limits: Limits, fast_lane: list[bytes]) -
         reader, writer = await open_connection(server)
         for size, status in ((100, "HTTP/1.1 200 OK"), (101, f"HTTP/1.1 413 {HTTPStatus(413).phrase}")):
             writer.write(post(call().ljust(size)))
-            assert (await read_answer(reader))[0] == status
+            assert (await read_response(reader))[0] == status
         assert list(map(len, fast_lane)) == [100]
         writer.close()
 
@@ -357,7 +357,7 @@ async def test_request_id_applies_to_one_request_only(fast_lane: list[bytes], mo
         reader, writer = await open_connection(server)
         for more in ("X-Request-Id: mine\r\n", "", "X-Request-Id: a b\r\n"):
             writer.write(post(call("eth_sendRawTransaction", "0x" + SENT.raw.hex()), more))
-            await read_answer(reader)
+            await read_response(reader)
         assert told == ["mine", "", ""]
         assert len(fast_lane) == 3
         writer.close()
@@ -369,8 +369,8 @@ async def test_operator_listener_checks_the_token_of_every_request(fast_lane: li
         reader, writer = await asyncio.open_connection(*server.operators_address)
         token = make_token(SECRET, now_s=time.time())
         writer.write(post(call("txpool_status"), f"Authorization: Bearer {token}\r\n"))
-        assert (await read_answer(reader))[2]["result"] == {"pending": "0x0", "queued": "0x0"}
+        assert (await read_response(reader))[2]["result"] == {"pending": "0x0", "queued": "0x0"}
         writer.write(post(call("txpool_status")))
-        assert (await read_answer(reader))[0] == "HTTP/1.1 401 Unauthorized"
+        assert (await read_response(reader))[0] == "HTTP/1.1 401 Unauthorized"
         assert not fast_lane
         writer.close()

@@ -1,4 +1,4 @@
-"""The fast lane and aiohttp give the same answer to any JSON-RPC request, however its bytes are split into pieces."""
+"""The fast lane and aiohttp give the same response to any JSON-RPC request, however its bytes are split into pieces."""
 
 import gzip
 import re

@@ -17,7 +17,7 @@ def call(method: str = "eth_chainId", **more: Any) -> dict[str, Any]:
     return {"jsonrpc": "2.0", "method": method, "id": 1} | more
 
 
-async def answer_to(rpc: Caller, document: Any) -> Any:
+async def response_to(rpc: Caller, document: Any) -> Any:
     response = await rpc.post(document)
     assert response.status_code == 200
     assert response.headers["content-type"].startswith("application/json")
@@ -25,16 +25,16 @@ async def answer_to(rpc: Caller, document: Any) -> Any:
 
 
 async def error_of(rpc: Caller, document: Any) -> tuple[int, Any]:
-    answer = await answer_to(rpc, document)
-    assert set(answer) == {"jsonrpc", "id", "error"}
-    assert answer["jsonrpc"] == "2.0"
-    return answer["error"]["code"], answer["id"]
+    response = await response_to(rpc, document)
+    assert set(response) == {"jsonrpc", "id", "error"}
+    assert response["jsonrpc"] == "2.0"
+    return response["error"]["code"], response["id"]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("id_", [1, 0, -3, "a", "", "1", 1.5, 2**53, None])
 async def test_response_echoes_the_request_id(rpc: Caller, id_: Any) -> None:
-    assert await answer_to(rpc, call(id=id_)) == {"jsonrpc": "2.0", "id": id_, "result": "0x1e5a"}
+    assert await response_to(rpc, call(id=id_)) == {"jsonrpc": "2.0", "id": id_, "result": "0x1e5a"}
 
 
 @pytest.mark.parametrize("id_", [True, False, [], {}, [1]])
@@ -89,14 +89,14 @@ async def test_malformed_request_gets_the_invalid_request_error(rpc: Caller, doc
 
 @pytest.mark.parametrize("params", [[], {}, None])
 async def test_empty_params_may_be_a_list_an_object_or_null(rpc: Caller, params: Any) -> None:
-    assert (await answer_to(rpc, call(params=params)))["result"] == "0x1e5a"
+    assert (await response_to(rpc, call(params=params)))["result"] == "0x1e5a"
 
 
 async def test_unknown_method_gets_a_short_method_not_found_error(rpc: Caller) -> None:
-    answer = await answer_to(rpc, call("eth_mine" + "x" * 500))
-    assert answer["error"]["code"] == -32601
-    assert "eth_mine" in answer["error"]["message"]
-    assert len(answer["error"]["message"]) < 200
+    response = await response_to(rpc, call("eth_mine" + "x" * 500))
+    assert response["error"]["code"] == -32601
+    assert "eth_mine" in response["error"]["message"]
+    assert len(response["error"]["message"]) < 200
 
 
 async def test_a_notification_is_executed_and_not_answered(rpc: Caller, node: LoneNode) -> None:
@@ -123,11 +123,11 @@ async def test_a_mixed_batch_as_in_the_specification(rpc: Caller) -> None:
         1,
         [],
     ]
-    answers = await answer_to(rpc, batch)
-    assert [answer["id"] for answer in answers] == ["1", "2", None, "5", "9", None, None]
-    codes = [answer.get("error", {}).get("code") for answer in answers]
+    responses = await response_to(rpc, batch)
+    assert [response["id"] for response in responses] == ["1", "2", None, "5", "9", None, None]
+    codes = [response.get("error", {}).get("code") for response in responses]
     assert codes == [None, None, -32600, -32601, None, -32600, -32600]
-    assert answers[4]["result"] == "7770"
+    assert responses[4]["result"] == "7770"
 
 
 async def test_a_batch_of_notifications_is_not_answered(rpc: Caller) -> None:
@@ -136,12 +136,12 @@ async def test_a_batch_of_notifications_is_not_answered(rpc: Caller) -> None:
 
 
 async def test_a_batch_of_one_is_answered_by_a_list(rpc: Caller) -> None:
-    assert await answer_to(rpc, [call()]) == [{"jsonrpc": "2.0", "id": 1, "result": "0x1e5a"}]
+    assert await response_to(rpc, [call()]) == [{"jsonrpc": "2.0", "id": 1, "result": "0x1e5a"}]
 
 
 async def test_nested_batches_are_invalid_requests(rpc: Caller) -> None:
-    answers = await answer_to(rpc, [[call()], [[]]])
-    assert [answer["error"]["code"] for answer in answers] == [-32600, -32600]
+    responses = await response_to(rpc, [[call()], [[]]])
+    assert [response["error"]["code"] for response in responses] == [-32600, -32600]
 
 
 class TestLimits:
@@ -150,13 +150,13 @@ class TestLimits:
         return Limits(batch_items_max=3, body_bytes_max=2_000, response_bytes_max=3_000, sender_timeout_s=0.6)
 
     async def test_a_batch_over_the_limit_is_refused_whole(self, rpc: Caller) -> None:
-        assert len(await answer_to(rpc, [call()] * 3)) == 3
-        answer = await answer_to(rpc, [call()] * 4)
-        assert answer["error"] == {
+        assert len(await response_to(rpc, [call()] * 3)) == 3
+        response = await response_to(rpc, [call()] * 4)
+        assert response["error"] == {
             "code": -32600,
             "message": "batch too large: 4 requests; the limit is 3 (see batch_items_max in [rpc.limits])",
         }
-        assert answer["id"] is None
+        assert response["id"] is None
 
     async def test_oversized_body_gets_413(self, rpc: Caller) -> None:
         response = await rpc.post(json.dumps(call(params=["x" * 3_000])).encode())
@@ -168,9 +168,9 @@ class TestLimits:
 
     async def test_the_responses_of_a_batch_are_limited_together(self, rpc: Caller) -> None:
         block = call("eth_getBlockByNumber", params=["0x0"])
-        first, second, third = await answer_to(rpc, [block, block, block])
+        first, second, third = await response_to(rpc, [block, block, block])
         assert first["result"]["number"] == "0x0"
-        assert [answer.get("error", {}).get("code") for answer in (second, third)] == [None, -32003] or (
+        assert [response.get("error", {}).get("code") for response in (second, third)] == [None, -32003] or (
             second["error"]["code"] == third["error"]["code"] == -32003
         )
 
@@ -181,8 +181,8 @@ class TestLimits:
         head = f"POST / HTTP/1.1\r\nHost: {host}\r\nContent-Type: application/json\r\nContent-Length: 100\r\n\r\n{{"
         writer.write(head.encode())
         async with asyncio.timeout(5):
-            answer = await reader.read()  # read to the end, since the server closes the connection
-        assert answer.startswith(b"HTTP/1.1 408 ")
+            response = await reader.read()  # read to the end, since the server closes the connection
+        assert response.startswith(b"HTTP/1.1 408 ")
         writer.close()
         await writer.wait_closed()
         assert await rpc("eth_chainId") == "0x1e5a"
@@ -219,13 +219,13 @@ async def test_non_json_content_type_gets_415(rpc: Caller) -> None:
     ],
 )
 async def test_error_names_the_malformed_parameter(rpc: Caller, method: str, params: Any, message: str) -> None:
-    answer = await answer_to(rpc, call(method, params=params))
-    assert answer["error"] == {"code": -32602, "message": message}
+    response = await response_to(rpc, call(method, params=params))
+    assert response["error"] == {"code": -32602, "message": message}
 
 
 async def test_parameters_can_be_passed_by_name(rpc: Caller) -> None:
     by_name = call("eth_getBalance", params={"block": "0x0", "address": "0x" + ALICE.address.hex()})
-    assert (await answer_to(rpc, by_name))["result"] == hex(1_000 * 10**18)
+    assert (await response_to(rpc, by_name))["result"] == hex(1_000 * 10**18)
 
 
 async def test_internal_error_hides_its_details_from_the_caller(
@@ -235,8 +235,8 @@ async def test_internal_error_hides_its_details_from_the_caller(
         raise RuntimeError("secret detail")
 
     node.syncing = fail  # type: ignore[method-assign]
-    answer = await answer_to(rpc, call("eth_syncing"))
-    assert answer["error"] == {"code": -32603, "message": "internal error"}
+    response = await response_to(rpc, call("eth_syncing"))
+    assert response["error"] == {"code": -32603, "message": "internal error"}
     assert "secret detail" in caplog.text
     caplog.clear()
 

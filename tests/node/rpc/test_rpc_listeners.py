@@ -138,9 +138,9 @@ async def test_the_operators_listener_answers_nothing_without_a_token(operators_
     fresh = {"Authorization": f"Bearer {make_token(SECRET, now_s=time.time())}"}
     async with httpx.AsyncClient() as client:
         for headers, words in (({}, "missing token"), (stale, "stale token")):
-            answer = await client.post(operators_url, json=body, headers=headers)
-            assert (answer.status_code, answer.headers["www-authenticate"]) == (401, "Bearer")
-            assert words in answer.json()["error"]["message"]
+            response = await client.post(operators_url, json=body, headers=headers)
+            assert (response.status_code, response.headers["www-authenticate"]) == (401, "Bearer")
+            assert words in response.json()["error"]["message"]
         assert (await client.post(operators_url, json=body, headers=fresh)).json()["result"] == "0x1e5a"
         assert (await client.get(operators_url + "/health")).status_code == 401
     async with aiohttp.ClientSession() as session:
@@ -188,9 +188,9 @@ async def test_dns_rebinding_is_refused_by_the_host_check(server_url: str, opera
     strange = {"Host": "rebound.example:8001"}
     async with httpx.AsyncClient() as client:
         for url in (server_url, operators_url):
-            answer = await client.post(url, json=body, headers=strange)
-            assert answer.status_code == 403
-            assert "invalid host specified" in answer.json()["error"]["message"]
+            response = await client.post(url, json=body, headers=strange)
+            assert response.status_code == 403
+            assert "invalid host specified" in response.json()["error"]["message"]
         socket_ = {**strange, **upgrade, "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ=="}
         assert (await client.get(server_url, headers=socket_)).status_code == 403
         assert (await client.get(server_url + "/health", headers=strange)).status_code == 403
@@ -206,8 +206,8 @@ async def test_cross_origin_requests_get_no_cors_headers(server_url: str) -> Non
             server_url, json={"jsonrpc": "2.0", "id": 1, "method": "eth_chainId"}, headers=asking
         )
     assert preflight.status_code == 405
-    for answer in (preflight, posted):
-        assert not [name for name in answer.headers if name.startswith("access-control")]
+    for response in (preflight, posted):
+        assert not [name for name in response.headers if name.startswith("access-control")]
 
 
 # -- bounds ------------------------------------------------------------------------------------------------------
@@ -232,8 +232,8 @@ def test_nesting_is_refused_exactly_above_the_depth_limit(depth: int, depth_max:
 
 async def test_too_deeply_nested_message_is_refused(rpc: Caller) -> None:
     deep = b'{"jsonrpc":"2.0","id":1,"method":"eth_call","params":' + b"[" * 900 + b"]" * 900 + b"}"
-    answer = (await rpc.post(deep)).json()
-    assert answer["error"] == {
+    response = (await rpc.post(deep)).json()
+    assert response["error"] == {
         "code": -32600,
         "message": "nested too deeply: the limit is 64 levels of arrays and objects "
         "(see json_depth_max in [rpc.limits])",
@@ -246,8 +246,8 @@ async def test_whole_batch_shares_one_call_timeout(rpc: Caller) -> None:
     quick = {"jsonrpc": "2.0", "id": 4, "method": "eth_chainId"}
     batch = [wait | {"id": 1}, wait | {"id": 2}, wait | {"id": 3}, quick]
     async with asyncio.timeout(WITHIN_S):
-        answers = (await rpc.post(batch)).json()
-    assert [answer["error"]["code"] for answer in answers] == [-32002] * 4
+        responses = (await rpc.post(batch)).json()
+    assert [response["error"]["code"] for response in responses] == [-32002] * 4
 
 
 async def open_raw(url: str, address: str = "127.0.0.1") -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -303,12 +303,12 @@ async def test_connection_with_a_pending_call_is_not_evicted(node: LoneNode, ser
         async with asyncio.timeout(WITHIN_S):
             while node.polls < 2:  # noqa: ASYNC110 - the node tells nobody
                 await asyncio.sleep(0.01)
-        await asyncio.sleep(1)  # exceeds `sender_timeout_s`, which does not apply while a caller awaits its answer
+        await asyncio.sleep(1)  # exceeds `sender_timeout_s`, which does not apply while a caller awaits its response
         reader, writer = await open_raw(server_url)
         assert await is_closed(reader)
         writer.close()
-        for answer in await asyncio.gather(*polls):
-            assert answer.json()["result"] == []
+        for response in await asyncio.gather(*polls):
+            assert response.json()["result"] == []
 
 
 @pytest.mark.slow
@@ -421,9 +421,9 @@ async def test_websocket_under_back_pressure_is_exempt_from_the_sender_timeout(n
         await socket_.send_json(poll)
         sending = asyncio.create_task(_send_all(socket_, [call | {"id": number} for number in range(1, count)]))
         async with asyncio.timeout(WITHIN_S):
-            answers = [await socket_.receive_json() for _ in range(count)]
+            responses = [await socket_.receive_json() for _ in range(count)]
         await sending
-    assert [answer["id"] for answer in answers] == list(range(count))
+    assert [response["id"] for response in responses] == list(range(count))
 
 
 async def _send_all(socket_: aiohttp.ClientWebSocketResponse, messages: list[dict[str, Any]]) -> None:
@@ -437,8 +437,8 @@ async def test_undecodable_compressed_body_is_a_client_error(
 ) -> None:
     headers = {"Content-Type": "application/json", "Content-Encoding": coding}
     for caller, url in ((rpc, server_url), (operator, operators_url)):
-        answer = await caller.http.post(url, content=b"abcd", headers=headers)
-        assert (answer.status_code, answer.json()["error"]["code"]) == (status, -32600)
+        response = await caller.http.post(url, content=b"abcd", headers=headers)
+        assert (response.status_code, response.json()["error"]["code"]) == (status, -32600)
 
 
 async def test_disconnect_in_the_middle_of_a_body_logs_no_error(

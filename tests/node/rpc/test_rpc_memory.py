@@ -1,4 +1,4 @@
-"""Small requests that grow in memory, by decompression or by parsing, share a limit while they wait for answers."""
+"""Small requests that grow in memory, by decompression or by parsing, share a limit while they wait for responses."""
 
 import gzip
 

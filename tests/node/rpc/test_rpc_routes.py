@@ -16,7 +16,7 @@ async def test_every_route_but_health_goes_through_the_dispatcher_or_takes_turns
     def refuse(*_: object, **_named: object) -> None:
         raise web.HTTPTooManyRequests
 
-    monkeypatch.setattr(Dispatcher, "answer", refuse)  # it applies the budgets of calls
+    monkeypatch.setattr(Dispatcher, "respond", refuse)  # it applies the budgets of calls
     monkeypatch.setattr(FairLock, "pass_through", refuse)
     monkeypatch.setattr("node.rpc.listener.check_token", lambda *_, **_named: None)
     server = RpcServer(LoneNode(), ("127.0.0.1", 0), operators=Operators(("127.0.0.1", 0), bytes(32)))

@@ -11,11 +11,11 @@ BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}
 
 async def test_status_page_is_served_only_to_browsers(server: RpcServer, server_url: str, node: LoneNode) -> None:
     async with httpx.AsyncClient(timeout=20) as client:
-        answer = await client.get(server_url, headers=BROWSER)
-        assert answer.status_code == 200
-        assert answer.headers["content-type"].startswith("text/html")
-        assert "script" not in answer.headers["content-security-policy"]
-        assert "0x" + node.chain.domain.genesis_hash.hex() in answer.text
+        response = await client.get(server_url, headers=BROWSER)
+        assert response.status_code == 200
+        assert response.headers["content-type"].startswith("text/html")
+        assert "script" not in response.headers["content-security-policy"]
+        assert "0x" + node.chain.domain.genesis_hash.hex() in response.text
         assert (await client.get(server_url)).content == b""  # only browsers get the page
 
 

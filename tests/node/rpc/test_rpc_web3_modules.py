@@ -31,7 +31,7 @@ ENS = "web3.py 8.0 resolves names with a normaliser that fails on idna 3.20, bef
 TYPED = "web3.py 8.0 (web3._utils.abi, async_map_if_collection) fails on any mapping, before it sends anything"
 MADE_UP = "gives web3.py a made-up notification, and fails if that of a real block comes first"
 # The test cancels a call after 10 ms. Over WebSocket, that passes through nested `asyncio.wait_for`s of web3.py, which
-# on Python 3.11 lose a cancellation that coincides with the answer. No node can make that test reliable.
+# on Python 3.11 lose a cancellation that coincides with the response. No node can make that test reliable.
 FLAKY = "web3.py itself marks it as flaky (`xfail`), so it could never fail; its blocking variant runs"
 OTHER_CLASS = "expects eth-tester's class of exception; the same refusal is tested in test_rpc_signing.py"
 

@@ -20,7 +20,7 @@ WITHIN_S = 30
 
 
 class Client:
-    """A WebSocket client that separates answers from notifications."""
+    """A WebSocket client that separates responses from notifications."""
 
     def __init__(self, socket_: aiohttp.ClientWebSocketResponse) -> None:
         self.socket = socket_
@@ -32,7 +32,7 @@ class Client:
             return json.loads(await self.socket.receive_str())
 
     async def call(self, method: str, *params: Any) -> Any:
-        """Send a call; return the whole answer."""
+        """Send a call; return the whole response."""
         self._last_id += 1
         await self.socket.send_str(
             json.dumps({"jsonrpc": "2.0", "id": self._last_id, "method": method, "params": params})
@@ -43,8 +43,8 @@ class Client:
         return message
 
     async def subscribe(self, *params: Any) -> str:
-        answer = await self.call("eth_subscribe", *params)
-        return str(answer["result"])
+        response = await self.call("eth_subscribe", *params)
+        return str(response["result"])
 
     async def told(self, subscription: str) -> Any:
         """Return the result of the next notification, and check that it belongs to `subscription`."""
@@ -74,8 +74,8 @@ async def test_websocket_answers_calls_batches_and_invalid_requests(client: Clie
     assert (await client.call("eth_subscribe", "logs", {"blockHash": "0x" + "11" * 32}))["error"]["code"] == -32602
     assert (await client.call("eth_unsubscribe", "0x1"))["result"] is False
     await client.socket.send_bytes(b'[{"jsonrpc":"2.0","id":7,"method":"eth_chainId"},{"jsonrpc":"2.0","method":"x"}]')
-    (answer,) = await client._receive()
-    assert answer["id"] == 7
+    (response,) = await client._receive()
+    assert response["id"] == 7
     await client.socket.send_str("{")
     assert (await client._receive())["error"]["code"] == -32700
 
@@ -89,7 +89,7 @@ async def test_heads_come_once_and_in_order(node: LoneNode, client: Client) -> N
         assert (head["number"], head["hash"]) == (hex(block.number), "0x" + block.hash.hex())
     assert (await client.call("eth_unsubscribe", subscription))["result"] is True
     node.include()
-    # The client has unsubscribed, so no notification of the new block may arrive before this call's answer.
+    # The client has unsubscribed, so no notification of the new block may arrive before this call's response.
     assert (await client.call("eth_blockNumber"))["result"] == hex(52)
     assert client._notifications == []
 
@@ -228,7 +228,7 @@ async def test_client_that_does_not_read_is_disconnected(
     loop = asyncio.get_running_loop()
     await loop.sock_sendall(deaf, HANDSHAKE)
     assert b"101" in await loop.sock_recv(deaf, 1_000)
-    # A mask of zeros leaves the payload unchanged. Each answer is 200 kB, which overfills the sockets.
+    # A mask of zeros leaves the payload unchanged. Each response is 200 kB, which overfills the sockets.
     call = {"jsonrpc": "2.0", "id": 1, "method": "eth_getRawTransactionByHash", "params": ["0x" + big.hash.hex()]}
     payload = json.dumps(call).encode()
     frame = b"\x81" + bytes([0x80 | len(payload)]) + bytes(4) + payload

@@ -49,7 +49,7 @@ class Server:
 
     async def ask(self, client: str, body: bytes) -> bytes:
         CLIENT.set(client)
-        return await self._dispatcher.answer(body) or b""
+        return await self._dispatcher.respond(body) or b""
 
 
 def batch(count: int, method: str, *params: Any) -> bytes:
@@ -82,10 +82,10 @@ async def test_a_crowd_stays_within_the_budget_and_each_call_is_answered(
     server = Server()
 
     async def count_results(number: int) -> int:
-        answer = await server.ask(str(number % clients), batch(count, *read))
-        assert answer.count(b'"result"') + answer.count(b"ask for less") == count
-        assert all(b'"id":%d,' % id_ in answer for id_ in range(count))
-        return answer.count(b'"result"')
+        response = await server.ask(str(number % clients), batch(count, *read))
+        assert response.count(b'"result"') + response.count(b"ask for less") == count
+        assert all(b'"id":%d,' % id_ in response for id_ in range(count))
+        return response.count(b'"result"')
 
     with tracing():
         results = await asyncio.gather(*map(count_results, range(24)))
@@ -95,9 +95,9 @@ async def test_a_crowd_stays_within_the_budget_and_each_call_is_answered(
 
 
 async def test_a_lone_response_may_exceed_the_budget() -> None:
-    answer = await Server().ask("reader", batch(20, "eth_getBlockByNumber", "0x1", True))
-    assert len(answer) > LIMITS.working_bytes_max
-    assert answer.count(b'"result"') == 20
+    response = await Server().ask("reader", batch(20, "eth_getBlockByNumber", "0x1", True))
+    assert len(response) > LIMITS.working_bytes_max
+    assert response.count(b'"result"') == 20
 
 
 async def test_a_new_block_is_not_encoded_for_all_waiting_polls_at_once() -> None:
@@ -107,9 +107,9 @@ async def test_a_new_block_is_not_encoded_for_all_waiting_polls_at_once() -> Non
     server.add_block()
     while polls:
         await asyncio.sleep(0)
-        answers = [task.result() for task in polls if task.done()]
-        assert all(b'"header"' in answer for answer in answers)
-        assert sum(map(len, answers)) < 2 * PASS_BYTES
+        responses = [task.result() for task in polls if task.done()]
+        assert all(b'"header"' in response for response in responses)
+        assert sum(map(len, responses)) < 2 * PASS_BYTES
         polls = [task for task in polls if not task.done()]
 
 
@@ -224,17 +224,17 @@ async def test_long_hostile_text_is_refused_and_short_text_is_parsed(ending: str
     refusal = await server.ask("a", template % (b"a" * 4 * MIB))
     assert expected in refusal
     assert b"'id'" not in refusal  # finding the repeated name would take a second parse
-    answer = await server.ask("a", template % (b"a" * MIB))
-    assert b'"result"' in answer or b"twice: 'id'" in answer
+    response = await server.ask("a", template % (b"a" * MIB))
+    assert b'"result"' in response or b"twice: 'id'" in response
 
 
 async def test_a_crowd_that_is_shed_is_not_parsed_all_at_once() -> None:
     server = Server(Limits(working_bytes_max=MIB))
     body = call().ljust(LARGE_BYTES)
-    answers = await asyncio.gather(*(server.ask(str(number), body) for number in range(20)))
-    shed = [orjson.loads(answer) for answer in answers if b"ask for less" in answer]
+    responses = await asyncio.gather(*(server.ask(str(number), body) for number in range(20)))
+    shed = [orjson.loads(response) for response in responses if b"ask for less" in response]
     assert len(shed) >= 18  # at most one has begun, and one more fits
-    assert sum(answer["id"] is not None for answer in shed) == 1
+    assert sum(response["id"] is not None for response in shed) == 1
 
 
 def test_a_large_websocket_message_is_read_over_many_passes_of_the_event_loop() -> None:

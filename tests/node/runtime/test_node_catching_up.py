@@ -75,11 +75,11 @@ def watch_syncs(monkeypatch: pytest.MonkeyPatch, node: Node, before: Callable[[M
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("per_answer", [64, 7])
+@pytest.mark.parametrize("per_response", [64, 7])
 async def test_one_sync_stores_over_fifty_blocks_and_nothing_is_shown_before_it(
-    image: dict[bytes, bytes], per_answer: int, monkeypatch: pytest.MonkeyPatch
+    image: dict[bytes, bytes], per_response: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(payloads, "BLOCKS_MAX", per_answer)
+    monkeypatch.setattr(payloads, "BLOCKS_MAX", per_response)
     net, observer = one_behind(image)
     seen: list[tuple[int, int, int]] = []
     ledger = observer.ledger

@@ -191,7 +191,7 @@ async def test_repeated_hashes_are_served_once_and_serving_stops_at_a_full_queue
 
 @pytest.mark.slow
 @pytest.mark.parametrize("block_bytes_max", BLOCK_BYTES_MAX_RANGE)
-async def test_no_answer_exceeds_the_size_limit_of_its_frame_kind(
+async def test_no_response_exceeds_the_size_limit_of_its_frame_kind(
     open_database: Callable[[], LevelDB], genesis: Genesis, block_bytes_max: int
 ) -> None:
     """The network layer refuses to send an oversized message, and that error would stop the node."""
@@ -215,8 +215,8 @@ async def test_no_answer_exceeds_the_size_limit_of_its_frame_kind(
     assert [kind for _, kind, payload in node.peers.sent if len(payload) > caps[kind]] == []
     (blocks,) = [payload for _, kind, payload in node.peers.sent if kind is FrameKind.BLOCKS]
     assert len(payloads.unpack_blocks(blocks)) == (1 if block_bytes_max < 2 << 20 else 4)
-    answers = [payload for _, kind, payload in node.peers.sent if kind is FrameKind.TRANSACTIONS]
-    sent = [raw for answer in answers for raw in payloads.unpack_transactions(answer)]
+    responses = [payload for _, kind, payload in node.peers.sent if kind is FrameKind.TRANSACTIONS]
+    sent = [raw for response in responses for raw in payloads.unpack_transactions(response)]
     assert sent == [transaction.raw for transaction in waiting]
 
 

@@ -58,8 +58,8 @@ def grow(node: LoneNode, steps: Iterable[int]) -> None:
             node.include(node.create_election(node.chain.head.number * 100 + number))
 
 
-def answers(chain: Ledger, database: Any, height: int) -> list[object]:
-    """All answers that a client can get about the state at a height."""
+def responses(chain: Ledger, database: Any, height: int) -> list[object]:
+    """All responses that a client can get about the state at a height."""
     header = chain.header(height)
     assert header is not None
     state = State(database, header.state_root)
@@ -106,7 +106,7 @@ def test_pruned_chain_answers_like_an_archive_for_all_kept_states(
         header = node.chain.header(height)
         assert header is not None
         kept |= reachable_by_brute_force(everything, header.state_root)
-        assert answers(node.chain, node.database, height) == answers(node.chain, archive, height)
+        assert responses(node.chain, node.database, height) == responses(node.chain, archive, height)
     assert nodes_of(node.database) == (kept if oldest else nodes_of(archive))
     others = {key: value for key, value in everything.items() if key[:1] not in (NODE, keyspace.META)}
     assert others == {key: node.database.get(key) for key in others}  # pruning keeps all other keys
@@ -115,7 +115,7 @@ def test_pruned_chain_answers_like_an_archive_for_all_kept_states(
     catch_up(twin, archive, node.chain)
     assert twin.head == node.chain.head
     assert prune(node.database, node.chain, keep) == max(0, node.chain.head.number + 1 - keep)
-    assert answers(node.chain, node.database, node.chain.head.number) == answers(twin, archive, twin.head.number)
+    assert responses(node.chain, node.database, node.chain.head.number) == responses(twin, archive, twin.head.number)
 
 
 class FailingDatabase:
@@ -165,7 +165,7 @@ def test_interrupted_pruning_leaves_a_usable_database_and_finishes_at_the_next_s
         assert opened.head == node.chain.head
         assert opened.oldest_state == (5 if changes else 0)  # this height is written before anything is deleted
         for height in range(5, 8):
-            assert answers(opened, database, height) == answers(node.chain, whole, height)
+            assert responses(opened, database, height) == responses(node.chain, whole, height)
         assert prune(database, opened, 3) == 5
         assert nodes_of(database) == nodes_of(wanted)
         if not died:
@@ -206,7 +206,7 @@ def test_pruning_works_on_leveldb(tmp_path: Path) -> None:
     database = LevelDB(tmp_path / "chain")
     reopened = Ledger(database, node.chain.genesis)
     assert reopened.oldest_state == 4
-    assert answers(reopened, database, 5) == answers(node.chain, node.database, 5)
+    assert responses(reopened, database, 5) == responses(node.chain, node.database, 5)
     prune(node.database, node.chain, 2)
     assert nodes_of(database) == nodes_of(node.database)
     database.close()

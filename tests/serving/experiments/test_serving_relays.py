@@ -23,13 +23,13 @@ def relays_under(folder: Path, *faults: LinkFault) -> Relays:
 
 @contextlib.asynccontextmanager
 async def echo(relays: Relays) -> AsyncIterator[tuple[RpcClient, BaseTestServer]]:
-    async def answer(request: web.BaseRequest) -> web.Response:
+    async def respond(request: web.BaseRequest) -> web.Response:
         response = web.json_response({"result": (await request.json())["params"]})
-        response.force_close()  # while the relay still holds the answer
+        response.force_close()  # while the relay still holds the response
         return response
 
     client = RpcClient(connections_max=4, relays=relays)
-    async with RawTestServer(answer) as server:
+    async with RawTestServer(respond) as server:
         try:
             yield client, server
         finally:

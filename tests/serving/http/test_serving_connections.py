@@ -105,8 +105,8 @@ async def test_many_short_lines_are_parsed_later_in_slices_and_hold_up_nobody() 
     assert (guard.received_bytes, b"".join(parsed[1:])) == (0, chunks + b"the end")
 
 
-async def test_largest_unread_answers_are_dropped_when_memory_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Unread answers need a memory limit: each can be megabytes long, and a caller can request hundreds."""
+async def test_largest_unread_responses_are_dropped_when_memory_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Unread responses need a memory limit: each can be megabytes long, and a caller can request hundreds."""
     monkeypatch.setattr("serving.http.connections.SWEEP_S", 600)  # it must not wait for the regular sweep
     answered = list[asyncio.WriteTransport]()
 
@@ -216,11 +216,11 @@ def test_an_upload_is_not_evicted_for_an_address_with_more_connections() -> None
     assert [connection.is_aborted for connection in (voter, *flood)] == [False, False, True]
 
 
-def test_an_answer_counts_in_full_until_its_last_byte_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_response_counts_in_full_until_its_last_byte_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:
     connection = connect(ConnectionGuard(connections_max=3, sender_s=9, idle_s=9), "reader")
     for unread, counted in ((1_000, 1_000), (1, 1_000), (0, 0), (5, 5)):
         monkeypatch.setattr(GuardedConnection, "unread_bytes", unread)
-        assert connection.measure_answers() == counted
+        assert connection.measure_responses() == counted
 
 
 async def test_an_idle_connection_keeps_no_body_and_no_large_headers() -> None:
@@ -237,7 +237,7 @@ async def test_an_idle_connection_keeps_no_body_and_no_large_headers() -> None:
     host, port = await server.start("127.0.0.1", 0)
     async with ClientSession(f"http://{host}:{port}") as client:
         for padding, closes in (("x", None), ("x" * 5_000, "close")):
-            async with client.post("/", data=b"the request", headers={"A": padding, "B": padding}) as answer:
-                assert (await answer.read(), answer.headers.get("Connection")) == (b"the answer", closes)
+            async with client.post("/", data=b"the request", headers={"A": padding, "B": padding}) as received:
+                assert (await received.read(), received.headers.get("Connection")) == (b"the answer", closes)
     await server.stop()
     assert [(request.content.at_eof(), response.body) for request, response in served] == [(True, None)] * 2

@@ -26,5 +26,5 @@ def test_the_code_decides_whatever_the_wording_and_may_be_of_a_later_release() -
 
 
 @pytest.mark.parametrize("ready", [{}, {"conditions": 7}, {"conditions": None}, {"conditions": [1, {"code": "x"}]}])
-def test_an_answer_without_usable_conditions_has_none(ready: dict[str, Any]) -> None:
+def test_a_response_without_usable_conditions_has_none(ready: dict[str, Any]) -> None:
     assert read_conditions(ready) == ()

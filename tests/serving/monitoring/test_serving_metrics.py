@@ -120,10 +120,10 @@ async def test_client_that_sends_half_a_request_is_disconnected(server: MetricsS
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("impatient")
-async def test_client_that_does_not_read_the_answer_is_disconnected(
+async def test_client_that_does_not_read_the_response_is_disconnected(
     server: MetricsServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """If a client does not read its answer, the server discards the unsent data after a timeout."""
+    """If a client does not read its response, the server discards the unsent data after a timeout."""
     size = 64 << 20  # more than the socket buffers can hold
 
     async def page() -> bytes:

@@ -48,11 +48,11 @@ def company() -> ssl.SSLContext:
 
 @pytest.fixture
 async def port(company: ssl.SSLContext) -> AsyncIterator[int]:
-    async def answer(request: web.Request) -> web.Response:
+    async def respond(request: web.Request) -> web.Response:
         return web.json_response({"jsonrpc": "2.0", "id": (await request.json())["id"], "result": 1})
 
     app = web.Application()
-    app.router.add_post("/", answer)
+    app.router.add_post("/", respond)
     runner = web.AppRunner(app)
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=company).start()

@@ -42,8 +42,8 @@ class Proxy:
         self._stage = stage
         self.site = site
         self.votes: dict[str, Vote] = {}  # those that may come, by transaction id
-        self.own_status: int | None = None  # if set, it replaces the gateway's answers
-        self.kills_gateway = False  # whether the gateway dies right after its next answer to a vote
+        self.own_status: int | None = None  # if set, it replaces the gateway's responses
+        self.kills_gateway = False  # whether the gateway dies right after its next response to a vote
 
     async def handle(self, request: web.BaseRequest) -> web.Response:
         if not self.site.is_up:
@@ -71,7 +71,7 @@ async def through_client(stage: Stage, sites: Sequence[Site], chance: random.Ran
     under_way: set[asyncio.Task[web.Response]] = set()
 
     async def serve(proxy: Proxy, request: web.BaseRequest) -> web.Response:
-        """Finish a request even if the client hangs up, so that the history has the gateway's answer."""
+        """Finish a request even if the client hangs up, so that the history has the gateway's response."""
         await request.read()
         task = asyncio.create_task(proxy.handle(request))
         under_way.add(task)
@@ -115,16 +115,16 @@ async def _submit(client: AsyncClient, votes: Sequence[Vote], **options: Any) ->
     """Make one call of the client. Returns the outcome of each vote, as `ClientCall` names it."""
     bodies: list[Any] = [vote.body() for vote in votes]
     election, voter, choice, transaction_id = votes[0]
-    answers: Sequence[Any]
+    responses: Sequence[Any]
     try:
         if len(votes) > 1:
-            answers = (await client.submit_votes(bodies, **options))["results"]
+            responses = (await client.submit_votes(bodies, **options))["results"]
         elif sealed := bodies[0].get("encrypted_vote"):
-            answers = [await client.submit_vote(voter, election.id, sealed, transaction_id, **options)]
+            responses = [await client.submit_vote(voter, election.id, sealed, transaction_id, **options)]
         else:
-            answers = [await client.submit_choice(voter, election.id, choice, transaction_id, **options)]
+            responses = [await client.submit_choice(voter, election.id, choice, transaction_id, **options)]
     except Refused:
         return ["rejected"] * len(votes)
     except OutcomeUnknown as error:
-        answers = error.outcomes or [None] * len(votes)
-    return [answer["status"] if answer else "unknown" for answer in answers]
+        responses = error.outcomes or [None] * len(votes)
+    return [response["status"] if response else "unknown" for response in responses]

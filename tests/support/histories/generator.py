@@ -413,7 +413,7 @@ async def ask_how_it_ended(stage: Stage) -> None:
 async def _ask_gateway(stage: Stage, site: Site) -> None:
     for attempt in stage.history.attempts:
         if attempt.gateway == site.name and attempt.is_accepted:
-            ids = {"election_id": attempt.vote.election.id, "record_id": attempt.answer["record_id"]}
+            ids = {"election_id": attempt.vote.election.id, "record_id": attempt.response["record_id"]}
             attempt.last_status = await _get(site, "/api/votes/transaction-status", **ids)
     for election in stage.history.elections:
         results = await _get(site, "/api/votes/results", election_id=election.id)

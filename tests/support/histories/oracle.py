@@ -41,7 +41,7 @@ def violations(history: History) -> Iterator[str]:
         yield from judge.check_delivery()
         yield from judge.check_sightings()
         for attempt in judge.attempts:
-            yield from judge.check_answer(attempt)
+            yield from judge.check_response(attempt)
             if attempt.is_accepted:
                 yield from judge.check_completeness(attempt)
         for call in judge.client_calls:
@@ -61,7 +61,7 @@ class Judge:
         votes_by_record_id: dict[str, Vote] = {}
         for attempt in self.attempts:
             if attempt.is_accepted:
-                votes_by_record_id.setdefault(attempt.answer["record_id"], attempt.vote)
+                votes_by_record_id.setdefault(attempt.response["record_id"], attempt.vote)
         self.log = [votes_by_record_id[id_] for id_ in self.record_ids if id_ in votes_by_record_id]
         self.counted = {vote.voter: vote for vote in self.log}  # each voter's last
         self.is_cancelled = history.now.states[election] is ElectionState.CANCELLED
@@ -96,7 +96,7 @@ class Judge:
                 yield f"a confirmed vote does not count: {attempt}"
         elif status != "rejected":
             yield f"an accepted vote has no outcome: {attempt}"
-        elif attempt.answer["status"] == "confirmed":
+        elif attempt.response["status"] == "confirmed":
             yield f"a confirmed vote is rejected later: {attempt}"
         elif (is_true := REASONS.get(attempt.last_status["code"])) is None:
             yield f"a vote is rejected for a reason that is not listed: {attempt}"
@@ -129,8 +129,8 @@ class Judge:
         return bool(self.election.registrars) and attempt.gateway not in self.election.registrars
 
     def was_not_encrypted(self, attempt: Attempt) -> bool:
-        """A gateway that has never read a secret election cannot encrypt. Its answer then has no tracker."""
-        return self.election.kinds == "secret" and attempt.answer["tracker"] is None
+        """A gateway that has never read a secret election cannot encrypt. Its response then has no tracker."""
+        return self.election.kinds == "secret" and attempt.response["tracker"] is None
 
     def missed_the_election(self, attempt: Attempt) -> bool:
         """A vote that came in time may miss a `complete` result only if its gateway was voted out, and not back."""
@@ -211,9 +211,9 @@ class Judge:
 
         return self.history.longest_s(is_able, since_s, sighting.at_s) >= SETTLE_S
 
-    # -- the answers to votes
+    # -- the responses to votes
 
-    def check_answer(self, attempt: Attempt) -> Iterator[str]:
+    def check_response(self, attempt: Attempt) -> Iterator[str]:
         """A gateway takes a new voter's vote if it can deliver it, and refuses it if it knows that it cannot."""
         election = self.election
         if attempt is not next(other for other in self.attempts if other.vote.voter == attempt.vote.voter):
@@ -225,7 +225,7 @@ class Judge:
             yield f"a gateway accepts a vote after it has seen its removal: {attempt}"
 
     def _has_seen(self, attempt: Attempt, fact: Callable[[Situation], bool]) -> bool:
-        """Whether a fact has held until the answer, and the gateway was well for long enough meanwhile to see it."""
+        """Whether a fact has held until the response, and the gateway was well for long enough meanwhile to see it."""
         return any(
             self.history.longest_s(lambda now: attempt.gateway in now.well, began_s, attempt.sent_s) >= NOTICE_S
             for began_s, ended_s in self.history.periods(fact)
@@ -248,10 +248,10 @@ class Judge:
         """The client tells the truth. While one gateway can deliver, it confirms each waiting vote that may move."""
         vote = call.vote
         attempts = [attempt for attempt in self.attempts if attempt.vote == vote and attempt.is_accepted]
-        answers = [attempt.answer["status"] for attempt in attempts if call.began_s < attempt.sent_s < call.ended_s]
-        if call.outcome in ("confirmed", "pending") and call.outcome not in answers:
+        responses = [attempt.response["status"] for attempt in attempts if call.began_s < attempt.sent_s < call.ended_s]
+        if call.outcome in ("confirmed", "pending") and call.outcome not in responses:
             yield f"the client reports what no gateway has said: {call}"
-        if call.outcome == "rejected" and answers and vote in self.log:
+        if call.outcome == "rejected" and responses and vote in self.log:
             yield f"a vote counts, although the client has called it refused: {call}"
         if call.outcome != "confirmed" and self._must_be_confirmed(call):
             yield f"the client has not used a gateway that could deliver: {call}"

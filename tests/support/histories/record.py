@@ -51,18 +51,18 @@ class Vote(NamedTuple):
 
 @dataclass
 class Attempt:
-    """A vote that has reached a gateway, and the answer. If it was accepted, then between `sent_s` and `answered_s`."""
+    """A vote that reached a gateway, and the response. If it was accepted, then between `sent_s` and `answered_s`."""
 
     gateway: str
     vote: Vote
     sent_s: float
     answered_s: float
-    answer: Json
+    response: Json
     last_status: Json = field(default_factory=dict)  # of an accepted vote, at the same gateway, after the history
 
     @property
     def is_accepted(self) -> bool:
-        return self.answer["status"] in ("pending", "confirmed", "repeated")
+        return self.response["status"] in ("pending", "confirmed", "repeated")
 
 
 class ClientCall(NamedTuple):
@@ -72,7 +72,7 @@ class ClientCall(NamedTuple):
     wait: bool
     began_s: float
     ended_s: float
-    sound_proxies: frozenset[str]  # the gateways whose answers reached the client during this call
+    sound_proxies: frozenset[str]  # the gateways whose responses reached the client during this call
     outcome: str
 
 

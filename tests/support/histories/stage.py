@@ -23,8 +23,8 @@ def say(*words: object) -> None:
     print(f"{time.time() - EPOCH_S:7.2f}", *words)  # noqa: T201
 
 
-def brief(answer: Json) -> Json:
-    return {name: answer[name] for name in _PRINTED if name in answer}
+def brief(response: Json) -> Json:
+    return {name: response[name] for name in _PRINTED if name in response}
 
 
 class Stage:
@@ -59,16 +59,16 @@ class Stage:
     async def post_votes(
         self, site: Site, votes: Sequence[Vote], headers: Mapping[str, str], *, as_batch: bool
     ) -> httpx.Response:
-        """Send one vote, or a batch, and write down the answer to each."""
+        """Send one vote, or a batch, and write down the response to each."""
         sent_s = time.time()
         if as_batch:
             response = await site.api.post("/api/votes/batch", {"votes": [vote.body() for vote in votes]}, **headers)
         else:
             response = await site.api.post("/api/votes/submit", votes[0].body(), **headers)
         document = response.json()
-        for vote, answer in zip(votes, document.get("results", [document] * len(votes)), strict=True):
-            say(site.name, *vote, brief(answer))
-            self.history.attempts.append(Attempt(site.name, vote, sent_s, time.time(), answer))
+        for vote, outcome in zip(votes, document.get("results", [document] * len(votes)), strict=True):
+            say(site.name, *vote, brief(outcome))
+            self.history.attempts.append(Attempt(site.name, vote, sent_s, time.time(), outcome))
         return response
 
     def note_situation(self) -> None:

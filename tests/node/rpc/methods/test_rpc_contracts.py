@@ -216,11 +216,15 @@ async def test_a_missing_precompile_fails_everything_and_is_named(
 
 async def test_precompiles_answer_when_called_directly(rpc: Caller, node: LoneNode) -> None:
     power = b"".join(map(word, (1, 1, 1))) + bytes((3, 4, 7))
-    for number, data, answer in ((2, b"abc", hashlib.sha256(b"abc").digest()), (4, b"abc", b"abc"), (5, power, b"\4")):
+    for number, data, response in (
+        (2, b"abc", hashlib.sha256(b"abc").digest()),
+        (4, b"abc", b"abc"),
+        (5, power, b"\4"),
+    ):
         request = {"to": address_of(number), "data": "0x" + data.hex()}
-        assert await rpc("eth_call", request) == "0x" + answer.hex()
+        assert await rpc("eth_call", request) == "0x" + response.hex()
         sent = transact(node, request["to"], data, gas_limit=int(await rpc("eth_estimateGas", request), 16))
-        assert (await rpc("debug_traceTransaction", sent, calls()))["output"] == "0x" + answer.hex()
+        assert (await rpc("debug_traceTransaction", sent, calls()))["output"] == "0x" + response.hex()
     assert (await failure(rpc, "eth_call", {"to": address_of(1), "gas": hex(23_999)})).message.startswith("out of gas")
 
 

@@ -296,12 +296,12 @@ async def test_batch_of_transactions_is_submitted_as_one_list(rpc: Caller, node:
     sends: list[Any] = [["eth_sendRawTransaction", [hx(raw)]] for raw in (*raws, raws[0])]
     calls: list[Any] = [sends[0], ["eth_chainId", []], *sends[1:], ["eth_sendRawTransaction", [7]]]
     batch = [{"jsonrpc": "2.0", "id": n, "method": m, "params": p} for n, (m, p) in enumerate(calls)]
-    answers = (await rpc.post(batch)).json()
+    responses = (await rpc.post(batch)).json()
     assert node.submissions == [[*raws, raws[0]]]
-    assert [answer["id"] for answer in answers] == list(range(6))
-    assert [answers[n]["result"] for n in (0, 2, 3)] == [hx(keccak256(raw)) for raw in raws]
-    assert answers[4]["error"]["message"] == "already known"
-    assert answers[5]["error"]["code"] == -32602
+    assert [response["id"] for response in responses] == list(range(6))
+    assert [responses[n]["result"] for n in (0, 2, 3)] == [hx(keccak256(raw)) for raw in raws]
+    assert responses[4]["error"]["message"] == "already known"
+    assert responses[5]["error"]["code"] == -32602
 
 
 async def test_eth_call_returns_the_output_or_an_error(rpc: Caller, node: LoneNode) -> None:

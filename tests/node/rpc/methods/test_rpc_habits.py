@@ -1,4 +1,4 @@
-"""Requests as geth's clients send them. Each must get the answer of its plain form (go-ethereum 1.17 is the source)."""
+"""Requests as geth's clients send them. Each must get the response of its plain form (source: go-ethereum 1.17)."""
 
 from typing import Any
 
@@ -36,9 +36,9 @@ HABITS: list[tuple[str, list[Any], list[Any]]] = [  # the method, the habit, and
 ]
 
 
-async def test_a_habit_gets_the_answer_of_the_plain_request(node: LoneNode, rpc: Caller) -> None:
+async def test_a_habit_gets_the_response_of_the_plain_request(node: LoneNode, rpc: Caller) -> None:
     node.include(node.create_election(5))
-    for _ in range(12):  # so that the wrong block or count gives another answer
+    for _ in range(12):  # so that the wrong block or count gives another response
         node.include()
     for method, habit, plain in HABITS:
         assert await rpc(method, *habit) == await rpc(method, *plain), (method, habit)
@@ -59,7 +59,7 @@ async def test_nothing_is_ignored_in_silence(rpc: Caller, method: str, params: l
 
 
 @pytest.mark.parametrize("limits", [Limits(response_bytes_max=1 << 16)])
-async def test_a_filter_reports_each_whole_transaction_once_in_answers_that_fit(node: LoneNode, rpc: Caller) -> None:
+async def test_a_filter_reports_each_whole_transaction_once_in_responses_that_fit(node: LoneNode, rpc: Caller) -> None:
     whole, hashes = [await rpc("eth_newPendingTransactionFilter", full) for full in (True, False)]
     sent = [node.sign(ALICE, BOB.address, bytes(9_000)) for _ in range(6)]
     for transaction in sent[:3]:

@@ -1,4 +1,4 @@
-"""`poa_` methods: their answers suffice to verify the chain with nothing but keccak, RLP and secp256k1."""
+"""`poa_` methods: their responses suffice to verify the chain with nothing but keccak, RLP and secp256k1."""
 
 import asyncio
 import time

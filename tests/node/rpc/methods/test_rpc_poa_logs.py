@@ -70,20 +70,20 @@ async def test_inclusion_and_consistency_proofs_verify_at_every_height(
     roots = {size: raw((await rpc("poa_getLog", 7, hex(height)))["root"]) for height, size in grown.items()}
     for size, log_root in roots.items():
         for index in {0, size // 2, size - 1} - {-1} if size else ():
-            answer = await rpc("poa_getLogProof", 7, index, size)
-            assert raw(answer["leafHash"]) == leaf_hash(records.leaf(node.chain.domain, 7, packed(index)))
+            response = await rpc("poa_getLogProof", 7, index, size)
+            assert raw(response["leafHash"]) == leaf_hash(records.leaf(node.chain.domain, 7, packed(index)))
             verify_inclusion(
                 index=index,
                 size=size,
-                leaf_hash=raw(answer["leafHash"]),
-                proof=[raw(part) for part in answer["proof"]],
+                leaf_hash=raw(response["leafHash"]),
+                proof=[raw(part) for part in response["proof"]],
                 root=log_root,
             )
         for new_size, new_root in roots.items():
             if new_size < size:
                 continue
-            answer = await rpc("poa_getLogConsistency", 7, size, new_size)
-            proof = [raw(part) for part in answer["proof"]]
+            response = await rpc("poa_getLogConsistency", 7, size, new_size)
+            proof = [raw(part) for part in response["proof"]]
             verify_consistency(old_size=size, new_size=new_size, proof=proof, old_root=log_root, new_root=new_root)
     for height, size in grown.items():  # the size defaults to the log's size at the given block
         if size:
@@ -139,8 +139,8 @@ async def test_anchors_are_a_log_of_their_own(rpc: Caller, node: LoneNode) -> No
     ]
     assert leaves == expected
     assert (head["size"], raw(head["root"])) == ("0x5", root(map(leaf_hash, leaves)))
-    answer = await rpc("poa_getLogProof", "anchors", 3, 4)
-    proof = [raw(part) for part in answer["proof"]]
+    response = await rpc("poa_getLogProof", "anchors", 3, 4)
+    proof = [raw(part) for part in response["proof"]]
     verify_inclusion(
         index=3, size=4, leaf_hash=leaf_hash(leaves[3]), proof=proof, root=root(map(leaf_hash, leaves[:4]))
     )

@@ -1,4 +1,4 @@
-"""The registry of JSON-RPC methods: every method has a description, and every answer fits its schema."""
+"""The registry of JSON-RPC methods: every method has a description, and every response fits its schema."""
 
 import asyncio
 from typing import Any
@@ -66,7 +66,7 @@ def test_duplicate_method_name_is_an_error(node: LoneNode) -> None:
         registry([group, group])
 
 
-async def test_every_answer_fits_its_schema(operator: Caller, node: LoneNode, methods: dict[str, Method]) -> None:
+async def test_every_response_fits_its_schema(operator: Caller, node: LoneNode, methods: dict[str, Method]) -> None:
     calls = examples(node)
     called = {name for name, _ in calls}
     calls += [(name, []) for name, method in methods.items() if not any(param.required for param in method.params)]
@@ -74,8 +74,8 @@ async def test_every_answer_fits_its_schema(operator: Caller, node: LoneNode, me
         method = methods[name]
         for param, value in zip(method.params, params, strict=False):
             jsonschema_rs.validate(param.kind.schema, value)
-        answer = await operator(name, *params)
-        jsonschema_rs.validate(method.result.schema, answer)
+        response = await operator(name, *params)
+        jsonschema_rs.validate(method.result.schema, response)
         called.add(name)
     filter_id = await operator("eth_newFilter", {"fromBlock": "0x0"})
     for name in ("eth_getFilterChanges", "eth_getFilterLogs"):
@@ -91,11 +91,11 @@ async def test_progress_of_catching_up_fits_its_schema(
     schema = jsonschema_rs.validator_for(methods["eth_syncing"].result.schema)
     assert await operator("eth_syncing") is False
     node.progress = Syncing(0, 17, 300)
-    answer = await operator("eth_syncing")
-    assert answer == {"startingBlock": "0x0", "currentBlock": "0x11", "highestBlock": "0x12c"}
-    assert schema.is_valid(answer)
+    response = await operator("eth_syncing")
+    assert response == {"startingBlock": "0x0", "currentBlock": "0x11", "highestBlock": "0x12c"}
+    assert schema.is_valid(response)
     assert schema.is_valid(False)
-    for wrong in (True, answer | {"currentBlock": 17}, answer | {"currentBlock": "0x011"}, {"highestBlock": "0x1"}):
+    for wrong in (True, response | {"currentBlock": 17}, response | {"currentBlock": "0x011"}, {"highestBlock": "0x1"}):
         assert not schema.is_valid(wrong)
 
 

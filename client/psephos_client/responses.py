@@ -1,4 +1,4 @@
-"""The types of the API's JSON answers. A gateway's page `/docs` describes each field, and later versions may add some.
+"""The types of the API's JSON responses. A gateway's page `/docs` describes each field; later versions may add some.
 
 A test holds them against the OpenAPI document. Python 3.10 lacks `NotRequired`, so the fields that may be missing are
 in a private base class.
@@ -13,14 +13,14 @@ class _BlockPlace(TypedDict, total=False):
     block_hash: str | None
 
 
-class _VoteAnswer(_BlockPlace, total=False):
+class _VoteResponse(_BlockPlace, total=False):
     ballot_index: int | None
     repeated: bool
     superseded: bool
     warning: str | None
 
 
-class VoteAnswer(_VoteAnswer):
+class VoteResponse(_VoteResponse):
     """The outcome of a vote."""
 
     transaction_id: str
@@ -130,31 +130,31 @@ class VoteStatus(_VoteStatus):
     confirmations: int
 
 
-class _OptionAnswer(TypedDict, total=False):
+class _OptionResponse(TypedDict, total=False):
     ratio: str
 
 
-class OptionAnswer(_OptionAnswer):
+class OptionResponse(_OptionResponse):
     """Something that a voter can choose."""
 
     name: str
     description: str
 
 
-class _QuestionAnswer(TypedDict, total=False):
+class _QuestionResponse(TypedDict, total=False):
     method: Literal["schulze", "stv", "star"]
     unranked: Literal["last", "ignored"]
     majority_to_win: str
     none_of_the_above: int
 
 
-class QuestionAnswer(_QuestionAnswer):
+class QuestionResponse(_QuestionResponse):
     """A question and its rule."""
 
     type: Literal["choose", "rank", "score"]
     title: str
     description: str
-    options: list[OptionAnswer]
+    options: list[OptionResponse]
     min: int
     max: int
     blank: bool
@@ -163,7 +163,7 @@ class QuestionAnswer(_QuestionAnswer):
     random_order: bool
 
 
-class RollAnswer(TypedDict):
+class RollResponse(TypedDict):
     """The size of a roll, without its revoked entries."""
 
     voters: int
@@ -171,7 +171,7 @@ class RollAnswer(TypedDict):
     frozen: bool
 
 
-class _ElectionAnswer(TypedDict, total=False):
+class _ElectionResponse(TypedDict, total=False):
     ballots_min: int | None
     credential_count: int | None
     credentials_final: bool | None
@@ -183,7 +183,7 @@ class _ElectionAnswer(TypedDict, total=False):
     encryption: str | None
 
 
-class ElectionAnswer(_ElectionAnswer):
+class ElectionResponse(_ElectionResponse):
     """An election's definition and state."""
 
     election_id: int | str
@@ -193,12 +193,12 @@ class ElectionAnswer(_ElectionAnswer):
     max: int
     blank: bool
     description: str
-    questions: list[QuestionAnswer]
+    questions: list[QuestionResponse]
     uuid: str
     definition_hash: str
     fingerprint: str | None
     credentials: Literal["derived", "codes"]
-    roll: RollAnswer | None
+    roll: RollResponse | None
     roll_changes: int
     revote: bool
     quorum: str | None
@@ -219,14 +219,14 @@ class ElectionAnswer(_ElectionAnswer):
     codes_issued: int
 
 
-class ShownElection(ElectionAnswer):
+class ShownElection(ElectionResponse):
     """An election, with the texts that voters read."""
 
     definition: str
     texts: dict[str, str]
 
 
-class _ChangedElection(ElectionAnswer, _BlockPlace, total=False):
+class _ChangedElection(ElectionResponse, _BlockPlace, total=False):
     repeated: Literal[True]
     warning: str | None
 
@@ -329,7 +329,7 @@ class Results(_Results):
     total_weight: int
     quorum_met: bool | None
     questions: list[QuestionTally]
-    roll: RollAnswer | None
+    roll: RollResponse | None
     roll_changes: int
     pending: int
     preliminary: bool
@@ -404,7 +404,7 @@ class AnchorReceived(TypedDict):
     message: str
 
 
-class CallbackAnswer(TypedDict):
+class CallbackResponse(TypedDict):
     """The state of an anchor's callback."""
 
     status: Literal["pending", "delivered", "failed"]
@@ -418,7 +418,7 @@ class RefusedAnchor(TypedDict):
     reason: str
 
 
-class AnchorAnswer(TypedDict):
+class AnchorResponse(TypedDict):
     """A batch's anchor: the one on the chain, whichever gateway has sent it, or else the one that waits here."""
 
     anchor_id: str
@@ -440,11 +440,11 @@ class AnchorAnswer(TypedDict):
     anchored_by: str | None
     job_id: str
     algorithm: str
-    callback: CallbackAnswer | None
+    callback: CallbackResponse | None
     refused: RefusedAnchor | None
 
 
-class AnchorVerification(AnchorAnswer):
+class AnchorVerification(AnchorResponse):
     """The result of verifying an anchor: its Merkle root, its block's certificate, and its inclusion in the log."""
 
     valid: bool

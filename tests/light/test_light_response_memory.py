@@ -1,4 +1,4 @@
-"""The answers that are arriving from one server are limited in sum, and not only one by one."""
+"""The responses that are arriving from one server are limited in sum, and not only one by one."""
 
 import asyncio
 import contextlib
@@ -20,8 +20,8 @@ from light.reading.reads import ChainReader
 from tests.support.gateway_network import until
 
 
-async def test_unfinished_answers_use_up_only_their_own_servers_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def answer(request: web.Request) -> web.StreamResponse:
+async def test_unfinished_responses_use_up_only_their_own_servers_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def respond(request: web.Request) -> web.StreamResponse:
         method = (await request.json())["method"]
         response = web.StreamResponse()
         await response.prepare(request)
@@ -33,8 +33,8 @@ async def test_unfinished_answers_use_up_only_their_own_servers_bytes(monkeypatc
     monkeypatch.setattr(rpc_client, "ARRIVING_BYTES", 1_000)
     released = asyncio.Event()
     app = web.Application()
-    app.router.add_post("/{name}", answer)
-    client = RpcClient(connections_max=9, answer_bytes_max=1_000)
+    app.router.add_post("/{name}", respond)
+    client = RpcClient(connections_max=9, response_bytes_max=1_000)
     async with TestServer(app) as server:
         byzantine, honest = (str(server.make_url(path)) for path in ("/byzantine", "/honest"))
         stalled = asyncio.create_task(client.call(byzantine, "stall", (), 60))
@@ -48,29 +48,29 @@ async def test_unfinished_answers_use_up_only_their_own_servers_bytes(monkeypatc
 
 
 @contextlib.asynccontextmanager
-async def serving(answer: Handler, bytes_max: int) -> AsyncIterator[tuple[RpcClient, str]]:
+async def serving(respond: Handler, bytes_max: int) -> AsyncIterator[tuple[RpcClient, str]]:
     app = web.Application()
-    app.router.add_post("/{name}", answer)
+    app.router.add_post("/{name}", respond)
     async with TestServer(app) as server, contextlib.AsyncExitStack() as stack:
-        client = RpcClient(connections_max=9, answer_bytes_max=bytes_max)
+        client = RpcClient(connections_max=9, response_bytes_max=bytes_max)
         stack.push_async_callback(client.close)
         yield client, str(server.make_url("/"))
 
 
 async def test_a_length_may_have_thousands_of_leading_zeros() -> None:
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"}")
         writer.write(b'HTTP/1.1 200 OK\r\nContent-Length: %05000d\r\n\r\n{"result":1}' % 12)
         writer.close()
 
-    async with await asyncio.start_server(answer, "127.0.0.1", 0) as server, contextlib.AsyncExitStack() as stack:
-        client = RpcClient(connections_max=9, answer_bytes_max=1_000)
+    async with await asyncio.start_server(respond, "127.0.0.1", 0) as server, contextlib.AsyncExitStack() as stack:
+        client = RpcClient(connections_max=9, response_bytes_max=1_000)
         stack.push_async_callback(client.close)
         assert await client.call(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", "any", (), 60) == 1
 
 
-async def test_long_answers_wait_for_room_and_short_ones_pass(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def answer(request: web.Request) -> web.StreamResponse:
+async def test_long_responses_wait_for_room_and_short_ones_pass(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def respond(request: web.Request) -> web.StreamResponse:
         if (await request.json())["method"] == "short":
             return web.json_response({"result": 1})
         response = web.StreamResponse(headers={"Content-Length": "100000"})
@@ -82,7 +82,7 @@ async def test_long_answers_wait_for_room_and_short_ones_pass(monkeypatch: pytes
 
     monkeypatch.setattr(rpc_client, "ARRIVING_BYTES", 200_000)
     released = asyncio.Event()
-    async with serving(answer, 100_000) as (client, root):
+    async with serving(respond, 100_000) as (client, root):
         room = client._arriving_from(url := root + "honest")
         calls = [asyncio.create_task(client.call(url, "long", (), 60)) for _ in range(5)]
         await until(lambda: len(list(room._waiting)) == 3, "three wait")
@@ -95,8 +95,8 @@ async def test_long_answers_wait_for_room_and_short_ones_pass(monkeypatch: pytes
 
 @pytest.mark.slow
 @pytest.mark.parametrize("hangs_up", [False, True])
-async def test_a_long_wait_for_room_fails_only_a_call_whose_answer_should_be_short(hangs_up: bool) -> None:
-    async def answer(request: web.Request) -> web.StreamResponse:
+async def test_a_long_wait_for_room_fails_only_a_call_whose_response_should_be_short(hangs_up: bool) -> None:
+    async def respond(request: web.Request) -> web.StreamResponse:
         asked.append(method := (await request.json())["method"])
         response = web.StreamResponse(headers={"Content-Length": "100000"})
         await response.prepare(request)
@@ -108,7 +108,7 @@ async def test_a_long_wait_for_room_fails_only_a_call_whose_answer_should_be_sho
         return response
 
     asked: list[str] = []
-    async with serving(answer, 100_000) as (client, root):
+    async with serving(respond, 100_000) as (client, root):
         room = client._arriving_from(url := root + "honest")
         async with room.borrow(room.total, None):
             block = asyncio.create_task(client.call(url, "block", (), 1.5, Transfer()))
@@ -123,8 +123,8 @@ async def test_a_long_wait_for_room_fails_only_a_call_whose_answer_should_be_sho
         assert room.left == room.total
 
 
-async def test_the_event_loop_runs_between_the_long_answers_of_readers(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def answer(_: web.Request) -> web.Response:
+async def test_the_event_loop_runs_between_the_long_responses_of_readers(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def respond(_: web.Request) -> web.Response:
         await all_asked.wait()
         return web.Response(body=b'{"result": 1}'.ljust(70_000))
 
@@ -136,17 +136,17 @@ async def test_the_event_loop_runs_between_the_long_answers_of_readers(monkeypat
     monkeypatch.setattr(rpc_client, "is_for_reader", lambda: True)
     all_asked = asyncio.Barrier(8)
     events: list[str] = []
-    async with serving(answer, 100_000) as (client, root):
+    async with serving(respond, 100_000) as (client, root):
         await asyncio.gather(*(read() for _ in range(8)))
     assert events == ["parsed", "next pass"] * 8
 
 
 @pytest.mark.parametrize("odd", ["\N{BALLOT BOX WITH BALLOT}", r"\ud83d\uddf3", "\x7f"])
 async def test_text_that_grows_in_memory_has_a_quarter_of_the_limit(odd: str) -> None:
-    async def answer(request: web.Request) -> web.Response:
+    async def respond(request: web.Request) -> web.Response:
         return web.Response(text=f'{{"result": "{odd}{"x" * int(request.match_info["name"])}"}}')
 
-    async with serving(answer, 4_000) as (client, root):
+    async with serving(respond, 4_000) as (client, root):
         assert await client.call(root + "900", "any", (), 60)
         with pytest.raises(RpcFailure, match="not plain ASCII"):
             await client.call(root + "1000", "any", (), 60)
@@ -154,8 +154,8 @@ async def test_text_that_grows_in_memory_has_a_quarter_of_the_limit(odd: str) ->
 
 @pytest.mark.parametrize("lookup", ["ballot", "transaction"])
 @pytest.mark.parametrize("form", ["ballot", "receipt", "refusal", "not JSON"])
-async def test_a_padded_answer_is_not_kept_while_a_lookup_waits(lookup: str, form: str) -> None:
-    async def answer(request: web.Request) -> web.StreamResponse:
+async def test_a_padded_response_is_not_kept_while_a_lookup_waits(lookup: str, form: str) -> None:
+    async def respond(request: web.Request) -> web.StreamResponse:
         if request.match_info["name"] == "slow":
             await released.wait()
         response = web.StreamResponse()
@@ -175,7 +175,7 @@ async def test_a_padded_answer_is_not_kept_while_a_lookup_waits(lookup: str, for
     }[form] % padded
     sent = asyncio.Event()
     released = asyncio.Event()
-    async with serving(answer, 8 << 20) as (client, root):
+    async with serving(respond, 8 << 20) as (client, root):
         nodes = [ValidatorNode(name, root + name, "") for name in ("byzantine", "slow")]
         pool = Pool(nodes, client, cast(Any, None), timeout_s=600, probe_interval_s=1)
         chain: Any = ChainReader(pool, cast(Any, None))

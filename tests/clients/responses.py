@@ -1,4 +1,4 @@
-"""Generates TypeScript types for the gateway's answers, so that `tsc` notices when an API change breaks a web page."""
+"""Generates TypeScript types for the gateway's responses, so that `tsc` notices when an API change breaks a page."""
 
 import json
 import re
@@ -9,7 +9,7 @@ from typing import Any
 from gateway.extensions.reference.documentation import openapi
 from tests.support.gateway_network import OPERATIONS
 
-FILE = Path(__file__).resolve().parent / "node_modules" / "answers.d.ts"
+FILE = Path(__file__).resolve().parent / "node_modules" / "responses.d.ts"
 _PLAIN = {"string": "string", "integer": "number", "number": "number", "boolean": "boolean", "null": "null"}
 _PARAMETER = re.compile(r"\{\w+\}")
 
@@ -34,7 +34,7 @@ def _type(schema: Mapping[str, Any]) -> str:
 
 
 def types() -> str:
-    """TypeScript code: a type for each schema, and `Answer<Method, Path>`, the type of the answer to a request."""
+    """TypeScript code: a type for each schema, and `Response<Method, Path>`, the type of the response to a request."""
     document = openapi(OPERATIONS, body_bytes_max=1)
     lines = [f"export type {name} = {_type(one)}" for name, one in document["components"]["schemas"].items()]
     routes = []
@@ -45,10 +45,12 @@ def types() -> str:
             routes.append((method, path, " | ".join(sorted(found)) or "unknown"))
     # A path parameter also matches slashes here. So try paths without parameters first, then the rest, longest first.
     routes.sort(key=lambda one: ("{" in one[1], -one[1].count("/")))
-    choices = (f"  [M, P] extends ['{m}', `{_PARAMETER.sub('${string}', p)}`] ? {answer} :" for m, p, answer in routes)
+    choices = (
+        f"  [M, P] extends ['{m}', `{_PARAMETER.sub('${string}', p)}`] ? {response} :" for m, p, response in routes
+    )
     lines += ["type Known<M extends string, P extends string> =", *choices, "  unknown"]
-    lines += [  # if a path is known only at run time, its answer has the type `any`
-        "export type Answer<M extends string, P extends string> =",
+    lines += [  # if a path is known only at run time, its response has the type `any`
+        "export type Response<M extends string, P extends string> =",
         "  string extends P ? any : Known<M, P extends `${infer Q}?${string}` ? Q : P>",
     ]
     return "\n".join(lines) + "\n"

@@ -1,18 +1,18 @@
-"""The types of the answers about the network and its blocks. `gateway.messages.responses` has the others."""
+"""The types of the responses about the network and its blocks. `gateway.messages.responses` has the others."""
 
 from typing import Annotated, Literal, NotRequired
 
 from pydantic import Field
 
 from gateway.config import StartedBy
-from gateway.messages.responses import ADDRESS, Answer, BlockHash, CauseOfWaiting, Hash, Height, Level
+from gateway.messages.responses import ADDRESS, BlockHash, CauseOfWaiting, Hash, Height, Level, Response
 
 Address = Annotated[str, Field(pattern="^0x[0-9a-f]{40}$", examples=[ADDRESS])]
 Wei = Annotated[str, Field(pattern="^[0-9]+$", description="in wei, as decimal digits", examples=["0"])]
 Seconds = Annotated[int, Field(description="seconds since 1970", examples=[1_796_000_000])]
 
 
-class NetworkValidator(Answer):
+class NetworkValidator(Response):
     """One validator as this gateway sees it."""
 
     name: Annotated[
@@ -27,13 +27,13 @@ class NetworkValidator(Answer):
     silent_since: Annotated[
         int | None,
         Field(
-            description="Unix time of the validator's last answer; null if it is reachable or has never answered",
+            description="Unix time of the validator's last response; null if it is reachable or has never answered",
             examples=[None],
         ),
     ]
 
 
-class ForDevelopers(Answer):
+class ForDevelopers(Response):
     """The texts that the front page of a development network offers to copy."""
 
     rpc_url: Annotated[str, Field(description="a validator's JSON-RPC", examples=["http://127.0.0.1:8001"])]
@@ -42,14 +42,14 @@ class ForDevelopers(Answer):
     ]
 
 
-class ShownRecovery(Answer):
+class ShownRecovery(Response):
     """A recovery point: a block above `height` whose timestamp is before `timestamp` is not final."""
 
     height: Height
     timestamp: Seconds
 
 
-class NetworkAnswer(Answer):
+class NetworkResponse(Response):
     """The state of the network."""
 
     chain_id: Annotated[int, Field(examples=[7770])]
@@ -90,7 +90,7 @@ class NetworkAnswer(Answer):
     validators: list[NetworkValidator]
 
 
-class BlockSeals(Answer):
+class BlockSeals(Response):
     """The contents of a final block's header and certificate."""
 
     height: Height
@@ -117,7 +117,7 @@ class BlockLine(BlockSeals):
     ]
 
 
-class BlockPage(Answer):
+class BlockPage(Response):
     """Final blocks, newest first."""
 
     blocks: list[BlockLine]
@@ -128,7 +128,7 @@ class BlockPage(Answer):
     height: Height
 
 
-class ShownEvent(Answer):
+class ShownEvent(Response):
     """An event. Only built-in contracts have a known ABI; for others, the arguments are `topic0` … and `data`."""
 
     address: Annotated[Address, Field(description="the contract that emitted the event")]
@@ -136,7 +136,7 @@ class ShownEvent(Answer):
     arguments: Annotated[dict[str, str], Field(examples=[{"election": "1", "firstIndex": "340", "count": "12"}])]
 
 
-class BlockTransaction(Answer):
+class BlockTransaction(Response):
     """A transaction of a final block."""
 
     hash: Hash
@@ -173,7 +173,7 @@ class ShownBlock(BlockSeals):
     ]
 
 
-class ShownCall(Answer):
+class ShownCall(Response):
     """The input of a call of a built-in contract, decoded by the contract's ABI. Long values are cut."""
 
     function: Annotated[str, Field(examples=["castBatch"])]
@@ -229,7 +229,7 @@ Role = Annotated[
 ]
 
 
-class ShownAddress(Answer):
+class ShownAddress(Response):
     """An account, proven against the state of one final block. An unused address has no balance, nonce or code."""
 
     address: Address
@@ -251,7 +251,7 @@ class ShownAddress(Answer):
 HitKind = Literal["address", "block", "transaction", "batch", "election", "ballot"]
 
 
-class Hit(Answer):
+class Hit(Response):
     """A search result, with the path of the page that shows it."""
 
     kind: Annotated[HitKind, Field(examples=["block"])]
@@ -259,21 +259,21 @@ class Hit(Answer):
     text: Annotated[str, Field(examples=["Block 1207"])]
 
 
-class SearchResult(Answer):
+class SearchResult(Response):
     """The results of a search. The list is empty if nothing matches."""
 
     found: list[Hit]
     note: NotRequired[Annotated[str, Field(description="if a hash is not found: how to find a Merkle root")]]
 
 
-class LiveMessage(Answer):
+class LiveMessage(Response):
     """A WebSocket message with the changes in the network since the previous message."""
 
-    network: NotRequired[NetworkAnswer | None]
+    network: NotRequired[NetworkResponse | None]
     blocks: NotRequired[list[BlockSeals] | None]
 
 
-class SvgElement(Answer):
+class SvgElement(Response):
     """An element of a diagram."""
 
     tag: Annotated[str, Field(examples=["text"])]
@@ -281,7 +281,7 @@ class SvgElement(Answer):
     text: Annotated[str, Field(description="the content of a `text`, else a tooltip", examples=["round 0 decides"])]
 
 
-class ShownTrace(Answer):
+class ShownTrace(Response):
     """One height of consensus, according to the validators."""
 
     height: Height
