@@ -35,7 +35,7 @@ from serving.admission.overload import (
     Overloaded,
     Ticket,
 )
-from serving.admission.reads import reading, take_place
+from serving.admission.reads import reading, take_slot
 from serving.http.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused, BodyTooLarge, skip_body
 from serving.http.bodies import read_body as read_body_bytes
 from serving.http.connections import ConnectionGuard, GuardedConnection
@@ -375,7 +375,7 @@ async def _serve_in_turn(request: web.Request, handler: Handler) -> web.StreamRe
         return await handler(request)
     async with as_read(request):
         if admission is not Admission.READ:
-            await take_place(is_bulk=admission is Admission.BULK_READ)
+            await take_slot(is_bulk=admission is Admission.BULK_READ)
         response = await handler(request)
     if not response.prepared and not hold_bytes(request, RESPONSES, response.content_length or 0):
         request.app[GATEWAY].overload.refused_count += 1

@@ -17,7 +17,7 @@ from gateway.messages.requests import TextId
 from gateway.service import Gateway
 from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
-from serving.admission.reads import take_place
+from serving.admission.reads import take_slot
 
 ELECTION_PARAMETER = election_in("path")
 
@@ -34,10 +34,10 @@ def election_named(request: web.Request) -> tuple[Gateway, int]:
 
 
 async def election_for_voter(gateway: Gateway, id_: int) -> ProvenElection:
-    """An election as a voter's page needs it. Raises NotFound, NoValidator, or as `take_place`.
+    """An election as a voter's page needs it. Raises NotFound, NoValidator, or as `take_slot`.
 
     Normally it is read at the verified head. But voters must not queue behind a flood of lookups, and any priority for
-    them would serve the flood as well. So while all places are taken, a copy that is a few seconds old will do; or any
+    them would serve the flood as well. So while all slots are taken, a copy that is a few seconds old will do; or any
     copy, if no validator could give a newer one.
     """
     elections = gateway.elections
@@ -45,7 +45,7 @@ async def election_for_voter(gateway: Gateway, id_: int) -> ProvenElection:
     is_usable = elections.is_recent(id_) or not gateway.pool.reachable_count()
     if known is not None and is_usable and gateway.overload.lookups.is_full:
         return known
-    await take_place()
+    await take_slot()
     return await elections.require(id_)
 
 

@@ -36,7 +36,7 @@ from light.reading.reads import ChainRecord
 from merkle import trees
 from merkle.errors import InvalidProof
 from merkle.leaves import leaf_of
-from serving.admission.reads import leave_place, take_place
+from serving.admission.reads import leave_slot, take_slot
 
 LEAVES_MAX = 10_000
 INLINE_BYTES_MAX = 16 << 10  # a larger body is parsed and checked in a thread, not on the event loop
@@ -280,9 +280,9 @@ async def _anchors(body: ProofBody, request: web.Request) -> list[_Anchored]:
         found.append(await _run_in_thread(request, partial(_anchor_of_receipt, body.anchor_receipt, gateway)))
     if body.batch_id is not None:
         batch_id = request.app[GATEWAY].anchors.batch_id(parse_batch_id(body.batch_id))
-        await take_place()
+        await take_slot()
         on_chain = await _final_anchor(gateway, batch_id)
-        leave_place()
+        leave_slot()
         if on_chain is None or not isinstance(on_chain.record, Anchor):
             raise InvalidProof(f"there is no anchor of batch {show_batch_id(batch_id)}")
         number = on_chain.location.block_number

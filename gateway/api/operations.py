@@ -28,8 +28,8 @@ class Admission(enum.Enum):
     HEALTH = enum.auto()  # never waits
     RECORD = enum.auto()  # brings votes or anchors. These have queues of their own, with short timeouts
     CHANGE = enum.auto()  # any other call that changes something
-    READ = enum.auto()  # may be answered from memory; else its handler calls `take_place`
-    LOOKUP = enum.auto()  # asks validators for one item; its handler starts with a place
+    READ = enum.auto()  # may be answered from memory; else its handler calls `take_slot`
+    LOOKUP = enum.auto()  # asks validators for one item; its handler starts with a slot
     BULK_READ = enum.auto()  # the same for many items
 
 

@@ -31,7 +31,7 @@ from light.checking.identifiers import HASH_PATTERN, show_election_id
 from light.checking.proofs import receipt_at
 from light.checking.publication import Published, network_name
 from light.reading.recount import Audit, Busy, TooLarge, WholeChain
-from serving.admission.reads import leave_place, take_place
+from serving.admission.reads import leave_slot, take_slot
 from serving.process.tasks import wait_at_most
 
 _JOB = Parameter(
@@ -84,10 +84,10 @@ async def verify_chain(request: web.Request) -> Json[responses.ChainCheck]:
     """
     gateway = request.app[GATEWAY]
     id_ = await _election_named(request)
-    await take_place()
+    await take_slot()
     election = await gateway.elections.require(id_)
     tally = await gateway.chain.tally(election)
-    leave_place()  # the recount is a job with limits of its own
+    leave_slot()  # the recount is a job with limits of its own
     try:
         audit = gateway.auditor.start(election, tally)
     except TooLarge as error:

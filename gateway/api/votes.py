@@ -39,7 +39,7 @@ from light.checking.identifiers import HASH_PATTERN, parse_hash, show_election_i
 from light.checking.receipt import receipt_document
 from light.following.pool import NoValidator
 from serving.admission.overload import TICKET, Overloaded
-from serving.admission.reads import take_place
+from serving.admission.reads import take_slot
 
 PROBLEM_BYTES = 1 << 10  # about the memory that the error of one vote in a batch takes
 _ID = "7d0c4b1e-6d0f-4a36-9a53-0b6f9b1f2f11"
@@ -127,7 +127,7 @@ async def _exists(request: web.Request, election: int) -> bool:
     if elections.known(election) is not None:
         return True
     async with as_read(request):
-        await take_place()
+        await take_slot()
         return await elections.get(election) is not None
 
 
@@ -140,7 +140,7 @@ async def _receipt(request: web.Request, election: int, place: responses.BallotP
         return None
     try:
         async with as_read(request):
-            await take_place()
+            await take_slot()
             on_chain = await logs.ballot_at(election, parse_hash(transaction), index)
             return None if on_chain is None else receipt_document(await logs.receipt(on_chain))
     except Overloaded:  # that error would tell the voter that the ballot was not kept

@@ -20,7 +20,7 @@ from light.following.pool import NoValidator, Pool
 from light.reading.board import BoardReader
 from light.reading.definitions import ProvenElection, ProvenTally
 from light.reading.reads import ChainReader
-from serving.admission.reads import without_place
+from serving.admission.reads import without_slot
 from serving.disk.files import SHARED, make_folder, write_atomically
 from serving.process.tasks import cancel_and_wait, in_thread
 
@@ -71,7 +71,7 @@ class Boards:
             is_large = tally.log_size * election.stored.shuffled > SMALL_ANSWERS_MAX
             task = self._tasks[name] = asyncio.create_task(self._find(name, election, is_large))
             task.add_done_callback(lambda _: self._tasks.pop(name))
-        async with without_place():
+        async with without_slot():
             done, _ = await asyncio.wait((task,), timeout=WAIT_S)
         return task.result() if done else None
 

@@ -205,7 +205,7 @@ async def _check_batch(ballots: list[tuple[Paper, bytes]]) -> dict[int, Exceptio
 
 
 def weight_of(paper: Paper, vote: VoteRequest) -> int:
-    """The places in the worker threads that `signed_content` needs: see `serving.admission.overload`.
+    """The slots in the worker threads that `signed_content` needs: see `serving.admission.overload`.
 
     Packed ballots are light, since many are checked together.
     """

@@ -28,7 +28,7 @@ from light.reading.reads import ChainReader
 from light.reading.recount import ROW_BYTES, VOTER_BYTES, rows_bytes
 from merkle.log import Frontier
 from serving.admission.fairness import CLIENT, Allowance, Budget, FairSlots
-from serving.admission.reads import without_place
+from serving.admission.reads import without_slot
 from serving.process.tasks import cancel_and_wait, mark_retrieved
 
 WAIT_S = 8.0  # for a count. It goes on if it takes longer
@@ -134,7 +134,7 @@ class Counts:
         while (counted := _usable(kept.counted, found)) is None:
             task = kept.task or self._start(kept)
             if task is not None:
-                async with without_place():
+                async with without_slot():
                     await asyncio.wait((task,), timeout=end_s - time.monotonic())
             if task is None or not task.done():
                 is_slow = True

@@ -36,7 +36,7 @@ from light.reading.definitions import ProvenElection, ProvenTally
 from light.reading.reads import ChainReader
 from light.reading.rolls import Voters
 from light.reading.state import ELECTIONS_KEPT, VerifiedState
-from serving.admission.reads import keep_place_for
+from serving.admission.reads import keep_slot_for
 from serving.process.batcher import Batcher
 from serving.process.tasks import cancel_and_wait, mark_retrieved, wait_at_most
 
@@ -218,7 +218,7 @@ class Elections:
             reading = self._reading[id_] = asyncio.create_task(self._read(id_))
             reading.add_done_callback(lambda _: self._reading.pop(id_, None))
             reading.add_done_callback(mark_retrieved)
-            keep_place_for(reading)
+            keep_slot_for(reading)
         return reading
 
     def expire(self) -> None:

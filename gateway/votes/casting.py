@@ -491,10 +491,10 @@ async def _store_ballots(votes: Sequence[tuple[_BallotBox | Problem, VoteRequest
     Signed and secret ballots are made or checked in parallel, `at_once` at a time.
     """
     castings = []
-    places = asyncio.Semaphore(at_once)
+    slots = asyncio.Semaphore(at_once)
 
     async def make(box: _BallotBox, vote: VoteRequest) -> Content | Problem:
-        async with places:
+        async with slots:
             return await _or_problem(box.signed, vote)
 
     async with asyncio.TaskGroup() as tasks:

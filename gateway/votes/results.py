@@ -24,7 +24,7 @@ from gateway.service import Gateway
 from light.checking.identifiers import show_election_id
 from light.following.pool import NoValidator
 from serving.admission.fairness import CLIENT, Budget, FairSlots
-from serving.admission.reads import leave_place, take_place
+from serving.admission.reads import leave_slot, take_slot
 from serving.process.tasks import cancel_and_wait
 
 CONNECTIONS_PER_WAITER = 8  # so waiting callers leave most connections to others
@@ -95,16 +95,16 @@ class FinalResults:
         Raises like `read_results`.
         """
         if wait_s > 0 and self._gateway.elections.known(id_) is None:  # a made-up id must not start a watch
-            await take_place()
+            await take_slot()
             with contextlib.suppress(NoValidator):
                 await self._gateway.elections.require(id_)
-            leave_place()
+            leave_slot()
         if wait_s > 0 and self._slots.take(client := CLIENT.get()):
             try:
                 await self._wait(id_, wait_s)
             finally:
                 self._slots.give_back(client)
-        await take_place()
+        await take_slot()
         return await read_results(self._gateway, id_)
 
     async def _wait(self, id_: int, wait_s: float) -> None:

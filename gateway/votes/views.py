@@ -17,7 +17,7 @@ from light.checking.proofs import receipt_at
 from light.checking.records import Ballot, Location, ballots_of
 from light.following.pool import NoValidator
 from light.reading.reads import ChainRecord
-from serving.admission.reads import is_for_reader, take_small_place
+from serving.admission.reads import is_for_reader, take_small_slot
 
 UNKNOWN = (
     "Neither the chain nor this gateway has a ballot with this id. Another gateway may still hold it. If the voter "
@@ -81,7 +81,7 @@ async def is_superseded(gateway: Gateway, known: Entry[Ballot] | ChainRecord, *,
             return last.record.cast_at > ballot.cast_at or known.location is not None
     if ask_chain and known.location is not None and gateway.health.level_for_new_records() != 3:
         with contextlib.suppress(NoValidator):
-            await take_small_place()
+            await take_small_slot()
             async with contextlib.nullcontext() if is_for_reader() else gateway.late_lookup_slots.borrow(1, None):
                 current = await gateway.chain.current_ballot(election, ballot.nullifier)
             return current is not None and current.index > known.index
@@ -126,7 +126,7 @@ async def vote_status(gateway: Gateway, election: int, transaction_id: str) -> r
     found = await local_status(gateway, election, transaction_id, named)
     if found is not None:
         return found
-    await take_small_place()
+    await take_small_slot()
     if (transaction_hash := hash_or_none(transaction_id)) is not None:
         found = await _status_by_hash(gateway, election, transaction_hash, named)
     return found or await chain_status(gateway, election, transaction_id, named)
@@ -219,7 +219,7 @@ async def own_ballot(
     if entry is None or entry.record.record_id == record_id or entry.proven is None:
         return entry
     if by_quorum or gateway.pool.reachable_count():
-        await take_small_place()
+        await take_small_slot()
         try:
             if await gateway.chain.ballot(election, record_id=record_id, by_quorum=by_quorum) is not None:
                 return None
@@ -241,7 +241,7 @@ async def local_status(
         if entry is not None and entry.is_durable and entry.record.election == election:
             if entry.refusal is None:
                 return await _with_standing(gateway, entry, _entry_status(gateway, entry, named))
-            await take_small_place()
+            await take_small_slot()
             on_chain = await gateway.chain.ballot(election, record_id=record_id)
             if on_chain is None:
                 return _entry_status(gateway, entry, named)

@@ -57,7 +57,7 @@ from light.reading.definitions import ProvenElection, ProvenSlots, ProvenTally, 
 from light.reading.rolls import Voters
 from merkle.keccak import keccak256
 from serving.admission.fairness import Allowance
-from serving.admission.reads import is_for_reader, keep_place_for, without_place
+from serving.admission.reads import is_for_reader, keep_slot_for, without_slot
 from serving.process.tasks import mark_retrieved
 from serving.process.workers import compute
 
@@ -415,9 +415,9 @@ class ChainReader:
             reading = self._reads[key] = asyncio.ensure_future(read())
             reading.add_done_callback(lambda _: self._reads.pop(key))
             reading.add_done_callback(mark_retrieved)
-            keep_place_for(reading)
+            keep_slot_for(reading)
             return await asyncio.shield(reading)
-        async with without_place():  # any number of readers may join a read
+        async with without_slot():  # any number of readers may join a read
             return await asyncio.shield(reading)
 
     async def _tally(self, election: ProvenElection, header: Header) -> ProvenTally:
@@ -631,7 +631,7 @@ class ChainReader:
                 return self._blocks.get(height) or await self._fetch(height)
             self._fetches[height] = asyncio.create_task(self._fetch(height))
             self._fetches[height].add_done_callback(partial(self._end_fetch, height))
-            keep_place_for(self._fetches[height])
+            keep_slot_for(self._fetches[height])
         return await asyncio.shield(self._fetches[height])
 
     def _end_fetch(self, height: int, fetch: asyncio.Task[FinalBlock]) -> None:

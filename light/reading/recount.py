@@ -65,7 +65,7 @@ _HELD = struct.Struct(">32sQH")  # a voter's key, `cast_at`, and the length of t
 
 
 class Busy(RuntimeError):
-    """Other audits take all places, or the memory that this one needs."""
+    """Other audits take all slots, or the memory that this one needs."""
 
 
 class TooLarge(RuntimeError):

@@ -61,7 +61,7 @@ class UntrustedClients:
         await self._arrivals.pass_through()
 
     def submissions(self) -> asyncio.Semaphore:
-        """The current client's places for large messages with transactions.
+        """The current client's slots for large messages with transactions.
 
         Once begun, such a message is finished even if its caller has left. So the others must wait before they begin.
         """

@@ -20,7 +20,7 @@ from gateway.service import Gateway
 from light.checking.records import Ballot
 from light.reading.definitions import ProvenElection
 from portal.explorer.lookups import EXPLORER
-from serving.admission.reads import take_place, take_small_place
+from serving.admission.reads import take_slot, take_small_slot
 from serving.http.hosts import is_loopback
 
 ENTRIES_AT_ONCE = 5_000
@@ -91,7 +91,7 @@ async def trustees_of(request: web.Request) -> Json[TrusteesResponse]:
     if "election_id" in request.query:
         ceremony = (await election_for_voter(gateway, election_id_of(request.query["election_id"]))).stored.ceremony
     if ceremony not in known:
-        await take_place()
+        await take_slot()
     found = known.get(ceremony) or await gateway.chain.read_storage(
         lambda slots: trustees.read_ceremony(slots, ceremony or trustees.key_in_force(slots) or trustees.newest(slots))
     )
@@ -147,13 +147,13 @@ async def voter(request: web.Request) -> Json[VoterResponse]:
         key = read_point(text)
     except ValueError:
         raise not_valid("credential", text, "64 lower-case hex digits") from None
-    await take_small_place()
+    await take_small_slot()
     request.app[EXPLORER].charge(request, 1)
     election = await _election(request)
     if not election.definition.has_codes:
         raise Problem(409, "no-codes", "The voters of this election have no codes.")
     if len(chain.known_voters(election.id) or ()) < election.roll.entries:
-        await take_place()  # a roll may be large
+        await take_slot()  # a roll may be large
     listed = await chain.voters(election.id, election.roll)
     found = await chain.current_ballot(election, key, by_quorum=True) if listed.weight_of(key) else None
     request.app[GATEWAY].pool.require()

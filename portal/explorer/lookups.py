@@ -21,7 +21,7 @@ from portal.explorer.search import LOOKUPS, ROOTS_NOTE, search
 from portal.explorer.transactions import whole_transaction
 from serving.admission.fairness import CLIENT
 from serving.admission.rate_limit import RateLimiter
-from serving.admission.reads import take_place
+from serving.admission.reads import take_slot
 
 HEIGHT_MAX = 999_999_999
 CACHED_BLOCKS_MAX = 2_000  # cache entries need no expiry time, because final blocks never change
@@ -109,7 +109,7 @@ async def blocks(request: web.Request) -> Json[responses.BlockPage]:
     if len(lines) < len(heights):
         # Many browsers request a new block at the same time. Check the cache again after waiting, because another
         # request may have fetched the block in the meantime.
-        await take_place(is_bulk=True)
+        await take_slot(is_bulk=True)
         lines |= explorer.cached(heights)
         if missing := [height for height in heights if height not in lines]:
             explorer.charge(request, missing[-1] - missing[0] + 1)
@@ -126,7 +126,7 @@ async def _filled(request: web.Request, last: int, limit: int) -> list[responses
     explorer = request.app[EXPLORER]
     explorer.charge(request, 1)
     found: list[responses.BlockLine] = []
-    await take_place(is_bulk=True)
+    await take_slot(is_bulk=True)
     for height in await gateway.chain.reported_filled_heights(last, limit):
         if (line := explorer.cached([height]).get(height)) is None:
             explorer.charge(request, 1)

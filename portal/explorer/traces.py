@@ -23,7 +23,7 @@ from portal.explorer import responses
 from portal.explorer.lookups import EXPLORER, TRANSACTION_PRICE
 from serving.admission.fairness import FairLock
 from serving.admission.rate_limit import RateLimiter
-from serving.admission.reads import take_place
+from serving.admission.reads import take_slot
 from serving.network.link_estimate import SLOWEST_ROUND_TRIP_S
 from serving.process.tasks import in_thread
 
@@ -55,7 +55,7 @@ class Drawings:
                 request.app[EXPLORER].charge(request, DRAWING_PRICE)
                 price = min(max(1, (gateway.pool.set_size / 10) ** 2), DRAWINGS_BURST)
                 charge(self._rate, "", "This gateway has drawn too many diagrams in a short time.", price)
-                await take_place()
+                await take_slot()
                 body = await _collect(gateway, height)
                 self._made[height] = time.monotonic(), body
             return self._made[height][1]

@@ -62,22 +62,22 @@ AHEAD_MAX = 3
 
 
 class FairSlots:
-    """A pool of `places` slots that clients share. A slot may also stand for one byte.
+    """A pool of `size` slots that clients share. A slot may also stand for one byte.
 
     A client that holds less than an equal share gets a slot even if the pool is full, so no client can lock out
-    another. The limit is therefore soft. In total, 4 clients can hold about 2 * `places` slots, and 256 clients can
-    hold about 6 * `places` slots.
+    another. The limit is therefore soft. In total, 4 clients can hold about 2 * `size` slots, and 256 clients can
+    hold about 6 * `size` slots.
     """
 
-    def __init__(self, places: int) -> None:
-        self._places = places
+    def __init__(self, size: int) -> None:
+        self._size = size
         self._taken = 0
         self._held: Counter[str] = Counter()
 
     def take(self, client: str, count: int = 1) -> bool:
         """Take `count` > 0 slots. Returns False if the pool is full and the client already has its share."""
         held = self._held[client]  # reading a Counter adds no entry
-        if self._taken >= self._places and held >= self._places // (len(self._held) + (held == 0)):
+        if self._taken >= self._size and held >= self._size // (len(self._held) + (held == 0)):
             return False
         self._held[client] += count
         self._taken += count
@@ -85,7 +85,7 @@ class FairSlots:
 
     def left_if_alone(self, client: str) -> int:
         """The slots that would be free if no other client held any. It may be negative."""
-        return self._places - self._held[client]
+        return self._size - self._held[client]
 
     def give_back(self, client: str, count: int = 1) -> None:
         """Free slots that the client holds."""

@@ -85,17 +85,17 @@ REQUEST_BYTES = 1_024  # what aiohttp's part of a request costs
 PASSES_BETWEEN = 8
 BETWEEN_S = 0.01
 # Work for the worker threads is weighed in places. Threads slow the event loop down, so they get little at once.
-THREAD_PLACES = 400
-THREAD_WEIGHT_MAX = THREAD_PLACES // 2  # so that one long request never makes another one wait
+THREAD_SLOTS = 400
+THREAD_WEIGHT_MAX = THREAD_SLOTS // 2  # so that one long request never makes another one wait
 # The weight of a job of some milliseconds. One request may have enough of them to keep all threads busy.
 JOB_WEIGHT = max(1, THREAD_WEIGHT_MAX // (THREADS + 1))
 
 # Requests that bring no vote or anchor: see docs/adr/0015. Their callers may not expect to be shed, and a queued read
 # costs little more than its connection, so their queue timeout is long.
 LONG_QUEUE_TIMEOUT_S = 30.0
-SMALL_LOOKUP_PLACES = 64  # as many as a gateway has connections to each of four validators
-LOOKUP_PLACES = 16
-BULK_READ_PLACES = 4
+SMALL_LOOKUP_SLOTS = 64  # as many as a gateway has connections to each of four validators
+LOOKUP_SLOTS = 16
+BULK_READ_SLOTS = 4
 
 
 class Overloaded(Exception):
@@ -170,18 +170,18 @@ TICKET: ContextVar[Ticket | None] = ContextVar("ticket", default=None)
 
 
 class WorkQueue:
-    """Admits work until its weight has reached `places`. More work waits, and callers take turns of equal weight.
+    """Admits work until its weight has reached `slots`. More work waits, and callers take turns of equal weight.
 
     `shed_timeout_s` replaces QUEUE_TIMEOUT_S for a caller who has been refused, until FORGET_S without waiting work.
     """
 
-    def __init__(self, places: int, shed_timeout_s: float) -> None:
-        self._places = places
+    def __init__(self, slots: int, shed_timeout_s: float) -> None:
+        self._slots = slots
         self._used = 0
         self._shed_timeout_s = shed_timeout_s
         self._begun: FairQueue[Ticket] = FairQueue()  # requests that come back for their next step; they go first
         self._new: FairQueue[Ticket] = FairQueue()
-        # The quantum of deficit round robin: the weight of the heaviest request that has queued, up to `places`.
+        # The quantum of deficit round robin: the weight of the heaviest request that has queued, up to `slots`.
         self._turn_weight = 0
         self._served: Counter[str] = Counter()  # by flow: the admitted weight that no turn has paid for yet
         self._shed: dict[str, float] = {}  # the flows that are served newest first, each with its queue timeout
@@ -194,7 +194,7 @@ class WorkQueue:
 
     def take(self, weight: int) -> bool:
         """Admit work at once, if there is room and nobody waits."""
-        if self._used >= self._places or self._new or self._begun:
+        if self._used >= self._slots or self._new or self._begun:
             return False
         self._used += weight
         return True
@@ -207,7 +207,7 @@ class WorkQueue:
         ticket.on_outcome = on_outcome
         if ticket.connection is not None:
             ticket.connection.is_queued = True
-        self._turn_weight = max(self._turn_weight, min(weight, self._places), 1)
+        self._turn_weight = max(self._turn_weight, min(weight, self._slots), 1)
         (self._begun if is_begun else self._new).put(ticket, ticket.flow)
 
     async def wait(self, ticket: Ticket, weight: int, *, is_begun: bool = False) -> None:
@@ -233,9 +233,9 @@ class WorkQueue:
             raise Overloaded if outcome is WaitOutcome.REFUSE else ConnectionResetError
 
     def give_back(self, weight: int) -> None:
-        """Free the places of work that is done, and admit waiting work."""
+        """Free the slots of work that is done, and admit waiting work."""
         self._used = max(0, self._used - weight)
-        while self._used < self._places and (self._begun or self._new):
+        while self._used < self._slots and (self._begun or self._new):
             ticket = self._begun.take() if self._begun else self._next_new()
             if ticket.is_gone:
                 self._drop(ticket)
@@ -310,46 +310,46 @@ class WorkQueue:
 
 
 class ConcurrencyLimit(WorkQueue):
-    """A queue for work that holds its places until it is done.
+    """A queue for work that holds its slots until it is done.
 
-    Taking turns is not enough here: one caller's long requests could hold all places for seconds. So while only one
-    caller has places, a second one is admitted at once, even beyond the limit. That does not apply to a limit of one,
+    Taking turns is not enough here: one caller's long requests could hold all slots for seconds. So while only one
+    caller has slots, a second one is admitted at once, even beyond the limit. That does not apply to a limit of one,
     where two callers could alternate in this way for ever, past all who queue.
     """
 
-    def __init__(self, places: int, shed_timeout_s: float) -> None:
-        super().__init__(places, shed_timeout_s)
-        self._holders: list[str] = []  # the caller of each request that has places
+    def __init__(self, slots: int, shed_timeout_s: float) -> None:
+        super().__init__(slots, shed_timeout_s)
+        self._holders: list[str] = []  # the caller of each request that has slots
 
     async def acquire(self, ticket: Ticket, weight: int) -> None:
-        """Wait for `weight` places. Raises as `wait`."""
-        if self._places > 1 and ticket.caller not in self._holders and len(set(self._holders)) == 1:
+        """Wait for `weight` slots. Raises as `wait`."""
+        if self._slots > 1 and ticket.caller not in self._holders and len(set(self._holders)) == 1:
             self._used += weight
         else:
             await self.wait(ticket, weight)
         self._holders.append(ticket.caller)
 
     def release(self, ticket: Ticket, weight: int) -> None:
-        """Free the places that `acquire` has given."""
+        """Free the slots that `acquire` has given."""
         self._holders.remove(ticket.caller)
         self.give_back(weight)
 
 
 class ReadQueue(ConcurrencyLimit):
-    """The places for costly reads of one kind. Each read takes one."""
+    """The slots for costly reads of one kind. Each read takes one."""
 
-    def __init__(self, places: int) -> None:
-        super().__init__(places, LONG_QUEUE_TIMEOUT_S)
-        self._places_max = places
+    def __init__(self, slots: int) -> None:
+        super().__init__(slots, LONG_QUEUE_TIMEOUT_S)
+        self._slots_max = slots
 
     @property
     def is_full(self) -> bool:
-        """Whether all places are taken."""
-        return self._used >= self._places
+        """Whether all slots are taken."""
+        return self._used >= self._slots
 
     def set_yielding(self, is_yielding: bool) -> None:
-        """While it yields, the queue has only one place. Reads that are under way go on."""
-        self._places = 1 if is_yielding else self._places_max
+        """While it yields, the queue has only one slot. Reads that are under way go on."""
+        self._slots = 1 if is_yielding else self._slots_max
         self.give_back(0)
 
 
@@ -383,7 +383,7 @@ class LoopQueue(WorkQueue):
         The delay then comes from work outside this queue, so refusing these requests would not help.
         """
         weights = [ticket.weight for ticket in (*self._begun, *self._new)]
-        is_short = sum(weights) - min(weights, default=0) < self._places  # the last one may exceed the slice
+        is_short = sum(weights) - min(weights, default=0) < self._slots  # the last one may exceed the slice
         return super().age(step_s, cpu_s, is_catching_up=is_catching_up or is_short)
 
     def _count_down(self, passes: int) -> None:
@@ -407,13 +407,13 @@ class Overload:
         self._small = LoopQueue(SMALL_SHED_S)
         self._large = LoopQueue(LARGE_SHED_S)
         self._threads = {  # by `is_batch`
-            False: ConcurrencyLimit(THREAD_PLACES, SMALL_SHED_S),
-            True: ConcurrencyLimit(THREAD_PLACES, LARGE_SHED_S),
+            False: ConcurrencyLimit(THREAD_SLOTS, SMALL_SHED_S),
+            True: ConcurrencyLimit(THREAD_SLOTS, LARGE_SHED_S),
         }
         self.other_requests = LoopQueue(LONG_QUEUE_TIMEOUT_S)  # all that bring no vote or anchor
-        self.small_lookups = ReadQueue(SMALL_LOOKUP_PLACES)
-        self.lookups = ReadQueue(LOOKUP_PLACES)
-        self.bulk_reads = ReadQueue(BULK_READ_PLACES)
+        self.small_lookups = ReadQueue(SMALL_LOOKUP_SLOTS)
+        self.lookups = ReadQueue(LOOKUP_SLOTS)
+        self.bulk_reads = ReadQueue(BULK_READ_SLOTS)
         self._on_tick = on_tick
         self.is_on = False  # whether a vote or anchor was refused within LASTS_S
         self.refused_count = 0
@@ -434,7 +434,7 @@ class Overload:
 
     @asynccontextmanager
     async def threads(self, weight: int, *, is_batch: bool) -> AsyncIterator[None]:
-        """Hold places in the worker threads, if the current request has a TICKET. Raises as `WorkQueue.wait`.
+        """Hold slots in the worker threads, if the current request has a TICKET. Raises as `WorkQueue.wait`.
 
         The holder must not give the threads more than THREAD_WEIGHT_MAX of work at a time.
         """

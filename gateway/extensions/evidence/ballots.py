@@ -16,7 +16,7 @@ from gateway.elections.counts import CountedTally
 from gateway.extensions.evidence.ballot_files import PIECE_CHARACTERS, as_blt, as_csv
 from gateway.messages.problems import Conflict, Unavailable, not_valid, unknown_election
 from serving.admission.fairness import CLIENT, Budget, FairSlots
-from serving.admission.reads import leave_place
+from serving.admission.reads import leave_slot
 from serving.process.logs import REQUEST_ID, REQUEST_ID_HEADER
 
 DOWNLOADS_AT_ONCE = 8  # each may keep the ballots of a whole election in memory
@@ -77,7 +77,7 @@ async def ballots(request: web.Request) -> web.StreamResponse:
     name = f"election-{id_}-question-{numbers[place]}.{format_}"
     weighted = tally.sums.weight != tally.sums.voters
     pieces = as_csv(question, rows, weighted=weighted) if format_ == "csv" else as_blt(question, rows)
-    leave_place()
+    leave_slot()
     if not request.app[DOWNLOADS].take(client := CLIENT.get()):
         raise Unavailable("busy", "Too many downloads of ballots are under way: ask again.")
     try:

@@ -23,7 +23,7 @@ from light.checking.record_format import END, FORMAT
 from light.reading.definitions import ProvenElection, ProvenTally
 from light.reading.record_writer import RecordWriter, Snapshot, content_hash
 from serving.admission.fairness import Allowance
-from serving.admission.reads import leave_place, take_place
+from serving.admission.reads import leave_slot, take_slot
 from serving.disk.files import sync_file
 from serving.process.tasks import cancel_and_wait, in_thread, mark_retrieved
 
@@ -65,12 +65,12 @@ class RecordFile:
     async def send(self, wanted: range, write: Callable[[bytes], Awaitable[None]]) -> None:
         """Write these bytes of the file. Raises OSError if the file is evicted: slow readers cannot fill the disk.
 
-        Each part is a lookup of its own, so that many downloads at once take turns. Also raises as `take_place`.
+        Each part is a lookup of its own, so that many downloads at once take turns. Also raises as `take_slot`.
         """
         for at in wanted[::PART_BYTES]:
-            await take_place()
+            await take_slot()
             part = await in_thread(self._read, at, min(PART_BYTES, wanted.stop - at))
-            leave_place()
+            leave_slot()
             await write(part)
             del part  # or each of thousands of downloads would hold one while it queues
 

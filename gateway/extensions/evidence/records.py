@@ -17,7 +17,7 @@ from light.checking.record_format import archive_name
 from light.reading.definitions import ProvenElection
 from light.reading.record_writer import RecordWriter
 from serving.admission.overload import Overloaded
-from serving.admission.reads import leave_place
+from serving.admission.reads import leave_slot
 from serving.process.logs import REQUEST_ID, REQUEST_ID_HEADER
 
 log = logging.getLogger(__name__)
@@ -92,7 +92,7 @@ async def _election(request: web.Request) -> ProvenElection:
 @contextlib.asynccontextmanager
 async def _reading(request: web.Request, election: ProvenElection) -> AsyncIterator[RecordFile]:
     tally = await request.app[GATEWAY].chain.tally(election)
-    leave_place()  # writing the file is a shared job
+    leave_slot()  # writing the file is a shared job
     try:
         async with request.app[RECORDS].reading(election, tally) as file:
             yield file

@@ -1,4 +1,4 @@
-"""Every route of a gateway passes admission control, and no caller can take all its places, bytes or connections."""
+"""Every route of a gateway passes admission control, and no caller can take all its slots, bytes or connections."""
 
 import asyncio
 import contextlib
@@ -23,7 +23,7 @@ from gateway.service import Gateway
 from light.following.pool import NoValidator
 from portal.mount import PORTAL
 from serving.admission import overload
-from serving.admission.overload import BULK_READ_PLACES, LOOKUP_PLACES, SLICE_BYTES, SMALL_LOOKUP_PLACES, WorkQueue
+from serving.admission.overload import BULK_READ_SLOTS, LOOKUP_SLOTS, SLICE_BYTES, SMALL_LOOKUP_SLOTS, WorkQueue
 from serving.http.connections import ConnectionGuard
 from serving.process.logs import REQUEST_ID
 from tests.support.gateway_network import Caller, Network, key_for, until
@@ -87,7 +87,7 @@ async def test_every_route_but_health_waits_for_its_turn(
         queues = [gateway.overload.other_requests, gateway.overload.on_loop(0), gateway.overload.on_loop(SLICE_BYTES)]
         monkeypatch.setattr(overload, "CPU_S_MIN", 1e9)  # nothing is shed
         for queue in queues:
-            monkeypatch.setattr(queue, "_places", 0)
+            monkeypatch.setattr(queue, "_slots", 0)
         table = server.make_app(gateway, PORTAL).router.routes()
         routes = {(route.method, route.resource.canonical) for route in table if route.resource is not None}
         assert {("GET", "/v/{id}"), ("HEAD", "/web/lib/api.js"), ("POST", "/api/votes/submit")} < routes
@@ -123,10 +123,10 @@ def example_request(operation: Operation, **values: object) -> bytes:
 
 
 @pytest.mark.parametrize("values", [{"election_id": 1}, {"election_id": 77, "final": "true", "empty": "skip"}])
-async def test_no_read_calls_a_validator_without_a_place(
+async def test_no_read_calls_a_validator_without_a_slot(
     network: Network, send: Send, monkeypatch: pytest.MonkeyPatch, values: dict[str, object]
 ) -> None:
-    async def no_place(*_: object) -> None:
+    async def no_slot(*_: object) -> None:
         raise overload.Overloaded
 
     async def note_call(*_: object) -> None:
@@ -137,7 +137,7 @@ async def test_no_read_calls_a_validator_without_a_place(
     async with network.gateway() as (gateway, api):
         await api.vote("first")
         call = gateway._rpc._post
-        monkeypatch.setattr(overload.ReadQueue, "acquire", no_place)
+        monkeypatch.setattr(overload.ReadQueue, "acquire", no_slot)
         monkeypatch.setattr(gateway._rpc, "_post", lambda *a: (note_call if REQUEST_ID.get() == "reader" else call)(*a))
         shed = set()
         for operation in OPERATIONS:
@@ -161,41 +161,41 @@ async def test_reads_take_turns_by_caller_and_end_when_it_leaves(network: Networ
     settings: Any = {"api_keys": [key for _, key in keys]} if by == "key" else {"trusted_proxies": ["127.0.0.1"]}
     async with network.gateway(rpc=NO_TIMEOUT, **settings) as (gateway, api):
         await read_response((await send(api, request("first", more=flood)))[0])
-        places = gateway.overload.bulk_reads
+        slots = gateway.overload.bulk_reads
         with unanswered(network, "poa_getLogLeaves") as calls:
             writers = {str(n): (await send(api, get(LEAVES, f"{flood}X-Request-Id: {n}\r\n")))[1] for n in range(20)}
-            await until(lambda: len(set(calls)) == BULK_READ_PLACES == 20 - queued(places), "the rest wait")
+            await until(lambda: len(set(calls)) == BULK_READ_SLOTS == 20 - queued(slots), "the rest wait")
             running = set(calls)
             _, writers["second"] = await send(api, get(LEAVES, f"{second}X-Request-Id: second\r\n"))
             await until(lambda: "second" in calls, "a second caller does not wait")
             _, writers["third"] = await send(api, get(LEAVES, f"{third}X-Request-Id: third\r\n"))
-            await until(lambda: queued(places) == 21 - BULK_READ_PLACES, "the third waits")
+            await until(lambda: queued(slots) == 21 - BULK_READ_SLOTS, "the third waits")
             for name in running:
                 writers[name].close()
             await until(lambda: "third" in calls, "the third overtakes the flood")
-            assert queued(places) > 10
+            assert queued(slots) > 10
             for writer in writers.values():
                 writer.close()
-            await until(lambda: not places._used and not queued(places), "all reads have ended")
+            await until(lambda: not slots._used and not queued(slots), "all reads have ended")
             await until(lambda: sum(validator.busy for validator in gateway.pool.validators) <= 3, "only polls go on")
 
 
 async def fill_lookups(gateway: Gateway, api: Caller, send: Send) -> list[asyncio.StreamWriter]:
     """Ask for elections that do not exist. Each is a shared read, which ends with an `eth_call`."""
-    writers = [(await send(api, get(f"/api/elections/{100 + n}")))[1] for n in range(LOOKUP_PLACES + 5)]
-    await until(lambda: queued(gateway.overload.lookups) == 5, "all places are taken")
+    writers = [(await send(api, get(f"/api/elections/{100 + n}")))[1] for n in range(LOOKUP_SLOTS + 5)]
+    await until(lambda: queued(gateway.overload.lookups) == 5, "all slots are taken")
     return writers
 
 
-async def test_a_shared_read_goes_on_and_keeps_its_place(network: Network, send: Send) -> None:
+async def test_a_shared_read_goes_on_and_keeps_its_slot(network: Network, send: Send) -> None:
     async with network.gateway(rpc=NO_TIMEOUT) as (gateway, api):
         with unanswered(network, "eth_call"):
             for writer in await fill_lookups(gateway, api, send):
                 writer.close()
             await until(lambda: not queued(gateway.overload.lookups), "the gateway has noticed")
             await api.get("/health")
-            assert len(gateway.elections._reading) == gateway.overload.lookups._used == LOOKUP_PLACES
-        await until(lambda: not gateway.overload.lookups._used, "the places are free")
+            assert len(gateway.elections._reading) == gateway.overload.lookups._used == LOOKUP_SLOTS
+        await until(lambda: not gateway.overload.lookups._used, "the slots are free")
 
 
 async def test_a_voter_is_served_while_lookups_are_shed_and_hold_all_their_connections(
@@ -220,7 +220,7 @@ async def test_a_voter_is_served_while_lookups_are_shed_and_hold_all_their_conne
             assert status.json()["status"] == "confirmed"
 
 
-async def test_an_election_that_was_read_at_the_head_needs_no_place_however_old(
+async def test_an_election_that_was_read_at_the_head_needs_no_slot_however_old(
     network: Network, send: Send, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with network.gateway(rpc=NO_TIMEOUT) as (gateway, api):
@@ -234,25 +234,25 @@ async def test_an_election_that_was_read_at_the_head_needs_no_place_however_old(
             assert (await api.get("/api/elections/1")).json() == shown
 
 
-async def test_status_lookups_have_more_places_and_do_not_wait_behind_others(network: Network, send: Send) -> None:
+async def test_status_lookups_have_more_slots_and_do_not_wait_behind_others(network: Network, send: Send) -> None:
     async with network.gateway(rpc=NO_TIMEOUT) as (gateway, api):
         await api.vote("first")
         path = "/api/votes/transaction-status?election_id=1&transaction_id="
         with unanswered(network, "eth_call") as calls:
             await fill_lookups(gateway, api, send)
-            waiting = [await send(api, get(f"{path}{n}")) for n in range(SMALL_LOOKUP_PLACES + 2)]
-            await until(lambda: len(set(calls)) >= LOOKUP_PLACES + SMALL_LOOKUP_PLACES, "all ask at once")
+            waiting = [await send(api, get(f"{path}{n}")) for n in range(SMALL_LOOKUP_SLOTS + 2)]
+            await until(lambda: len(set(calls)) >= LOOKUP_SLOTS + SMALL_LOOKUP_SLOTS, "all ask at once")
             await until(lambda: queued(gateway.overload.small_lookups) == 2, "the rest wait")
         for reader, _ in waiting:
             assert (await read_response(reader))[0].endswith("200 OK")
-        await until(lambda: not gateway.overload.small_lookups._used, "the places are free")
+        await until(lambda: not gateway.overload.small_lookups._used, "the slots are free")
 
 
-async def test_readers_who_wait_for_the_same_tally_need_one_place(network: Network, send: Send) -> None:
+async def test_readers_who_wait_for_the_same_tally_need_one_slot(network: Network, send: Send) -> None:
     async with network.gateway(rpc=NO_TIMEOUT) as (gateway, api):
         await api.vote("first")
         with unanswered(network, "eth_getProof"):
-            waiting = [await send(api, get("/api/votes/results?election_id=1")) for _ in range(2 * LOOKUP_PLACES)]
+            waiting = [await send(api, get("/api/votes/results?election_id=1")) for _ in range(2 * LOOKUP_SLOTS)]
             await api.get("/genesis.json")
             await until(lambda: gateway.overload.lookups._used <= 2, "at most the election and the tally are read")
         for reader, _ in waiting:
@@ -262,16 +262,16 @@ async def test_readers_who_wait_for_the_same_tally_need_one_place(network: Netwo
 async def test_reads_yield_while_a_vote_is_queued(network: Network, send: Send) -> None:
     async with network.gateway(rpc=NO_TIMEOUT) as (gateway, api):
         await api.vote("first")
-        places = gateway.overload.bulk_reads
+        slots = gateway.overload.bulk_reads
         with unanswered(network, "poa_getLogLeaves"):
             with pytest.MonkeyPatch.context() as patch:
-                patch.setattr(gateway.overload.on_loop(0), "_places", 0)
+                patch.setattr(gateway.overload.on_loop(0), "_slots", 0)
                 await send(api, request("queued", wait=30))
                 await until(lambda: any(ticket.waited_s for ticket in gateway.overload.on_loop(0)._new), "it waits")
-                for _ in range(BULK_READ_PLACES):
+                for _ in range(BULK_READ_SLOTS):
                     await send(api, get(LEAVES))
-                await until(lambda: queued(places) == BULK_READ_PLACES - 1, "only one read runs")
-            await until(lambda: places._used == BULK_READ_PLACES, "all run once the vote is through")
+                await until(lambda: queued(slots) == BULK_READ_SLOTS - 1, "only one read runs")
+            await until(lambda: slots._used == BULK_READ_SLOTS, "all run once the vote is through")
 
 
 async def test_a_read_that_times_out_is_not_blamed_on_the_validators(network: Network) -> None:
@@ -290,7 +290,7 @@ async def test_a_read_that_times_out_is_not_blamed_on_the_validators(network: Ne
 async def test_stalled_requests_on_all_connections_shut_out_no_vote(
     network: Network, send: Send, stalling: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(overload, "BULK_READ_PLACES", 99)  # so that the reads run, and do not just queue
+    monkeypatch.setattr(overload, "BULK_READ_SLOTS", 99)  # so that the reads run, and do not just queue
     async with network.gateway(rpc=NO_TIMEOUT, limits=LimitsConfig(connections_max=8, sender_s=60)) as (gateway, api):
         await api.vote("first")
         network.mining = False
@@ -493,7 +493,7 @@ async def test_headers_are_limited_in_sum(network: Network, send: Send) -> None:
 
 
 async def test_a_download_holds_no_part_while_it_queues(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def take_place() -> None:
+    async def take_slot() -> None:
         held.append(tracemalloc.get_traced_memory()[0])
 
     async def write(part: bytes) -> None:
@@ -501,7 +501,7 @@ async def test_a_download_holds_no_part_while_it_queues(tmp_path: Path, monkeypa
 
     held: list[int] = []
     size = (tmp_path / "record").write_bytes(bytes(9 * record_files.PART_BYTES))
-    monkeypatch.setattr(record_files, "take_place", take_place)
+    monkeypatch.setattr(record_files, "take_slot", take_slot)
     tracemalloc.start()
     try:
         await record_files.RecordFile(tmp_path / "record", size, range(0)).send(range(size), write)

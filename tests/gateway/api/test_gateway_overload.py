@@ -22,7 +22,7 @@ from laboratory.bench import impatient
 from laboratory.bench.wire import HttpTarget
 from laboratory.chaos.attacks.target import random_source_address
 from serving.admission import overload
-from serving.admission.overload import SLICE_BYTES, THREAD_PLACES, WorkQueue
+from serving.admission.overload import SLICE_BYTES, THREAD_SLOTS, WorkQueue
 from tests.support.gateway_meetings import MEETING, change, create
 from tests.support.gateway_network import Caller, Network, key_for, until
 from tests.support.meeting import YES, Meeting
@@ -54,7 +54,7 @@ def no_cpu(gateway: Gateway) -> Iterator[None]:
     """Let no request have its turn on the event loop."""
     with pytest.MonkeyPatch.context() as patch:
         for queue in loop_queues(gateway):
-            patch.setattr(queue, "_places", 0)
+            patch.setattr(queue, "_slots", 0)
         yield
 
 
@@ -176,12 +176,12 @@ async def test_secret_votes_that_wait_too_long_for_the_threads_are_refused_whole
     async with network.gateway() as (gateway, api):
         await create(api, kinds="secret")
         for queue in gateway.overload._threads.values():
-            assert queue.take(THREAD_PLACES)
+            assert queue.take(THREAD_SLOTS)
         refused = await asyncio.gather(api.post(SUBMIT, votes[0]), api.post(BATCH, {"votes": votes}))
         assert [one.json()["code"] for one in refused] == ["overloaded"] * 2
         assert not gateway.ballots.entries
         for queue in gateway.overload._threads.values():
-            queue.give_back(THREAD_PLACES)
+            queue.give_back(THREAD_SLOTS)
         assert (await api.post(BATCH, {"votes": votes}, Prefer="wait=20")).json()["summary"]["confirmed"] == 8
 
 

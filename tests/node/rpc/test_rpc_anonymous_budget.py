@@ -50,14 +50,14 @@ async def test_a_crowds_large_messages_begin_one_by_one_and_not_for_callers_who_
     assert all(await asyncio.gather(*reads))
 
     sending = call("eth_sendRawTransaction", "0x" + node.sign(ALICE, BOB.address).raw.hex()).ljust(DENSE_BYTES + 1)
-    places, is_connected = untrusted.submissions(), True
+    slots, is_connected = untrusted.submissions(), True
     for _ in range(SUBMISSIONS_MAX):
-        await places.acquire()
+        await slots.acquire()
     waiting = asyncio.create_task(dispatcher.respond(sending, lambda: is_connected))
     CLIENT.set("another")
     assert await dispatcher.respond(call("eth_sendRawTransaction", "0x00").ljust(DENSE_BYTES + 1))
     is_connected = False
-    places.release()
+    slots.release()
     assert (await waiting, len(node.mempool)) == (None, 0)
 
 

@@ -24,19 +24,19 @@ NON_MEMBER = "127.0.0.2"
 
 
 @given(st.integers(1, 40), st.lists(st.integers(0, 6), max_size=200))
-def test_client_below_its_fair_share_is_admitted(places: int, wishes: list[int]) -> None:
-    slots, held = FairSlots(places), Counter[int]()
+def test_client_below_its_fair_share_is_admitted(size: int, wishes: list[int]) -> None:
+    slots, held = FairSlots(size), Counter[int]()
     for client in wishes:
         clients = len({*held, client})
         if slots.take(str(client)):
             held[client] += 1
         else:
-            assert held.total() >= places
-            assert held[client] >= places // clients
-    assert held.total() <= places * sum(1 / number for number in range(1, 8))
+            assert held.total() >= size
+            assert held[client] >= size // clients
+    assert held.total() <= size * sum(1 / number for number in range(1, 8))
     for client in held.elements():
         slots.give_back(str(client))
-    assert all(slots.take("0") for _ in range(places))
+    assert all(slots.take("0") for _ in range(size))
 
 
 async def test_fair_lock_serves_clients_round_robin() -> None:

@@ -13,7 +13,7 @@ from serving.admission.overload import (
     LASTS_S,
     QUEUE_TIMEOUT_S,
     SLICE_BYTES,
-    THREAD_PLACES,
+    THREAD_SLOTS,
     TICKET,
     Overload,
     Overloaded,
@@ -217,13 +217,13 @@ def test_the_loop_makes_passes_between_two_slices() -> None:
     assert all(served_in.count(done) >= 5 for done in range(1, 5))
 
 
-def test_a_long_batch_blocks_no_other_in_the_threads_and_a_cancelled_one_leaves_no_place_taken() -> None:
+def test_a_long_batch_blocks_no_other_in_the_threads_and_a_cancelled_one_leaves_no_slot_taken() -> None:
     async def script(server: Server) -> None:
         transport = SimpleNamespace(is_closing=lambda: False)
 
         async def hold(seconds: float) -> None:
             TICKET.set(Ticket("one", cast(GuardedConnection, SimpleNamespace(transport=transport))))
-            async with server.overload.threads(100 * THREAD_PLACES, is_batch=True):
+            async with server.overload.threads(100 * THREAD_SLOTS, is_batch=True):
                 await asyncio.sleep(seconds)
 
         began_s = time.monotonic()
@@ -232,20 +232,20 @@ def test_a_long_batch_blocks_no_other_in_the_threads_and_a_cancelled_one_leaves_
         queued.cancel()
         await short
         await hold(0.5)
-        assert server.overload._threads[True]._used == THREAD_PLACES // 2
+        assert server.overload._threads[True]._used == THREAD_SLOTS // 2
         assert time.monotonic() - began_s < 1.1
         await long
 
     play(script)
 
 
-def test_one_callers_long_batches_leave_another_a_place_in_the_threads() -> None:
+def test_one_callers_long_batches_leave_another_a_slot_in_the_threads() -> None:
     async def script(server: Server) -> None:
         connection = cast(GuardedConnection, SimpleNamespace(transport=SimpleNamespace(is_closing=lambda: False)))
 
         async def hold(caller: str, seconds: float, queue_timeout_s: float = 0) -> None:
             TICKET.set(Ticket(caller, connection, queue_timeout_s))
-            async with server.overload.threads(100 * THREAD_PLACES, is_batch=True):
+            async with server.overload.threads(100 * THREAD_SLOTS, is_batch=True):
                 await asyncio.sleep(seconds)
 
         began_s, long = time.monotonic(), asyncio.gather(hold("one", 9), hold("one", 9, queue_timeout_s=30))
