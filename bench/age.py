@@ -332,9 +332,9 @@ class _Trial:
         await asyncio.to_thread(wait_for_start, self._table, started, is_ready, STEP_WITHIN_S)
 
 
-def _require(holds: bool, fault: str) -> None:
+def _require(holds: bool, error: str) -> None:
     if not holds:
-        raise CommandError(fault)
+        raise CommandError(error)
 
 
 async def _psephos(*words: str) -> tuple[float, int]:

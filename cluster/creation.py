@@ -192,7 +192,7 @@ def check_formats(data_dir: Path, processes: Iterable[Process]) -> None:
     Each process checks this itself, but by then its log is written, and the other processes have changed their data.
     """
     for process in processes:
-        with suppress(ConfigError, DatabaseError, OSError):  # the process reports such faults when it starts
+        with suppress(ConfigError, DatabaseError, OSError):  # the process reports such errors when it starts
             _CONFIG_READERS[process.kind](data_dir / process.name / CONFIG_FILES[process.kind])
 
 

@@ -133,34 +133,34 @@ class Supervisor:
             adopted = self._adopt()
             try:
                 self._start(interrupts)
-                faults = self._await_ready(interrupts)
+                errors = self._await_ready(interrupts)
             except BaseException:
                 self._stop(interrupts, spare=adopted)
                 raise
             if detach:
-                return self._detach(interrupts, faults, adopted)
+                return self._detach(interrupts, errors, adopted)
             try:
-                return self._attend(interrupts, faults)
+                return self._attend(interrupts, errors)
             finally:
                 self._stop(interrupts)
 
-    def _detach(self, interrupts: Interrupts, faults: list[str], adopted: list[str]) -> int:
-        if not faults:
+    def _detach(self, interrupts: Interrupts, errors: list[str], adopted: list[str]) -> int:
+        if not errors:
             self._create_demos(interrupts)
         if interrupts.stop:
             self._stop(interrupts, spare=adopted)
             raise CommandError("the start was interrupted by a signal")
-        if faults:
+        if errors:
             stays = f"Whatever runs keeps running: {self.table.command_line('down')} stops it"
-            raise CommandError("\n  ".join(["the network is not ready:", *faults]) + f"\n{stays}")
+            raise CommandError("\n  ".join(["the network is not ready:", *errors]) + f"\n{stays}")
         self._print_welcome(detach=True)
         return 0
 
-    def _attend(self, interrupts: Interrupts, faults: list[str]) -> int:
+    def _attend(self, interrupts: Interrupts, errors: list[str]) -> int:
         if interrupts.stop:
             return 0
-        for fault in faults:
-            self._say(WARNING, fault)
+        for error in errors:
+            self._say(WARNING, error)
         if all(self._states[process.name] == "stopped" for process in self.network.of_kind("validator")):
             self.console.print("no validator could be started", style="red")
             return 1
@@ -205,7 +205,7 @@ class Supervisor:
                     raise
 
     def _await_ready(self, interrupts: Interrupts) -> list[str]:
-        """Wait up to `ready_timeout_s` for all running processes to become ready. Returns the `_faults` that remain."""
+        """Wait up to `ready_timeout_s` for all running processes to become ready. Returns the `_errors` that remain."""
         began = unblocked_at = time.monotonic()
         answered: set[str] = set()
         with self.console.status("starting …") as status:
@@ -225,25 +225,25 @@ class Supervisor:
                     for name in waiting:
                         why = f"after {now - began:.0f} s, {health[name].detail or 'not ready'}"
                         self._say(WARNING, f"{name}: {why}; see {self.table.log_file(name)}")
-                    return self._faults(health)
+                    return self._errors(health)
                 status.update(Text(f"waiting for {', '.join(waiting)} …"))
                 interrupts.wait(0.2)
         return []
 
-    def _faults(self, health: Mapping[str, Health]) -> list[str]:
+    def _errors(self, health: Mapping[str, Health]) -> list[str]:
         """Why the network is not ready; empty if every process answers, a quorum can sign and each gateway is ready."""
-        faults = []
+        errors = []
         for process in self.network:
             name = process.name
             response = health[process.name]
             if self._states[name] == "stopped":
-                faults.append(f"{name} {self.table.exit_reason(name)}")
+                errors.append(f"{name} {self.table.exit_reason(name)}")
             elif self._states[name] == "paused":
-                faults.append(self.table.advice_for(name))
+                errors.append(self.table.advice_for(name))
             elif not response.healthy:
-                faults.append(f"{name} does not answer ({response.detail}): see {self.table.log_file(name)}")
+                errors.append(f"{name} does not answer ({response.detail}): see {self.table.log_file(name)}")
             elif process.kind == "gateway" and not _is_ready(response):
-                faults.append(f"{name} is not ready: {response.detail or f'it is at level {response.level}'}")
+                errors.append(f"{name} is not ready: {response.detail or f'it is at level {response.level}'}")
         cuts = self.table.link_faults()
         if not can_sign(self.network, health, cuts):
             responses = [health[validator.name] for validator in self.network.of_kind("validator")]
@@ -251,8 +251,8 @@ class Supervisor:
             # All validators that report this condition say the same, so only the first is quoted.
             too_few = [response.detail for response in responses if has_code(response.conditions, Code.TOO_FEW_SIGNERS)]
             reasons = [*map(str, cuts), *too_few[:1], *(detail for detail in details if detail not in too_few)]
-            faults.append("; ".join(["no quorum of the validators can sign", *dict.fromkeys(filter(None, reasons))]))
-        return faults
+            errors.append("; ".join(["no quorum of the validators can sign", *dict.fromkeys(filter(None, reasons))]))
+        return errors
 
     def _is_started(self, response: Health) -> bool:
         """Whether a process has finished starting.
@@ -277,18 +277,18 @@ class Supervisor:
 
     def _create(self, client: httpx.Client, gateway: Process, id_: int, does: str) -> None:
         url = f"{gateway.url}/api/elections"
-        fault = ""
+        error_text = ""
         election = demo_elections(time.time())[id_]
         try:
             if client.get(f"{url}/{id_}").is_success:
                 return
             response = client.post(url, json=election, headers={"prefer": "wait=10"})
             if not response.is_success and response.status_code != httpx.codes.CONFLICT:
-                fault = f"{gateway.name} answered {response.status_code} {response.text[:300]}"
+                error_text = f"{gateway.name} answered {response.status_code} {response.text[:300]}"
         except httpx.HTTPError as error:
-            fault = describe(error)
-        if fault:
-            self._say(WARNING, f"election {id_} was not created: {fault}")
+            error_text = describe(error)
+        if error_text:
+            self._say(WARNING, f"election {id_} was not created: {error_text}")
         else:
             self._say(DONE, f'election {id_}, "{election["title"]}", {does}')
 

@@ -86,8 +86,8 @@ class Source:
         while not pool.verdict.is_forked:
             height = follower.head.header.number
             if aim < 0:
-                faults = "; ".join(f"{validator.node.node_id}: {validator.last_error}" for validator in pool.validators)
-                raise NoValidator(f"no node of this network answers: {faults}")
+                errors = "; ".join(f"{validator.node.node_id}: {validator.last_error}" for validator in pool.validators)
+                raise NoValidator(f"no node of this network answers: {errors}")
             if height >= aim or follower.caught_up:  # the aim may have been a boast
                 return follower.head.header
             if await follower.wait_for(height + 1, RECHECK_S) or follower.is_receiving:

@@ -179,7 +179,7 @@ def load_genesis(path: Path) -> Genesis:
 
 
 def _check_genesis_format(path: Path) -> None:
-    """Raise FormatError or ConfigError unless a genesis document has this format. Other faults are left alone."""
+    """Raise FormatError or ConfigError unless a genesis document has this format. Other errors are left alone."""
     try:
         document = json.loads(path.read_bytes())
     except (OSError, ValueError):
@@ -261,20 +261,20 @@ def _sources_of(model: type[Settings], place: Sequence[str | int]) -> list[str]:
 
 
 def _describe_errors(model: type[Settings], path: Path, error: ValidationError) -> Iterator[str]:
-    for fault in error.errors(include_url=False):
-        where = ".".join(map(str, fault["loc"])) or "file"
-        variables = _sources_of(model, fault["loc"])
+    for detail in error.errors(include_url=False):
+        where = ".".join(map(str, detail["loc"])) or "file"
+        variables = _sources_of(model, detail["loc"])
         source = f"environment variable {' or '.join(variables)}" if variables else path
-        value = _format_value(fault) if all(map(model.reads, variables)) else ""  # a misspelt name may hide a secret
-        yield f"{source}: {where}{value}: {fault['msg']}"
+        value = _format_value(detail) if all(map(model.reads, variables)) else ""  # a misspelt name may hide a secret
+        yield f"{source}: {where}{value}: {detail['msg']}"
 
 
-def _format_value(fault: Mapping[str, Any]) -> str:
+def _format_value(detail: Mapping[str, Any]) -> str:
     """Format the invalid value for an error message. Tables, lists, secrets and unknown settings are never shown."""
-    if fault["type"] == "extra_forbidden":
+    if detail["type"] == "extra_forbidden":
         return ""
-    value = fault.get("input")
-    may_show = isinstance(value, str | int | float) and _SECRET_TABLES.isdisjoint(fault["loc"])
+    value = detail.get("input")
+    may_show = isinstance(value, str | int | float) and _SECRET_TABLES.isdisjoint(detail["loc"])
     return f" = {value!r}" if may_show else ""
 
 

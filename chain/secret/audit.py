@@ -98,8 +98,8 @@ class BallotBox:
         ballot = Counted(marks if self._keeps_marks else b"", cast_at, tracker)
         try:
             replaced = self._last.put(voter, ballot, revote=self._revote)
-        except NotCounted as fault:
-            raise InvalidArchive(f"{name} {fault}") from None
+        except NotCounted as error:
+            raise InvalidArchive(f"{name} {error}") from None
         if replaced is None:
             self.weight += weight
         else:
@@ -131,7 +131,7 @@ class AuditResult(NamedTuple):
 
 
 def audit_election(events: Iterator[Event], spread: Spread = map) -> AuditResult:
-    """Verify an election from the events of its archive. Raises InvalidArchive at the first fault.
+    """Verify an election from the events of its archive. Raises InvalidArchive at the first error.
 
     Raises UnsupportedElection for an election that we cannot check, but only after all its events were read.
     """

@@ -78,6 +78,6 @@ class Deliveries:
         """The body of a successful response. Raises httpx.HTTPError, TimeoutError or ValueError."""
         status, content = await fetch_async(self._http, method, url, RESPONSE_BYTES_MAX, body)
         if not 200 <= status < 300:
-            fault = Refused if status in FOR_GOOD else ValueError
-            raise fault(f"status {status}: {content[:200].decode(errors='replace')}")
+            error = Refused if status in FOR_GOOD else ValueError
+            raise error(f"status {status}: {content[:200].decode(errors='replace')}")
         return content

@@ -60,15 +60,15 @@ class Endpoints:
         A minority cannot inflate this number.
         """
         found = []
-        faults = []
+        errors = []
         for url, response in zip(self.urls, await self.ask_all(method, *parameters), strict=True):
             value = response.get(field) if field is not None and isinstance(response, dict) else response
             try:
                 found.append(hex_int(value))
-            except RpcFailure as fault:
-                faults.append(f"{host_of(url)}: {response if isinstance(response, Exception) else fault}")
+            except RpcFailure as error:
+                errors.append(f"{host_of(url)}: {response if isinstance(response, Exception) else error}")
         if len(found) < self.majority:
-            raise NoMajority(f"only {len(found)} of {len(self.urls)} endpoints answer {method} ({'; '.join(faults)})")
+            raise NoMajority(f"only {len(found)} of {len(self.urls)} endpoints answer {method} ({'; '.join(errors)})")
         return sorted(found, reverse=True)[self.majority - 1]
 
     async def agreed(self, method: str, *parameters: object, read: Callable[[Any], T]) -> T:
@@ -77,18 +77,18 @@ class Endpoints:
         Null, an error, and a response that `read` fails on are no responses: the endpoint may just be behind or busy.
         """
         said: Counter[T] = Counter()
-        faults = []
+        errors = []
         for url, response in zip(self.urls, await self.ask_all(method, *parameters), strict=True):
             try:
                 said[read(response)] += 1
             except (RpcFailure, KeyError, TypeError):
-                faults.append(
+                errors.append(
                     f"; {host_of(url)}: {response if isinstance(response, Exception) else 'does not have it'}"
                 )
         for value, count in said.items():
             if count >= self.majority:
                 return value
-        raise NoMajority(f"fewer than {self.majority} of {len(self.urls)} endpoints agree on {method}{''.join(faults)}")
+        raise NoMajority(f"fewer than {self.majority} of {len(self.urls)} endpoints agree on {method}{''.join(errors)}")
 
 
 def host_of(url: str) -> str:

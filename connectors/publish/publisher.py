@@ -326,13 +326,13 @@ class Publisher:
 
     async def _publication(self, settled: FinalTransaction) -> Publication:
         """Build the evidence from the first endpoint that serves a valid block. Raises BadEvidence."""
-        fault = BadEvidence("no endpoint serves the block")
+        last_error = BadEvidence("no endpoint serves the block")
         for url in self._endpoints.urls:
             try:
                 return await read_publication(self._endpoints, url, self._config.chain_id, settled)
             except BadEvidence as error:
-                fault = error
-        raise fault
+                last_error = error
+        raise last_error
 
 
 async def read_publication(endpoints: Endpoints, url: str, chain_id: int, settled: FinalTransaction) -> Publication:

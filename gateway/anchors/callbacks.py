@@ -240,35 +240,35 @@ class Callbacks:
             if (held_s := callback.held_until_s - asyncio.get_running_loop().time()) > 0:
                 self._schedule(callback, held_s)
             elif (body := callback.body) is not None:
-                fault = await self._post(callback.url, body)
+                error = await self._post(callback.url, body)
                 async with self._lock(callback.batch_id):
                     if self._open.get(callback.batch_id) is callback and callback.body is body:
-                        await self._note_attempt(callback, fault)
-                if fault is not None:
+                        await self._note_attempt(callback, error)
+                if error is not None:
                     await asyncio.sleep(BACKOFF_S)
         self._senders[host] -= 1
 
-    async def _note_attempt(self, callback: Callback, fault: str | None) -> None:
+    async def _note_attempt(self, callback: Callback, error: str | None) -> None:
         callback.attempts += 1
         pause_s = None
-        if fault is not None:
+        if error is not None:
             callback.since_s = callback.since_s if callback.failures else time.time()
             callback.failures += 1
             log.warning(
-                "callback of batch %s, attempt %d: %s", show_batch_id(callback.batch_id), callback.attempts, fault
+                "callback of batch %s, attempt %d: %s", show_batch_id(callback.batch_id), callback.attempts, error
             )
             pause_s = next_pause_s(self._config, callback.failures, time.time() - callback.since_s)
         if pause_s is None:
             callback.body = None
-            callback.status = "delivered" if fault is None else "failed"
+            callback.status = "delivered" if error is None else "failed"
         if pause_s is not None or not callback.ended:
             await _change_file(files.write, self._config.folder, callback)
             self._schedule(callback, pause_s or 0)
-        elif fault is None:
+        elif error is None:
             await self._end(callback)
         else:
             limit = "attempts_max" if callback.failures == self._config.attempts_max else "give_up_s"
-            await self._give_up(callback, f"{fault}, and `callbacks.{limit}` is reached")
+            await self._give_up(callback, f"{error}, and `callbacks.{limit}` is reached")
 
     async def _give_up(self, callback: Callback, why: str) -> None:
         batch = show_batch_id(callback.batch_id)

@@ -33,10 +33,10 @@ _ROWS_MIN = 20  # what a verdict counts at least
 
 
 class CheckedCount(NamedTuple):
-    """The decrypted ballots of a count that holds; or else the `fault` for which it is disputed."""
+    """The decrypted ballots of a count that holds; or else the `error` for which it is disputed."""
 
     sums: Sums | None
-    fault: str | None = None
+    error: str | None = None
 
     @property
     def size(self) -> int:
@@ -84,9 +84,9 @@ class Boards:
                     found = CheckedCount(await self._reader.check(election))
             except NoValidator:
                 return None
-            except Disputed as fault:
-                log.error("the count of election %d is disputed: %s", election.id, fault)
-                found = CheckedCount(None, str(fault))
+            except Disputed as error:
+                log.error("the count of election %d is disputed: %s", election.id, error)
+                found = CheckedCount(None, str(error))
             await in_thread(_save, path, found)
         self._kept[name] = found
         self._size = self._size + found.size
@@ -99,7 +99,7 @@ def _save(path: Path, verdict: CheckedCount) -> None:
     """The file has the SHA-256 of a JSON text, in hex, and then that text."""
     sums = verdict.sums
     rows = [({row.hex(): n for row, n in rows.weights.items()}, rows.undecoded) for rows in (sums.rows if sums else ())]
-    text = json.dumps({"fault": verdict.fault, "sums": sums and sums[:3], "rows": rows}).encode()
+    text = json.dumps({"fault": verdict.error, "sums": sums and sums[:3], "rows": rows}).encode()
     try:
         make_folder(path.parent, mode=SHARED)
         write_atomically(path, sha256(text).hexdigest().encode() + text)

@@ -192,8 +192,8 @@ class PackedChecks:
         """Check a ballot. Raises InvalidBallot."""
         batch = self._checks.add((paper, packed), key=paper.fingerprint)
         position = len(batch.items) - 1
-        if (fault := (await batch.result()).get(position)) is not None:
-            raise fault
+        if (error := (await batch.result()).get(position)) is not None:
+            raise error
 
 
 async def _check_batch(ballots: list[tuple[Paper, bytes]]) -> dict[int, Exception]:

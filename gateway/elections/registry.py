@@ -62,7 +62,7 @@ class TallyResult(NamedTuple):
     """A tally. `fresh`: whether it was read from the chain just now, rather than remembered.
 
     `verified` is False until a secret election has been counted, and this gateway has checked the trustees' proofs.
-    A shuffled election has no marks or rows, and is not `verified`, until that check. `fault` says why it has failed.
+    A shuffled election has no marks or rows, and is not `verified`, until that check. `error` says why it has failed.
     `waiting_for` has the addresses of the trustees whose part is overdue.
     """
 
@@ -70,7 +70,7 @@ class TallyResult(NamedTuple):
     tally: ProvenTally
     fresh: bool
     verified: bool
-    fault: str | None = None
+    error: str | None = None
     waiting_for: tuple[bytes, ...] = ()
 
     @property
@@ -107,7 +107,7 @@ class Elections:
         self._auto_options = config.auto_create_options
         self._demos = demo_elections(time.time()) if config.auto_create and config.demos else {}
         self._asked_at: dict[int, float] = {}  # the monotonic time at which each random key was last requested
-        self._faults: dict[int, str | None] = {}  # in the proofs of each secret election's sums that were checked
+        self._errors: dict[int, str | None] = {}  # in the proofs of each secret election's sums that were checked
         self._read_at: dict[int, float] = {}  # the loop time at which each election was last found up to date
         self._heights: dict[int, int] = {}  # the height of the head at which it was read
         self._plain: dict[int, PlainContents] = {}
@@ -316,7 +316,7 @@ class Elections:
             raise
         if election is not None:
             for forgotten in self._state.keep(election):
-                for kept in (self._read_at, self._heights, self._plain, self._faults):
+                for kept in (self._read_at, self._heights, self._plain, self._errors):
                     kept.pop(forgotten, None)
             self._read_at[id_] = asyncio.get_running_loop().time()
             self._heights[id_] = height
@@ -387,8 +387,8 @@ class Elections:
             try:
                 write_definition(definition, allowed)
             except InvalidDefinition as error:
-                fault = str(error) if body.questions is not None else str(error).removeprefix("questions[0].")
-                raise Invalid("not-valid", f"The body is not valid: {fault}.{remedy}") from None
+                error_text = str(error) if body.questions is not None else str(error).removeprefix("questions[0].")
+                raise Invalid("not-valid", f"The body is not valid: {error_text}.{remedy}") from None
         return replace(definition, key_check=self.keys.derived(id_).check)
 
     async def erase_old_keys(self) -> None:
@@ -472,7 +472,7 @@ class Elections:
         tally = await self._state.save_tally(id_, tally)
         if tally.state > election.state:  # no later response may show an earlier state
             election = await self.get(id_, fresh=True) or election
-        if election.stored.is_secret and tally.sums.marks is not None and id_ not in self._faults:
+        if election.stored.is_secret and tally.sums.marks is not None and id_ not in self._errors:
             # It is shared, or callers who hang up could start it again and again, in the threads that check ballots.
             await self._chain.read_once(("count", id_), partial(self._verify, election, tally.sums.marks))
         if election.stored.is_shuffled and tally.state is ElectionState.CLOSED and not election.is_counted:
@@ -483,12 +483,12 @@ class Elections:
         late = await self._overdue.find(election, tally, self._follower.now_s())
         if election.stored.is_shuffled:
             is_final = election.is_counted and tally.state is ElectionState.CLOSED
-            sums, fault = (is_final and await self._boards.verdict(election, tally)) or (None, None)
-            return TallyResult(election, replace(tally, sums=sums or tally.sums), fresh, sums is not None, fault, late)
+            sums, error = (is_final and await self._boards.verdict(election, tally)) or (None, None)
+            return TallyResult(election, replace(tally, sums=sums or tally.sums), fresh, sums is not None, error, late)
         is_counted = tally.sums.marks is not None
-        fault = self._faults.get(election.id)
-        is_verified = not election.stored.is_secret or (is_counted and election.id in self._faults and not fault)
-        return TallyResult(election, tally, fresh, is_verified, fault, late)
+        error = self._errors.get(election.id)
+        is_verified = not election.stored.is_secret or (is_counted and election.id in self._errors and not error)
+        return TallyResult(election, tally, fresh, is_verified, error, late)
 
     async def _verify(self, election: ProvenElection, counts: tuple[int, ...]) -> None:
         """Verify the trustees' proofs of a secret election's result. Remember the verdict."""
@@ -499,9 +499,9 @@ class Elections:
             return
         except InvalidDecryption as error:
             log.error("the trustees' proofs for the counts of election %d are invalid: %s", id_, error)
-            self._faults[id_] = str(error)
+            self._errors[id_] = str(error)
         else:
-            self._faults[id_] = None
+            self._errors[id_] = None
 
 
 @lru_cache(maxsize=ELECTIONS_KEPT)

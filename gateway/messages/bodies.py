@@ -9,7 +9,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
 from gateway.messages.problems import SHOWN_MAX, Invalid, Problem, Unreadable, shown, unknown_name
 from serving.text.bounded_json import BadDocument, NotJson, parse_json
 
-FAULTS_MAX = 8  # a response lists at most this many errors of a request body
+ERRORS_MAX = 8  # a response lists at most this many errors of a request body
 _KINDS = {"model_type": "expected an object"}
 _UNKNOWN = "extra_forbidden"
 
@@ -38,10 +38,10 @@ class Body(BaseModel):
     @classmethod
     def _limit_unknown_fields(cls, document: Any) -> Any:
         """Drop the unknown fields that no response would list, since pydantic builds an error for each of them."""
-        if type(document) is not dict or len(document) <= FAULTS_MAX:
+        if type(document) is not dict or len(document) <= ERRORS_MAX:
             return document
         known = cls.model_fields
-        unknown = islice((name for name in document if name not in known), FAULTS_MAX)
+        unknown = islice((name for name in document if name not in known), ERRORS_MAX)
         return {name: document[name] for name in (*known, *unknown) if name in document}
 
     @classmethod
@@ -58,37 +58,37 @@ def invalid_body(
 ) -> Problem:
     """Build the error for an invalid body, listing the invalid fields. `what` names the body in the message.
 
-    A brief error has only the first fault, and does not look for similar names.
+    A brief error has only the first error, and does not look for similar names.
     """
     messages: dict[str, list[str]] = {}
     given: dict[str, str] = {}
     compare = not is_brief  # only for the first unknown field
-    for fault in error.errors(include_url=False)[: 1 if is_brief else FAULTS_MAX]:
-        is_unknown = fault["type"] == _UNKNOWN
-        path = _path(fault["loc"], document, is_missing=fault["type"] == "missing")
+    for detail in error.errors(include_url=False)[: 1 if is_brief else ERRORS_MAX]:
+        is_unknown = detail["type"] == _UNKNOWN
+        path = _path(detail["loc"], document, is_missing=detail["type"] == "missing")
         if is_unknown:
             path[-1] = str(path[-1])[:SHOWN_MAX]
         field = ".".join(map(str, path))
-        cause = fault.get("ctx", {}).get("error")
+        cause = detail.get("ctx", {}).get("error")
         if is_unknown and len(path) > 1:
             said = "unknown"  # the error does not say which fields a nested object has
         elif is_unknown:
             said = unknown_name(field, model.model_fields, compare=compare)
             compare = False
         else:
-            said = str(cause) if isinstance(cause, ValueError) else _KINDS.get(fault["type"], fault["msg"])
+            said = str(cause) if isinstance(cause, ValueError) else _KINDS.get(detail["type"], detail["msg"])
         if said not in messages.setdefault(field, []):
             messages[field].append(said)
         # Never echo an unknown field's value. The field may be a misspelt private field, such as `voterId`.
-        if fault["type"] not in ("missing", _UNKNOWN) and (path or not isinstance(document, dict)):
+        if detail["type"] not in ("missing", _UNKNOWN) and (path or not isinstance(document, dict)):
             name = next((part for part in reversed(path) if isinstance(part, str)), "")
-            given.setdefault(field, shown(fault["input"], name))
-    faults = [
+            given.setdefault(field, shown(detail["input"], name))
+    errors = [
         {"field": field, "message": ", or ".join(said)} | ({"given": given[field]} if field in given else {})
         for field, said in messages.items()
     ]
-    words = "; ".join(_words(what, **fault) for fault in faults)
-    return Invalid("not-valid", f"The {what} is not valid: {words}.", errors=faults)
+    words = "; ".join(_words(what, **detail) for detail in errors)
+    return Invalid("not-valid", f"The {what} is not valid: {words}.", errors=errors)
 
 
 def _words(what: str, field: str, message: str, given: str | None = None) -> str:

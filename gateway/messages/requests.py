@@ -651,15 +651,15 @@ def read_votes(document: object) -> list[VoteRequest | Problem]:
     rows = document.get("votes") if type(document) is dict and len(document) == 1 else None
     if type(rows) is not list or not 0 < len(rows) <= VOTES_MAX:
         rows = VoteBatchBody.read(document).votes
-    faults = count(1)
-    return [read_plain_vote(row) or _vote_or_problem(row, faults) for row in rows]
+    errors = count(1)
+    return [read_plain_vote(row) or _vote_or_problem(row, errors) for row in rows]
 
 
-def _vote_or_problem(document: object, faults: Iterator[int]) -> VoteRequest | Problem:
+def _vote_or_problem(document: object, errors: Iterator[int]) -> VoteRequest | Problem:
     try:
         return _read(VoteBody.model_validate(document))
     except ValidationError as error:
-        return invalid_body(VoteBody, error, document, "vote", is_brief=next(faults) > DESCRIBED_MAX)
+        return invalid_body(VoteBody, error, document, "vote", is_brief=next(errors) > DESCRIBED_MAX)
 
 
 def _read(body: VoteBody) -> VoteRequest:

@@ -370,8 +370,8 @@ class Delivery:
             try:
                 data = await self._chain.revert_data(self._sender.address, pending.to, pending.data, header.number)
                 break
-            except NoValidator as fault:
-                log.debug("asking again: %s", fault)
+            except NoValidator as error:
+                log.debug("asking again: %s", error)
             except Exception:
                 log.exception("the validators could not say why a transaction failed")
             await asyncio.sleep(ASK_AGAIN_S)

@@ -167,7 +167,7 @@ class Scan:
 
 
 def check_segment_format(start: bytes, name: str) -> None:
-    """Raise FormatError if a segment's first four bytes name another format. Other faults are left to `scan`."""
+    """Raise FormatError if a segment's first four bytes name another format. Other errors are left to `scan`."""
     if found := re.match(rb"PS(?:(\d\d)|J\d)", start):
         check_format(int(found[1] or UNNUMBERED), f"the journal segment {name}")
 

@@ -34,8 +34,8 @@ class Queries:
             try:
                 async with self._slots:
                     return await query()
-            except (NoValidator, Problem) as fault:
-                log.debug("asking again: %s", fault)
+            except (NoValidator, Problem) as error:
+                log.debug("asking again: %s", error)
             except Exception:
                 log.exception("a query to the validators failed and will be retried; records stay pending meanwhile")
             await asyncio.sleep(ASK_AGAIN_S)

@@ -197,15 +197,15 @@ def results_view(
         shown["counted"] = is_counted
         shown["reason"] = reason
         shown["preliminary"] = not is_counted and reason is None
-        shown["disputed"] = found.fault is not None
+        shown["disputed"] = found.error is not None
     return shown
 
 
 def _why_never_counted(found: TallyResult) -> str | None:
     tally = found.tally
     least = found.election.definition.ballots_min
-    if found.fault is not None and tally.sums.marks is None:
-        return f"The count is disputed, so no result is shown: {found.fault}. Check the election's record."
+    if found.error is not None and tally.sums.marks is None:
+        return f"The count is disputed, so no result is shown: {found.error}. Check the election's record."
     if tally.state is ElectionState.CANCELLED:
         return "The election was cancelled: its ballots are never opened."
     if tally.state is ElectionState.CLOSED and tally.sums.voters < least:

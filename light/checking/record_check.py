@@ -69,7 +69,7 @@ class CheckedRecord(NamedTuple):
 
 
 def check_record(first: Entry, read: Read, trusted: Domain | None, overrides: Sequence[Override] = ()) -> CheckedRecord:
-    """Check a record whose first header, `first`, was just read. Raises InvalidArchive at the first fault.
+    """Check a record whose first header, `first`, was just read. Raises InvalidArchive at the first error.
 
     Args:
         trusted: the network that the reader expects. Its chain id may be 0 if only the genesis hash is known. If it is
@@ -256,8 +256,8 @@ def _put_batch(ballots: Sequence[Record], facts: Facts, paper: Paper, box: Ballo
             raise InvalidArchive(f"ballot {number} has a kind or a length that is not allowed, or is another voter's")
         if facts.stored.refuses_from_ms is not None and cast_at >= _end_ms(facts.stored):
             raise InvalidArchive(f"ballot {number} was cast after the end")
-    for place, fault in paper.faults([ballot.content for ballot in ballots]) if size else ():
-        raise InvalidArchive(f"ballot {first + place}: {fault}")
+    for place, error in paper.faults([ballot.content for ballot in ballots]) if size else ():
+        raise InvalidArchive(f"ballot {first + place}: {error}")
     for number, (voter, record_id, cast_at, kind, content) in enumerate(ballots, first):
         marks = paper.marks(kind, content)
         if marks is None:

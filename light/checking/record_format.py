@@ -122,13 +122,13 @@ class BoardCount(NamedTuple):
         if not count.voters == facts.sums.voters == facts.sums.weight:
             raise Disputed(f"{count.voters} ballots count, but the chain has another number of voters, or weights")
         if not count.is_complete:
-            faults = (
-                f"; trustee {upload.trustee}'s upload for step {upload.step}: {fault}"
-                for upload, fault in count.refused
+            errors = (
+                f"; trustee {upload.trustee}'s upload for step {upload.step}: {error}"
+                for upload, error in count.refused
             )
             raise Disputed(
                 f"the trustees have attested a count, but the board has {count.step - 1} valid shuffles and "
-                f"{len(count.decryptions)} valid decryptions, and needs {needed} of each{next(faults, '')}"
+                f"{len(count.decryptions)} valid decryptions, and needs {needed} of each{next(errors, '')}"
             )
         if facts.board is None or count.attested_hash() != facts.board.attested:
             raise Disputed("the trustees have attested another count than their shuffles and decryptions give")

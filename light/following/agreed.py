@@ -187,13 +187,13 @@ async def find_agreed(pool: Pool, follower: Follower) -> AgreedChain:
 async def _agreed_among_reachable(pool: Pool, follower: Follower) -> AgreedChain:
     """Verify each reachable validator's head, count its holders, and return the newest head that has a quorum."""
     present = [validator for validator in pool.validators if validator.reachable]
-    faults = [
+    errors = [
         f"{validator.node.node_id}: {validator.last_error}" for validator in pool.validators if not validator.reachable
     ]
     found: list[AgreedChain] = []
     for validator, shown in zip(present, await pool.each(present, partial(_head_of, follower)), strict=True):
         if isinstance(shown, Exception):
-            faults.append(f"{validator.node.node_id}: {describe(shown)}")
+            errors.append(f"{validator.node.node_id}: {describe(shown)}")
             continue
         head, sets = shown
         holders = [validator for validator in present if validator.address in head.validators]
@@ -205,9 +205,9 @@ async def _agreed_among_reachable(pool: Pool, follower: Follower) -> AgreedChain
         needed = quorum(len(head.validators))
         if holder_count >= needed:
             found.append(AgreedChain(pool, follower, head, sets, holders))
-        faults.append(f"{validator.node.node_id}: {holder_count} of the {needed} needed have its block {height}")
+        errors.append(f"{validator.node.node_id}: {holder_count} of the {needed} needed have its block {height}")
     if not found:
-        raise NoValidator("no quorum of validators answers with one history: " + "; ".join(faults))
+        raise NoValidator("no quorum of validators answers with one history: " + "; ".join(errors))
     newest = max(found, key=lambda candidate: candidate.head.header.number)
     for other in found:
         if not await newest.has((other.head.header.number, other.head.header.hash)):

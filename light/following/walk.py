@@ -46,7 +46,9 @@ class Rotation:
                 if not isinstance(error, (RpcFailure, ValidatorRefusal, PeerError)):
                     raise error from None
             if not self._trusted():
-                raise NotProven("; ".join(f"{name}: {fault}" for name, fault in self.distrusted.items())) from None
+                raise NotProven(
+                    "; ".join(f"{name}: {error_text}" for name, error_text in self.distrusted.items())
+                ) from None
             raise NoValidator(f"no validator serves {what}: {failed}") from None
 
     def _trusted(self) -> list[Validator]:

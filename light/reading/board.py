@@ -43,8 +43,8 @@ class BoardReader:
         group, _ = await self._chain.trustees(facts.stored.ceremony)
         try:
             first = await asyncio.to_thread(begin, form, group, await self._last_ballots(facts))
-        except InvalidBallot as fault:
-            raise Disputed(f"the chain has taken an invalid ballot: {fault}") from None
+        except InvalidBallot as error:
+            raise Disputed(f"the chain has taken an invalid ballot: {error}") from None
         return await asyncio.to_thread((await self.follow(first, facts)).attested_sums, facts)
 
     async def _last_ballots(self, facts: Facts) -> list[bytes]:

@@ -585,19 +585,19 @@ class ChainReader:
         NoValidator if too few do.
         """
         denials = 0
-        faults = []
+        errors = []
         for response in responses:
             try:
                 if (found := await verify(response)) is not None:
                     return found
                 denials += 1
-            except (NoValidator, RpcFailure) as fault:
-                faults.append(str(fault))
+            except (NoValidator, RpcFailure) as error:
+                errors.append(str(error))
         # If a validator pointed to the wrong block, its response is ignored. The remaining responses may still suffice.
         needed = quorum(self._pool.set_size) if by_quorum else 1
         if denials < needed:
             too_few = f"only {denials} validators (of {needed} required) confirm that the {what} is missing: "
-            raise NoValidator(too_few + "; ".join(faults))
+            raise NoValidator(too_few + "; ".join(errors))
         return None
 
     async def _slots(self, header: Header, contract: bytes, slots: Sequence[int]) -> list[int]:

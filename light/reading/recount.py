@@ -96,7 +96,7 @@ class Recount:
     300 bytes each. So ballots are packed into buffers, partitioned by a hash of the voter. All ballots of one voter are
     in one partition, in the log's order. The partitions can therefore be unpacked and counted one at a time.
 
-    `has_faults` says whether the chain accepted a ballot or a roll entry against the election's rules. A forbidden
+    `has_errors` says whether the chain accepted a ballot or a roll entry against the election's rules. A forbidden
     second ballot is found only by `sums`.
     """
 
@@ -106,7 +106,7 @@ class Recount:
         self.paper = paper  # of a secret election, it must have the key before the first ballot is added
         self.log = Frontier()
         self.roll_hash = bytes(32)
-        self.has_faults = False
+        self.has_errors = False
         self._weights: dict[bytes, int] = {}
         self._partitions: defaultdict[int, bytearray] = defaultdict(bytearray)
 
@@ -121,7 +121,7 @@ class Recount:
         """Apply entries of the roll: each is a key and its weight, or 0 to revoke it."""
         for key, weight in entries:
             if key in self._weights and (weight or self._has_voted(key)):
-                self.has_faults = True
+                self.has_errors = True
             self._weights[key] = weight
         self.roll_hash = next_hash(self.roll_hash, pack_entries(entries))
 
@@ -129,14 +129,14 @@ class Recount:
         """Count accepted ballots, each with its index in the log."""
         for index, ballot in accepted:
             if index != self.log.size:
-                self.has_faults = True
+                self.has_errors = True
             self._count(ballot)
 
     def _count(self, ballot: Ballot) -> None:
         self.log.append(leaf_hash(leaf_data(self._domain, ballot)))
         marks = self.paper.marks(ballot.kind, ballot.content)
         if marks is None or not self._weight(ballot.nullifier):
-            self.has_faults = True
+            self.has_errors = True
             return
         voter = ballot.nullifier
         self._partition_of(voter).extend(_HELD.pack(voter, ballot.cast_at, len(marks)) + marks)
@@ -157,7 +157,7 @@ class Recount:
                 try:
                     last.put(voter, ballot, revote=revote)
                 except NotCounted:
-                    self.has_faults = True
+                    self.has_errors = True
             yield last
 
     def _weight(self, voter: bytes) -> int:
@@ -205,7 +205,7 @@ class Recount:
         """Compare with what the chain's state says. `encrypted` are the sums of a secret election, else None."""
         sums = sums if encrypted is None else sums._replace(marks=None)
         is_equal = self.sums()._replace(rows=()) == sums._replace(rows=())  # the state has no rows
-        is_equal = is_equal and not self.has_faults and (encrypted is None or self.encrypted() == encrypted)
+        is_equal = is_equal and not self.has_errors and (encrypted is None or self.encrypted() == encrypted)
         checks = {"tally": is_equal, "log_root": self.log.root() == log_root}
         if self.paper.definition.roll:
             checks["roll"] = (self.roll_hash, self.roll_weight) == (roll.hash, roll.weight)
@@ -225,7 +225,7 @@ def _unpack(partition: bytearray) -> Iterator[tuple[bytes, Counted]]:
 class Audit:
     """The progress of one election audit.
 
-    `checks` maps the name of each finished check to its result. `fault` describes what is wrong, if anything.
+    `checks` maps the name of each finished check to its result. `error` describes what is wrong, if anything.
     """
 
     id: str
@@ -234,7 +234,7 @@ class Audit:
     blocks: int = 0  # how many have been read
     status: Literal["running", "complete", "failed"] = "running"  # "failed" if the audit could not finish
     checks: dict[str, bool] = field(default_factory=dict)
-    fault: str | None = None
+    error: str | None = None
     validators: list[str] = field(default_factory=list)  # validators whose blocks were checked
     distrusted: dict[str, str] = field(default_factory=dict)  # validators whose blocks failed a check, and why
     ballots: int = 0  # counted so far, replaced ones too
@@ -256,14 +256,14 @@ class Audit:
 class WholeChain:
     """Verifies every block's parent hash, certificate and roots in the background, and never the same block twice.
 
-    `fault` says why the check has stopped before `target`. The next call of `continue_to` tries again.
+    `error` says why the check has stopped before `target`. The next call of `continue_to` tries again.
     """
 
     def __init__(self, pool: Pool, follower: Follower, checked: Header) -> None:
         """`checked` is the last block of an earlier check, or block 0."""
         self.walk = Walk(pool, follower, checked)
         self.target = checked.number
-        self.fault: str | None = None
+        self.error: str | None = None
         self._tasks = BackgroundTasks()
 
     async def stop(self) -> None:
@@ -271,10 +271,10 @@ class WholeChain:
 
     def continue_to(self, target: int) -> None:
         """Go on up to this height, which the follower must have reached."""
-        is_running = self.fault is None and self.walk.head.number < self.target
+        is_running = self.error is None and self.walk.head.number < self.target
         self.target = max(self.target, target)
         if not is_running:
-            self.fault = None
+            self.error = None
             self.walk.distrusted.clear()
             self._tasks.spawn(self._run())
 
@@ -287,13 +287,13 @@ class WholeChain:
                 await _patiently(partial(self.walk.next, self.target))
                 rest_s = (time.monotonic() - began_s) * REST
         except NotProven as error:
-            self.fault = f"every validator's blocks fail a check: {error}"
-            log.error("the check of the whole chain has stopped after block %d: %s", self.walk.head.number, self.fault)
+            self.error = f"every validator's blocks fail a check: {error}"
+            log.error("the check of the whole chain has stopped after block %d: %s", self.walk.head.number, self.error)
         except NoValidator as error:
-            self.fault = str(error)
+            self.error = str(error)
         except Exception:  # a validator may send anything, and must not be able to end this process
             log.exception("the check of the whole chain failed")
-            self.fault = "the check hit an internal error; see the gateway's log"
+            self.error = "the check hit an internal error; see the gateway's log"
 
 
 class Auditor:
@@ -368,18 +368,18 @@ class Auditor:
             audit.status = "complete"
             failed = [name for name, holds in audit.checks.items() if not holds]
             if failed:
-                audit.fault = "failed checks: " + ", ".join(failed)
+                audit.error = "failed checks: " + ", ".join(failed)
         except NoValidator as error:
             audit.status = "failed"
-            audit.fault = str(error)
+            audit.error = str(error)
         except NotProven as error:  # every validator's blocks fail a check
             audit.status = "complete"
-            audit.fault = str(error)
+            audit.error = str(error)
             audit.checks["blocks"] = False
         except Exception:
             log.exception("the audit of election %d failed", audit.election)
             audit.status = "failed"
-            audit.fault = "the audit hit an internal error; see the gateway's log"
+            audit.error = "the audit hit an internal error; see the gateway's log"
         finally:
             self._memory.give_back(borrowed)
             audit.done.set()

@@ -34,7 +34,7 @@ def create(path: Path, domain: Domain, address: bytes, *, lost: bool = False) ->
 
 
 def check_guard_format(path: Path) -> None:
-    """Raise FormatError if the file is a guard in another format. It only reads. `GuardFile` reports other faults."""
+    """Raise FormatError if the file is a guard in another format. It only reads. `GuardFile` reports other errors."""
     with suppress(OSError):
         if (found := format_of(path.read_bytes())) is not None:
             check_format(found, f"the sign guard {path}")

@@ -175,10 +175,10 @@ class Shuffler:
             before = self._count
             if before.wants(upload):
                 self._count = before.after(upload, board.read_content(state, election, upload))
-                for _, fault in self._count.refused[len(before.refused) :]:
+                for _, error in self._count.refused[len(before.refused) :]:
                     log.warning(
                         "trustee %d's upload for step %d of election %d does not count: %s",
-                        upload.trustee, upload.step, election.id, fault,
+                        upload.trustee, upload.step, election.id, error,
                     )  # fmt: skip
             self._verified += 1
 

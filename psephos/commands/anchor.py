@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 from chain.errors import CommandError
 from merkle import trees
 from psephos.helpers.batchfile import Batch, add_file_options, build_tree, check_files
-from psephos.helpers.gatewayclient import GatewayClient, GatewayFault, add_gateway_options, find_gateway
+from psephos.helpers.gatewayclient import GatewayClient, GatewayError, add_gateway_options, find_gateway
 from psephos.helpers.labels import batch_id_of, labels_of, write_links, write_sheet
 from psephos.helpers.options import add_data_dir
 from psephos.helpers.output import add_json
@@ -90,8 +90,8 @@ def _site(gateway: GatewayClient) -> str:
     """The address of the pages that labels link to. Warns if customers cannot open it. Raises CommandError."""
     try:
         network = gateway.get("/api/network")
-    except GatewayFault as fault:
-        if fault.status != HTTPStatus.NOT_FOUND:
+    except GatewayError as error:
+        if error.status != HTTPStatus.NOT_FOUND:
             raise
         print(f"warning: {gateway.url} serves no pages, so the labels' links will not open", file=sys.stderr)
         return gateway.url
@@ -115,13 +115,13 @@ def _anchor(gateway: GatewayClient, batch_id: str, batch: Batch, timeout_s: floa
                 gateway.send("/v1/anchor", {"batch_id": batch_id, **fields})
                 is_sent = True
             found = gateway.get(f"/v1/anchor/{batch_id}")
-        except GatewayFault as fault:
-            if fault.status == HTTPStatus.CONFLICT:
+        except GatewayError as error:
+            if error.status == HTTPStatus.CONFLICT:
                 raise taken from None
-            is_elsewhere = is_sent and fault.status == HTTPStatus.NOT_FOUND  # another gateway of a load balancer has it
-            if 400 <= fault.status < 500 and fault.status != HTTPStatus.TOO_MANY_REQUESTS and not is_elsewhere:
+            is_elsewhere = is_sent and error.status == HTTPStatus.NOT_FOUND  # another gateway of a load balancer has it
+            if 400 <= error.status < 500 and error.status != HTTPStatus.TOO_MANY_REQUESTS and not is_elsewhere:
                 raise
-            why = str(fault).rstrip(".")
+            why = str(error).rstrip(".")
         else:
             if any(found.get(name) != value for name, value in fields.items()):
                 raise taken

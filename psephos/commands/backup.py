@@ -120,7 +120,7 @@ def _snapshot(config: NodeConfig) -> Iterator[dict[bytes, bytes]]:
                     if not isinstance(piece, dict):
                         raise ValueError("expected a map")
                     yield piece
-        fault = "the answer ends early"
+        reason = "the answer ends early"
     except (httpx.HTTPError, httpx.InvalidURL, ValueError) as error:
-        fault = describe(error)
-    raise CommandError(f"no backup was made: {config.name} sent no whole snapshot at {url} ({fault}). Is it running?")
+        reason = describe(error)
+    raise CommandError(f"no backup was made: {config.name} sent no whole snapshot at {url} ({reason}). Is it running?")

@@ -245,7 +245,7 @@ def _verdict_document(verdict: IntegrityReport) -> Document:
         "entries": verdict.entries,
         "states_from_height": verdict.oldest_state,
         "entries_not_kept": verdict.forgotten,
-        "faults": verdict.faults,
+        "faults": verdict.errors,
     }
 
 
@@ -295,8 +295,8 @@ def _show_integrity(integrity: Document, console: Console) -> None:
             "the blocks.",
             soft_wrap=True,
         )
-    for fault in integrity["faults"]:
-        console.print(f"✗ {fault}", style="red", soft_wrap=True)
+    for error in integrity["faults"]:
+        console.print(f"✗ {error}", style="red", soft_wrap=True)
 
 
 def _cell(value: object) -> str:

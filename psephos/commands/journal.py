@@ -45,7 +45,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _check(options: argparse.Namespace, document: Document) -> None:
-    """Print what is found, and add it to `document`, up to the first fault."""
+    """Print what is found, and add it to `document`, up to the first error."""
     domain = None if options.genesis is None else domain_of(load_genesis(options.genesis))
     folders = folders_of(options.folder)
     config_file = options.folder / CONFIG_FILES["gateway"]

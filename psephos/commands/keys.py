@@ -94,7 +94,7 @@ def _print_password_hint(path: Path, password_file: Path) -> None:
 
 
 def _list(options: argparse.Namespace) -> int:
-    """Print one line per key. An unusable file is listed with its fault, and makes the exit code 1."""
+    """Print one line per key. An unusable file is listed with its error, and makes the exit code 1."""
     if not options.folder.is_dir():
         raise CommandError(f"there is no folder {options.folder}")
     paths = sorted({path for pattern in KEY_PATTERNS for path in options.folder.rglob(pattern) if path.is_file()})

@@ -97,17 +97,17 @@ def _show_override(found: Override) -> Document:
     signers = found.signers()
     for address in found.validators:
         print(f"  0x{address.hex()}  {'signed' if address in signers else 'has not signed'}")
-    fault = None
+    error_text = None
     try:
         verify_override(found)
     except OverrideError as error:
-        fault = str(error)
+        error_text = str(error)
         print(f"not complete: {error}")
     else:
         print('complete. A node applies the override only if its node.toml names the file (override = "…").')
     return {
-        "valid": fault is None,
-        "fault": fault,
+        "valid": error_text is None,
+        "fault": error_text,
         "chain_id": found.domain.chain_id,
         "genesis_hash": hexes.data(found.domain.genesis_hash),
         "height": found.height,

@@ -131,8 +131,8 @@ def _read_proposed_set(options: argparse.Namespace, node: NodeClient) -> tuple[t
     with as_command_error(ValueError):
         members = tuple(map(parse_address, options.members))
     threshold = options.threshold or len(members) // 2 + 1
-    if fault := trustees.check_set(members, threshold):
-        raise CommandError(fault)
+    if error := trustees.check_set(members, threshold):
+        raise CommandError(error)
     return members, threshold
 
 

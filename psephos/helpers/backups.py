@@ -62,8 +62,8 @@ def read_manifest(folder: Path) -> Manifest:
         raise CommandError(f"there is no {path}: this is no backup, or it was cut short. Nothing was changed") from None
     except ValidationError as error:
         first = error.errors()[0]
-        fault = ": ".join([*(f"{part!s:.80}" for part in first["loc"]), first["msg"]])
-        raise CommandError(f"{path} is damaged ({fault}). Nothing was changed; use another backup") from None
+        error_text = ": ".join([*(f"{part!s:.80}" for part in first["loc"]), first["msg"]])
+        raise CommandError(f"{path} is damaged ({error_text}). Nothing was changed; use another backup") from None
     check_format(manifest.format, f"the backup {folder}")
     return manifest
 

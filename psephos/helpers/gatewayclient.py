@@ -22,7 +22,7 @@ RESPONSE_BYTES_MAX = 16 << 20
 RESPONSE_VALUES_MAX = 200_000
 
 
-class GatewayFault(CommandError):
+class GatewayError(CommandError):
     """A request has failed. `status` is the response's HTTP status, or 0 if there was no response."""
 
     def __init__(self, message: str, status: int) -> None:
@@ -83,14 +83,14 @@ class GatewayClient:
             status, content = fetch(self._http, method, self.url + path, RESPONSE_BYTES_MAX, body)
             response = parse_json(content, RESPONSE_VALUES_MAX)
         except httpx.HTTPError as error:
-            raise GatewayFault(f"no answer from {self.url} ({describe(error)}): {self._advice}", 0) from None
+            raise GatewayError(f"no answer from {self.url} ({describe(error)}): {self._advice}", 0) from None
         except ValueError:
             response = None
         if not isinstance(response, dict):
             raise CommandError(f"{self.url} is not a gateway: name one with --gateway")
         if status >= 400:
             hint = " Pass an API key with --api-key-file." if status == 401 else ""
-            raise GatewayFault(f"{self.url} refuses: {response.get('detail', status)}{hint}", status)
+            raise GatewayError(f"{self.url} refuses: {response.get('detail', status)}{hint}", status)
         return response
 
 

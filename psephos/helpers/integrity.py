@@ -21,14 +21,14 @@ from node.storage.store import KEY_CLASSES
 from psephos.helpers.offline import StoppedNode
 from psephos.helpers.progress import UpdateBar
 
-FAULTS_MAX = 20
+ERRORS_MAX = 20
 _NOT_MADE_BY_BLOCKS = ("evidence",)
 PRUNING_KEYS = (keyspace.META + b"oldest state", keyspace.META + b"sweeping")  # keys that only pruned nodes have
 
 
 @dataclass(slots=True)
 class IntegrityReport:
-    """The result of a check: how much was checked, and the first FAULTS_MAX faults.
+    """The result of a check: how much was checked, and the first ERRORS_MAX errors.
 
     On a pruned node, the states below height `oldest_state` cannot be compared. `forgotten` is the number of trie nodes
     that pruning deleted. The state root of each block is still checked by executing the block.
@@ -40,17 +40,17 @@ class IntegrityReport:
     entries: int = 0
     oldest_state: int = 0
     forgotten: int = 0
-    faults: list[str] = field(default_factory=list)
+    errors: list[str] = field(default_factory=list)
 
     @property
     def is_intact(self) -> bool:
-        """Whether the check found no fault."""
-        return not self.faults
+        """Whether the check found no error."""
+        return not self.errors
 
-    def add_fault(self, text: str) -> None:
-        """Record a fault, unless FAULTS_MAX faults are recorded already."""
-        if len(self.faults) < FAULTS_MAX:
-            self.faults.append(text)
+    def add_error(self, text: str) -> None:
+        """Record an error, unless ERRORS_MAX errors are recorded already."""
+        if len(self.errors) < ERRORS_MAX:
+            self.errors.append(text)
 
 
 def verify(node: StoppedNode, scratch: Path | None, update_bar: UpdateBar) -> IntegrityReport:
@@ -86,7 +86,7 @@ def _verify_block(
     encoded = node.store.encoded_block(height)
     certificate = node.store.certificate(height)
     if encoded is None or certificate is None:
-        verdict.add_fault(f"block {height} {'has no certificate' if encoded else 'is missing from the database'}")
+        verdict.add_error(f"block {height} {'has no certificate' if encoded else 'is missing from the database'}")
         return False
     header, raws = encoded
     try:
@@ -97,7 +97,7 @@ def _verify_block(
         ledger.advance(executed)
         _count(ledger, executed, counted)
     except (PeerError, LedgerError) as error:
-        verdict.add_fault(f"block {height}: {error}")
+        verdict.add_error(f"block {height}: {error}")
         return False
     verdict.blocks += 1
     verdict.transactions += len(raws)
@@ -128,7 +128,7 @@ def _compare_tallies(ledger: Ledger, counted: dict[int, Recount], verdict: Integ
         encrypted = storage.read_encrypted(state, election) if election.is_secret else None
         checks = recount.checks(sums, encrypted, roll, storage.read_log(state, id_)[1])
         if failed := ", ".join(name for name, holds in checks.items() if not holds):
-            verdict.add_fault(
+            verdict.add_error(
                 f"election {id_} fails the recount ({failed}): "
                 f"the contract's tally is {sums}, and its ballots add up to {recount.sums()._replace(rows=())}"
             )
@@ -140,14 +140,14 @@ def _check_kept_states(stored: LevelDB, ledger: Ledger, verdict: IntegrityReport
     try:
         kept_nodes(stored, ledger)
     except LedgerError as error:
-        verdict.add_fault(f"states from height {verdict.oldest_state} on: {error}")
+        verdict.add_error(f"states from height {verdict.oldest_state} on: {error}")
 
 
 def _compare(stored: LevelDB, anew: LevelDB, verdict: IntegrityReport, update_bar: UpdateBar) -> None:
     """Check that both databases have the same entries.
 
     Evidence of double signing is skipped, because it does not come from blocks. A pruned database lacks the trie nodes
-    of old states. These missing entries are counted, but are not faults.
+    of old states. These missing entries are counted, but are not errors.
     """
     pruned = verdict.oldest_state > 0
     for done, (name, prefix) in enumerate(KEY_CLASSES.items()):
@@ -167,19 +167,19 @@ def _compare(stored: LevelDB, anew: LevelDB, verdict: IntegrityReport, update_ba
             elif other is None or (one is not None and one[0] < other[0]):
                 assert one is not None
                 if one[0] not in PRUNING_KEYS:
-                    verdict.add_fault(f"{name}: {_describe_key(one[0])} is stored, but no block creates it")
+                    verdict.add_error(f"{name}: {_describe_key(one[0])} is stored, but no block creates it")
                 one = next(left, None)
             elif one is None or other[0] < one[0]:
                 if pruned and name == "state":
                     verdict.forgotten += 1
                 else:
-                    verdict.add_fault(f"{name}: {_describe_key(other[0])} is missing")
+                    verdict.add_error(f"{name}: {_describe_key(other[0])} is missing")
                 other = next(right, None)
             else:
-                verdict.add_fault(f"{name}: {_describe_key(one[0])} differs from the result of replaying the blocks")
+                verdict.add_error(f"{name}: {_describe_key(one[0])} differs from the result of replaying the blocks")
                 one = next(left, None)
                 other = next(right, None)
-            if len(verdict.faults) >= FAULTS_MAX:
+            if len(verdict.errors) >= ERRORS_MAX:
                 return
 
 

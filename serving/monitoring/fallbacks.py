@@ -16,9 +16,9 @@ def check_libraries() -> None:
     edwards.probe()
 
 
-def _warn_of_wasmtime(fault: str) -> None:
+def _warn_of_wasmtime(error: str) -> None:
     _warn(
-        f"wasmtime cannot run ({fault}), so secret ballots are checked one by one, which is about ten times slower. "
+        f"wasmtime cannot run ({error}), so secret ballots are checked one by one, which is about ten times slower. "
         f"{ADVICE}, and do not limit the address space (ulimit -v)"
     )
 

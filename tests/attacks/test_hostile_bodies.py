@@ -149,7 +149,7 @@ async def peak_bytes(port: int, sent: Sent) -> float:
 
 async def hold_to_budget(port: int, requests: Iterator[Sent]) -> None:
     """Fail if any request costs more for each byte than the honest one allows."""
-    honest, faults = request("POST /", "honest", HONEST), []
+    honest, errors = request("POST /", "honest", HONEST), []
     async with served(UNPACED) as server:
         assert server.address is not None
         yardstick = server.address[1]
@@ -164,10 +164,10 @@ async def hold_to_budget(port: int, requests: Iterator[Sent]) -> None:
                     if times > factor:
                         times = min(times, await measure(port, sent) / await measure(yardstick, honest) / scale)
                 if times > factor:
-                    faults.append(f"{sent.name}: {measure.__name__} is {times:.0f} times that of an honest request")
+                    errors.append(f"{sent.name}: {measure.__name__} is {times:.0f} times that of an honest request")
                 if times < TRIFLE or not sent.is_traced:
                     break
-    assert not faults, "\n".join(faults)
+    assert not errors, "\n".join(errors)
 
 
 def routes_of(app: web.Application) -> list[str]:

@@ -68,7 +68,7 @@ def assert_no_block_takes(meeting: Meeting, ballot: Record, why: str = "invalid 
         meeting.cast(ballot)
 
 
-def fault_in(folder: Path, meeting: Meeting, record: bytes, *options: str) -> str:
+def error_in(folder: Path, meeting: Meeting, record: bytes, *options: str) -> str:
     verdict = verify(folder, record, *meeting.genesis_option(folder), *options)
     assert verdict["exit"] == 1
     return str(verdict["fault"])
@@ -182,7 +182,7 @@ async def test_a_code_shows_what_was_cast_with_it(kinds: str, tmp_path: Path, mo
     for expected in (tracker, None):
         verdict = verify(tmp_path, record, "--code")
         assert (verdict["exit"], verdict["code_tracker"]) == (0, expected)
-    assert "not count for this code" in fault_in(tmp_path, meeting, record, "--code", "--tracker", tracker)
+    assert "not count for this code" in error_in(tmp_path, meeting, record, "--code", "--tracker", tracker)
     with pytest.raises(CommandError, match="not on the record's roll"):
         verify(tmp_path, record, "--code")
 
@@ -250,7 +250,7 @@ async def test_the_record_shows_every_change_of_the_roll(tmp_path: Path) -> None
     meeting.finish()
     record = await meeting.record()
     assert verify(tmp_path, record)["roll_changes"] == 2
-    assert "the roll is not" in fault_in(
+    assert "the roll is not" in error_in(
         tmp_path, meeting, with_entry(record, "roll", entries_of(record)["roll"][:-80])
     )
 
@@ -283,7 +283,7 @@ async def test_a_record_has_exactly_the_chains_ballots(kinds: str, tmp_path: Pat
     record = await meeting.record()
     for shown in (cast[:-1], cast[1:], [*cast, extra], [*cast[:-1], again], [cast[1], cast[0], *cast[2:]], []):
         forged = with_entry(record, "ballots", b"".join(shown))
-        assert "the chain's log" in fault_in(tmp_path, meeting, forged)
+        assert "the chain's log" in error_in(tmp_path, meeting, forged)
 
 
 @pytest.mark.slow
@@ -304,13 +304,13 @@ async def test_no_part_of_a_record_can_be_swapped(tmp_path: Path) -> None:
         ("decryptions", "the decryptions are not"),
         (name, "is not the chain's"),
     ):
-        assert words in fault_in(tmp_path, meeting, with_entry(record, entry, theirs[entry]))
+        assert words in error_in(tmp_path, meeting, with_entry(record, entry, theirs[entry]))
     (setup, *rest), others = events_of(entries_of(record)[name]), events_of(theirs[name])
     mixed = [[setup_of(*[(others[0] if n == at else setup).texts[n] for n in range(3)]), *rest] for at in range(3)]
     cut = [[setup, *rest[:-1]], [setup, *rest[1:]], [setup], [setup, rest[1], rest[0], *rest[2:]], []]
     for events in (*mixed, *cut, [setup, *rest[:-1], others[-1]], [setup, *rest, Event("EndBallots")]):
         archive = b"".join(write_archive(meeting.stored.closes_at, events))
-        assert "archive" in fault_in(tmp_path, meeting, with_entry(record, name, archive))
+        assert "archive" in error_in(tmp_path, meeting, with_entry(record, name, archive))
 
 
 @cannot("any gateway", "pass off an old state as final")
@@ -323,7 +323,7 @@ async def test_an_old_record_is_never_valid(tmp_path: Path) -> None:
     meeting.node.mine(1_700_000_200)
     new = await meeting.record()
     assert [verify(tmp_path, record)["exit"] for record in (old, new)] == [3, 0]
-    assert fault_in(tmp_path, meeting, with_entry(old, "head.json", entries_of(new)["head.json"]))
+    assert error_in(tmp_path, meeting, with_entry(old, "head.json", entries_of(new)["head.json"]))
 
 
 @cannot("any gateway", "make `election encrypt --genesis` use a key of its own")
@@ -351,8 +351,8 @@ async def test_a_tracker_finds_only_its_own_ballot(kinds: str, tmp_path: Path) -
     meeting.vote(*[YES] * 5)
     dropped = meeting.ballot(5, YES)
     meeting.finish()
-    fault = fault_in(tmp_path, meeting, await meeting.record(), "--tracker", meeting.tracker(dropped))
-    assert "no ballot has the tracker" in fault
+    error = error_in(tmp_path, meeting, await meeting.record(), "--tracker", meeting.tracker(dropped))
+    assert "no ballot has the tracker" in error
 
 
 # --- trustees ----------------------------------------------------------------------------------------------------
@@ -451,9 +451,9 @@ async def test_sealed_blocks_do_not_make_a_false_ballot_valid(
         patch.setattr(roll, "weight_of", lambda *_: 1)
         assert meeting.cast(false) == [Outcome.ACCEPTED]
     words = {"forged": "signature", "repeated": "repeats", "unlisted": "may not vote"}[attack]
-    fault = fault_in(tmp_path, meeting, await meeting.record())
-    assert fault.startswith("ballot 2")
-    assert words in fault
+    error = error_in(tmp_path, meeting, await meeting.record())
+    assert error.startswith("ballot 2")
+    assert words in error
 
 
 @cannot("a quorum of validators", "make a valid record with false sums")
@@ -467,7 +467,7 @@ async def test_sealed_blocks_do_not_make_false_sums_valid(
         contract_ballots._BallotBox, "_add_encrypted" if kinds == "secret" else "_add_plain", lambda *_: None
     )
     assert meeting.cast(meeting.ballot(1, NO)) == [Outcome.ACCEPTED]
-    assert "not the sums" in fault_in(tmp_path, meeting, await meeting.record())
+    assert "not the sums" in error_in(tmp_path, meeting, await meeting.record())
 
 
 @pytest.mark.slow
@@ -485,7 +485,7 @@ async def test_sealed_blocks_do_not_make_a_false_count_valid(
     assert meeting.decrypt(1)
     meeting.do("count", [2, 3, 2, 0, 3, 2])
     words = "trustee 1: the decryption factors do not match" if forges else "do not give the counts"
-    assert words in fault_in(tmp_path, meeting, await meeting.record())
+    assert words in error_in(tmp_path, meeting, await meeting.record())
 
 
 # --- time, room and organisers -----------------------------------------------------------------------------------
@@ -651,4 +651,4 @@ async def test_trustees_who_agree_on_other_ballots_make_no_valid_record(tmp_path
         ranking.upload(trustee)
     ranking.attest()
     assert ranking.stored.flags & storage.Flag.COUNTED
-    assert "0 valid shuffles" in fault_in(tmp_path, ranking, await ranking.record())
+    assert "0 valid shuffles" in error_in(tmp_path, ranking, await ranking.record())

@@ -99,18 +99,18 @@ def test_validity_of_random_and_torsion_points_matches_libsodium() -> None:
 # --- ballots -----------------------------------------------------------------------------------------------------
 
 
-def faults_one_by_one(found: BallotForm, packed: list[bytes]) -> dict[int, str]:
-    faults = {}
+def errors_one_by_one(found: BallotForm, packed: list[bytes]) -> dict[int, str]:
+    errors = {}
     for place, one in enumerate(packed):
         try:
             check_packed(found, one)
-        except InvalidBallot as fault:
-            faults[place] = str(fault)
-    return faults
+        except InvalidBallot as error:
+            errors[place] = str(error)
+    return errors
 
 
-def faults_together(found: BallotForm, packed: list[bytes]) -> dict[int, str]:
-    return {place: str(fault) for place, fault in check_all_packed(found, packed)}
+def errors_together(found: BallotForm, packed: list[bytes]) -> dict[int, str]:
+    return {place: str(error) for place, error in check_all_packed(found, packed)}
 
 
 @pytest.mark.slow
@@ -126,13 +126,13 @@ def test_batch_check_accepts_valid_ballots_and_locates_invalid_ones(
     chosen = (st.integers(low, asked.max).map(range) | st.just(range(0 if blank else low))).map(asked.marks_of)
     packed = [encrypt_and_pack(found, voter, data.draw(chosen), draws(voter)) for voter in range(1, count + 1)]
     assert batch._verify_batch(found, packed)
-    assert faults_together(found, packed) == {}
+    assert errors_together(found, packed) == {}
     place, at = data.draw(st.integers(0, count - 1)), data.draw(st.integers(0, len(packed[0]) - 1))
     spoiled = bytearray(packed[place])
     spoiled[at] ^= data.draw(st.integers(1, 255))
     packed[place] = bytes(spoiled)
-    assert faults_together(found, packed) == faults_one_by_one(found, packed)
-    assert list(faults_together(found, packed)) == [place]
+    assert errors_together(found, packed) == errors_one_by_one(found, packed)
+    assert list(errors_together(found, packed)) == [place]
 
 
 def honest(found: BallotForm) -> bytes:
@@ -197,10 +197,10 @@ def test_forged_ballots_are_refused_even_if_their_errors_cancel_out(make: Callab
     found = election()
     packed = [honest(found) for _ in range(8)]
     packed[2], packed[5] = make(found), make(found)
-    expected = faults_one_by_one(found, packed)
+    expected = errors_one_by_one(found, packed)
     assert list(expected) == [2, 5]
     assert not batch._verify_batch(found, packed)
-    assert faults_together(found, packed) == expected
+    assert errors_together(found, packed) == expected
 
 
 @pytest.mark.parametrize("numbers", [(5, 7, ORDER - 12), (5, 7, 9, 1, 2, 3, 4, 0)])
@@ -211,17 +211,17 @@ def test_batch_check_accepts_the_identity_point_where_libsodium_does(numbers: tu
     points = packed[0][: 32 * shape_of(found).points]
     assert group.IDENTITY in [points[at : at + 32] for at in range(0, len(points), 32)]
     assert batch._verify_batch(found, packed)
-    assert faults_one_by_one(found, packed) == {}
+    assert errors_one_by_one(found, packed) == {}
 
 
 def test_first_invalid_ballot_is_reported_before_the_rest_are_checked(monkeypatch: pytest.MonkeyPatch) -> None:
     found = election()
     packed = [honest(found)[:-32] + word(5)] * 32
-    faults = check_all_packed(found, packed)
-    assert next(faults)[0] == 0
+    errors = check_all_packed(found, packed)
+    assert next(errors)[0] == 0
     monkeypatch.setattr(batch, "check_packed", None)
     with pytest.raises(TypeError):  # `check_packed` is called only now, for the second ballot
-        next(faults)
+        next(errors)
 
 
 @settings(max_examples=10, deadline=None)
@@ -248,7 +248,7 @@ def test_sums_of_verified_batches_come_from_the_cache(monkeypatch: pytest.Monkey
     points = [one[32 : 32 * 7] for one in packed]
     start = [ballots.Ciphertext(group.GENERATOR, found.key)] * 3
     expected = batch.add_to_sums(start, points)
-    assert faults_together(found, packed) == {}
+    assert errors_together(found, packed) == {}
     monkeypatch.setattr(batch, "add_up", None)
     assert batch.add_to_sums(start, points) == expected
     for sums, others in ((start, points[1:]), (start * 2, list(map(bytes.__add__, points[::2], points[1::2])))):
@@ -276,7 +276,7 @@ def test_batch_check_falls_back_to_libsodium_when_memory_is_short(monkeypatch: p
     monkeypatch.setattr(edwards, "_idle", [])
     monkeypatch.setattr(edwards, "_Instance", None)
     assert not batch._verify_batch(found, packed)
-    assert faults_together(found, packed) == {}
+    assert errors_together(found, packed) == {}
     assert batch.add_to_sums([ballots.Ciphertext(group.GENERATOR, found.key)] * 3, points) == sums
 
 

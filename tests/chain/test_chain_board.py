@@ -178,9 +178,9 @@ def test_a_copied_ranking_makes_its_transaction_invalid(count: int) -> None:
     chain = RankedChain()
     *good, forged = [chain.packed(voter) for voter in range(1, count + 1)]
     assert chain.put([*good, forged[:32] + chain.packed(99)[32:96] + forged[96:]]) == []
-    ((_, fault),) = chain.dropped
-    assert isinstance(fault, InvalidTransaction)
-    assert "invalid secret ballot" in str(fault)
+    ((_, error),) = chain.dropped
+    assert isinstance(error, InvalidTransaction)
+    assert "invalid secret ballot" in str(error)
 
 
 def test_an_election_is_due_from_its_fifth_voter_until_it_is_counted_or_cancelled() -> None:

@@ -128,7 +128,7 @@ def test_ballot_json_may_have_any_whitespace_and_field_order() -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "fault"),
+    ("change", "error"),
     [
         ({"election_uuid": "another"}, "the ballot is for another election"),
         ({"election_hash": "abc"}, "exact text in 'encryption'"),
@@ -138,12 +138,12 @@ def test_ballot_json_may_have_any_whitespace_and_field_order() -> None:
         ({"answers": []}, "not a Belenios ballot"),
     ],
 )
-def test_malformed_ballot_json_gets_a_specific_error(change: dict[str, Any], fault: str) -> None:
+def test_malformed_ballot_json_gets_a_specific_error(change: dict[str, Any], error: str) -> None:
     found = election()
     document = json.loads(ballot_text(found, encrypt_ballot(found, 5, [1], draws(1))))
     if "signature" in change:
         change = {"signature": document["signature"] | change["signature"]}
-    with pytest.raises(InvalidBallot, match=fault):
+    with pytest.raises(InvalidBallot, match=error):
         read_ballot_leniently(found, json.dumps(document | change))
 
 
@@ -154,8 +154,8 @@ def test_packed_ballot_is_accepted_in_base64() -> None:
     written = base64.b64encode(packed).decode()
     assert decode_packed(found, written + "\n") == packed
     assert decode_packed(found, "\ufeff" + ballot_text(found, ballot)) is None
-    for bad, fault in ((written[:-4], "bytes, expected"), (written[1:], "in Base64"), ("é", "in Base64")):
-        with pytest.raises(InvalidBallot, match=fault):
+    for bad, error in ((written[:-4], "bytes, expected"), (written[1:], "in Base64"), ("é", "in Base64")):
+        with pytest.raises(InvalidBallot, match=error):
             decode_packed(found, bad)
 
 

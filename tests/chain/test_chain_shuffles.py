@@ -185,8 +185,8 @@ def test_a_forged_factor_that_belenios_accepts_fails_the_second_proof() -> None:
     data[-64:] = b"".join(
         n.to_bytes(32, "little") for n in group.prove_knowledge(prefix, share, draw, [GENERATOR, folded])
     )
-    ((_, fault),) = post(count, 1, bytes(data)).refused
-    assert "do not match the trustee's key" in fault
+    ((_, error),) = post(count, 1, bytes(data)).refused
+    assert "do not match the trustee's key" in error
 
 
 def test_only_the_next_step_of_a_new_trustee_is_wanted() -> None:

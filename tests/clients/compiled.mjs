@@ -12,8 +12,8 @@ const input = {
 };
 const find = (path) => ({ contents: readFileSync(require.resolve(path), "utf8") });
 const output = JSON.parse(solc.compile(JSON.stringify(input), { import: find }));
-const faults = (output.errors ?? []).filter((fault) => fault.severity === "error");
-if (faults.length) throw new Error(faults.map((fault) => fault.formattedMessage).join("\n"));
+const errors = (output.errors ?? []).filter((error) => error.severity === "error");
+if (errors.length) throw new Error(errors.map((error) => error.formattedMessage).join("\n"));
 
 const pick = (name) => ({
   abi: output.contracts[`${name}.sol`][name].abi,

@@ -82,7 +82,7 @@ async def test_recount_leaves_out_validators_that_name_other_blocks(network: Net
         for proxy in network.proxies:
             proxy.tamper = forge_empty_blocks
         assert (await audit(api))["valid"]
-        await until(lambda: gateway.auditor.whole_chain.fault, "the check of the whole chain fails", 30)
+        await until(lambda: gateway.auditor.whole_chain.error, "the check of the whole chain fails", 30)
         assert gateway.auditor.whole_chain.walk.head.number == 0
         for proxy in network.proxies:
             proxy.tamper = skip

@@ -64,7 +64,7 @@ async def test_sums_roll_and_last_ballots_are_proven_and_recounted(kind: str) ->
         }
         for name, told in lies.items():
             await (audit := auditor.start(election, told)).done.wait()
-            assert (audit.status, audit.fault) == ("complete", name and f"failed checks: {name}")
+            assert (audit.status, audit.error) == ("complete", name and f"failed checks: {name}")
             assert (audit.sums, audit.ballots, audit.result) == (sums, 5, tally.result(election.definition))
 
 

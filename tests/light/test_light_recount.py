@@ -45,15 +45,15 @@ def test_the_sums_are_those_of_one_unpartitioned_count(seed: int) -> None:
     )
     assert recount.sums() == plain.sums(recount.paper.definition, weights.__getitem__)
     recount.add_roll([(key, 0) for key in weights if key not in plain])
-    assert not recount.has_faults
+    assert not recount.has_errors
     recount.add_roll([(log[0].nullifier, 0)])
-    assert recount.has_faults, "a voter was revoked after voting"
+    assert recount.has_errors, "a voter was revoked after voting"
 
 
 def test_a_forbidden_second_ballot_is_found() -> None:
     recount = new_recount()
     recount.add_ballots(enumerate(ballots(random.Random(0), [*range(200), 7], ranks=False)))
-    assert (recount.sums().voters, recount.has_faults) == (200, True)
+    assert (recount.sums().voters, recount.has_errors) == (200, True)
 
 
 @pytest.mark.slow

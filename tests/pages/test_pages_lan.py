@@ -55,17 +55,17 @@ def vote(lan: Cluster) -> dict[str, Any]:
     return found
 
 
-def accessibility_faults(page: Page) -> list[str]:
-    """The accessibility faults that axe-core finds on a page. Skips the test if axe-core is not installed."""
+def accessibility_errors(page: Page) -> list[str]:
+    """The accessibility errors that axe-core finds on a page. Skips the test if axe-core is not installed."""
     if not AXE.exists():
         pytest.skip("NOT RUN: `make test-clients` installs axe-core")
     return axe_findings(page)
 
 
 def check_accessible(page: Page) -> None:
-    """The page has no accessibility faults, and is not wider than a phone."""
+    """The page has no accessibility errors, and is not wider than a phone."""
     assert page.evaluate("document.documentElement.scrollWidth") <= PHONE["width"], page.url
-    assert accessibility_faults(page) == [], page.url
+    assert accessibility_errors(page) == [], page.url
 
 
 def test_pages_pass_the_accessibility_check(
@@ -139,7 +139,7 @@ def test_node_serves_its_own_status_page(lan: Cluster, open_page: OpenPage) -> N
 
     page.route("**/*", still)
     page.reload()
-    assert accessibility_faults(page) == []
+    assert accessibility_errors(page) == []
 
 
 def test_viewing_an_anchor_needs_no_api_key_but_retrying_it_does(

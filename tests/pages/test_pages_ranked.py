@@ -206,18 +206,18 @@ def test_the_form_refuses_what_cannot_be_ranked_in_secret(network: Cluster, open
     form = open_page(f"{network.gateway_url}/elections/new")
     enter_meeting(form)
 
-    def faults() -> str:
+    def errors() -> str:
         found: str = form.evaluate(
             "[...document.querySelectorAll(':invalid:not([form=copy])')].map((one) => one.validationMessage).join('')"
         )
         return found
 
-    assert faults() == ""
+    assert errors() == ""
     form.get_by_label("Names, one on each line").fill("Ann Lee, 3")
     form.get_by_label("Codes", exact=True).fill("3334")
-    assert "Ann Lee has 3 votes" in faults()
-    assert "at most 3,333 voters" in faults()
+    assert "Ann Lee has 3 votes" in errors()
+    assert "at most 3,333 voters" in errors()
     form.get_by_label("Secret", exact=True).uncheck()
-    assert faults() == ""
+    assert errors() == ""
     fill_question(item(form, 1), CHAIR, [f"Option no. {number}" for number in range(31)])
-    assert faults() == "At most 30 options can be ranked or scored, and there are 31."
+    assert errors() == "At most 30 options can be ranked or scored, and there are 31."

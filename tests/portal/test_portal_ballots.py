@@ -168,16 +168,16 @@ def test_percentages_are_rounded_as_the_chain_rounds_them() -> None:
 
 
 @pytest.mark.parametrize(
-    ("revote", "times", "weight", "fault"),
+    ("revote", "times", "weight", "error"),
     [(False, (1, 2), 1, "may not replace"), (True, (2, 2), 1, "may not replace"), (True, (1,), 0, "not on the roll")],
 )
 def test_the_recount_refuses_a_ballot_that_breaks_the_rules(
-    revote: bool, times: tuple[int, ...], weight: int, fault: str
+    revote: bool, times: tuple[int, ...], weight: int, error: str
 ) -> None:
     definition = Definition("uuid", "T", (Question("Q", (Option("A"),)),), roll=True, revote=revote)
     job = {"job": "recount", "definition": write_definition(definition).decode()}
     leaves = [leaf(bytes(32), cast_at, KIND_OPEN, b"\x01") for cast_at in times]
-    assert fault in run(job | {"leaves": leaves, "entries": [{"credential": "0" * 64, "weight": weight}]})[0]["refused"]
+    assert error in run(job | {"leaves": leaves, "entries": [{"credential": "0" * 64, "weight": weight}]})[0]["refused"]
 
 
 def test_each_difference_between_the_roll_and_the_table_is_named() -> None:

@@ -44,7 +44,7 @@ class Site:
     def __init__(self, disk: Disk, cluster: Cluster) -> None:
         self.disk, self.cluster = disk, cluster
         self._network, self._table = require(cluster.data_dir), ProcessTable(cluster.data_dir)
-        self._faults: list[str] = []
+        self._errors: list[str] = []
 
     def run(self, script: Callable[[], None]) -> list[str]:
         """Run `script` while ballots and anchors arrive. Returns each promise that was broken."""
@@ -60,7 +60,7 @@ class Site:
             result = asyncio.run(chaos.run(disturb, Plan(seed=1, duration_s=0, rate=30), clients=6, waits_s=(0, 0, 1)))
         finally:
             stop_all(self._table, self._network)
-        return [*self._faults, *map(str, result.violations), *ALARM.findall(self.logs())]
+        return [*self._errors, *map(str, result.violations), *ALARM.findall(self.logs())]
 
     def logs(self) -> str:
         return "".join(self._table.log_file(name).read_text() for name in ALL)
@@ -84,7 +84,7 @@ class Site:
                 copy = shutil.copytree(self.cluster.data_dir / name / "chain", Path(folder, "chain"))
                 with closing(LevelDB(copy)) as database:
                     if height >= 0 and Store(database).header(height) is None:
-                        self._faults.append(f"{name} has lost block {height}, which it had shown")
+                        self._errors.append(f"{name} has lost block {height}, which it had shown")
 
     def start(self, names: Sequence[str]) -> None:
         for name in names:
@@ -179,7 +179,7 @@ def test_cuts_at_random_while_pruning_and_during_a_count(site: Site) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("paths", "script", "fault"),
+    ("paths", "script", "error"),
     [
         (JOURNAL, Site.cut_gateway_in_outage, "acknowledged"),
         (GUARD, Site.cut_one_validator, "lost or out of date"),
@@ -187,6 +187,6 @@ def test_cuts_at_random_while_pruning_and_during_a_count(site: Site) -> None:
     ],
     ids=["journal", "guard", "LevelDB"],
 )
-def test_a_missing_sync_is_caught(site: Site, paths: str, script: Callable[[Site], None], fault: str) -> None:
+def test_a_missing_sync_is_caught(site: Site, paths: str, script: Callable[[Site], None], error: str) -> None:
     site.disk.ask("ignore", paths)
-    assert fault in "\n".join(site.run(lambda: script(site)))
+    assert error in "\n".join(site.run(lambda: script(site)))

@@ -13,7 +13,7 @@ from chain.secret.packed import check_and_pack, shape_of, unpack_ballot
 from tests.support.belenios import events_of, sample_bytes, sample_document, sample_names
 from tests.support.meeting import verify
 
-FAULTS = {
+ERRORS = {
     "false-ranked-proof": "ranked or scored",
     "false-shuffle": "proof of the shuffle",
     "unshuffled": "before the end of their shuffles",
@@ -45,7 +45,7 @@ def test_several_questions_weights_and_second_ballots_get_their_verdicts(name: s
     verdict = verify(tmp_path, archive)
     assert verdict["valid"] is False
     assert verdict["exit"] == case["exit"]
-    assert FAULTS.get(name, "") in (verdict["fault"] or "")
+    assert ERRORS.get(name, "") in (verdict["fault"] or "")
     if case["exit"] == 3:
         assert "decryption unproven" in verdict["not_shown"][0]
     if case["holds"] and "rows" in verdict:

@@ -23,7 +23,7 @@ eth_abi.abi.decode = functools.partial(eth_abi.abi.decode, strict=False)
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("command", "fault", "advice"),
+    ("command", "error", "advice"),
     [
         *((command, OLD_PYNACL, "PyNaCl 1.6.2") for command in ("node", "gateway", "election", "inspect")),
         ("node", LENIENT_ETH_ABI, "eth-abi 5.2"),
@@ -31,8 +31,8 @@ eth_abi.abi.decode = functools.partial(eth_abi.abi.decode, strict=False)
     ],
     ids=["node", "gateway", "election", "inspect", "eth-abi", "secp256k1"],
 )
-def test_a_command_refuses_to_start_with_an_unfit_library(command: str, fault: str, advice: str) -> None:
-    program = f"{fault}\nimport sys, psephos.cli\nsys.exit(psephos.cli.main([{command!r}, '--help']))"
+def test_a_command_refuses_to_start_with_an_unfit_library(command: str, error: str, advice: str) -> None:
+    program = f"{error}\nimport sys, psephos.cli\nsys.exit(psephos.cli.main([{command!r}, '--help']))"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode == 1
     assert done.stderr.startswith("psephos: the installed ")

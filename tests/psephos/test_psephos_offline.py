@@ -72,17 +72,17 @@ def test_a_pruned_node_may_lack_old_states_and_nothing_else(chain: Chain) -> Non
     assert len(list(chain.database.scan(keyspace.TRIE_NODE, b"o"))) < before
     after = len(list(chain.database.scan(keyspace.TRIE_NODE, b"o")))
     verdict = checked(chain)
-    assert (verdict.faults, verdict.oldest_state, verdict.forgotten) == ([], 4, before - after)
+    assert (verdict.errors, verdict.oldest_state, verdict.forgotten) == ([], 4, before - after)
     chain.database.write({keyspace.TRIE_NODE + number(1): b"forged"})
-    assert checked(chain).faults == [f"state: key 0x{number(1).hex()} is stored, but no block creates it"]
+    assert checked(chain).errors == [f"state: key 0x{number(1).hex()} is stored, but no block creates it"]
 
 
 def test_incomplete_retained_state_of_a_pruned_node_is_a_fault(chain: Chain) -> None:
     prune(chain.database, chain.ledger, 2)
     root = chain.ledger.head.state_root
     chain.database.delete([keyspace.TRIE_NODE + root])
-    (fault,) = checked(chain).faults
-    assert fault.startswith("states from height 4 on: a state that must be kept is incomplete")
+    (error,) = checked(chain).errors
+    assert error.startswith("states from height 4 on: a state that must be kept is incomplete")
 
 
 def test_inspect_reports_which_pruned_states_were_not_compared(
@@ -145,7 +145,7 @@ def _a_lower_head(_database: LevelDB) -> dict[bytes, bytes]:
 
 
 @pytest.mark.parametrize(
-    ("tamper", "fault"),
+    ("tamper", "error"),
     [
         (_another_certificate, "block 3:"),
         (_another_ballot, "block 3:"),
@@ -157,21 +157,21 @@ def _a_lower_head(_database: LevelDB) -> dict[bytes, bytes]:
     ],
 )
 def test_tampered_database_fails_verification(
-    chain: Chain, tamper: Callable[[LevelDB], dict[bytes, bytes]], fault: str
+    chain: Chain, tamper: Callable[[LevelDB], dict[bytes, bytes]], error: str
 ) -> None:
     chain.database.write(tamper(chain.database))
     verdict = checked(chain)
     assert not verdict.is_intact
-    assert any(fault in found for found in verdict.faults), verdict.faults
+    assert any(error in found for found in verdict.errors), verdict.errors
 
 
 def test_tally_that_differs_from_its_ballots_is_a_fault(chain: Chain, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node and the re-execution share the faulty `read_sums`, so only an independent recount finds the error."""
     real = storage.read_sums
     monkeypatch.setattr(storage, "read_sums", lambda *found: real(*found)._replace(marks=(2, 0, 0)))
-    fault = checked(chain).faults[0]
-    assert "tally is Sums(marks=(2, 0, 0)" in fault
-    assert "add up to Sums(marks=(1, 0, 1)" in fault
+    error = checked(chain).errors[0]
+    assert "tally is Sums(marks=(2, 0, 0)" in error
+    assert "add up to Sums(marks=(1, 0, 1)" in error
 
 
 @pytest.mark.slow

@@ -27,9 +27,9 @@ def main() -> int:
     outcomes: Counter[str] = Counter()
     for test, line in zip(tests, said, strict=True):
         expected = json.loads(line) | {"indexes": {"data": 0, "gas": 0, "value": 0}}
-        outcomes[fault := check(Case(test["name"], test, expected))] += 1
-        if fault:
-            sys.stdout.write(f"{test['name']}: {fault}\n")
+        outcomes[error := check(Case(test["name"], test, expected))] += 1
+        if error:
+            sys.stdout.write(f"{test['name']}: {error}\n")
     sys.stdout.write(f"{outcomes['']} of {len(tests)} random contracts do what the specification says\n")
     return int(outcomes[""] < len(tests))
 

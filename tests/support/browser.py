@@ -17,7 +17,7 @@ OpenPage = Callable[..., Page]
 
 
 def axe_findings(page: Page) -> list[str]:
-    """The accessibility faults that axe-core finds. The page needs `bypass_csp`; `make test-clients` installs `AXE`."""
+    """The accessibility errors that axe-core finds. The page needs `bypass_csp`; `make test-clients` installs `AXE`."""
     page.add_script_tag(path=AXE)
     found: list[str] = page.evaluate(RUN_AXE)
     return found

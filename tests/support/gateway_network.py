@@ -153,8 +153,8 @@ class OpenApiChecker:
             schema = replies[status]["content"][media_type]["schema"]
             whole = {"allOf": [schema], "components": self._document["components"]}
             self._validators[key] = jsonschema_rs.Draft202012Validator(whole)
-        faults = [str(fault) for fault in self._validators[key].iter_errors(response.json())]
-        assert not faults, f"{method} {path} {status}: {faults} in {response.text[:500]}"
+        errors = [str(error) for error in self._validators[key].iter_errors(response.json())]
+        assert not errors, f"{method} {path} {status}: {errors} in {response.text[:500]}"
 
 
 @cache

@@ -74,14 +74,14 @@ class Retries:
         ]
         refused = [batch for batch, is_refused in self.only_refused.items() if is_refused]
         unwanted = [key.record_id(record_name(RETRIES, batch, place)) for batch in refused for place in range(SIZE)]
-        faults = []
+        errors = []
         for name, stored in disks.items():
             if wrong := sum(stored[one] != 1 for one in wanted):
-                faults.append(f"{name} lacks {wrong} acknowledged ballots, or has them twice")
+                errors.append(f"{name} lacks {wrong} acknowledged ballots, or has them twice")
             if kept := sum(one in stored for one in unwanted):
-                faults.append(f"{name} has {kept} refused ballots")
+                errors.append(f"{name} has {kept} refused ballots")
         found = f"{len(wanted):,} acknowledged and {len(unwanted):,} refused, on {len(disks)} disks"
-        return EXACT, "; ".join(faults) or found, bool(disks) and not faults
+        return EXACT, "; ".join(errors) or found, bool(disks) and not errors
 
     def goals(self, key: ElectionKey, disks: Mapping[str, Counter[bytes]]) -> list[Goal]:
         """Each goal, what was found, and whether that meets it."""

@@ -85,7 +85,7 @@ export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms))
 /**
  * Repeat an idempotent POST until its result is final, and return the response. Throws Refusal if it is refused.
  * @param {string} path @param {object} body
- * @param {(fault: Refusal | null) => void} waits - A callback that runs before each retry. It receives the error,
+ * @param {(error: Refusal | null) => void} waits - A callback that runs before each retry. It receives the error,
  *   or null if the gateway has stored the request and the result is still pending.
  * @returns {Promise<any>}
  */

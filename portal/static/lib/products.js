@@ -84,7 +84,7 @@ export function productsOf(rows, reading) {
 }
 
 /**
- * The rows of a text for each delimiter that splits it without a fault; at last, its whole lines.
+ * The rows of a text for each delimiter that splits it without an error; at last, its whole lines.
  * @param {string} text
  */
 function* tablesIn(text) {

@@ -9,7 +9,7 @@ import { h, prose } from './dom.js'
  * @property {string} rule how to answer, in words
  * @property {HTMLElement[]} rows one for each option
  * @property {() => number[]} answer the numbers of the chosen options; or the rank or score of each option
- * @property {(answer: number[]) => string} faultOf why an answer that is not empty breaks the rule, or ""
+ * @property {(answer: number[]) => string} errorOf why an answer that is not empty breaks the rule, or ""
  * @property {HTMLElement} [status] says what has been entered so far
  */
 
@@ -84,7 +84,7 @@ function chooseControls(text, { options, min, max }, name, type) {
       h('label', { class: 'choice' }, boxes[i], h('span', { dir: 'auto' }, option.name)),
     ),
     answer: () => boxes.flatMap((box, i) => (box.checked ? [i] : [])),
-    faultOf: ({ length }) => (length < min || length > max ? `${rule} ${text('chosen', { count: length })}` : ''),
+    errorOf: ({ length }) => (length < min || length > max ? `${rule} ${text('chosen', { count: length })}` : ''),
   }
 }
 
@@ -110,7 +110,7 @@ function rankControls(text, question) {
   const given = () => lists.map((list) => Number(list.value)),
     answer = () => withoutGaps(given())
   const status = h('p', { class: 'soft order', role: 'status' })
-  function faultOf() {
+  function errorOf() {
     const twice = method === 'stv' && given().find((rank, i, all) => rank && all.indexOf(rank) < i)
     return twice ? text('rank_twice', { rank: twice }) : ''
   }
@@ -123,7 +123,7 @@ function rankControls(text, question) {
   function onchange() {
     const lines = rankLines(question, answer())
     status.replaceChildren(
-      ...(faultOf() ? [h('span', { class: 'bad' }, faultOf())] : lines.flatMap((line) => [h('bdi', {}, line), ' '])),
+      ...(errorOf() ? [h('span', { class: 'bad' }, errorOf())] : lines.flatMap((line) => [h('bdi', {}, line), ' '])),
     )
   }
   const rule = [
@@ -135,7 +135,7 @@ function rankControls(text, question) {
   return {
     rule: rule.join(' '),
     answer,
-    faultOf,
+    errorOf,
     status,
     rows: options.map(({ name }, i) =>
       h('div', { class: 'choice rank', onchange }, lists[i], h('span', { dir: 'auto', onclick: () => tap(i) }, name)),
@@ -169,7 +169,7 @@ function scoreControls(text, { options, max }, name) {
   return {
     rule: text('score', { max }),
     rows,
-    faultOf: () => '',
+    errorOf: () => '',
     answer: () => rows.map((row) => Number(row.querySelector(':checked')?.getAttribute('value'))),
   }
 }
@@ -184,13 +184,13 @@ export function questionBox(text, question, at, isTitled) {
     name = `answer-${at}`
   const type = isChoice && max === 1 && min === 1 ? 'radio' : 'checkbox',
     none = h('input', { type, name })
-  const { rule, rows, answer, faultOf, status } = isChoice
+  const { rule, rows, answer, errorOf, status } = isChoice
     ? chooseControls(text, question, name, type)
     : question.type === 'rank'
       ? rankControls(text, question)
       : scoreControls(text, question, name)
   const described = rows.map((row, i) => h('div', {}, row, prose(options[i].description)))
-  const fault = h('p', { class: 'bad', role: 'alert', hidden: true }),
+  const errorLine = h('p', { class: 'bad', role: 'alert', hidden: true }),
     isLegend = isChoice && !isTitled
   const element = h(
     'fieldset',
@@ -201,17 +201,17 @@ export function questionBox(text, question, at, isTitled) {
     question.random_order ? shuffled(described) : described,
     (question.blank || !isChoice) && h('label', { class: 'choice' }, none, h('em', {}, text('blank'))),
     status,
-    fault,
+    errorLine,
   )
   element.addEventListener('change', () => {
-    fault.hidden = true
+    errorLine.hidden = true
   })
   function read() {
     const given = answer()
-    if (!isEmpty(question, given)) fault.textContent = none.checked ? text('blank_alone') : faultOf(given)
-    else fault.textContent = none.checked || (isChoice && min === 0) ? '' : text('none_chosen')
-    fault.hidden = !fault.textContent
-    return fault.hidden ? given : null
+    if (!isEmpty(question, given)) errorLine.textContent = none.checked ? text('blank_alone') : errorOf(given)
+    else errorLine.textContent = none.checked || (isChoice && min === 0) ? '' : text('none_chosen')
+    errorLine.hidden = !errorLine.textContent
+    return errorLine.hidden ? given : null
   }
   return { element, read }
 }

@@ -23,10 +23,10 @@ export const networkMark = ({ genesis_hash: hash }) => hash.slice(0, 18)
 
 /** Repeat an organiser's request until its result is final. @param {string} path @param {object} body */
 export const sent = (path, body) =>
-  settle(path, body, (fault) =>
+  settle(path, body, (error) =>
     tell(
       'warn',
-      fault?.message ?? 'The network has not confirmed this yet.',
+      error?.message ?? 'The network has not confirmed this yet.',
       'Nothing is lost. Please keep this page open: it goes on by itself.',
     ),
   )

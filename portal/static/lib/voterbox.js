@@ -46,8 +46,8 @@ const refuse = (words) => show('understood', h('p', { class: 'notice bad', role:
  */
 export function voterBox(box) {
   const file = /** @type {HTMLInputElement} */ (byId('roll-file'))
-  /** @type {{ text: string, voters: Voter[], warnings: string[], fault: string }} */
-  let read = { text: '', voters: [], warnings: [], fault: '' }
+  /** @type {{ text: string, voters: Voter[], warnings: string[], error: string }} */
+  let read = { text: '', voters: [], warnings: [], error: '' }
   file.addEventListener('change', async () => {
     if (!file.files?.length) return
     const text = textOf(new Uint8Array(await file.files[0].arrayBuffer()))
@@ -58,13 +58,13 @@ export function voterBox(box) {
   })
   return () => {
     if (box.value === read.text) return read
-    read = { text: box.value, voters: [], warnings: [], fault: '' }
+    read = { text: box.value, voters: [], warnings: [], error: '' }
     try {
       read = { ...read, ...readVoters(read.text) }
       show('understood', listWarnings(read.warnings), ...understood(read.voters)).hidden = !read.voters.length
     } catch (error) {
-      read.fault = /** @type {Error} */ (error).message
-      refuse(read.fault)
+      read.error = /** @type {Error} */ (error).message
+      refuse(read.error)
     }
     return read
   }

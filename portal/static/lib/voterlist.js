@@ -27,7 +27,7 @@ const BETWEEN_ADDRESSES = /[ <>,;"]+/
 /** @param {number} line @param {string} words */
 const atLine = (line, words) => `Line ${line}: ${words}.`
 /** @param {number} line @param {string} words */
-const fault = (line, words) => new Error(atLine(line, words))
+const errorAt = (line, words) => new Error(atLine(line, words))
 
 /** A text that is equal for names that differ only in case, spaces or encoding. @param {string} name */
 export const nameKey = (name) => name.normalize('NFKC').toLowerCase().trim().replace(/\s+/g, ' ')
@@ -36,8 +36,8 @@ export const nameKey = (name) => name.normalize('NFKC').toLowerCase().trim().rep
 function columnsOf(line, head) {
   const columns = head.map((cell) => COLUMNS.get(cell.toLowerCase()) ?? cell.toLowerCase()),
     twice = columns.find((one, at) => one && columns.includes(one, at + 1))
-  if (!columns.includes('name')) throw fault(line, `this heading has no column 'name'. ${NAME_COLUMNS}`)
-  if (twice) throw fault(line, `two columns give the ${twice}. Rename one`)
+  if (!columns.includes('name')) throw errorAt(line, `this heading has no column 'name'. ${NAME_COLUMNS}`)
+  if (twice) throw errorAt(line, `two columns give the ${twice}. Rename one`)
   return columns
 }
 
@@ -48,7 +48,7 @@ function* typedLines(text, skipped) {
     for (const { line, cells } of csvLines(typed, at + 1)) {
       if (delimiterOf(typed) === ',' && !typed.includes('"')) {
         const number = /\d+(,\d{3})+/.exec(typed)
-        if (number) throw fault(line, `'${number[0]}' is unclear. Write a weight like this: Ann Lee, 1500`)
+        if (number) throw errorAt(line, `'${number[0]}' is unclear. Write a weight like this: Ann Lee, 1500`)
         if (/^[^,]+, [^,\d@]+(,|$)/.test(typed) && /^(?!\p{Lowercase})\p{L}/u.test(cells[1]))
           cells.splice(0, 2, `${cells[0]}, ${cells[1]}`)
       }
@@ -74,7 +74,7 @@ export function readVoters(text) {
     const voter = voterOf(line, columns, cells, hasWeights && (isTable || cells.length > 1)),
       key = nameKey(voter.name)
     if (seen.has(key))
-      throw fault(line, `'${voter.name}' is in line ${seen.get(key)} too. Give two people different names`)
+      throw errorAt(line, `'${voter.name}' is in line ${seen.get(key)} too. Give two people different names`)
     seen.set(key, line)
     byLine.set(line, voter)
   }
@@ -87,15 +87,15 @@ export function readVoters(text) {
  * @returns {Voter} */
 function voterOf(line, columns, cells, needsWeight) {
   const stray = cells.find((cell, at) => cell && !columns[at])
-  if (stray) throw fault(line, `'${stray}' is in no column. Write weights without commas. ${NAME_COLUMNS}`)
+  if (stray) throw errorAt(line, `'${stray}' is in no column. Write weights without commas. ${NAME_COLUMNS}`)
   const { name, weight, ...more } = Object.fromEntries(
     columns.map((column, at) => [column, cells[at] ?? '']).filter(([column]) => column),
   )
-  if (!name) throw fault(line, 'the name is missing')
+  if (!name) throw errorAt(line, 'the name is missing')
   if (needsWeight && !weight)
-    throw fault(line, `the weight of '${name}' is empty. Write 1 for one vote, or remove the line`)
+    throw errorAt(line, `the weight of '${name}' is empty. Write 1 for one vote, or remove the line`)
   if (weight && (!/^[1-9]\d*$/.test(weight) || Number(weight) > WEIGHT_MAX))
-    throw fault(
+    throw errorAt(
       line,
       `the weight of '${name}' is '${weight}', expected plain digits without a leading zero, at ` +
         `most ${WEIGHT_MAX}. If it is no weight, name the columns in a first line, or put the name in quotes`,
@@ -109,7 +109,7 @@ function refuseUnreadNumbers(head, columns, voters) {
   for (const [at, column] of columns.entries()) {
     const cells = voters.map((one) => one.more?.[column] ?? '').filter((cell) => !NO_VALUE.test(nameKey(cell)))
     if (cells.length && cells.every((cell) => NUMBER.test(nameKey(cell))))
-      throw fault(
+      throw errorAt(
         head.line,
         `the column '${head.cells[at]}' holds only numbers, and no column gives weights. If these are ` +
           "the weights, head it 'votes'. If not, add a column 'votes' with a 1 for each voter",
@@ -126,7 +126,7 @@ function* totals(byLine) {
     const words = nameKey(name).split(BETWEEN_WORDS).filter(Boolean),
       isSum = line === last && byLine.size > 2 && 2 * weight === all
     if (isSum && words.some((word) => TOTAL.test(word)))
-      throw fault(line, `'${name}' is the total of the lines above, and no voter. Remove this line`)
+      throw errorAt(line, `'${name}' is the total of the lines above, and no voter. Remove this line`)
     if (isSum) yield atLine(line, `'${name}' has as many votes as all others together. If this is a total, remove it`)
     else if (words.length && words.every((word) => TOTAL.test(word)))
       yield atLine(line, `'${name}' is read as a voter. If this is a total, remove it`)

@@ -29,7 +29,7 @@ async function trusted() {
 async function check(files, genesis) {
   /** @type {HTMLLIElement[]} */
   const lines = []
-  let fault = ''
+  let errorText = ''
   /** @type {any[]} */
   const documents = []
   try {
@@ -42,8 +42,8 @@ async function check(files, genesis) {
     const tracker = /** @type {HTMLInputElement} */ (byId('tracker')).value.trim()
     if (tracker) lines.push(h('li', {}, checkTracker(documents, tracker)))
   } catch (error) {
-    fault = /** @type {Error} */ (error).message
-    lines.push(h('li', { class: 'bad' }, `${fault.charAt(0).toUpperCase()}${fault.slice(1)}.`))
+    errorText = /** @type {Error} */ (error).message
+    lines.push(h('li', { class: 'bad' }, `${errorText.charAt(0).toUpperCase()}${errorText.slice(1)}.`))
     if (documents.length < files.length)
       lines.push(
         h(
@@ -53,7 +53,7 @@ async function check(files, genesis) {
         ),
       )
   }
-  const [tone, verdict] = fault ? ['bad', 'Not valid'] : ['good', 'Valid']
+  const [tone, verdict] = errorText ? ['bad', 'Not valid'] : ['good', 'Valid']
   show(
     'verdict',
     h(
@@ -62,7 +62,7 @@ async function check(files, genesis) {
       h('h2', { class: 'verdict' }, verdict),
       h('p', {}, Array.from(files, ({ name }) => name).join(', ')),
       h('ol', { class: 'steps' }, lines),
-      !fault &&
+      !errorText &&
         documents.some((one) => (one.anchor ?? one).log?.of === 'anchors') &&
         h('p', {}, 'This alone does not prove who made the products: whoever may use a gateway can anchor any number.'),
     ),

@@ -74,8 +74,8 @@ async function tryVoting() {
   try {
     const { demoLink } = await import('../lib/demo.js')
     location.assign(
-      await demoLink((fault) =>
-        say('trying', `${fault?.message ?? 'The network has not confirmed this yet.'} This page goes on trying.`),
+      await demoLink((error) =>
+        say('trying', `${error?.message ?? 'The network has not confirmed this yet.'} This page goes on trying.`),
       ),
     )
     say('trying', 'Each time, you vote with a new code.')

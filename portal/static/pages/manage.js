@@ -60,7 +60,7 @@ let voted = new Set(),
  */
 function confirmed(question, consequence, label, change, fields = []) {
   const dialog = /** @type {HTMLDialogElement} */ (byId('dialog')),
-    fault = h('p', { class: 'bad', role: 'alert', hidden: true })
+    errorLine = h('p', { class: 'bad', role: 'alert', hidden: true })
   const key = h('input', { type: 'password', autocomplete: 'off' }),
     keyed = h('label', { class: 'field', hidden: true }, h('span', {}, 'API key'), key)
   async function onsubmit(/** @type {Event} */ event) {
@@ -75,9 +75,9 @@ function confirmed(question, consequence, label, change, fields = []) {
     } catch (error) {
       if (!(error instanceof Refusal)) throw error
       byId('notice').hidden = true
-      fault.hidden = false
+      errorLine.hidden = false
       keyed.hidden = !error.needsKey
-      fault.textContent =
+      errorLine.textContent =
         error.status === 401
           ? 'Enter the API key that the operator of this gateway gave you.'
           : `That did not work. ${error.message}`
@@ -94,7 +94,7 @@ function confirmed(question, consequence, label, change, fields = []) {
       h('h2', { id: 'asked' }, question),
       h('p', {}, consequence),
       fields.map(([name, input]) => h('label', { class: 'field' }, h('span', {}, name), input)),
-      fault,
+      errorLine,
       keyed,
       h(
         'p',

@@ -15,7 +15,7 @@ const field = (/** @type {string} */ id) => /** @type {HTMLInputElement} */ (byI
 const list = { text: '', isWestern: false, rows: [], products: null }
 
 /**
- * Run a step of reading the file, and show its fault instead of the products.
+ * Run a step of reading the file, and show its error instead of the products.
  * @param {() => void | Promise<void>} step
  */
 async function trying(step) {

@@ -128,7 +128,7 @@ function update() {
           `${count(most)} voters.`
       : '',
   )
-  field('names').setCustomValidity(listed().fault || weightsFault(named, shuffled > 0))
+  field('names').setCustomValidity(listed().error || weightsError(named, shuffled > 0))
 }
 
 /**
@@ -136,7 +136,7 @@ function update() {
  * @param {{ name: string, weight: number }[]} named
  * @param {boolean} isOneEach
  */
-function weightsFault(named, isOneEach) {
+function weightsError(named, isOneEach) {
   const heavy = isOneEach && named.find((one) => one.weight > 1)
   if (heavy)
     return (

@@ -1,5 +1,5 @@
 // The page that a product's label links to. It checks in the browser whether the product is in an anchored batch.
-// Only a complete link and a proven anchor give a verdict. Any other fault says nothing about the product.
+// Only a complete link and a proven anchor give a verdict. Any other error says nothing about the product.
 
 import { Refusal, ask } from '../lib/api.js'
 import { proofLength, readFragment } from '../lib/batch.js'

@@ -328,9 +328,9 @@ async function cast(ballot, name) {
   /** @type {'busy' | 'not_sent' | 'kept' | undefined} */
   let state
   try {
-    const found = await settle(`${path}/ballot`, ballot.body, (fault) => {
+    const found = await settle(`${path}/ballot`, ballot.body, (error) => {
       // `overloaded` says nothing of earlier attempts
-      state = fault?.isOverloaded ? state || 'busy' : fault ? 'not_sent' : 'kept'
+      state = error?.isOverloaded ? state || 'busy' : error ? 'not_sent' : 'kept'
       tell('warn', said(state), said('keep_open'))
     }).finally(() => askBeforeLeaving(false))
     if (found.status === 'confirmed' && found.tracker === ballot.tracker && !found.superseded) {

@@ -16,7 +16,7 @@ from psephos.commands.election.times import WHEN, date_text, parse_time
 from psephos.commands.election.votertable import read_table
 from psephos.commands.election.working import rows_beside_options, rule_lines, seat_lines, working_lines
 from psephos.helpers.follow import add_source_options
-from psephos.helpers.gatewayclient import GatewayClient, GatewayFault, add_gateway_options, find_gateway
+from psephos.helpers.gatewayclient import GatewayClient, GatewayError, add_gateway_options, find_gateway
 from psephos.helpers.options import add_data_dir
 from psephos.helpers.output import add_json, printable
 
@@ -76,7 +76,7 @@ def _ask(gateway: GatewayClient, options: argparse.Namespace) -> tuple[Response,
     if options.action == "results":
         election = gateway.get(path)
         if election["kinds"] == "secret":
-            with suppress(GatewayFault):  # a gateway without pages tells only how many they are
+            with suppress(GatewayError):  # a gateway without pages tells only how many they are
                 election["trustee_names"] = gateway.get(f"/api/trustees?election_id={id_}")["names"]
         return gateway.get(f"/api/votes/results?election_id={id_}"), lambda result: _sheet(election, result)
     body = {"closes_at": parse_time("--closes", options.closes, time.time())} if options.action == "extend" else {}

@@ -57,11 +57,11 @@ class _Findings:
     shown: list[str] = field(default_factory=list)
     missing: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
-    fault: str | None = None
+    error: str | None = None
 
     @property
     def code(self) -> int:
-        return FALSE if self.fault else UNPROVEN if self.missing else VALID
+        return FALSE if self.error else UNPROVEN if self.missing else VALID
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -104,7 +104,7 @@ def run(options: argparse.Namespace) -> int:
         elif options.code:
             _report_code(report, checked, options.tracker)
     except InvalidArchive as error:
-        report = _Findings(fault=str(error))
+        report = _Findings(error=str(error))
     except UnsupportedElection as error:
         report = _Findings(missing=[f"This program cannot check the election's ballots or its result: {error}."])
     (_print_json if options.json else _print_text)(report)
@@ -313,13 +313,13 @@ def _report_ballots(report: _Findings, box: BallotBox, tracker: str | None, *, i
         report.shown.append(f"The ballot with the tracker {tracker} is among those{'' if is_last else ' so far'}.")
     elif counts is None:
         later = "" if is_last else ". The file is from before the end: fetch the election's record again"
-        report.fault = f"no ballot has the tracker {tracker}{later}"
+        report.error = f"no ballot has the tracker {tracker}{later}"
     else:
-        report.fault = f"the ballot with the tracker {tracker} was replaced by a later one of the same voter"
+        report.error = f"the ballot with the tracker {tracker} was replaced by a later one of the same voter"
 
 
 def _report_code(report: _Findings, checked: CheckedRecord, tracker: str | None) -> None:
-    """Ask for a code, and say what counts for it. To have no ballot is no fault: its voter may have stayed away."""
+    """Ask for a code, and say what counts for it. To have no ballot is no error: its voter may have stayed away."""
     facts = checked.facts
     definition = checked.paper.definition
     if not definition.has_credentials:
@@ -338,14 +338,14 @@ def _report_code(report: _Findings, checked: CheckedRecord, tracker: str | None)
     if not facts.is_closed and not is_cancelled:
         report.missing.append("This record cannot tell what came later with this code: fetch it again after the end.")
     if tracker not in (None, report.about["code_tracker"]):
-        report.fault = report.fault or f"the ballot with the tracker {tracker} does not count for this code"
+        report.error = report.error or f"the ballot with the tracker {tracker} does not count for this code"
 
 
 # --- printing ----------------------------------------------------------------------------------------------------
 
 
 def _print_json(report: _Findings) -> None:
-    document = {"valid": report.code == VALID, "verdict": _VERDICTS[report.code], "fault": report.fault}
+    document = {"valid": report.code == VALID, "verdict": _VERDICTS[report.code], "fault": report.error}
     document |= report.about | {"shown": report.shown, "not_shown": report.missing, "notes": report.notes}
     if report.result is not None:
         questions = [question.document() for question in report.result.questions]
@@ -376,8 +376,8 @@ def _print_text(report: _Findings) -> None:
     for sign, style, lines in (("✓", "green", report.shown), ("?", "yellow", report.missing), ("·", "", report.notes)):
         for line in lines:
             say(f"{sign} {line}", style)
-    if report.fault:
-        say(f"✗ Not valid: {report.fault}", "red bold")
+    if report.error:
+        say(f"✗ Not valid: {report.error}", "red bold")
     elif report.missing:
         say("Not proven: nothing false was found, but the lines with ? are not shown.", "yellow bold")
     else:

@@ -13,9 +13,9 @@ SLOW = ("LoopCalls", "Spam", "Return50000", "run_until_out_of_gas")
 def run(chosen: list[Case]) -> Counter[str]:
     counts: Counter[str] = Counter()
     for case in chosen:
-        fault = f"skipped: {reason}" if (reason := reason_to_skip(case)) else check(case)
-        assert not fault or fault.startswith("skipped"), f"{fault}: {case.name}"
-        counts["skipped" if fault else "passed"] += 1
+        error = f"skipped: {reason}" if (reason := reason_to_skip(case)) else check(case)
+        assert not error or error.startswith("skipped"), f"{error}: {case.name}"
+        counts["skipped" if error else "passed"] += 1
     return counts
 
 

@@ -121,7 +121,7 @@ async def test_the_audit_of_the_chain_passes(network: Network) -> None:
         election = await gateway.elections.require(1)
         audit = gateway.auditor.start(election, await gateway.chain.tally(election))
         await audit.done.wait()
-        assert (audit.valid, audit.fault, audit.ballots) == (True, None, 6)
+        assert (audit.valid, audit.error, audit.ballots) == (True, None, 6)
 
 
 @pytest.mark.slow

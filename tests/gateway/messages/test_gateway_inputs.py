@@ -170,7 +170,7 @@ def test_validation_error_describes_values_of_any_type(odd: Any) -> None:
     body = dict.fromkeys(("voter_id", "election_id", "choice", "encrypted_vote", "transaction_id"), odd)
     with pytest.raises(Problem) as refused:
         VoteBody.read(body)
-    named = {fault["field"] for fault in refused.value.extra["errors"]}
+    named = {error["field"] for error in refused.value.extra["errors"]}
     assert "encrypted_vote" in named or isinstance(odd, dict)  # a dict is read as the ballot's JSON
     assert named
     assert named <= set(body)
@@ -194,16 +194,16 @@ def test_every_request_body_suggests_the_name_of_a_misspelt_field(model: type[Bo
     body = {name.upper(): 1}
     with pytest.raises(Problem) as refused:
         model.read(body)
-    faults = refused.value.extra["errors"]
-    assert {"field": name.upper(), "message": f"unknown; perhaps '{name}' is meant"} in faults
+    errors = refused.value.extra["errors"]
+    assert {"field": name.upper(), "message": f"unknown; perhaps '{name}' is meant"} in errors
 
 
 def test_unknown_field_of_a_nested_object_is_only_called_unknown() -> None:
     body = {"leaf": 1, "root": ROOT, "proof": [{"hash": ROOT, "position": "left", "side": "left"}]}
     with pytest.raises(Problem) as refused:
         ProofBody.read(body)
-    faults = refused.value.extra["errors"]
-    assert {"field": "proof.0.side", "message": "unknown"} in faults
+    errors = refused.value.extra["errors"]
+    assert {"field": "proof.0.side", "message": "unknown"} in errors
 
 
 async def test_parameter_errors_include_the_given_value(network: Network) -> None:
@@ -225,5 +225,5 @@ async def test_parameter_errors_include_the_given_value(network: Network) -> Non
             assert refused.status_code == 422
             assert words in refused.json()["detail"]
         body = await api.post("/v1/anchor", {"batch_id": "x", "merkle_root": 1})
-        assert [fault["field"] for fault in body.json()["errors"]] == ["batch_id", "merkle_root", "product_count"]
+        assert [error["field"] for error in body.json()["errors"]] == ["batch_id", "merkle_root", "product_count"]
         assert body.json()["errors"][0] == {"field": "batch_id", "message": "expected a UUID", "given": '"x"'}

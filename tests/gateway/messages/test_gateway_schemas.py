@@ -64,7 +64,7 @@ def reasons(model: type[BaseModel], document: object) -> list[str]:
     try:
         model.model_validate(document)
     except ValidationError as error:
-        return [fault["msg"] for fault in error.errors(include_url=False)]
+        return [detail["msg"] for detail in error.errors(include_url=False)]
     return []
 
 
@@ -86,13 +86,13 @@ def test_body_is_accepted_if_and_only_if_its_schema_allows_it(model: type[Body],
     if allows.is_valid(document):
         assert all(any(words in reason for words in RULES_NOT_IN_SCHEMA) for reason in refused), (document, refused)
     else:
-        faults = list(allows.iter_errors(document))
+        errors = list(allows.iter_errors(document))
         # The election refuses a choice, not the parser; and each vote of a batch is parsed on its own.
         later = (["choice"], ["choices"], ["answers"])
-        paths = [fault.instance_path for fault in faults]
+        paths = [error.instance_path for error in errors]
         assert refused or all(one[:1] in later or (one[:1] == ["votes"] and one[1:]) for one in paths), (
             document,
-            faults,
+            errors,
         )
 
 

@@ -19,7 +19,7 @@ def record_id(batch: int, place: int) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("batch", "place", "count", "fault"),
+    ("batch", "place", "count", "error"),
     [
         (0, 7, 1, ""),
         (0, 7, 0, "lacks 1"),
@@ -29,7 +29,7 @@ def record_id(batch: int, place: int) -> bytes:
         (3, 0, 0, "lacks 1"),
     ],
 )
-def test_disks_are_compared_with_the_responses(batch: int, place: int, count: int, fault: str) -> None:
+def test_disks_are_compared_with_the_responses(batch: int, place: int, count: int, error: str) -> None:
     attack = Retries(Watched("", 0, "", None), 20, print)
     for number, outcomes in enumerate([(OVERLOADED, ACCEPTED), (OVERLOADED, OVERLOADED), (SILENT, OVERLOADED)]):
         for outcome in outcomes:
@@ -38,5 +38,5 @@ def test_disks_are_compared_with_the_responses(batch: int, place: int, count: in
     stored = Counter([*(record_id(0, one) for one in range(SIZE)), record_id(3, 0)])
     stored[record_id(batch, place)] = count
     _, found, is_met = attack.check(KEY, {"validator-1": stored})
-    assert (is_met, fault in found) == (not fault, True)
+    assert (is_met, error in found) == (not error, True)
     assert not attack.check(KEY, {})[2]
