@@ -5,27 +5,27 @@ decide in all three cases. They are checked in this order, and the first row tha
 
 | step              | if                                                                  | then                  |
 |-------------------|---------------------------------------------------------------------|-----------------------|
-| `_election`       | the gateway is catching up (*)                                      | 503 no-validator      |
-|                   | the election is being created again after a rewind                  | 503 rewinding         |
-|                   | the election needs a newer program                                  | 503 no-validator      |
-|                   | the election does not exist, and `auto_create` is off               | 404 unknown-election  |
-|                   | the gateway is voted out (*)                                        | 403 not-gateway       |
-| `_check_election` | the gateway has another key than the election                       | 409 key-mismatch      |
-|                   | the election names registrars, but not this gateway                 | 403 not-registrar     |
-|                   | the election has not opened, or waits for its trustees' key         | 409 election-not-open |
-| `plain`, `signed` | the vote does not fit the election, or the voter is not on the roll | 422                   |
-|                   | the voter has exceeded the rate limit                               | 429                   |
-| `store`           | the gateway is voted out, and does not know the vote's id           | 403 not-gateway       |
+| `_election`       | the gateway is catching up (*)                                      | no-validator          |
+|                   | the election is being created again after a rewind                  | rewinding             |
+|                   | the election needs a newer program                                  | no-validator          |
+|                   | the election does not exist, and `auto_create` is off               | unknown-election      |
+|                   | the gateway is voted out (*)                                        | not-gateway           |
+| `_check_election` | the gateway has another key than the election                       | key-mismatch          |
+|                   | the election names registrars, but not this gateway                 | not-registrar         |
+|                   | the election has not opened, or waits for its trustees' key         | election-not-open     |
+| `plain`, `signed` | the vote does not fit the election, or the voter is not on the roll | `Invalid`             |
+|                   | the voter has exceeded the rate limit                               | too-many-requests     |
+| `store`           | the gateway is voted out, and does not know the vote's id           | not-gateway           |
 |                   | the vote is a retry of a ballot that the gateway knows              | that ballot's outcome |
-|                   | the voter has another ballot, and may not vote again                | 409 already-cast      |
-|                   | the gateway is catching up                                          | 503 no-validator      |
-|                   | the election has ended, and the chain has this ballot               | 200 confirmed         |
-|                   | the election has ended, and the chain has the voter's other ballot  | 409 already-cast      |
-|                   | the election has ended                                              | 409 election-not-open |
-|                   | the transaction id belongs to another voter's ballot                | 409 record-id-taken   |
+|                   | the voter has another ballot, and may not vote again                | already-cast          |
+|                   | the gateway is catching up                                          | no-validator          |
+|                   | the election has ended, and the chain has this ballot               | confirmed             |
+|                   | the election has ended, and the chain has the voter's other ballot  | already-cast          |
+|                   | the election has ended                                              | election-not-open     |
+|                   | the transaction id belongs to another voter's ballot                | record-id-taken       |
 |                   | a caller without a key repeats the content of a ballot              | that ballot's outcome |
-|                   | a caller without a key has too many ballots (`voter_limits`)        | 429                   |
-|                   | the gateway is voted out                                            | 403 not-gateway       |
+|                   | a caller without a key has too many ballots (`voter_limits`)        | too-many-requests     |
+|                   | the gateway is voted out                                            | not-gateway           |
 |                   | none of the above                                                   | the ballot is stored  |
 
 (*) Unless a ballot of the election is pending in this gateway. The vote may be a retry of that ballot, so `store`

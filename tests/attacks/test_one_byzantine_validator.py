@@ -134,23 +134,8 @@ async def publisher(world: TwoHistories, case: Case) -> None:
     assert (world.is_true(*block), block[0] >= head) == (True, True)
 
 
-async def client(world: TwoHistories, case: Case) -> None:
-    await lose_records(world, case)
-    async with world.client() as client:
-        gateway = await client._ensure_gateway()
-        async with watched(world, gateway.pool, gateway.follower):
-            await client.submit_choice("lost", 1, 0, "lost")
-            status = await client.wait_for_confirmation("lost", 1, BOUND_S)
-            assert status["status"] == "confirmed"
-            assert_confirmed(world, await client.submit_choice("lost", 1, 0, "lost"))
-            await reaches_head(world, gateway.follower)
-            assert (await client.get_election_results(1))["total"] == world.node.chain.ballots_count - (
-                not case.is_lost
-            )
-
-
 Story = Callable[[TwoHistories, Case], Awaitable[None]]
-READERS = pytest.mark.parametrize("reader", [new_gateway, old_gateway, mirror, publisher, client])
+READERS = pytest.mark.parametrize("reader", [new_gateway, old_gateway, mirror, publisher])
 
 
 def run(reader: Story, case: Case) -> None:

@@ -366,10 +366,12 @@ async def test_monitor_sees_a_fork_although_the_log_is_the_same_again(network: N
     assert "a fork" in await monitor(1)
 
 
-async def test_calls_whose_outcome_a_kill_has_lost_are_rewound(network: Network) -> None:
+async def test_calls_whose_outcome_a_kill_has_lost_are_rewound(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
     shared = await two_votes(network)
     async with network.gateway() as (gateway, api):
-        gateway.outbox.delivery._journal = None  # no outcome reaches the disk
+        monkeypatch.setattr(gateway.journal, "settle", lambda entries: None)  # no outcome reaches the disk
         await create(api, 2)
         await vote(api, "a", 2)
         await api.post("/api/elections/2/close", **WAIT)

@@ -2,7 +2,8 @@
 
 import { rowsOf } from './products.js'
 
-// Where a spreadsheet could see a formula begin, a text gets an apostrophe. `serving/text/csv_escaping.py` does the same.
+// Where a spreadsheet could see a formula begin, a text gets an apostrophe.
+// `serving/text/csv_escaping.py` does the same.
 const FORMULA = /(^|[;\t\r\n])(['" ]*[=+\-@])/g
 const INERT = /(^|[;\t\r\n])'(['" ]*[=+\-@])/g
 const inert = (/** @type {string} */ text) => text.replace(FORMULA, "$1'$2").replace(/^'*[\t\r]/, "'$&")
