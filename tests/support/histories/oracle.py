@@ -26,6 +26,7 @@ NOTICE_S = 5  # a gateway that is well for so long knows of every earlier block
 SETTLE_S = 10  # and after so long, it has delivered its ballots, and said so
 FAILOVER_S = 15  # until the client has found a gateway that can deliver
 
+HIDDEN = "a result says `complete`, but lacks a vote that was accepted in time"
 ENDLESS = "an election does not end, although all its gateways are well"
 SHARED_FIELDS = ("state", "total", "results", "verified", "delivery", "undelivered_gateways")
 
@@ -44,6 +45,7 @@ def violations(history: History) -> Iterator[str]:
             yield from judge.check_response(attempt)
             if attempt.is_accepted:
                 yield from judge.check_completeness(attempt)
+                yield from judge.check_complete_result(attempt)
         for call in judge.client_calls:
             yield from judge.check_client_call(call)
 
@@ -102,6 +104,22 @@ class Judge:
             yield f"a vote is rejected for a reason that is not listed: {attempt}"
         elif not is_true(self, attempt):
             yield f"a vote is missing without a warning or a true reason: {attempt}"
+
+    def check_complete_result(self, attempt: Attempt) -> Iterator[str]:
+        """A `complete` result has each eligible voter's vote that was accepted in time, but for the EXCEPTIONS.
+
+        This takes the view of somebody who reads the result. So what the gateway says about the vote is no excuse.
+        """
+        is_in_time = not (self._came_too_early(attempt) or self.came_too_late(attempt))
+        if self.results["delivery"] != "complete" or not (is_in_time and attempt.vote.is_eligible):
+            return
+        is_counted = self._is_logged(attempt.vote) or self._is_superseded(attempt) or self.has_another_ballot(attempt)
+        if not is_counted and not any(applies(self, attempt) for applies in EXCEPTIONS):
+            yield f"{HIDDEN}: {attempt}"
+
+    def was_voted_out(self, attempt: Attempt) -> bool:
+        """An election that names its registrars waits for them even then."""
+        return not self.election.registrars and attempt.gateway not in self.at_the_end.members
 
     def _is_logged(self, vote: Vote) -> bool:
         """Without `revote`, an equal vote of the same voter is as good as this one."""
@@ -269,6 +287,13 @@ class Judge:
 def _waits_for_nobody(sighting: Sighting) -> bool:
     return bool(sighting.results["state"] == "delivering" and sighting.results["waiting_for_gateways"] == [])
 
+
+# The cases in which SECURITY.md admits that a `complete` result lacks a vote, as far as these histories can cause them.
+EXCEPTIONS: tuple[Callable[[Judge, Attempt], bool], ...] = (
+    Judge.was_voted_out,
+    Judge.is_at_wrong_gateway,
+    Judge.was_not_encrypted,
+)
 
 # The `code` of each rejection that these histories can cause, and when it is true.
 REASONS: dict[str, Callable[[Judge, Attempt], bool]] = {
