@@ -36,7 +36,7 @@ help:
 
 environment:
 ifeq ($(OS),Windows_NT) # which may have no sh
-	$(error Windows needs Docker: run 'docker compose up' (docs/PLATFORMS.md))
+	$(error Windows needs Docker: run 'docker compose up' (docs/reference/platforms.md))
 endif
 	@sh scripts/environment.sh runtime
 environment-dev:

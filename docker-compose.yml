@@ -1,16 +1,16 @@
-# A network of three validators, with one container for each process. docs/COMPOSE.md is its guide.
+# A network of three validators, with one container for each process. docs/guides/compose.md is its guide.
 #
 #   docker compose up --wait                          starts the network; returns once it confirms votes
 #   docker compose --profile observer up              also runs a node that follows the chain and signs nothing
-#   docker compose --profile mirror up                also copies the chain into SQL tables: docs/SQL.md
-#   docker compose --profile publish up               also writes blocks' hashes into a public chain: docs/PUBLISH.md
+#   docker compose --profile mirror up                also copies the chain into SQL tables: docs/guides/sql.md
+#   docker compose --profile publish up               also writes blocks' hashes into a public chain: docs/guides/publishing.md
 #   docker compose --profile observability up         also runs Prometheus (port 9090) and Grafana (port 3000)
-#   PSEPHOS_EVM=1 docker compose up                   a new network also runs Solidity contracts: docs/CONTRACTS.md
+#   PSEPHOS_EVM=1 docker compose up                   a new network also runs Solidity contracts: docs/guides/contracts.md
 #   docker compose run --rm tools status              also `trace`, `partition`, `heal` and `sim`
 #   docker compose down                               stops all services and keeps the chain; `down -v` deletes it
 #
 # Each process's folder is a separate volume, so that each container sees only its own key. Ports are published on this
-# machine only. This is a development network (funded accounts, elections created on demand). docs/OPERATIONS.md
+# machine only. This is a development network (funded accounts, elections created on demand). docs/guides/several-hosts.md
 # describes how to create a production network. This file needs Compose 2.24.4 or later.
 
 x-hardened: &hardened
@@ -125,7 +125,7 @@ services:
                 cd /reports
                 echo "Paths are relative to the folder reports/, beside docker-compose.yml." >&2 ;;
             up | down | start | kill | pause | resume | logs | chaos)
-                echo "psephos: the service 'tools' cannot act on containers: see docs/COMPOSE.md, Breaking it" >&2
+                echo "psephos: the service 'tools' cannot act on containers: see docs/guides/compose.md#breaking-it" >&2
                 exit 1 ;;
         esac
         exec setpriv --reuid "$${user%:*}" --regid "$${user#*:}" --clear-groups psephos "$$@"
@@ -181,7 +181,7 @@ services:
     volumes:
       - network:/network:ro
       - publisher:/network/publisher
-      # Write this file first: docs/PUBLISH.md. In the long form, Docker makes no folder in place of a missing file.
+      # Write this file first: docs/guides/publishing.md. In the long form, Docker makes no folder in place of a missing file.
       - {type: bind, source: ./publish.toml, target: /network/publisher/publish.toml, read_only: true}
 
   mirror:

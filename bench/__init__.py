@@ -9,5 +9,5 @@
 `make bench-targets` runs `targets.py`, which repeats the benchmark of each figure that has a target (`targets.md`).
 `make bench-peers` runs `peers.py`, which sends the same transactions to Psephos and to anvil (`peers.md`). With
 `ARGS=--write`, each replaces its table in its page (`tables.py`). `laboratory.py` measures the figures of
-docs/LABORATORY.md, and `releases.py` compares this checkout's CPU time with that of another release.
+docs/guides/laboratory.md, and `releases.py` compares this checkout's CPU time with that of another release.
 """

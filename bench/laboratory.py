@@ -1,4 +1,4 @@
-"""Measures the table of docs/LABORATORY.md, and writes it there: `python -m bench.laboratory [sim] [real]`.
+"""Measures the table of docs/guides/laboratory.md, and writes it there: `python -m bench.laboratory [sim] [real]`.
 
 The simulated rows are the same on every machine. The real row takes a minute and a half, and needs a quiet one.
 """
@@ -18,7 +18,7 @@ from laboratory.record import RunRecord
 from laboratory.sim.run import record_plan
 from serving.process.interrupts import run_interruptibly
 
-DOCUMENT = Path(__file__).resolve().parent.parent / "docs" / "LABORATORY.md"
+DOCUMENT = Path(__file__).resolve().parent.parent / "docs/guides/laboratory.md"
 SIZES = (4, 7, 16, 31)
 DELAYS_MS = (1, 50, 150)
 

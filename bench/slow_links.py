@@ -1,4 +1,4 @@
-"""`python -m bench links`: time and bytes on slow links, as ratios to the goals in docs/OPERATIONS.md."""
+"""`python -m bench links`: time and bytes on slow links, as ratios to the goals in docs/reference/slow-links.md."""
 
 import argparse
 import asyncio

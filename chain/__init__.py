@@ -15,5 +15,5 @@ and the time are arguments, and the result says what to write.
 
 `election/` is the model of an election, and `errors` has the error types.
 
-Begin with `finality`, then read `execution`. docs/PROTOCOL.md describes the same rules byte for byte.
+Begin with `finality`, then read `execution`. docs/reference/protocol.md describes the same rules byte for byte.
 """

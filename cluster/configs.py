@@ -21,7 +21,7 @@ key = "node.key"              # the node's private key, 0x-hex or a keystore V3,
 guard = "guard"               # records what the node signed, so that it signs nothing twice; keep it out of backups
 data = "chain"                # the LevelDB folder, which only one process can open
 sign = {sign}                 # false: follow the chain and sign nothing
-# override = "override.json"  # only to replace a permanently lost quorum: docs/RECOVERY.md
+# override = "override.json"  # only to replace a permanently lost quorum: docs/guides/lost-quorum.md
 {drain}
 [p2p]
 bind = {p2p_bind}             # the address on which to listen for peers
@@ -34,7 +34,7 @@ peers_file = "peers.json"     # remembers peers, in case the bootnode fails
 bind = {bind}             # JSON-RPC over HTTP and WebSocket, GET /health, GET /ready
 dev_accounts = {dev_accounts}         # let callers trace and, on loopback, send from the development accounts
 hosts = {hosts}                    # host names that callers may use, besides IP addresses and localhost
-# [rpc.limits] has the limits for each caller; docs/RPC.md lists them
+# [rpc.limits] has the limits for each caller; docs/reference/json-rpc.md lists them
 
 [rpc.operators]               # a separate listener for admin_, debug_ and txpool_ methods; callers need a token
 bind = "127.0.0.1:0"          # use only loopback. Port 0: any free port, written to operators.url

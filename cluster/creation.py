@@ -174,8 +174,9 @@ def create(
         make_folder(folder, mode=SHARED)
         write_atomically(folder / "genesis.json", document)
         write_atomically(folder / CONFIG_FILES[process.kind], render(network, process))
-        # A development network's observer may be voted in (docs/research.md). Without a sign guard, it would sign
-        # nothing until the others had made some blocks, and they may be no quorum without it. Other observers get none:
+        # A development network's observer may be voted in (docs/guides/research.md).
+        # Without a sign guard, it would sign nothing until the others had made some blocks, and they may be no
+        # quorum without it. Other observers get none:
         # their folders may be copied for years, and an old copy's empty guard would claim that the key is unused.
         if process.kind == "validator" or (process.kind == "observer" and network.dev):
             (folder / GUARD_FILE).unlink(missing_ok=True)

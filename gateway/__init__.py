@@ -15,5 +15,5 @@ says `confirmed` only of what it has verified. Each part may import only the par
 - `access` checks API keys and rates.
 - `config` has the settings. `messages/` has requests, responses and problems.
 
-Begin with "The way of a ballot" in docs/ARCHITECTURE.md.
+Begin with docs/concepts/way-of-a-ballot.md.
 """

@@ -4,7 +4,7 @@
 where a fault is injected. They share the files of this folder:
 
 - `plan.py` has the plan and every kind of fault. `planfile.py` reads and writes it as TOML, and `plans/` holds those
-  of docs/LABORATORY.md.
+  of docs/reference/plans.md.
 - `record.py` is all that a runner saw. `history.py` has its requests, and the rules that compare them with the disks.
   `heights.py` keeps the traces of its slowest heights.
 - `report.py` judges the record. `page.py`, `timeline.py` and `page.css` show it, and `folder.py` writes the files.

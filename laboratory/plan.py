@@ -139,7 +139,7 @@ ANY_PROCESS = ("kill", "pause", "restart")  # the others act on nodes; in `chaos
 class Fault:
     """A fault of the processes `nodes`. It is ordered at `at_s`, and lasts for `for_s`, or to the end of its plan.
 
-    The fields after `mbit_s` pick a variant of the kinds that take them. docs/LABORATORY.md explains each.
+    The fields after `mbit_s` pick a variant of the kinds that take them. docs/reference/plans.md explains each.
     """
 
     kind: str

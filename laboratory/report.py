@@ -56,7 +56,7 @@ PROMISES: Mapping[str, tuple[str, ...]] = {
 
 
 def make(record: RunRecord) -> ReportDocument:
-    """The content of report.json, which docs/LABORATORY.md describes."""
+    """The content of report.json, which docs/reference/reports.md describes."""
     plan = record.plan
     violations = [{"promise": _promise_of(one.rule), **one._asdict()} for one in record.violations]
     broken = {one["promise"] for one in violations}

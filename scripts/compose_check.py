@@ -333,7 +333,7 @@ def check_large_record(project: Project) -> None:
 
 
 def follow_guide(title: str, folder: Path = Path()) -> None:
-    """Run a section of docs/COMPOSE.md."""
+    """Run a section of docs/guides/compose.md."""
     compose_guide.run_section(title, folder, int(os.environ["PSEPHOS_GATEWAY_PORT"]))
 
 
@@ -359,7 +359,9 @@ def check_recovery(project: Project) -> None:
     follow_guide("A backup of the chain")
     project.vote()
     height = json.loads(Path("backups/monday/backup.json").read_text())["height"]
-    manual = compose_guide.blocks("sh", ROOT / "docs/RECOVERY.md")["On one machine, under compose, and with Helm"]
+    manual = compose_guide.blocks("sh", ROOT / "docs/guides/lost-blocks.md")[
+        "On one machine, under compose, and with Helm"
+    ]
     stop, ask, rest = manual.replace("1200", str(height)).split("\n", 2)
     (timestamp,) = re.findall(r"--timestamp (\d+)", compose_guide.run_script(f"{stop}\n{ask}"))
     compose_guide.run_script(rest.replace("1767225600", timestamp))

@@ -1,10 +1,10 @@
-"""Runs the commands of docs/COMPOSE.md as they are written, but with other ports and names of projects."""
+"""Runs the commands of docs/guides/compose.md as they are written, but with other ports and names of projects."""
 
 import re
 import subprocess  # nosec B404 # it runs the guide's commands
 from pathlib import Path
 
-GUIDE = Path(__file__).resolve().parent.parent / "docs/COMPOSE.md"
+GUIDE = Path(__file__).resolve().parent.parent / "docs/guides/compose.md"
 PROJECT = "psephos-check"
 SECOND_PORTS = 10  # the guide's ports from 9000 on become those that begin this far above the first
 CONFIRMED = '"status":"confirmed"'

@@ -49,7 +49,7 @@ if [ -x "$venv/bin/python" ] && { [ "$stamp" = "$wanted" ] || [ "$stamp" = "$dev
 fi
 
 needs_docker() {
-    [ "${PSEPHOS_ALLOW_BUILD:-}" = 1 ] || fail "$1 needs Docker: run 'docker compose up' (docs/PLATFORMS.md)."
+    [ "${PSEPHOS_ALLOW_BUILD:-}" = 1 ] || fail "$1 needs Docker: run 'docker compose up' (docs/reference/platforms.md)."
 }
 system=$(uname -sm)
 case $system in
@@ -122,7 +122,7 @@ printf 'psephos: installing the packages of %s\n' "${lock##*/}" >&2
 if ! rm "$venv/.installed" 2>/dev/null; then
     grep -m 3 '^ERROR' "$log" >&2 || tail -n 3 "$log" >&2
     fail "installing the locked packages failed (full log: $log)." \
-        "Is the package index reachable? Platforms without wheels: docs/PLATFORMS.md"
+        "Is the package index reachable? Platforms without wheels: docs/reference/platforms.md"
 fi
 
 # Install the project itself: add its folder to sys.path, and write a console script. This needs no build tool.

@@ -1,4 +1,4 @@
-"""Takes the pictures of docs/LABORATORY.md from the reports of the shipped plans. Needs chromium, but no network."""
+"""Takes the pictures of docs/guides/laboratory.md from the shipped plans' reports. Needs chromium, but no network."""
 
 import shutil
 import tempfile

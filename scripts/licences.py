@@ -1,4 +1,6 @@
-"""Writes docs/LICENCES.md, which lists the licence of each runtime dependency. Reads the installed packages' metadata.
+"""Writes docs/reference/licences.md, which lists the licence of each runtime dependency.
+
+Reads the installed packages' metadata.
 
 `licences.py` writes the file; `licences.py --check` fails if it is out of date. Both fail if a licence is not
 listed in COMPATIBLE, so that someone has to read each new licence.
@@ -13,7 +15,7 @@ from packaging.markers import Marker
 
 ROOT = Path(__file__).resolve().parent.parent
 LOCK = ROOT / "requirements.lock"
-DOCUMENT = ROOT / "docs" / "LICENCES.md"
+DOCUMENT = ROOT / "docs/reference/licences.md"
 
 # Maps non-standard licence names in package metadata to SPDX expressions.
 SPDX_ALIASES = {
@@ -104,7 +106,7 @@ def listed_licence(name: str, version: str) -> str:
 
 
 def document() -> str:
-    """The text of docs/LICENCES.md. Raises LicenceError."""
+    """The text of docs/reference/licences.md. Raises LicenceError."""
     text = LOCK.read_text()
     marked = re.findall(r"^(\S+)==\S+ ; (.*) \\$", text, re.MULTILINE)
     elsewhere = {name for name, marker in marked if not Marker(marker).evaluate()}
@@ -116,7 +118,7 @@ def document() -> str:
 
 
 def main(arguments: list[str]) -> int:
-    """Write docs/LICENCES.md. If --check is given, only check that the file is up to date. Returns the exit code."""
+    """Write docs/reference/licences.md. With --check, only check that it is up to date. Returns the exit code."""
     try:
         text = document()
     except LicenceError as error:

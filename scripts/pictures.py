@@ -78,7 +78,7 @@ def cast(client: httpx.Client, count: int) -> str:
 
 
 def register_products(browser: Browser, url: str) -> None:
-    """Take the pictures of docs/FACTORY.md."""
+    """Take the pictures of docs/guides/products.md."""
     table = "model,serial\n" + "".join(f"kettle,SN-2027-{number:05}\n" for number in range(401, 409))
     with open_page(browser, f"{url}/anchors/new", (SHEET[0], 800)) as page:
         file = {"name": "kettles.csv", "mimeType": "text/csv", "buffer": table.encode()}
@@ -143,7 +143,7 @@ def vote(page: Page) -> None:
 
 
 def hold_meeting(browser: Browser, client: httpx.Client, url: str) -> None:
-    """Take the pictures of docs/ELECTIONS.md."""
+    """Take the pictures of docs/guides/elections.md."""
     with open_page(browser, f"{url}/elections/new", SHEET) as page:
         codes = create_meeting(page)
         id_ = page.locator(".slip code").first.inner_text().rpartition("/")[2]

@@ -28,7 +28,7 @@ from serving.process.logs import Format, Level
 NAME_CHARACTERS_MAX = 64
 _SECRET_TABLES = frozenset(("api_keys", "headers"))  # error messages never show values from these tables
 LOST_VOLUME = (
-    "If the volume was lost, restore it from a backup (docs/COMPOSE.md, A lost volume). Under compose, "
+    "If the volume was lost, restore it from a backup (docs/guides/compose.md#a-lost-volume). Under compose, "
     "`docker compose down -v` deletes the rest of the network with all its records, and the next `up` makes a new one"
 )
 

@@ -11,7 +11,7 @@ _MESSAGES = {
     "AlreadyMember": "{0} is a member already",
     "AlreadyVoted": "{1} has already voted on proposal {0}",
     "AnchorExists": "the batch is already anchored, with the root {1}",
-    "BallotRefused": "the ballot is refused with the outcome {0}: see the table of outcomes in docs/PROTOCOL.md",
+    "BallotRefused": "the ballot is refused with the outcome {0}: see docs/reference/protocol.md#casting",
     "ElectionExists": "election {0} already exists",
     "EndNotLater": "the end of election {0} can only be moved later; it is {1} (0 means that it has none)",
     "InvalidAccount": "{0}: {1}",

@@ -21,6 +21,6 @@ Beside these, `settings` keeps genesis' choices in the state, `tracers` records 
 `reasons` decodes Solidity's errors.
 
 A change to gas or to an instruction's result changes which blocks are valid. `make test-evm` compares both with
-Ethereum's state tests and its executable specification. docs/PROTOCOL.md lists every deliberate difference, and
-docs/CONTRACTS.md explains them to users.
+Ethereum's state tests and its executable specification. docs/reference/protocol.md lists every deliberate difference,
+and docs/guides/contracts.md explains them to users.
 """

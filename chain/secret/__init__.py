@@ -13,5 +13,5 @@ An election uses the modules in this order:
 `group` has the arithmetic and the proofs; `edwards` is a faster way for public data only, and `points` has what
 shuffles need beyond that. Random numbers come in as arguments. The state of an election is in `chain.contracts`.
 
-Begin with `ballot`. docs/SECRET_BALLOTS.md says what stays secret, and from whom.
+Begin with `ballot`. docs/concepts/secrecy.md says what stays secret, and from whom.
 """

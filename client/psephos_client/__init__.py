@@ -1,4 +1,4 @@
-"""Calls the gateways of a Psephos network, with failover. The guide is docs/INTEGRATION.md.
+"""Calls the gateways of a Psephos network, with failover. The guide is docs/guides/python-client.md.
 
     with Client(["http://gateway-1:8000", "http://gateway-2:8000"], api_key=key) as psephos:
         vote = psephos.submit_choice("voter-17", 42, "Ada", "vote-17")

@@ -62,7 +62,7 @@ def _id_text(id_: object) -> str:
 
 
 def _election_name(election_id: object) -> str:
-    """One text for all the ways to write an election's id (docs/INTEGRATION.md, How ids are written)."""
+    """One text for all the ways to write an election's id (docs/reference/requests.md#how-ids-are-written)."""
     text = _id_text(election_id).lower()
     try:
         if text.isdecimal():
@@ -275,7 +275,7 @@ def get_vote_receipt(
     checkpoint: str | None = None,
     timeout_s: float | None = None,
 ) -> Steps[responses.Receipt]:
-    """Get the receipt of the ballot with this transaction id or record id (docs/RECEIPTS.md).
+    """Get the receipt of the ballot with this transaction id or record id (docs/guides/receipts.md).
 
     It shows an open ballot's content only if you give its `choice` or `answers`. `checkpoint` is the hash of a block
     that its reader trusts, or "published". This waits while the ballot is pending. Raises NotFound if no gateway

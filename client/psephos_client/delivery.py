@@ -1,4 +1,4 @@
-"""The rules of docs/INTEGRATION.md, Failover: what a response means, and where and when a request goes next.
+"""The rules of docs/guides/failover.md: what a response means, and where and when a request goes next.
 
 A caller waits for a pending record by sending it again to the gateway that has it. Unlike a lookup by id, that compares
 the contents, so another's record is never taken for the caller's; and it needs no further scope.

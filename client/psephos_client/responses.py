@@ -514,4 +514,4 @@ class ProofVerdict(_ProofVerdict):
 
 ElectionChanged = ChangedElection | ElectionChange
 BatchVerification = AnchorVerification | NotAnchored
-Receipt = dict[str, Any]  # to be stored as it is: docs/RECEIPTS.md has its format
+Receipt = dict[str, Any]  # to be stored as it is: docs/reference/receipt-format.md has its format

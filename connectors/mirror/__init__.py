@@ -1,4 +1,4 @@
-"""`psephos mirror`: keeps a verified copy of the chain in SQL tables. docs/SQL.md lists them.
+"""`psephos mirror`: keeps a verified copy of the chain in SQL tables. docs/guides/sql.md lists them.
 
     await Mirror(source, SqliteStore(Path("votes.db")), until=HEAD).run()
 

@@ -1,4 +1,4 @@
--- The chain as tables, in the schema `psephos`. docs/SQL.md says what each column means.
+-- The chain as tables, in the schema `psephos`. docs/guides/sql.md says what each column means.
 CREATE TABLE mirror (
     one            boolean PRIMARY KEY DEFAULT true CHECK (one),
     version        int NOT NULL,

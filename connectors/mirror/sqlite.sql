@@ -1,4 +1,4 @@
--- The chain as tables. docs/SQL.md says what each column means.
+-- The chain as tables. docs/guides/sql.md says what each column means.
 CREATE TABLE IF NOT EXISTS mirror (
     one            integer PRIMARY KEY CHECK (one = 1),
     version        integer NOT NULL,

@@ -1,4 +1,6 @@
-"""`psephos publish`: writes the hash of our newest block into a public chain. docs/PUBLISH.md is the user's guide.
+"""`psephos publish`: writes the hash of our newest block into a public chain.
+
+docs/guides/publishing.md is the user's guide.
 
 A publication is a transaction of 88 bytes of data from an account to itself. It covers everything up to that block.
 

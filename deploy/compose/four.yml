@@ -1,5 +1,5 @@
 # Four validators, which tolerate one Byzantine fault, and two gateways. It extends docker-compose.yml: see
-# docs/COMPOSE.md.
+# docs/guides/compose.md.
 #
 #   export COMPOSE_FILE=docker-compose.yml:deploy/compose/four.yml
 #   docker compose up --wait

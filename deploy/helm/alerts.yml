@@ -1,4 +1,4 @@
-# docs/MONITORING.md, "Alerts, and what to do", explains each alert, and says what to do.
+# docs/reference/alerts.md explains each alert, and says what to do.
 groups:
   - name: psephos
     rules:

@@ -1,4 +1,4 @@
-# docs/KUBERNETES.md explains how to install a network with these values.
+# docs/guides/kubernetes.md explains how to install a network with these values.
 # To run only some of the network's validators, set `validators.first` and `validators.count`.
 
 image: {repository: psephos, tag: "", pullPolicy: IfNotPresent}  # an empty tag means the chart's appVersion
@@ -16,7 +16,7 @@ validators:
   domain: ""            # the domain of the host names in genesis, such as example.org for validator-2.example.org
   hosts: []             # additional host names that JSON-RPC accepts; unknown names get 403
   env: {}               # more settings, such as PSEPHOS_NODE_LOG__FORMAT: json
-  resumeGuards: false   # only after several volumes were lost: see docs/KUBERNETES.md
+  resumeGuards: false   # only after several volumes were lost: see docs/guides/kubernetes-recovery.md
   resumeAbove: -1       # unless -1: resumed guards go on above this height without absent validators
   spread: DoNotSchedule # one validator per host; use ScheduleAnyway if you have fewer hosts than validators
   storage: {size: 10Gi, class: ""}
@@ -41,7 +41,7 @@ gateway:
   first: 1
   count: 2              # with two gateways, a restart causes no downtime
   keys: gateway-keys    # a Secret with gateway-1.key, gateway-2.key …, their master.secret and, optionally, callback.secret
-  rewind: false         # only after blocks were lost: see docs/KUBERNETES.md
+  rewind: false         # only after blocks were lost: see docs/guides/kubernetes-recovery.md
   env: {}
   storage: {size: 10Gi, class: ""}
   resources: {requests: {cpu: 250m, memory: 256Mi}, limits: {memory: 1Gi}}

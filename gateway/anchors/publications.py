@@ -107,7 +107,8 @@ class Publications:
             if existing.block_hash != found.block_hash:
                 detail = (
                     f"Block {height} is already published in the public block 0x{existing.block_hash.hex()}, not "
-                    f"in 0x{found.block_hash.hex()}. docs/PUBLISH.md says what to do if that publication is false."
+                    f"in 0x{found.block_hash.hex()}. "
+                    "docs/guides/publishing.md says what to do if that publication is false."
                 )
                 raise Conflict("published-elsewhere", detail)
             return False

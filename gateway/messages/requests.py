@@ -253,14 +253,15 @@ class _BallotFields(Body):
     encrypted_vote: EncryptedVote = Field(
         None,
         description=f"any text of at most {CONTENT_BYTES_MAX:,} bytes. A secret election needs a Belenios ballot, "
-        "either as JSON or packed and Base64-encoded (`docs/SECRET_BALLOTS.md`). Instead of JSON text, you may send "
+        "either as JSON or packed and Base64-encoded (`docs/reference/encrypter.md`). "
+        "Instead of JSON text, you may send "
         "the object itself, if all its numbers are whole and at most 2^53 - 1",
     )
     signed_vote: str | None = Field(
         None,
         min_length=1,
         max_length=4 * MARKS_MAX,
-        description="an open ballot that is signed with a voter's code, in Base64 (`docs/PROTOCOL.md`)",
+        description="an open ballot that is signed with a voter's code, in Base64 (`docs/reference/protocol.md`)",
     )
     transaction_id: TextId | None = Field(
         None,

@@ -966,7 +966,9 @@ class HealthResponse(Response):
 class ConditionResponse(Response):
     """Something that the operator should fix, or that is slow."""
 
-    code: Annotated[str, Field(description="for programs: see docs/MONITORING.md, Conditions", examples=["lagging"])]
+    code: Annotated[
+        str, Field(description="for programs: see docs/reference/alerts.md#conditions", examples=["lagging"])
+    ]
     message: Annotated[str, Field(description="for people; its wording may change", examples=["this gateway lags"])]
 
 

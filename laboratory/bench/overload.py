@@ -1,4 +1,4 @@
-"""Watches a gateway under load, and judges it by the table in docs/OPERATIONS.md, "Overload"."""
+"""Watches a gateway under load, and judges it by the table in docs/concepts/overload.md."""
 
 import asyncio
 import time

@@ -1,4 +1,4 @@
-"""Simulates the restore of a whole network (docs/RECOVERY.md): its backups, its recovery point, and what it loses."""
+"""Simulates a whole network's restore (docs/guides/restore-network.md): backups, recovery point, and losses."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace

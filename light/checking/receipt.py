@@ -8,8 +8,8 @@ A receipt proves that a record is in a final block. The verifier has to trust on
 - the record's inclusion proof in that log;
 - with a ballot, the election's definition and key, with their proofs. They give the ballot's answers and tracker.
 
-A log head is a receipt without the record and its inclusion proof. `docs/RECEIPTS.md` describes every field, and
-`light/checking/schemas/receipt-v1.schema.json` is the JSON Schema.
+A log head is a receipt without the record and its inclusion proof. `docs/reference/receipt-format.md` describes
+every field, and `light/checking/schemas/receipt-v1.schema.json` is the JSON Schema.
 """
 
 from collections.abc import Iterator, Sequence

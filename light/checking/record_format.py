@@ -1,6 +1,6 @@
 """The record of an election: one file that proves, from the genesis hash, what was asked, cast and counted.
 
-A record is a tar file with these entries, in this order (`docs/PROTOCOL.md` has the details):
+A record is a tar file with these entries, in this order (`docs/reference/protocol.md` has the details):
 
     PSEPHOS           the format and its version
     head.json         the head of the election's log (`receipt`): proves a final block, and its storage root

@@ -109,7 +109,7 @@ class LossWatch:
         found = [Condition(Code.FORK, self.forks.describe(fork)) for fork in self.forks.open]
         verdict = self._pool.verdict
         if verdict.status == "ahead":
-            advice = "If it is lost for good, run `psephos rewind` (docs/RECOVERY.md, Forks)"
+            advice = "If it is lost for good, run `psephos rewind` (docs/guides/forks.md)"
             found.append(Condition(Code.BLOCKS_MISSING, f"ahead: {verdict.doubt}. {advice}"))
         elif verdict.missing_point:
             found.append(Condition(Code.RECOVERY_POINTS_DIFFER, verdict.doubt))

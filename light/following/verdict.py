@@ -1,6 +1,6 @@
 """May this process say "confirmed"? One pure function decides it, from what the validators have shown.
 
-docs/ARCHITECTURE.md has the table of its states. `light.following.loss_watch` gathers the evidence.
+docs/concepts/way-of-a-ballot.md has the table of its states. `light.following.loss_watch` gathers the evidence.
 """
 
 import math
@@ -107,7 +107,7 @@ def judge(
     if point := _missing_point(evidence):
         doubt = (
             f"the validators name a recovery point ({point}) that this process's genesis.json lacks. It needs the new "
-            "file: get that from the network's operators, and start it again (docs/RECOVERY.md, Forks)"
+            "file: get that from the network's operators, and start it again (docs/guides/forks.md)"
         )
         return FinalityVerdict("forked", NO_BLOCK, doubt, False, lost_fork, since_s, missing_point=point)
     doubt = evidence.ruled_out or (describe(lost_fork) if lost_fork else "")

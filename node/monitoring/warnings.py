@@ -95,7 +95,7 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
             "that lost its guard, and start them all again"
         )
     return (
-        f"{problem}. {advice} (docs/RECOVERY.md, Restoring a whole network). If no copy has the newest blocks, as "
+        f"{problem}. {advice} (docs/guides/restore-network.md). If no copy has the newest blocks, as "
         f"after restoring an older backup everywhere, see {MANUAL}"
     )
 
@@ -108,7 +108,8 @@ def describe_claims(status: EngineStatus, folder: Path) -> str:
     )
     return (
         f"the resumed sign guard waits, because {claims}, which too few validators confirm. If that lasts, read "
-        f"docs/RECOVERY.md, When one validator holds up a restore. To go on without that peer, stop this validator, "
+        f"docs/guides/restore-network.md#when-one-validator-holds-up-a-restore. "
+        "To go on without that peer, stop this validator, "
         f"and run {_resume_above(status, folder)}"
     )
 
@@ -129,7 +130,8 @@ def describe_overdue(status: EngineStatus, own: bytes, folder: Path, now_ms: int
             f"`psephos guard resume {shell_word(folder)} --above {status.height - 1}`"
         )
     elif any(abs(round_ - status.round) > ROUNDS_NEAR for round_ in status.rounds.values()):
-        advice += ". If one of the rounds is far above the others, see docs/RECOVERY.md, A guard that holds a far round"
+        advice += ". If one of the rounds is far above the others, see "
+        advice += "docs/guides/restore-network.md#a-guard-that-holds-a-far-round"
     return (
         f"the block at height {status.height} is overdue by {status.overdue_ms(now_ms) // 1000} s: "
         f"round {status.round} waits for {', '.join(names) or 'this validator to check and store it'}. {advice}"

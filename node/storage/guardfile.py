@@ -103,7 +103,7 @@ class GuardFile:
         if self.state.lost:
             log.warning(
                 "the sign guard %s is lost or out of date: nothing is signed until the other validators have reported "
-                "a safe height (docs/RECOVERY.md, The sign guard)",
+                "a safe height (docs/concepts/consensus.md#the-sign-guard)",
                 self._path,
             )
         elif self._logged[0] and not self.state.needs_floor:

@@ -10,7 +10,7 @@ from node.consensus.guard import GuardState
 from node.storage.ledger import Ledger
 from serving.text.shell import shell_word
 
-MANUAL = "docs/RECOVERY.md, When the newest blocks are lost"
+MANUAL = "docs/guides/lost-blocks.md"
 
 
 class Loss(NamedTuple):

@@ -23,7 +23,7 @@ from portal.explorer.responses import Hit, HitKind
 ELECTIONS_SEARCHED = 100  # a ballot's id is looked up only in this many of the newest elections
 ROOTS_NOTE = (
     "Merkle roots are not searched: search for the batch's id. To find that by its root, run psephos mirror "
-    "(docs/SQL.md), and ask its database: SELECT batch_id FROM anchors WHERE merkle_root = '{root}'"
+    "(docs/guides/sql.md), and ask its database: SELECT batch_id FROM anchors WHERE merkle_root = '{root}'"
 )
 # For each kind of match, the call that looks up the same id. A search finds only what its caller may look up there.
 LOOKUPS = {

@@ -63,7 +63,7 @@ EXAMPLES = ("psephos chaos --plan dead-proposer", "psephos chaos --duration 60 -
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
-        "Plays a plan of faults (docs/LABORATORY.md), or generates one, while votes arrive. "
+        "Plays a plan of faults (docs/reference/plans.md), or generates one, while votes arrive. "
         "Then it kills all processes "
         "and checks every node's data. Each acknowledged ballot must be stored exactly once, refused ballots must be "
         "absent, and tallies must never have decreased. After the checks, the command restarts the processes and "
@@ -93,7 +93,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--attack",
         metavar="LIST",
-        help="run attacks instead of faults: `all`, or a comma-separated list of names from docs/OPERATIONS.md. "
+        help="run attacks instead of faults: `all`, or a comma-separated list of names from docs/guides/attacks.md. "
         "The attacks run one by one, and then all at once. --duration is the total time. `retries` runs only alone: "
         "400 honest clients overload the gateway for --duration (at least, and by default, 20 s)",
     )

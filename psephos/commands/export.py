@@ -33,7 +33,7 @@ EXAMPLES = ("psephos export validator-1 --only ballots --out ballots.jsonl",)
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Writes each block, followed by its new elections, roll entries, ballots and anchors. "
-        "docs/MONITORING.md lists the fields. Memory use does not depend on the chain's length."
+        "docs/guides/inspecting.md lists the fields. Memory use does not depend on the chain's length."
     )
     add_database_options(parser)
     parser.add_argument("--format", choices=("jsonl",), default="jsonl", help="default: jsonl")

@@ -68,7 +68,7 @@ def _check_elections(node: NodeClient, gateway: bytes, *, is_sure: bool) -> None
     if warnings and not is_sure:
         raise CommandError(
             f"{' '.join(warnings)} Nothing was sent. Bring the gateway back, or check with `psephos journal verify` "
-            "that it holds no votes (docs/OPERATIONS.md, Retiring a gateway). To vote anyway, add --yes"
+            "that it holds no votes (docs/guides/retire-gateway.md). To vote anyway, add --yes"
         )
     for warning in warnings:
         print(f"warning: {warning}")

@@ -97,5 +97,5 @@ def _show_holdings(holdings: Holdings, waiting: int) -> Document:
         print("Deleting this gateway's files would lose:", *held, sep="\n")
     else:
         print("This gateway holds no pending record, callback, random key or publication.")
-    print("Keep a copy of its master secret and its callback secret (docs/OPERATIONS.md, Retiring a gateway).")
+    print("Keep a copy of its master secret and its callback secret (docs/guides/retire-gateway.md).")
     return {"records_waiting": waiting, **holdings._asdict()}

@@ -29,14 +29,16 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Follows the network, checks every block, and writes blocks, transactions, elections, ballots and anchors into "
         "a database, without duplicates. The command runs in the foreground. After an interruption, it resumes where "
-        "it stopped. docs/SQL.md lists the tables."
+        "it stopped. docs/guides/sql.md lists the tables."
     )
     parser.add_argument("database", metavar="URL", help="sqlite:///FILE, or postgresql://USER:PASSWORD@HOST/DATABASE")
     add_source_options(parser)
     parser.add_argument(
         "--until", type=height, metavar="HEIGHT", help="stop after this block; `head` means the current newest block"
     )
-    parser.add_argument("--gateway", metavar="URL", help="a gateway that serves publications (docs/PUBLISH.md)")
+    parser.add_argument(
+        "--gateway", metavar="URL", help="a gateway that serves publications (docs/guides/publishing.md)"
+    )
     parser.add_argument("--api-key-file", type=Path, metavar="F", help="file with an API key that has 'read' scope")
     parser.add_argument("--metrics", metavar="HOST:PORT", help="serve GET /metrics at this address")
     parser.add_argument("--log-format", choices=("text", "json"), default="text", help="default: text")

@@ -26,7 +26,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Writes the hash of the newest final block to a public chain whenever the state has changed, "
         "and waits until that transaction is final. The command runs in the foreground, and creates its key file "
-        "if there is none. docs/PUBLISH.md has a sample configuration."
+        "if there is none. docs/guides/publishing.md has a sample configuration."
     )
     parser.add_argument("--config", type=Path, required=True, metavar="F", help="the publisher's TOML file")
     parser.add_argument("--check", action="store_true", help="test the endpoints and show the costs, but send nothing")
@@ -38,7 +38,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Publish until a signal stops the process. With --check, only test the endpoints, and return 1 if a test fails."""
     if not options.config.is_file():
-        raise CommandError(f"there is no configuration file {options.config}: docs/PUBLISH.md has one to copy")
+        raise CommandError(
+            f"there is no configuration file {options.config}: docs/guides/publishing.md has one to copy"
+        )
     if options.json and not options.check:
         raise CommandError("--json needs --check. For logs in JSON, use --log-format json")
     try:

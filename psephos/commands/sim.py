@@ -30,7 +30,7 @@ EXAMPLES = ("psephos sim --plan dead-proposer --out report", "psephos sim --seed
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Simulates a network: the nodes run the real code, but their clocks, links and disks are simulated. It plays "
-        "a plan of faults (docs/LABORATORY.md), or generates one from each seed, on all cores. "
+        "a plan of faults (docs/reference/plans.md), or generates one from each seed, on all cores. "
         "The same plan always gives "
         "the same run. A failed run also writes shrunk.toml, with the fewest faults that still cause the failure. "
         "Exit code 0: every promise was kept; 1: one was broken; 2: the plan cannot be played; 130 or 143: "

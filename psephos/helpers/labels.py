@@ -1,4 +1,4 @@
-"""Makes a batch's id and its labels, as `portal/static/lib/batch.js` does. docs/FACTORY.md specifies both."""
+"""Makes a batch's id and its labels, as `portal/static/lib/batch.js` does. docs/guides/products.md specifies both."""
 
 import codecs
 import csv

@@ -35,7 +35,9 @@ def add_network_options(parser: argparse.ArgumentParser) -> None:
         help="make blocks at this fixed period, so that transactions wait (default: 0, as soon as there is work)",
     )
     parser.add_argument(
-        "--evm", action="store_true", help="enable Solidity contracts (docs/CONTRACTS.md); cannot be changed later"
+        "--evm",
+        action="store_true",
+        help="enable Solidity contracts (docs/guides/contracts.md); cannot be changed later",
     )
     parser.add_argument(
         "--evm-gas", type=int, metavar="N", help=f"--evm, with N gas for contracts in a block (default: {CONTRACT_GAS})"

@@ -13,7 +13,7 @@ from serving.network.link_estimate import SLOWEST_ROUND_TRIP_S
 SYNCED_S = 3 * SLOWEST_ROUND_TRIP_S
 REMEDY = (
     "To bring the chain back, start or resume the missing validators. If they are permanently lost, see "
-    "`psephos override` (docs/RECOVERY.md, A permanently lost quorum)"
+    "`psephos override` (docs/guides/lost-quorum.md)"
 )
 
 

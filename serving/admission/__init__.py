@@ -6,6 +6,7 @@
 - `pacing` splits a node's long reads into time slices, so that consensus runs between them.
 - `rate_limit` is a token bucket for each client.
 
-The limits on connections are in `serving.http`. docs/ARCHITECTURE.md shows in which order a request passes all of them.
+The limits on connections are in `serving.http`.
+docs/concepts/overload.md#admission-control shows in which order a request passes all of them.
 Begin with `fairness`.
 """

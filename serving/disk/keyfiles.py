@@ -61,7 +61,7 @@ def read_private(path: Path, what: str, hint: str = "", *, whole: bool = False) 
             return file.read(-1 if whole else KEYSTORE_BYTES_MAX + 1)
     except FileNotFoundError:
         if not hint and os.path.ismount(path.parent):
-            hint = ": if its volume was lost, restore it from a backup (docs/COMPOSE.md, A lost volume)"
+            hint = ": if its volume was lost, restore it from a backup (docs/guides/compose.md#a-lost-volume)"
         raise SecretError(f"{what} {path} does not exist{hint}") from None
     except OSError as error:
         raise SecretError(f"{what} {path} cannot be read: {error.strerror}") from None
@@ -91,7 +91,7 @@ def read_master_secret(path: Path) -> bytes:
     what = "the master secret"
     hint = (
         ": restore it from a backup, or copy it from another gateway of this network. With a new one, no ballot can be "
-        "cast in existing elections (docs/RECOVERY.md, Restoring a gateway)"
+        "cast in existing elections (docs/guides/restore-gateway.md)"
     )
     return _parse_secret(read_private(path, what, hint), path, what)
 

@@ -4,7 +4,7 @@ Like a condition in Kubernetes, each has a stable `code` for programs and a `mes
 the code alone, so a message can be reworded. A process lists only the conditions that hold now, in `GET /ready`. A
 condition does not by itself make a process unready.
 
-To add one, add a member to `Code`, and a row to the table "Conditions" in docs/MONITORING.md; a test compares the two.
+To add one, add a member to `Code`, and a row to docs/reference/alerts.md#conditions; a test compares the two.
 """
 
 import logging

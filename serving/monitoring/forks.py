@@ -35,7 +35,7 @@ class Forks:
 
     def describe(self, fork: Fork | str) -> str:
         """The sentence for logs and concerns: a fork with its height and both hashes, or a text; then the next step."""
-        return f"{fork}. {self._next_step} (docs/RECOVERY.md, Forks)"
+        return f"{fork}. {self._next_step} (docs/guides/forks.md)"
 
     def remind(self) -> None:
         """Log each open fork. Call this once, when the process starts."""

@@ -1,4 +1,4 @@
-"""Plays each attack that the table of threats in docs/SECRET_BALLOTS.md says cannot succeed.
+"""Plays each attack that the table of threats in docs/concepts/secrecy.md says cannot succeed.
 
 A quorum of dishonest validators is a node from which a rule of the contract is taken out: it seals whatever it likes.
 """
@@ -42,7 +42,7 @@ from tests.support.meeting import BLANK, BOARD, MOTION, NO, YES, Meeting, entrie
 from tests.support.ranked import SCHULZE
 from tests.support.secret_chain import TRUSTED, SecretChain
 
-DOCUMENT = Path(__file__).parents[2] / "docs" / "SECRET_BALLOTS.md"
+DOCUMENT = Path(__file__).parents[2] / "docs/concepts/secrecy.md"
 PLAYED = {  # this one needs a browser: `test_a_link_tells_in_our_words_what_became_of_its_code` in tests/pages
     ("an organiser", "replace what the page says on secrecy or a ballot's fate"),
 }

@@ -12,7 +12,7 @@ from tests.support.chain import ABIS, ANCHORS, GATEWAY, NON_MEMBER, OTHER_GATEWA
 
 
 def leaf(chain: Chain, batch: int, root: int, count: int, algorithm: bytes) -> bytes:
-    """Encode a leaf as docs/PROTOCOL.md describes it, independently of the contract's implementation."""
+    """Encode a leaf as docs/reference/protocol.md describes it, independently of the contract's implementation."""
     prefix = b"\x01" + (7770).to_bytes(8, "big") + chain.blocks[0].hash + b"\x02"
     return prefix + word(batch) + word(root) + count.to_bytes(8, "big") + len(algorithm).to_bytes(4, "big") + algorithm
 

@@ -103,7 +103,7 @@ def keyed() -> SecretChain:
 
 @dataclass
 class Recount:
-    """The rules of docs/PROTOCOL.md, slowly. It keeps every ballot that it has seen, and no sums."""
+    """The rules of docs/reference/protocol.md, slowly. It keeps every ballot that it has seen, and no sums."""
 
     revote: bool
     weights: dict[bytes, int] | None  # 0 for the revoked

@@ -1,4 +1,4 @@
-"""Tests an election's document: its rules, its one canonical form, and the examples in docs/PROTOCOL.md."""
+"""Tests an election's document: its rules, its one canonical form, and the examples in docs/reference/protocol.md."""
 
 import base64
 import json
@@ -161,7 +161,7 @@ for start in (b"", b'["\\\\\\\\",', b'["\\\\"",'):
 @pytest.fixture(scope="module")
 def vectors() -> dict[str, str]:
     """The lines `name: value` under "Test vectors" in the protocol's document."""
-    text = (ROOT / "docs" / "PROTOCOL.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/reference/protocol.md").read_text(encoding="utf-8")
     block = text.split("#### Test vectors")[1].split("```")[1].removeprefix("text")
     return dict(re.findall(r"^(\S[^:]*): +(.*)$", block, re.MULTILINE))
 

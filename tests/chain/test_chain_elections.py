@@ -66,7 +66,7 @@ def naive_root(leaves: Sequence[bytes]) -> bytes:
 
 
 def leaf(chain: Chain, election: int, record: Record) -> bytes:
-    """Encode a leaf as docs/PROTOCOL.md describes it, independently of the contract's implementation."""
+    """Encode a leaf as docs/reference/protocol.md describes it, independently of the contract's implementation."""
     nullifier, record_id, kind, content = record
     return b"".join(
         (

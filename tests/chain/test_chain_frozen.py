@@ -81,8 +81,8 @@ def test_each_change_to_code_that_executes_blocks_names_its_version() -> None:
     ]
     if changed:
         pytest.fail(
-            "Code that executes blocks has changed, but old blocks must never execute differently: see 'To change "
-            f"the rules' in docs/ARCHITECTURE.md. Append these lines to {DECLARED.relative_to(ROOT)}. VERSION is the "
+            "Code that executes blocks has changed, but old blocks must never execute differently: see "
+            f"docs/guides/new-rules.md. Append these lines to {DECLARED.relative_to(ROOT)}. VERSION is the "
             "new version that the change is for, or `none` if no block executes differently.\n\n" + "\n".join(changed),
             pytrace=False,
         )

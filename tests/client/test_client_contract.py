@@ -153,7 +153,7 @@ def test_only_a_recent_callback_with_the_gateways_signature_passes() -> None:
 def test_the_guides_check_for_node_reads_the_gateways_secret(tmp_path: Path) -> None:
     key, now = read_or_make_secret(tmp_path / "secret", "the secret"), int(time.time())
     headers = [sign(key, b"{}", now), sign(b"", b"{}", now), sign(key, b"[]", now), sign(key, b"{}", now - 400), None]
-    (code,) = re.findall(r"(?s)```js\n(.*?)```", (ROOT / "docs/INTEGRATION.md").read_text())
+    (code,) = re.findall(r"(?s)```js\n(.*?)```", (ROOT / "docs/guides/factory-service.md").read_text())
     code += f"console.log({json.dumps(headers)}.map((one) => isOurs(process.argv[1], one, Buffer.from('{{}}'))).join())"
     command = ["node", "--input-type=module", "-e", code, (tmp_path / "secret").read_text()]
     assert subprocess.check_output(command, text=True) == "true,false,false,false,false\n"

@@ -269,7 +269,7 @@ def test_verify_false_warns_and_still_verifies() -> None:
 
 
 async def test_the_guides_first_program_works(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    code = re.findall(r"(?s)```python\n(.*?)```", (CHECKOUT / "docs/INTEGRATION.md").read_text())[0]
+    code = re.findall(r"(?s)```python\n(.*?)```", (CHECKOUT / "docs/guides/python-client.md").read_text())[0]
     key, entry = key_for("vote", "read")
     async with two_sites(tmp_path) as (_, site, _):
         await site.start(api_keys=[entry], limits={"wait_s": 30})

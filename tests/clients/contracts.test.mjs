@@ -100,10 +100,10 @@ test("forge script, with a contract at an address that its salt decides", async 
   assert.equal(BigInt(await call("eth_getTransactionCount", account(46).address, "latest")), BigInt(before) + 3n);
 });
 
-test("Foundry cannot run a native contract, but the stand-in of CONTRACTS.md can", async () => {
+test("Foundry cannot run a native contract, but the stand-in of docs/guides/contracts.md can", async () => {
   const file = `${here}script/Tally.s.sol`;
   const words = (text) => text.replace(/\s+/g, " ").trim();
-  const section = readFileSync(`${here}../../docs/CONTRACTS.md`, "utf8").split("## Tools with an EVM")[1];
+  const section = readFileSync(`${here}../../docs/guides/contracts.md`, "utf8").split("## Tools with an EVM")[1];
   const shown = [...section.matchAll(/```solidity\n(?:import.*?\n)?(.*?)```/gs)].map(([, code]) => words(code));
   assert.deepEqual(shown.map((code) => words(readFileSync(file, "utf8")).includes(code)), [true, true]);
 

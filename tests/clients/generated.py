@@ -1,4 +1,4 @@
-"""Generates three clients with the commands of docs/INTEGRATION.md, and runs a backend of `backends/` on each."""
+"""Generates three clients with the commands of docs/guides/http.md, and runs a backend of `backends/` on each."""
 
 import json
 import os
@@ -35,7 +35,7 @@ def _shell(line: str, folder: Path, *tools: Path) -> str:
 
 def _documented(start: str) -> str:
     """The command in the guide that begins with these words."""
-    (line,) = {one for one in (ROOT / "docs" / "INTEGRATION.md").read_text().splitlines() if one.startswith(start)}
+    (line,) = {one for one in (ROOT / "docs/guides/http.md").read_text().splitlines() if one.startswith(start)}
     return line
 
 
@@ -58,7 +58,7 @@ def _examples(folder: Path) -> Iterator[tuple[str, object]]:
     for path, methods in json.loads((folder / "openapi.json").read_text())["paths"].items():
         if body := methods.get("post", {}).get("requestBody"):
             yield path, body["content"]["application/json"]["example"]
-    for text in (one.read_text() for one in (ROOT / "README.md", *ROOT.glob("docs/*.md"))):
+    for text in (one.read_text() for one in (ROOT / "README.md", *ROOT.glob("docs/guides/*.md"))):
         for found in _REQUEST.finditer(text):
             plain = re.sub(r"'\"?\$\(.*?\)\"?'", "1", text[found.end() :])  # a time that the shell computes
             yield re.sub(r"/\d+/", "/{election_id}/", found[1]), json.JSONDecoder().raw_decode(plain)[0]

@@ -54,7 +54,7 @@ export const word = (number) => "0x" + BigInt(number).toString(16).padStart(64, 
 
 const genesisHash = (await call("eth_getBlockByNumber", "0x0", false)).hash;
 
-/** The canonical document of an election with one question and two options, in hex (docs/PROTOCOL.md). */
+/** The canonical document of an election with one question and two options, in hex (docs/reference/protocol.md). */
 export function definition(id, title, registrars = []) {
   const digest = createHash("sha256").update(genesisHash.slice(2) + word(id).slice(2), "hex").digest("hex");
   const options = ["soup", "salad"].map((name) => ({ name, description: "" }));

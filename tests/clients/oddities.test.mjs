@@ -13,7 +13,7 @@ const H = "0x" + "11".repeat(32);
 
 const SPEC = "JSON-RPC 2.0 demands it: what is no JSON is -32700, and each bad member of a batch gets an error of its own";
 const FRACTION = "JSON-RPC 2.0 allows numbers with a fraction as ids, and advises clients against them";
-const BY_NAME = "JSON-RPC 2.0 allows parameters by name; here they are named as in docs/RPC.md";
+const BY_NAME = "JSON-RPC 2.0 allows parameters by name; here they are named as in docs/reference/json-rpc.md";
 const OPTIONAL = "geth lets the last parameters be left out, and clients rely on it";
 const CANONICAL = "the execution API specification's quantities have no leading zeros and no missing prefix, as in geth";
 const NO_HEADER = "geth's code and words for state of a block that does not exist: -32000, header not found";

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/CONTRACTS.md with the real `forge` and `cast`. Only the ports are changed."""
+"""Runs the commands of docs/guides/contracts.md with the real `forge` and `cast`. Only the ports are changed."""
 
 import re
 import subprocess

@@ -1,4 +1,4 @@
-"""A network in full use loses its newest blocks everywhere, and recovers by the commands of RECOVERY.md."""
+"""A network in full use loses its newest blocks everywhere, and recovers by docs/guides/lost-blocks.md."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/FACTORY.md, and `psephos anchor` with API keys and through outages."""
+"""Runs the commands of docs/guides/products.md, and `psephos anchor` with API keys and through outages."""
 
 import json
 import re
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.e2e
 
 
 def test_the_guides_commands_work(running: Cluster, tmp_path: Path) -> None:
-    blocks = re.findall(r"^```sh\n(.*?)^```$", (ROOT / "docs/FACTORY.md").read_text(), re.MULTILINE | re.DOTALL)
+    blocks = re.findall(r"^```sh\n(.*?)^```$", (ROOT / "docs/guides/products.md").read_text(), re.MULTILINE | re.DOTALL)
     (tmp_path / "data").symlink_to(running.data_dir)
     said = run(["sh", "-ec", with_cluster_ports(running, "".join(blocks))], tmp_path)
     anchor = json.loads((tmp_path / "batch.json").read_text())

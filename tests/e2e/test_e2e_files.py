@@ -1,4 +1,4 @@
-"""RECOVERY.md's table has every file that a process keeps, and its steps to restore copy those that matter."""
+"""docs/reference/files.md has every file that a process keeps, and the steps to restore copy those that matter."""
 
 import re
 from fnmatch import fnmatch
@@ -15,11 +15,12 @@ from gateway.config import GatewayConfig
 from node.config import NodeConfig
 from serving.monitoring import forks
 from tests.support.deployment import BATCH, WITHIN_S, Start, deploy, vote
-from tests.support.manual import TEXT, commands
+from tests.support.documents import section
+from tests.support.manual import commands
 from tests.support.organiser import Organiser, in_process
 from tests.support.processes import ENVIRONMENT, Cluster, run, until
 
-TABLE = TEXT.partition("\n## Files that matter\n")[2].partition("\n#")[0]
+TABLE = section("Files that matter")
 ROWS = re.findall(r"^\| (`.*?) \| (.*?) \| \**(back it up|made anew|never restore)", TABLE, re.MULTILINE)
 
 
@@ -29,7 +30,7 @@ def advice(process: str, name: str) -> str:
         is_named = any(fnmatch(name, one.rstrip("/")) for one in re.findall("`(.*?)`", names))
         if is_named and {process, "any"} & set(processes.replace("`", "").split(", ")):
             return str(what)
-    pytest.fail(f"docs/RECOVERY.md, Files that matter, lacks the file {name} of a {process}")
+    pytest.fail(f"docs/reference/files.md lacks the file {name} of a {process}")
 
 
 def default_files(settings: type[BaseModel]) -> list[str]:

@@ -49,7 +49,7 @@ def processes_in(folder: Path) -> list[psutil.Process]:
 def test_documented_test_runs_in_a_project_with_its_own_gateway_and_a_failure_shows_the_logs(tmp_path: Path) -> None:
     (tmp_path / "gateway").mkdir()
     (tmp_path / "gateway" / "__init__.py").write_text("IS_MINE = True\n")
-    (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/TESTING.md").read_text(), re.DOTALL)[:1]
+    (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/testing.md").read_text(), re.DOTALL)[:1]
     (tmp_path / "test_mine.py").write_text(example.replace("def test_failover", "def failover") + FAILING)
     project = tomllib.loads((ROOT / "client/pyproject.toml").read_text())["project"]
     (plugin,) = project["entry-points"]["pytest11"].values()
@@ -68,7 +68,7 @@ def test_documented_test_runs_in_a_project_with_its_own_gateway_and_a_failure_sh
 
 
 def test_documented_test_of_two_gateways_passes() -> None:
-    section = (ROOT / "docs/TESTING.md").read_text().partition("\n## Two gateways\n")[2]
+    section = (ROOT / "docs/guides/testing.md").read_text().partition("\n## Two gateways\n")[2]
     program: dict[str, Any] = {}
     exec(re.findall(r"```python\n(.*?)```", section, re.DOTALL)[0], program)
     program["test_two_gateways"]()

@@ -84,7 +84,7 @@ def test_a_voter_encrypts_on_her_own_computer(network: Cluster, folder: Path) ->
 
 
 def test_api_keys_are_made(network: Cluster, folder: Path) -> None:
-    (block,) = blocks_under("Who may call")
+    (block,) = blocks_under("API keys")
     assert run_block(block, network, folder).startswith("psk_")
     key, digest, _ = run_block(blocks_under("Reaching the voters")[0], network, folder).split()
     assert hash_api_key(key) == digest

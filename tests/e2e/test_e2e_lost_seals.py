@@ -73,7 +73,7 @@ def lose_blocks(cluster: Cluster, backup: Path) -> dict[str, bytes]:
     in_process(None, "recovery", *map(str, data.rglob("genesis.json")), *point)
     for number in HONEST:
         folder = data / f"validator-{number}"
-        assert "When the newest blocks are lost" in in_process(None, "restore", str(backup), "--node", str(folder))
+        assert "docs/guides/lost-blocks.md" in in_process(None, "restore", str(backup), "--node", str(folder))
         (folder / "guard").unlink()
         in_process(None, "guard", "resume", str(folder), "--above", height, "--yes")
         cluster.verb("start", folder.name)
@@ -211,7 +211,7 @@ def test_up_leads_from_an_older_backup_to_the_manual(cluster: Cluster, tmp_path:
         in_process(None, "restore", str(tmp_path / "backup"), "--node", str(cluster.data_dir / f"validator-{number}"))
     done = cluster.psephos(*cluster.up_arguments, "--detach", check=False)
     assert done.returncode == 1  # no quorum can sign
-    assert done.stderr.count("When the newest blocks are lost") == 1
+    assert done.stderr.count("docs/guides/lost-blocks.md") == 1
 
 
 def test_status_names_a_point_whose_time_has_not_come_and_which_the_gateway_lacks(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Follows OPERATIONS.md word for word: several hosts (a folder each), an upgrade, a new key, and a restored backup."""
+"""Follows the guides word for word: several hosts (a folder each), an upgrade, a new key, and a restored backup."""
 
 import re
 import shlex

@@ -1,4 +1,4 @@
-"""Runs every code block of docs/research.md in order, against a test network. Only the ports are changed."""
+"""Runs every code block of docs/guides/research.md in order, against a test network. Only the ports are changed."""
 
 import re
 import sys
@@ -29,7 +29,7 @@ def has_proposed(node: Process) -> bool:
 
 
 def test_every_code_block_of_the_research_guide_runs(cluster: Cluster, tmp_path: Path) -> None:
-    text = (ROOT / "docs" / "research.md").read_text()
+    text = (ROOT / "docs/guides/research.md").read_text()
     blocks = re.findall(r"^```(\w+)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
     assert {language for language, _ in blocks} == {"sh", "python"}
     cluster.up()

@@ -110,7 +110,7 @@ def test_too_few_ballots_are_never_counted_and_callers_are_told(running: Cluster
 
 def test_commands_of_the_secret_ballots_guide_work(running: Cluster, tmp_path: Path) -> None:
     Organiser(running, 8).create()  # returns when the trustees have made a key
-    (commands,) = re.findall(r"^```sh\n(.*?)^```$", (ROOT / "docs/SECRET_BALLOTS.md").read_text(), re.M | re.S)
+    (commands,) = re.findall(r"^```sh\n(.*?)^```$", (ROOT / "docs/guides/secret-elections.md").read_text(), re.M | re.S)
     psephos = f'psephos() {{ {shlex.join(command())} "$@"; }}\n'
     shown = run(["bash", "-euo", "pipefail", "-c", psephos + with_cluster_ports(running, commands)], tmp_path)
     assert "2 ballots" in shown

@@ -336,7 +336,7 @@ def test_a_running_network_is_upgraded_and_loses_nothing(cluster: Cluster, tmp_p
             network.use_client(old)
             network.replace(old, *readers, *nodes)  # the whole network goes back
             network.use_client(CHECKOUT)
-            network.replace(CHECKOUT, *nodes, *readers)  # in the order of docs/OPERATIONS.md
+            network.replace(CHECKOUT, *nodes, *readers)  # in the order of docs/guides/upgrades.md
             network.await_work("backend", old)
             network.end_delivery()
             network.hold(LATER)

@@ -1,6 +1,6 @@
 """Holds all settings that a gateway accepts together to what any voter would assume.
 
-docs/ELECTIONS.md names the exceptions, under "What voters may assume". Those that the search excuses are real.
+docs/guides/counting.md names the exceptions, under "What voters may assume". Those that the search excuses are real.
 """
 
 import random

@@ -14,9 +14,9 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from gateway.config import ValidatorCallsConfig
+from tests.support.documents import section
 from tests.support.fake_time import on_fake_time
 from tests.support.gateway_network import Network, key_for, until
-from tests.support.processes import ROOT
 from tests.support.two_gateways import two_sites
 
 PAUSE_S = 0.01  # the pause between two requests; real backends wait longer
@@ -140,13 +140,12 @@ async def test_factory_backend_anchors_all_its_batches(network: Network) -> None
         assert (stats["completed"], stats["failed"]) == (8, 0)
 
 
-# -- the programs of docs/INTEGRATION.md
+# -- the programs of docs/guides/voting-service.md and docs/guides/factory-service.md
 
 
 async def run_example(title: str, url: str, key: str, receiver: str) -> None:
     """Run the program in the guide's section `title`, against the gateway at `url`. Callbacks go to `receiver`."""
-    section = (ROOT / "docs" / "INTEGRATION.md").read_text().partition(f"\n## {title}\n")[2]
-    code = re.findall(r"(?ms)^```python\n(.*?)^asyncio\.run", section)[0]
+    code = re.findall(r"(?ms)^```python\n(.*?)^asyncio\.run", section(title))[0]
     client = f'"{url}", headers={{"Authorization": "Bearer {key}"}}, trust_env=False, timeout=60'
     code = code.replace('"http://127.0.0.1:8000"', client).replace("https://factory.example", f"http://{receiver}")
     program: dict[str, Any] = {}

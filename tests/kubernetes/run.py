@@ -1,4 +1,4 @@
-"""Installs a network on a real cluster with the commands in docs/KUBERNETES.md, and injects failures during a vote.
+"""Installs a network on a real cluster by docs/guides/kubernetes.md, and injects failures during a vote.
 
     python -m tests.kubernetes.run [ENGINE]
 
@@ -24,10 +24,10 @@ from pathlib import Path
 
 from serving.version import VERSION
 from tests.kubernetes.votes import RATE, Voting
+from tests.support import documents
 from tests.support.witness import witness
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = ROOT / "docs" / "KUBERNETES.md"
 # Restarts the pods of $kind, one at a time, as a later release that also knows the next version of the rules.
 NEXT_RELEASE = f"""
 {{ cat {shlex.quote(str(ROOT / "tests" / "support" / "next_rules.py"))}; echo 'know_rules(NEXT)'; }} > sitecustomize.py
@@ -114,10 +114,10 @@ class KubernetesHarness:
         ).stdout.strip()
 
     def page(self, section: str) -> None:
-        """Run the commands in a section of docs/KUBERNETES.md."""
-        text = PAGE.read_text().partition(f"\n## {section}\n")[2].partition("\n## ")[0]
+        """Run the commands in a section of the guides to Kubernetes."""
+        text = documents.section(section)
         blocks = re.findall(r"^```sh\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
-        assert blocks, f"{PAGE} has no commands in the section {section!r}"
+        assert blocks, f"the section {section!r} has no commands"
         for block in blocks:
             say(block.rstrip())
             say(self.shell(block))
@@ -171,7 +171,7 @@ class KubernetesHarness:
         return [self.engine, "run", *command] if self.engine else command
 
     def lose_volumes(self, pods: str, section: str) -> None:
-        """Give the pods empty volumes, and repair the network with the commands in a section of docs/KUBERNETES.md."""
+        """Give the pods empty volumes, and repair the network with the commands in a section of the guides."""
         self.shell(f"pods='{pods}'{LOSE_VOLUMES}")
         self.page(section)
 
@@ -225,7 +225,7 @@ async def run_steps(harness: KubernetesHarness) -> None:
     if harness.engine:
         await harness.votes("a host cut off for 20 s, with all that it has", 45, harness.cut_off)
     await harness.votes("a validator's volume lost", 45, lambda: harness.page("When something is lost"))
-    await harness.votes("a validator backed up, another restored", 60, lambda: harness.page("Backup and restore"))
+    await harness.votes("a validator backed up, another restored", 60, lambda: harness.page("Backups of the chain"))
     harness.reclaim_volumes()
     lose_two = partial(harness.lose_volumes, "validator-2 validator-3", "When a quorum's volumes are lost")
     await harness.votes("two validators' volumes lost", 60, lose_two)

@@ -174,7 +174,7 @@ def test_web_page_checker_agrees_on_every_altered_receipt(altered_cases: dict[Ca
 @pytest.mark.slow
 @pytest.mark.parametrize("language", ["python", "js"])
 def test_the_guides_function_returns_a_true_receipt_and_refuses_all_else(language: str) -> None:
-    code = re.findall(rf"(?s)```{language}\n(.*?)```", (FOLDER.parent / "RECEIPTS.md").read_text())[0]
+    code = re.findall(rf"(?s)```{language}\n(.*?)```", (FOLDER.parent / "guides/receipts.md").read_text())[0]
     if language == "python":
         code = f"import sys; data, genesis_hash = sys.argv[1].encode(), sys.argv[2]\n{code}print(receipt['format'])"
         command, folder = [sys.executable, "-B", "-c", code], "python"

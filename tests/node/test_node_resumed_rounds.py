@@ -240,7 +240,7 @@ async def test_a_guard_with_a_far_round_is_named_and_can_be_freed(restore: Resto
     concern = describe_overdue(status, first.address, FOLDER, net.now_ms)
     assert f"height {HEAD + 1} is overdue" in concern
     assert f"round {status.round} waits for 0x{victim.address.hex()} (last heard in round {FAR})" in concern
-    assert "A guard that holds a far round" in concern
+    assert "#a-guard-that-holds-a-far-round" in concern
 
     restore.restart(victim, above=HEAD)
     assert await net.run(lambda: status_of(victim).signs)

@@ -1,4 +1,4 @@
-"""Every route to the same fact asks for the same permission (docs/INTEGRATION.md, "Who may call")."""
+"""Every route to the same fact asks for the same permission (docs/guides/api-keys.md)."""
 
 import asyncio
 import re

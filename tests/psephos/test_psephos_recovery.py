@@ -30,9 +30,9 @@ from serving.disk.keyfiles import load_key
 from serving.settings import load_genesis
 from tests.support.chain import GENESIS
 from tests.support.disk_chain import Chain, number
+from tests.support.documents import section
 from tests.support.forgeries import receipts, world
 from tests.support.lone_node import LoneNode
-from tests.support.manual import TEXT
 from tests.support.meeting import YES, Meeting, verify
 from tests.support.organiser import in_process
 from tests.support.outside_checkers import ask_pages
@@ -166,7 +166,7 @@ def test_the_manuals_steps_for_compose_reach_every_copy(tmp_path: Path) -> None:
     hash_ = "0x" + head.hash.hex()
     manifest = Manifest(format=FORMAT, genesis_hash=hash_, height=0, block_hash=hash_, files=sums)
     (backup / "backup.json").write_text(manifest.model_dump_json())
-    (script,) = re.findall(r"--entrypoint sh init -ec '(.*?)'", TEXT, re.DOTALL)
+    (script,) = re.findall(r"--entrypoint sh init -ec '(.*?)'", section("When the newest blocks are lost"), re.DOTALL)
     script = script.replace(" /network", f" {network}").replace(" /backup", f" {backup}").replace("1767225600", "99")
     script = script.replace("psephos ", shlex.join(command()) + " ")
     subprocess.run(["sh", "-ec", script], env=ENVIRONMENT, check=True, timeout=600)

@@ -256,7 +256,7 @@ def test_documents_name_code_that_exists() -> None:
 
     The paths are relative to the project's root.
     """
-    for document in (*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), *ROOT.glob("docs/adr/*"), *ROOT.glob("bench/*.md")):
+    for document in (*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), *ROOT.glob("docs/*/*.md"), *ROOT.glob("bench/*.md")):
         for name, function in re.findall(r"`([\w/]+/\w+\.py)(?::(\w+))?`", document.read_text()):
             assert (ROOT / name).is_file(), f"{shown(document)} names {name}"
             names = {found.name for found in functions(parsed(ROOT / name))} | {""}

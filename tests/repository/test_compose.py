@@ -81,12 +81,12 @@ def test_a_lost_volume_gets_advice_that_fits(
     for path in filter(Path.is_file, (tmp_path / volume).iterdir()):
         path.unlink()
     assert init(THREE, tmp_path) == (1 if volume == "." else 0), "the other processes may go on"
-    assert "A lost volume" in "".join(capsys.readouterr())
+    assert "docs/guides/compose.md#a-lost-volume" in "".join(capsys.readouterr())
     if volume in THREE:
         monkeypatch.setattr(os.path, "ismount", lambda path: path == tmp_path / volume)
         assert main([word.replace("/network", str(tmp_path)) for word in THREE[volume]["command"]]) == 1
         advice = capsys.readouterr().err
-        assert "A lost volume" in advice
+        assert "docs/guides/compose.md#a-lost-volume" in advice
         assert "psephos init" not in advice
 
 

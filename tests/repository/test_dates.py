@@ -29,7 +29,7 @@ def texts() -> Iterator[tuple[str, str]]:
         for path in ROOT.glob(pattern):
             if "node_modules" not in path.parts and path.name != "test_dates.py":
                 yield path.name, path.read_text()
-    for path in (ROOT / "README.md", *ROOT.glob("docs/*.md")):
+    for path in (ROOT / "README.md", *ROOT.glob("docs/*/*.md")):
         for language, block in re.findall(r"(?ms)^ *```(\w*)\n(.*?)^ *```", path.read_text()):
             if language != "text":  # such as the test vectors, which meet no clock
                 yield path.name, block

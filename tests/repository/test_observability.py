@@ -1,4 +1,4 @@
-"""Checks that the metrics, the files in deploy/observability and the runbook in docs/MONITORING.md match each other."""
+"""Checks that the metrics, the files in deploy/observability and docs/reference/alerts.md match each other."""
 
 import re
 from typing import Any
@@ -7,6 +7,7 @@ import pytest
 import yaml  # type: ignore[import-untyped]
 
 from serving.monitoring.conditions import Code
+from tests.support.documents import section
 from tests.support.metrics_document import EVERY, PATH, between, render
 from tests.support.promql import FOLDER, GIVEN, alerts, base_of, expressions, names_in, panels
 
@@ -47,6 +48,9 @@ def test_every_metric_and_label_in_use_exists(where: str, expression: str) -> No
     assert labels <= known, f"{where}: {labels - known} are labels of none of {metrics}"
 
 
+RUNBOOK = section("Alerts, and what to do")
+
+
 def test_counters_are_queried_as_rates() -> None:
     """Counters grow with uptime, so queries must use `rate` or `increase`. Only the equivocation counter is exempt."""
     for where, expression in expressions():
@@ -61,19 +65,19 @@ def test_each_alert_is_well_formed_and_has_a_line_in_the_runbook(rule: dict[str,
     assert rule["labels"]["severity"] in ("warning", "critical")
     assert rule["annotations"]["summary"]
     assert re.fullmatch(r"\d+[smh]", rule.get("for", "0s"))
-    lines = [line for line in PATH.read_text().splitlines() if line.startswith(f"| `{rule['alert']}` |")]
-    assert len(lines) == 1, f"docs/MONITORING.md says nothing of {rule['alert']}, or says it twice"
+    lines = [line for line in RUNBOOK.splitlines() if line.startswith(f"| `{rule['alert']}` |")]
+    assert len(lines) == 1, f"docs/reference/alerts.md says nothing of {rule['alert']}, or says it twice"
     assert all(len(cell.strip()) > 10 for cell in lines[0].strip("|").split("|")[1:])
 
 
 def test_runbook_lists_exactly_the_defined_alerts() -> None:
-    told = set(re.findall(r"^\| `(Psephos\w+)` \|", PATH.read_text(), re.MULTILINE))
+    told = set(re.findall(r"^\| `(Psephos\w+)` \|", RUNBOOK, re.MULTILINE))
     assert told == {rule["alert"] for rule in alerts()}
 
 
 def test_documented_conditions_are_exactly_those_of_the_code() -> None:
-    section = PATH.read_text().partition("### Conditions\n")[2].partition("\n#")[0]
-    assert sorted(re.findall(r"^\| `([a-z-]+)` \|.+\|.+\|.+\|$", section, re.MULTILINE)) == sorted(Code)
+    table = section("Conditions")
+    assert sorted(re.findall(r"^\| `([a-z-]+)` \|.+\|.+\|.+\|$", table, re.MULTILINE)) == sorted(Code)
 
 
 def test_documented_metrics_table_matches_the_code() -> None:

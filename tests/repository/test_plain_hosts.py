@@ -1,4 +1,4 @@
-"""The units in deploy/systemd, and the recipe for HTTPS in docs/OPERATIONS.md, with the real tools."""
+"""The units in deploy/systemd, and the recipe for HTTPS in docs/guides/https.md, with the real tools."""
 
 import contextlib
 import re
@@ -22,7 +22,7 @@ from tests.support.processes import ROOT, free_ports, until
 from tests.support.system import needs_loopback_addresses
 
 UNITS = sorted((ROOT / "deploy" / "systemd").glob("*.service"))
-RECIPE = (ROOT / "docs" / "OPERATIONS.md").read_text().partition("\n## HTTPS\n")[2].partition("\n## ")[0]
+RECIPE = (ROOT / "docs/guides/https.md").read_text()
 
 
 def tool(name: str) -> str:

@@ -26,7 +26,7 @@ PACKAGES = sorted({path.parent.name for path in ROOT.glob("*/__init__.py")} - {"
         ("client/pyproject.toml", r'^version = "(.*)"'),
         ("Dockerfile", r'image\.version="(.*)"'),
         ("deploy/helm/Chart.yaml", r"^(?:version|appVersion): (.*)"),
-        ("docs/KUBERNETES.md", r"docker build -t psephos:(\S+)"),
+        ("docs/guides/kubernetes.md", r"docker build -t psephos:(\S+)"),
     ],
 )
 def test_every_place_names_the_same_version(name: str, pattern: str) -> None:

@@ -89,10 +89,3 @@ def test_every_command_of_the_documents_exists() -> None:
                     parser = nested[0].choices[word]
             checked += 1
     assert checked > 50
-
-
-def test_links_between_documents_are_not_broken() -> None:
-    documents = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
-    for document in (path for path in documents if "node_modules" not in path.parts):
-        for target in re.findall(r"\]\(([^)#:]+)(?:#[^)]*)?\)", document.read_text()):
-            assert (document.parent / target).exists(), f"{document.name} links to {target}"

@@ -1,4 +1,4 @@
-"""The commands of docs/LABORATORY.md, and the files that they write."""
+"""The commands of docs/guides/laboratory.md and docs/reference/plans.md, and the files that they write."""
 
 import json
 import re
@@ -6,7 +6,9 @@ import shlex
 from pathlib import Path
 from typing import Any
 
-TOUR = (Path(__file__).resolve().parents[2] / "docs" / "LABORATORY.md").read_text()
+from tests.support.documents import section
+
+TOUR = section("The laboratory") + section("Plans of faults")
 
 
 def commands(verb: str) -> list[list[str]]:

@@ -2,15 +2,11 @@
 
 import re
 
-from tests.support.processes import ROOT
-
-PAGES = ("OPERATIONS.md", "RECOVERY.md", "MONITORING.md")
-TEXT = "\n".join((ROOT / "docs" / page).read_text() for page in PAGES)
+from tests.support.documents import section
 
 
 def commands(title: str) -> list[tuple[str, str]]:
     """Return (host, command) for each shell prompt in the section `title`. Joins continued lines, drops comments."""
-    (section,) = re.findall(rf"^## {re.escape(title)}\n(.*?)(?=^## |\Z)", TEXT, re.MULTILINE | re.DOTALL)
-    fences = "\n".join(re.findall(r"^```\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)).replace("\\\n", " ")
+    fences = "\n".join(re.findall(r"^```\n(.*?)^```$", section(title), re.MULTILINE | re.DOTALL)).replace("\\\n", " ")
     found = re.findall(r"^(host-\d|anywhere)\$ +(.*)$", fences, re.MULTILINE)
     return [(host, re.sub(r"\s{2,}#.*", "", line).strip()) for host, line in found]

@@ -1,4 +1,4 @@
-"""The table of metrics in docs/MONITORING.md, made from the metrics' definitions.
+"""The table of metrics in docs/reference/metrics.md, made from the metrics' definitions.
 
 `python -m tests.support.metrics_document` writes the table, and a test checks that it is up to date.
 """
@@ -14,7 +14,7 @@ from gateway.api.metrics import METRICS as GATEWAY
 from node.monitoring.metrics import METRICS as NODE
 from serving.monitoring.metrics import COMMON, FORK_DETECTED, Metric
 
-PATH = Path(__file__).resolve().parents[2] / "docs" / "MONITORING.md"
+PATH = Path(__file__).resolve().parents[2] / "docs/reference/metrics.md"
 BEGIN, END = "<!-- metrics: written by tests/support/metrics_document.py -->\n", "<!-- end of metrics -->\n"
 GROUPS: tuple[tuple[str, Sequence[Metric]], ...] = (
     ("every process", COMMON),

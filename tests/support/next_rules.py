@@ -1,4 +1,4 @@
-"""The next version of the rules, which exists only in tests: it follows the recipe in docs/ARCHITECTURE.md.
+"""The next version of the rules, which exists only in tests: it follows the recipe in docs/guides/new-rules.md.
 
 It allows larger sealed ballots, and adds a contract, the counting method `borda` and the field `motto`.
 The program has no switch for it. `know_rules` changes the tables in which a later release would list the version.

@@ -7,9 +7,10 @@ from typing import Any
 
 import yaml  # type: ignore[import-untyped]
 
-from tests.support.metrics_document import EVERY, PATH
+from tests.support.documents import ROOT
+from tests.support.metrics_document import EVERY
 
-FOLDER = PATH.parents[1] / "deploy" / "observability"
+FOLDER = ROOT / "deploy" / "observability"
 CHART = FOLDER.with_name("helm")
 
 

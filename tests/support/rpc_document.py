@@ -1,4 +1,6 @@
-"""Generates docs/RPC.md. Each method's parameters come from its model, and its example comes from a real node.
+"""Generates docs/reference/json-rpc.md.
+
+Each method's parameters come from its model, and its example comes from a real node.
 
 `python -m tests.support.rpc_document` writes the file, and a test checks that it is up to date.
 """
@@ -23,7 +25,7 @@ from node.rpc.server import Operators, RpcServer
 from tests.support.lone_node import SECRET, Caller, LoneNode, make_token
 from tests.support.rpc_examples import examples
 
-PATH = Path(__file__).resolve().parents[2] / "docs" / "RPC.md"
+PATH = Path(__file__).resolve().parents[2] / "docs/reference/json-rpc.md"
 TEXT_CHARS_MAX, ITEMS_MAX = 70, 2
 FILTER_ID = "0x9c0ffee0000000000000000000000001"
 
@@ -109,7 +111,7 @@ Both listeners are protected against:
 | seals and round in `extraData` | `poa_getCertificate` |
 | `admin_nodeInfo`, `admin_peers` | need a token, except on a development network. A node has an address, and no enode |
 | `txpool_besuTransactions` | geth's `txpool_status` and `txpool_content` |
-| `trace_` | geth's `debug_trace…` ([traces](CONTRACTS.md#traces)) |
+| `trace_` | geth's `debug_trace…` ([traces](../guides/contracts.md#traces)) |
 
 For Quorum Explorer, set `"algorithm": "qbft"`, and list a node twice, under two names. With `"client": "goquorum"` it
 gets the node's details and peers (on a development network, and without enode and IP address). With `"client": "besu"`
@@ -132,7 +134,7 @@ two pages against `psephos up --observer`, but not the pages themselves.
   that does not exist gets the error `-32000 header not found`.
 - The suggested gas price is 0, and transactions with price 0 are accepted. `eth_estimateGas` is exact for
   native contracts, and at most 2 % too high for others.
-- Every network has native contracts (`poa_getContracts`). Other contracts need `--evm` ([CONTRACTS.md](CONTRACTS.md)).
+- Every network has native contracts (`poa_getContracts`). Other contracts need [`--evm`](../guides/contracts.md).
 - A receipt has the field `failureReason` if the transaction's EVM code failed for another cause than its own revert.
 - If a JSON-RPC batch has several `eth_sendRawTransaction` calls, the node submits their transactions to the mempool in
   one step.
@@ -267,7 +269,7 @@ def in_groups(names: Iterable[str]) -> dict[str, list[str]]:
 
 
 async def render() -> str:
-    """The whole text of docs/RPC.md."""
+    """The whole text of docs/reference/json-rpc.md."""
     node = LoneNode()
     methods = Api(node, Limits(), dev_accounts(node.chain.genesis)).operators
     found = await responses(node, methods)

@@ -1,4 +1,4 @@
-"""Example calls of every RPC method, and the chain that they need. The schema test and docs/RPC.md use them."""
+"""Example calls of every RPC method, and the chain that they need. The schema test and the reference use them."""
 
 import json
 from typing import Any

@@ -8,9 +8,9 @@ from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.support.documents import DOCUMENTS
 from tests.support.processes import ROOT, Cluster, command, run, with_cluster_ports
 
-DOCUMENTS = ("*.md", "docs/**/*.md", "bench/*.md", "deploy/**/*.md", "tests/*/*.md")
 SHELLS = ("", "sh", "bash", "shell", "console")  # so a block of anything else must name its language, such as `text`
 _PART = re.compile(
     r"^#+ (?P<heading>[^\n]*)"
@@ -41,8 +41,9 @@ def blocks_in(document: str, text: str) -> Iterator[ShellBlock]:
 @cache
 def all_blocks() -> tuple[ShellBlock, ...]:
     """The shell blocks of all documents."""
-    paths = sorted(path for pattern in DOCUMENTS for path in ROOT.glob(pattern) if "node_modules" not in path.parts)
-    return tuple(block for path in paths for block in blocks_in(path.relative_to(ROOT).as_posix(), path.read_text()))
+    return tuple(
+        block for path in DOCUMENTS for block in blocks_in(path.relative_to(ROOT).as_posix(), path.read_text())
+    )
 
 
 def blocks_under(heading: str) -> list[str]:

@@ -199,7 +199,7 @@ function checkEntry({ chainId, genesisHash, log, record }, say) {
 const ORDER = 2n ** 252n + 27742317777372353535851937790883648493n // of Ed25519's group, in which secret ballots are encrypted
 const fingerprint = (bytes) => encodeBase64(sha256(bytes)).replace('=', '')
 
-// Restore Belenios' JSON of a packed secret ballot (docs/PROTOCOL.md). The validators have checked its proofs.
+// Restore Belenios' JSON of a packed secret ballot (docs/reference/protocol.md). The validators have checked its proofs.
 function beleniosText(definition, key, packed) {
   const questions = definition.questions.map(({ type, options, blank, min, max, title: question }) => {
     const answers = options.map((option) => option.name)
@@ -270,7 +270,7 @@ async function checkBallot({ log, record }, block, say) {
 }
 
 // TREES has two functions for each tree algorithm: one hashes a leaf, the other joins two nodes.
-// All algorithms except rfc6962-sha256 are unsafe: see docs/RECEIPTS.md.
+// All algorithms except rfc6962-sha256 are unsafe: see docs/reference/receipt-format.md.
 const twice = (value) => sha256(sha256(value))
 const TREES = {
   'rfc6962-sha256': [(leaf) => sha256(concat(['0x00', leaf])), joinLog],

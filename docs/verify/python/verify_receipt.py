@@ -254,7 +254,7 @@ def sha(data: bytes) -> bytes:
     return sha256(data).digest()
 
 
-# How each algorithm hashes a leaf and joins two nodes. Only SAFE is safe to use: see docs/RECEIPTS.md.
+# How each algorithm hashes a leaf and joins two nodes. Only SAFE is safe to use: see docs/reference/receipt-format.md.
 SAFE = "rfc6962-sha256"
 TREES: dict[str, tuple[Callable[[bytes], bytes], Join]] = {
     SAFE: (lambda leaf: sha(b"\x00" + leaf), lambda left, right: sha(b"\x01" + left + right)),
@@ -313,7 +313,7 @@ def compact(value: Any) -> bytes:
 
 
 def belenios_text(definition: dict[str, Any], key: int, packed: bytes) -> bytes:
-    """Restore Belenios' JSON of a packed secret ballot (docs/PROTOCOL.md). The validators have checked its proofs."""
+    """Restore Belenios' JSON of a packed secret ballot (docs/reference/protocol.md). Validators check its proofs."""
     questions = [
         {"answers": names, **({"blank": True} if one["blank"] else {})}
         | {"min": one["min"], "max": one["max"], "question": one["title"]}

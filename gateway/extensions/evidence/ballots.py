@@ -28,7 +28,7 @@ _QUESTION = number(
 _FORMAT = Parameter("format", {"type": "string", "enum": list(_TYPES)}, "csv", "by default `csv`")
 _FILE = Reply(
     {"type": "string"},
-    "The ballots: see docs/ELECTIONS.md. The example is CSV.",
+    "The ballots: see docs/reference/counting-methods.md. The example is CSV.",
     media_type=", ".join(_TYPES.values()),
     example="Ada,Bo,Cy\r\n1,2,0\r\n2,1,3\r\n",
 )

@@ -80,7 +80,9 @@ _SHORT = {
 _HEAD = Reply(_DOCUMENT, "The log's head (shortened here).", example={"format": "psephos-log-head"} | _SHORT)
 _RECEIPT = {
     200: Reply(
-        _DOCUMENT, "The receipt: see docs/RECEIPTS.md (shortened here).", example={"format": "psephos-receipt"} | _SHORT
+        _DOCUMENT,
+        "The receipt: see docs/guides/receipts.md (shortened here).",
+        example={"format": "psephos-receipt"} | _SHORT,
     ),
     202: Reply(responses.RecordPending, "The record is not final yet: ask again."),
 }

@@ -1,4 +1,4 @@
-"""Every attack by its name. docs/OPERATIONS.md describes them."""
+"""Every attack by its name. docs/guides/attacks.md describes them."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from types import MappingProxyType

@@ -121,7 +121,9 @@ def _config_param(**more: JsonSchema) -> Param:
         **more,
     }
     kind = JsonType({"type": "object", "properties": options}, lambda value: _config(value, options))
-    return optional("config", kind, "Selects the tracer and its output fields (CONTRACTS.md).", kind.parse({}))
+    return optional(
+        "config", kind, "Selects the tracer and its output fields (docs/guides/contracts.md).", kind.parse({})
+    )
 
 
 _CONFIG = _config_param()

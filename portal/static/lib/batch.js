@@ -1,5 +1,5 @@
 // Builds a product batch's Merkle tree in the browser, along with its id and the link for each product's label.
-// `psephos/helpers/labels.py` gives the same ids and links; docs/FACTORY.md specifies them.
+// `psephos/helpers/labels.py` gives the same ids and links; docs/guides/products.md specifies them.
 
 import { base64Of, hexOf, joined, numberOf, textBytes, word } from './bytes.js'
 import { sha256 } from './hashes.js'

@@ -1,5 +1,5 @@
 // Checks the proof that a receipt's block was published on a public chain.
-// The user must then look up one block hash on that chain. docs/PUBLISH.md has the rules.
+// The user must then look up one block hash on that chain. docs/guides/publishing.md has the rules.
 
 import { bytesOf, decode, encode, hexOf, integer, joined, numberOf, same, textBytes, word } from './bytes.js'
 import { must } from './form.js'

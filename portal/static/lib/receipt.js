@@ -1,5 +1,5 @@
-// Checks a receipt step by step, offline: only the hash of the network's first block is trusted. docs/RECEIPTS.md has
-// the rules.
+// Checks a receipt step by step, offline: only the hash of the network's first block is trusted.
+// docs/reference/receipt-format.md has the rules.
 
 import { bytesOf, decode, encode, hexOf, integer, joined, numberOf, same, textBytes, word } from './bytes.js'
 import { must } from './form.js'
@@ -169,7 +169,7 @@ function beleniosElection(definition, key) {
   }
 }
 
-/** Restore Belenios' JSON of a packed secret ballot (docs/PROTOCOL.md). The validators have checked its proofs.
+/** Restore Belenios' JSON of a packed secret ballot (docs/reference/protocol.md). The validators have checked its proofs.
  * @param {any} definition @param {string} key @param {string} packed */
 function beleniosText(definition, key, packed) {
   const election = beleniosElection(definition, key),

@@ -45,7 +45,7 @@ function stateOf(network) {
       tone: 'bad',
       away: silent,
       title: `The validators ${what} this gateway.`,
-      text: `Confirmed records may be missing. ${kept} not counted yet. Operators: see “Forks” in the manual.`,
+      text: `Confirmed records may be missing. ${kept} not counted yet. Operators: see docs/guides/forks.md.`,
     }
   }
   if (network.level === 4) {

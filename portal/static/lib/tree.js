@@ -1,4 +1,4 @@
-// Merkle trees for product batches and for the chain's logs. docs/RECEIPTS.md specifies both kinds.
+// Merkle trees for product batches and for the chain's logs. docs/reference/receipt-format.md specifies both kinds.
 
 import { bytesOf, hexOf, joined, same, textBytes } from './bytes.js'
 import { must } from './form.js'

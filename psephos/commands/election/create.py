@@ -26,7 +26,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = "Give --file, or ID, --title and --option. Each option replaces the file's value."
     parser.add_argument("election", nargs="?", metavar="ID", help="an unused number for the election")
     parser.add_argument(
-        "--file", type=Path, metavar="F", help="the election in JSON, as for POST /api/elections (docs/ELECTIONS.md)"
+        "--file",
+        type=Path,
+        metavar="F",
+        help="the election in JSON, as for POST /api/elections (docs/guides/questions.md)",
     )
     parser.add_argument("--title", metavar="TEXT", help="the election's title, or its only question")
     parser.add_argument("--description", metavar="TEXT", help="a plain text for the voters")
@@ -40,7 +43,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--quorum", metavar="1/3", help="the least fraction of the roll's weight that must vote")
     parser.add_argument("--ballots-min", type=int, metavar="N", help="the fewest voters needed to decrypt a tally")
     parser.add_argument(
-        "--texts", type=Path, metavar="FILE.json", help="translated texts for the voting page (docs/INTEGRATION.md)"
+        "--texts", type=Path, metavar="FILE.json", help="translated texts for the voting page (docs/guides/voters.md)"
     )
     one = parser.add_argument_group("a single question")
     one.add_argument("--option", action="append", metavar="TEXT", help="an answer; repeat for each")

@@ -39,7 +39,7 @@ PUT_OFF_IN_A_ROW_MAX = 3
 PENDING_WAIT_S = 10.0
 POLL_INTERVAL_S = 0.2
 _PUT_OFF = "later:"  # in FILE.sent, before the mark of a letter that the server has put off
-_VOTER = slice(74, 106)  # in a leaf (docs/RECEIPTS.md)
+_VOTER = slice(74, 106)  # in a leaf (docs/reference/receipt-format.md)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:

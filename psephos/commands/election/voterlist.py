@@ -47,7 +47,7 @@ def read_voters(path: Path) -> VoterList:
 
 
 def parse_voters(text: str) -> VoterList:
-    """Read a list as docs/ELECTIONS.md describes it. Raises ValueError with the line."""
+    """Read a list as docs/guides/voter-list.md describes it. Raises ValueError with the line."""
     first, head = next(csv_lines(text), (0, []))
     has_heading = any(_HEADING.fullmatch(cell.lower()) for cell in head)
     columns = _columns(first, head) if has_heading else []

@@ -22,7 +22,7 @@ contract StandIn {
     }
 }
 
-/// A script whose contract reads a tally. docs/CONTRACTS.md shows the stand-in and its use.
+/// A script whose contract reads a tally. docs/guides/contracts.md shows the stand-in and its use.
 contract Tally {
     Vm constant vm = Vm(address(uint160(uint256(keccak256("hevm cheat code")))));
     address constant ELECTIONS = 0x70736570686F7300000000000000000000000001;

@@ -145,7 +145,7 @@ def test_the_document_has_nothing_that_confuses_generators() -> None:
 
 
 def test_the_guide_lists_calls_that_exist_under_these_names() -> None:
-    guide = (Path(__file__).parents[3] / "docs" / "INTEGRATION.md").read_text()
+    guide = (Path(__file__).parents[3] / "docs/guides/http.md").read_text()
     calls = set(re.findall(r"\| `(GET|POST) (\S+)` \|.*\| `(\w+)` \|", guide))
     assert len(calls) == 12
     assert calls <= {(one.method, one.path, one.name) for one in OPERATIONS}

@@ -20,7 +20,7 @@ from laboratory.chaos.sampler import Usage
 from laboratory.history import AnchorRequest, BallotRequest, DiskContents, LoggedAnchor, LoggedBallot, Outcome
 
 GENESIS = Genesis(chain_id=1, timestamp=1, validators=(b"\1" * 20,))
-DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "OPERATIONS.md"
+DOCUMENT = Path(__file__).resolve().parents[3] / "docs/guides/attacks.md"
 
 
 def target(network: NetworkLayout) -> AttackTarget:

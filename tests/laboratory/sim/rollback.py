@@ -1,4 +1,4 @@
-"""Plays the recovery of docs/RECOVERY.md in the simulator, with its worst outcome: the newest blocks are given up.
+"""Plays docs/guides/lost-blocks.md in the simulator, with its worst outcome: the newest blocks are given up.
 
 The first validator is down, and misses some blocks. Then all stop. The last validator and the observers are late, and
 the rest are restored from an old copy. They wait, until the operator gives `--above`. The late ones return to a fork.

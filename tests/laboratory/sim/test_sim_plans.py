@@ -1,4 +1,4 @@
-"""`psephos sim --plan`: the experiments of docs/LABORATORY.md show what it says, and faults do what a plan says."""
+"""`psephos sim --plan`: the experiments show what the guide says, and faults do what a plan says."""
 
 import math
 import os

@@ -56,7 +56,8 @@ MEANINGS = {
     "quorum-lost": Meaning("down", ("goes for ever",)),
     LIE: Meaning(happens=("turns Byzantine",)),
 }
-# What else a fault may do, as LABORATORY.md has it: (its kind, the other kind) → the field that asks for it, if any.
+# What else a fault may do, as docs/reference/plans.md has it:
+# (its kind, the other kind) → the field that asks for it, if any.
 PARTS = {
     ("lose-guard", "wipe"): "wipe",
     ("lose-guard", "kill"): "restart_others",

@@ -36,7 +36,7 @@ def test_a_leaf_proves_its_node_and_its_process() -> None:
 
 
 def test_every_node_makes_the_same_authority() -> None:
-    """The authority's certificate must have the same bytes in every implementation of docs/PROTOCOL.md."""
+    """The authority's certificate must have the same bytes in every implementation of docs/reference/protocol.md."""
     authority_certificate.cache_clear()
     assert keccak256(authority_certificate(DOMAIN)).hex() == AUTHORITY_HASH
     assert x509.load_der_x509_certificate(authority_certificate(DOMAIN)).public_key() == (

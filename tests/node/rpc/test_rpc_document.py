@@ -1,4 +1,4 @@
-"""docs/RPC.md must describe what the node does."""
+"""docs/reference/json-rpc.md must describe what the node does."""
 
 from tests.support.rpc_document import PATH, render
 
