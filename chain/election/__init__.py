@@ -8,6 +8,7 @@
     box          which ballot of each voter counts, for those who count a log again
     methods      Schulze, STV and STAR, which count the answers that rank or score
     result       percentages, winners, ties, motions and quorum, from the definition and the sums
+    verdicts     the result as it is shown: without the verdicts that sealed ballots could change
 
 Counting has one rule, for numbers and for ciphertexts: sums += weight × (new marks − this voter's previous marks).
 The contract in `chain.contracts.elections` stores elections and applies that rule. `chain.secret` has the cryptography

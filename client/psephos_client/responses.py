@@ -296,7 +296,11 @@ class _QuestionTally(TypedDict, total=False):
 
 
 class QuestionTally(_QuestionTally):
-    """The result of one question."""
+    """The result of one question.
+
+    If sealed ballots could change the verdict, `winners` and `tied` are empty, `unfilled` and `passed` are None, and
+    `note` says why.
+    """
 
     title: str
     results: list[OptionTally]

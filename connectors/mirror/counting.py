@@ -16,7 +16,8 @@ from chain.election.content import open_marks
 from chain.election.definition import Definition
 from chain.election.question import marks_count, single_choice
 from chain.election.question import rows as rows_by_question
-from chain.election.result import Sums, result_of, rows_of
+from chain.election.result import Sums, rows_of
+from chain.election.verdicts import shown_result
 from connectors.mirror.rows import News, Row, Rows, storable
 
 _KEYS_AT_ONCE = 500
@@ -81,7 +82,7 @@ def _election(id_: Decimal, news: News) -> Generator[Statement, Any, None]:
         weights = {_marks(definition, answers): int(weight) for answers, weight in found}
         with_rows = sums._replace(rows=rows_of(definition.questions, weights))
     is_cancelled = bool(columns.get("cancelled_at", cancelled_at))
-    result = result_of(definition, with_rows, int(roll_weight), cancelled=is_cancelled)
+    result = shown_result(definition, with_rows, int(roll_weight), cancelled=is_cancelled)
     columns |= {"sums": json.dumps(sums), "roll_weight": int(roll_weight), "quorum_met": result.quorum_met}
     columns |= {"voters": result.total, "weight": result.total_weight}
     changes = ", ".join(f"{name} = ${at}" for at, name in enumerate(columns, 2))

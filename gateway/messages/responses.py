@@ -520,10 +520,15 @@ class QuestionTally(MethodFields):
     ]
     note: Annotated[
         str | None,
-        Field(description="under version 1 of the rules: what version 2 would give, if that differs", examples=[None]),
+        Field(
+            description="why there is no verdict, if sealed ballots could change it; or, under version 1 of the rules, "
+            "what version 2 would give, if that differs",
+            examples=[None],
+        ),
     ]
     passed: Annotated[
-        bool | None, Field(description="whether a motion has its majority and the quorum; else null", examples=[None])
+        bool | None,
+        Field(description="whether a motion has its majority and the quorum, if that is known", examples=[None]),
     ]
 
 

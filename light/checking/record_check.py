@@ -19,8 +19,9 @@ from chain.domain import Domain
 from chain.election.content import KIND_OPEN, KIND_SEALED, Paper, kinds_taken, tracker
 from chain.election.definition import DEFINITION_BYTES_MAX, uuid_of
 from chain.election.question import marks_count
-from chain.election.result import Result, Rows, Sums, result_of, rows_of
+from chain.election.result import Result, Rows, Sums, rows_of
 from chain.election.state import ElectionState
+from chain.election.verdicts import shown_result
 from chain.override import Override
 from chain.secret import archive
 from chain.secret.archive import BLOCK_BYTES, Entry, Event, InvalidArchive, Read, read_entry, read_exactly
@@ -65,7 +66,7 @@ class CheckedRecord(NamedTuple):
     def result(self) -> Result:
         """The result of the ballots so far. It has no counts until a secret election is counted."""
         cancelled = self.facts.state is ElectionState.CANCELLED
-        return result_of(self.paper.definition, self.facts.sums, self.facts.roll.weight, cancelled=cancelled)
+        return shown_result(self.paper.definition, self.facts.sums, self.facts.roll.weight, cancelled=cancelled)
 
 
 def check_record(first: Entry, read: Read, trusted: Domain | None, overrides: Sequence[Override] = ()) -> CheckedRecord:

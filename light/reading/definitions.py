@@ -12,8 +12,9 @@ from chain.contracts.elections import storage
 from chain.contracts.elections.storage import Election, Flag, Roll
 from chain.election.content import Paper
 from chain.election.definition import Definition
-from chain.election.result import Result, Sums, result_of
+from chain.election.result import Result, Sums
 from chain.election.state import ElectionState
+from chain.election.verdicts import shown_result
 from light.checking.identifiers import normalise_name
 
 T = TypeVar("T")
@@ -96,7 +97,7 @@ class ProvenTally:
 
     def result(self, definition: Definition) -> Result:
         """The result of the election with this definition, as of the tally's block."""
-        return result_of(definition, self.sums, self.roll.weight, cancelled=self.state == ElectionState.CANCELLED)
+        return shown_result(definition, self.sums, self.roll.weight, cancelled=self.state == ElectionState.CANCELLED)
 
 
 def option_number(options: Sequence[str], choice: int | str) -> int | None:

@@ -24,8 +24,9 @@ from chain.election.box import Counted, LastBallots, NotCounted
 from chain.election.content import Paper
 from chain.election.definition import Definition
 from chain.election.question import marks_count
-from chain.election.result import Result, Rows, Sums, result_of
+from chain.election.result import Result, Rows, Sums
 from chain.election.state import ElectionState
+from chain.election.verdicts import shown_result
 from chain.genesis import BLOCK_BYTES_MAX
 from chain.receipt import TransactionReceipt
 from chain.secret.ballot import Ciphertext
@@ -363,7 +364,7 @@ class Auditor:
             audit.ballots = recount.log.size
             cancelled = tally.state is ElectionState.CANCELLED
             audit.result = await asyncio.to_thread(
-                result_of, election.definition, sums, recount.roll_weight, cancelled=cancelled
+                shown_result, election.definition, sums, recount.roll_weight, cancelled=cancelled
             )
             audit.status = "complete"
             failed = [name for name, holds in audit.checks.items() if not holds]

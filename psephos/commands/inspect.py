@@ -19,7 +19,8 @@ from chain.contracts.elections.roll import weight_of
 from chain.election.box import Counted, LastBallots
 from chain.election.content import open_marks
 from chain.election.definition import Definition
-from chain.election.result import Sums, result_of
+from chain.election.result import Sums
+from chain.election.verdicts import shown_result
 from chain.errors import CommandError
 from chain.finality import sealers
 from chain.state import State
@@ -142,7 +143,7 @@ def _election_document(head: Header, state: State, id_: int) -> Document:
     roll = storage.read_roll(state, election)
     if not found.is_summed and not found.is_secret:
         sums = sums._replace(rows=_recounted(state, election, found).rows)
-    result = result_of(found, sums, roll.weight, cancelled=storage.Flag.CANCELLED in election.flags)
+    result = shown_result(found, sums, roll.weight, cancelled=storage.Flag.CANCELLED in election.flags)
     counts = [{option.name: option.count for option in question.results} for question in result.questions]
     size, root = storage.read_log(state, id_)
     return {

@@ -14,8 +14,9 @@ from chain.contracts.elections.records import pack_record
 from chain.election.content import KIND_OPEN, KIND_SEALED, KIND_SECRET, KIND_SIGNED, paper_of, tracker
 from chain.election.definition import Definition, write_definition
 from chain.election.question import Answer, Option, Question, marks_count, marks_of, rows
-from chain.election.result import Result, Rows, Sums, percentage, result_of
+from chain.election.result import Result, Rows, Sums, percentage
 from chain.election.signed import sign_ballot
+from chain.election.verdicts import shown_result
 from chain.secret.ballot import derive_credential
 from chain.secret.group import ORDER, multiply_base, point_text
 from chain.secret.packed import encrypt_and_pack
@@ -133,7 +134,7 @@ def test_the_recount_of_a_page_gives_the_result_of_the_chain() -> None:
         added = tuple(sum(weights[voter] * one[at] for voter, one in last.items() if one) for at in places)
         whole = rows_of(questions, [(one, weights[voter]) for voter, one in last.items() if one])
         sums = Sums(added, len(last), sum(weights[voter] for voter in last), len(sealed), sum(sealed), whole)
-        expected.append({"made": plain(result_of(definition, sums, sum(weights.values())))})
+        expected.append({"made": plain(shown_result(definition, sums, sum(weights.values())))})
         listed = [*weights.items(), (bytes(32), 5), (bytes(32), 0)] if has_roll else []
         entries = [{"credential": point_text(voter), "weight": weight} for voter, weight in listed]
         written = write_definition(definition).decode()
@@ -152,7 +153,7 @@ def test_the_recount_of_a_page_breaks_ties_and_moves_surpluses_as_the_chain_does
         ]
         definition, weight = Definition("uuid", "T", questions, roll=True), sum(weight for _, weight in cast)
         sums = Sums((0,) * marks_count(questions), len(cast), weight, rows=rows_of(questions, cast))
-        expected.append({"made": plain(result_of(definition, sums, weight))})
+        expected.append({"made": plain(shown_result(definition, sums, weight))})
         voters = {number.to_bytes(32): ballot for number, ballot in enumerate(cast)}
         leaves = [leaf(voter, 0, KIND_OPEN, marks) for voter, (marks, _) in voters.items()]
         entries = [{"credential": point_text(voter), "weight": weight} for voter, (_, weight) in voters.items()]

@@ -1,4 +1,5 @@
-// Makes an election's result from its sums, in the form of /api/votes/results. A port of `chain/election/result.py`.
+// Makes an election's result from its sums, in the form of /api/votes/results.
+// A port of `result.py` and `verdicts.py` in `chain/election`.
 
 import { bytesOf } from './bytes.js'
 import { VOTE, bestOf, pairsOfRanks, schulze, star, stv, sum } from './methods.js'
@@ -206,20 +207,50 @@ function methodResult(question, rows, decides, version) {
   }
 }
 
+/**
+ * Whether the verdict of a question that chooses stays the same, whatever the sealed ballots say. It is counted again
+ * with all their weight on each option in turn, and then on none.
+ * @param {Question} question
+ * @param {number[]} row
+ * @param {Sums} sums
+ * @param {boolean} hasQuorum
+ * @param {number} version
+ */
+function isCertain(question, row, { weight, sealedWeight }, hasQuorum, version) {
+  const verdict = (/** @type {number[]} */ marks, /** @type {number} */ unsealed) => {
+    const { winners, tied, passed } = choiceResult(question, marks, unsealed, hasQuorum, true, version)
+    return JSON.stringify([[...winners].sort(), [...tied].sort(), passed])
+  }
+  const counted = verdict(row, weight - sealedWeight)
+  const places = [...question.options.keys()].map((option) => option + Number(question.blank))
+  return [...places, null].every((chosen) => {
+    const opened = row.map((count, place) => (place === chosen ? count + sealedWeight : count))
+    return verdict(opened, weight) === counted
+  })
+}
+
 /** @param {Definition} definition @param {Sums} sums @param {number} rollWeight without revoked entries */
 export function resultOf({ questions, quorum, kinds, version }, sums, rollWeight, isCancelled = false) {
   const met = quorum ? reaches(sums.weight, quorum, rollWeight) : null,
     rest = [...sums.marks]
-  const decides = !isCancelled && kinds !== 'sealed'
+  const hasQuorum = met !== false,
+    hasSealed = !isCancelled && sums.sealedWeight > 0
+  const note =
+    `No verdict: sealed ballots with a weight of ${sums.sealedWeight} are not counted, ` +
+    'and could change the outcome.'
   return {
     total: sums.voters,
     total_weight: sums.weight,
     quorum_met: met,
     questions: questions.map((one, at) => {
-      const row = rest.splice(0, one.options.length + Number(one.blank))
-      return one.type === 'choose'
-        ? choiceResult(one, row, sums.weight - sums.sealedWeight, met !== false, decides, version)
+      const row = rest.splice(0, one.options.length + Number(one.blank)),
+        isSummed = one.type === 'choose'
+      const isWithheld = hasSealed && !(isSummed && kinds !== 'sealed' && isCertain(one, row, sums, hasQuorum, version))
+      const decides = !isCancelled && kinds !== 'sealed' && !isWithheld
+      const result = isSummed
+        ? choiceResult(one, row, sums.weight - sums.sealedWeight, hasQuorum, decides, version)
         : methodResult(one, sums.rows[at], decides, version)
+      return isWithheld ? { ...result, note } : result
     }),
   }
 }

@@ -145,6 +145,7 @@ function factsOf(election, results) {
  * @param {boolean} lacksQuorum
  */
 function outcomeOf({ type, seats, majority }, { winners, tied, passed, unfilled, note }, lacksQuorum) {
+  if (unfilled === null && !lacksQuorum) return note ?? '' // sealed ballots could change the verdict
   if (majority)
     return passed
       ? 'The motion has passed.'
@@ -420,7 +421,7 @@ async function countAgain(pressed, said) {
     )
     const words = found.questions
       .map((one) =>
-        'method' in one
+        'method' in one && one.unfilled !== null
           ? `ahead: ${one.winners.join(', ') || 'nobody'}`
           : one.results.map((option) => `${option.name} ${count(option.count)}`).join(', '),
       )

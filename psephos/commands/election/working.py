@@ -65,7 +65,7 @@ def working_lines(question: Mapping[str, Any], *, lacks_quorum: bool) -> Iterato
 
 
 def seat_lines(question: Mapping[str, Any]) -> Iterator[str]:
-    """The seats that stay empty, and the note on an older count."""
+    """The seats that stay empty, and the note: on an older count, or on why there is no verdict."""
     if question["unfilled"]:
         yield f"Seats that stay unfilled, since no further option has the support that it needs: {question['unfilled']}"
     if question["note"]:
