@@ -54,6 +54,15 @@ def statements(rows: Rows) -> Generator[Statement, Any, None]:
         yield Insert(table, new)
     for id_, news in rows.news.items():
         yield from _election(Decimal(id_), news)
+    if rows.is_first:
+        yield from _review_sealed()
+
+
+def _review_sealed() -> Generator[Statement, Any, None]:
+    """Make the results anew that have sealed ballots. Releases before 2.0 stored verdicts that these could change."""
+    for id_, sums in (yield Select("SELECT id, sums FROM elections WHERE kinds = 3 AND sums IS NOT NULL", ())):
+        if Sums(*json.loads(sums)).sealed_weight:
+            yield from _election(Decimal(id_), News())
 
 
 def _election(id_: Decimal, news: News) -> Generator[Statement, Any, None]:

@@ -50,6 +50,7 @@ class Mirror:
         self._network = f"psephos-{source.domain.chain_id}"
         self._forks = Forks(None, AT_A_FORK)  # the database's last block shows a fork again after a restart
         self._indexed = False
+        self._has_written = False
         self._pause_s = PAUSE_S  # before the next attempt at a database that fails
         self._unstored: list[Published] = []  # publications that have been read, but not written yet
         self._publications_due_s = 0.0
@@ -124,7 +125,9 @@ class Mirror:
             raise MirrorError(self._source.pool.verdict.doubt)
 
     async def _write(self, rows: Rows, newest_s: int) -> None:
+        rows.is_first = not self._has_written
         await self._store.write(rows)
+        self._has_written = True
         self.newest_s = newest_s
         self._pause_s = PAUSE_S
 

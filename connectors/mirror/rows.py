@@ -83,6 +83,7 @@ class Rows:
         """Convert verified blocks to rows. `network` is this chain's name, for the column `anchors.network`."""
         self.tables: dict[str, list[Row]] = {name: [] for name in COLUMNS if name != "ballots"}
         self.news: defaultdict[int, News] = defaultdict(News)
+        self.is_first = False  # whether these are the first rows that a mirror writes after its start
         self._network = network
         for block in blocks:
             self._add(block)

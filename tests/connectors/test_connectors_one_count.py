@@ -13,6 +13,7 @@ from chain.contracts.elections.records import Outcome, Record, pack_record
 from chain.election.content import KIND_OPEN, KIND_SEALED, KIND_SIGNED
 from chain.election.definition import write_definition
 from chain.election.question import QUESTIONS_MAX, Option, Question
+from chain.election.result import result_of
 from chain.election.signed import sign_ballot
 from chain.secret.group import point_text
 from connectors.mirror.mirror import Mirror
@@ -21,6 +22,7 @@ from tests.support.databases import Database
 from tests.support.gateway_meetings import results
 from tests.support.gateway_network import Network
 from tests.support.held_meeting import served
+from tests.support.lone_node import LoneNode
 from tests.support.meeting import Meeting, verify
 from tests.support.scripts import NEEDS_NODE, run
 
@@ -76,6 +78,27 @@ async def check_mirror(database: Database, questions: list[dict[str, Any]]) -> N
         for one in questions
         for option in one["results"]
     ]
+
+
+async def test_a_mirror_takes_back_the_verdict_that_an_older_release_has_stored(
+    database: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def winners_after_mirroring() -> list[tuple[Any, ...]]:
+        async with served(node) as source:
+            await Mirror(source, open_store(database.url), until=node.chain.head.number).run()
+        return await database.rows("SELECT option FROM options WHERE winner")
+
+    node = LoneNode()
+    asked = (Question("Who?", tuple(map(Option, "AB"))),)
+    meeting = Meeting(node).create("both", (1, 9), questions=asked, credentials="derived")
+    kinds = (KIND_OPEN, KIND_SEALED)
+    meeting.cast(*(meeting.anew(Record(meeting.key_of(at), b"", 0, kind, b"\1\0")) for at, kind in enumerate(kinds)))
+    meeting.do("close")
+    with monkeypatch.context() as older:
+        older.setattr("connectors.mirror.counting.shown_result", result_of)
+        assert await winners_after_mirroring() == [(0,)]
+    node.mine(node.chain.head.timestamp)
+    assert await winners_after_mirroring() == []
 
 
 @pytest.mark.parametrize(

@@ -82,6 +82,30 @@ def test_both_sheets_show_the_empty_ballots_that_count_against_a_majority(
     assert re.search(r"3 +\(empty\)", verified)
 
 
+def test_no_sheet_or_command_gives_a_verdict_that_sealed_ballots_could_change(
+    network: Cluster, open_page: OpenPage
+) -> None:
+    chair = {"title": "Chair", "options": ["Ada", "Bo"]}
+    questions = [chair, chair | {"majority": "simple"}, chair | {"type": "rank", "method": "stv"}]
+    one = Organiser(network, 9_189)
+    one.post("/api/elections", election_id=one.id, title="Meeting", questions=questions).raise_for_status()
+    one.vote(voter_id="open", answers=[["Ada"], ["Ada"], {"Ada": 1}]).raise_for_status()
+    for number in range(9):
+        one.vote(voter_id=str(number), encrypted_vote="sealed").raise_for_status()
+    one.final()
+    sheet = open_page(f"{network.gateway_url}/elections/{one.id}")
+    reason = "No verdict: sealed ballots with a weight of 9"
+    expect(sheet.locator(".outcome")).to_contain_text([reason] * 3)
+    sheet.get_by_role("button", name="Count all ballots here").click()
+    expect(sheet.get_by_text("This is the reported result")).to_be_visible()
+    saved = downloaded(sheet, "Save the result (CSV)", "button").read_text()
+    told = in_process(network, "election", "results", str(one.id))
+    verified = in_process(None, "election", "verify", str(downloaded(sheet, "Download the record", "link")))
+    for text in (sheet.locator("#sheet").inner_text(), saved, told, verified):
+        assert reason in text
+        assert not re.search(r"(?i)\b(elected|winner|wins|passed|failed)\b", text), text
+
+
 def test_without_the_quorum_no_sheet_seats_anybody(network: Cluster, open_page: OpenPage) -> None:
     asked = {"title": "Board", "options": ["Ann", "Bo", "Cy"], "seats": 3}
     rules = [("rank", "schulze"), ("rank", "stv"), ("score", "star")]

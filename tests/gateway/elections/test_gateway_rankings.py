@@ -67,10 +67,12 @@ async def test_weighted_ballots_that_were_replaced_or_sealed_do_not_count(networ
         made = await create(api, questions=QUESTIONS, roll=True, revote=True)
         assert (made["questions"][0]["unranked"], made["questions"][3]["max"]) == ("last", 5)
         await roll(api, add={"a": 6, "b": 3, "c": 2, "d": 50})
-        for voter, answers in (("a", SECOND), ("b", SECOND), ("c", BLANK), ("d", SECOND)):
+        for voter, answers in (("a", SECOND), ("b", SECOND), ("c", BLANK)):
             assert (await answer(api, voter, answers, voter)).status_code == 200
-        assert (await results(api, total=4))["questions"][0]["winners"] == [BO]
         assert (await answer(api, "a", FIRST, "again")).status_code == 200
+        decided = await results(api, total=3)
+        assert (await answer(api, "d", SECOND, "d")).status_code == 200
+        assert (await results(api, total=4))["questions"][0]["winners"] == [BO]
         assert (await api.vote("d", None, encrypted_vote="sealed", wait=20)).status_code == 200
         shown = await final_results(api)
         audit = (await api.post("/api/votes/verify-blockchain?election_id=1", Prefer="wait=20")).json()
@@ -81,7 +83,10 @@ async def test_weighted_ballots_that_were_replaced_or_sealed_do_not_count(networ
         assert await download(api, 0, "blt") == ["3 1", "3 2 0", "6 1 2=3 0", "0", *names, '"Chair"']
         assert (await download(api, 2, "blt"))[:3] == ["3 2", "3 2 0", "6 1 3 0"]
         assert (await download(api, 3, "blt"))[1:3] == ["3 2 3 0", "6 1 3 0"]
-    chair, motion, council, venue = shown["questions"]
+    for before, sealed in zip(decided["questions"], shown["questions"], strict=True):
+        assert (sealed["results"], sealed["winners"], sealed["passed"]) == (before["results"], [], None)
+        assert "sealed ballots with a weight of 50" in sealed["note"]
+    chair, motion, council, venue = decided["questions"]
     assert (chair["order"], chair["pairs"][ADA][BO], chair["pairs"][BO][ADA]) == ([[ADA], [BO], [CY]], 6, 3)
     assert (chair["blank_count"], chair["invalid_count"], chair["seats"], motion["passed"]) == (2, 0, 1, True)
     assert (council["quota"], council["winners"]) == (4, [ADA, BO])
