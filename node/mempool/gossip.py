@@ -10,7 +10,7 @@ from node.consensus.link_quality import Link
 from node.p2p import payloads
 from node.p2p.kinds import FrameKind
 
-# New transactions are batched for this long before they are sent.
+# After a node has forwarded transactions, it batches the following ones for this long.
 # Shortening this delay to 5 ms would cost 4 µs more CPU per transaction.
 GOSSIP_AFTER_S = 0.02
 # Delay before a gateway's transactions are announced. By then, most have reached every validator, and many are final.
@@ -42,9 +42,12 @@ class MempoolView(Protocol):
 class Gossip:
     """Queues new transactions until they are forwarded or announced to peers.
 
-    A client's transaction is forwarded after GOSSIP_AFTER_S. A gateway's transaction is not forwarded, because the
-    gateway sends it to every validator itself. If it is still pending after ANNOUNCE_AFTER_S, only its hash is
-    announced. This saves each validator from receiving the same bytes from all the others.
+    A client's transaction is forwarded at once after a quiet spell. Those that follow are forwarded in batches, one
+    every GOSSIP_AFTER_S.
+
+    A gateway's transaction is not forwarded, because the gateway sends it to every validator itself. If it is still
+    pending after ANNOUNCE_AFTER_S, only its hash is announced. This saves each validator from receiving the same bytes
+    from all the others.
 
     All gateways share one queue of announcements, and each announcement has at most ANNOUNCE_MAX hashes. So one
     gateway's backlog can delay another gateway's announcements. `Offers` still announces those after half a second.
@@ -66,6 +69,7 @@ class Gossip:
         self._is_gateway = is_gateway
         self._broadcast = broadcast
         self._call_later = call_later
+        self._is_batching = False  # whether the timer for `_send` is running
         # Each of these queues has a running timer whenever it is not empty.
         self._to_send: list[Transaction] = []
         self._to_announce: deque[bytes] = deque()
@@ -78,13 +82,17 @@ class Gossip:
                     self._call_later(ANNOUNCE_AFTER_S, self._announce)
                 self._to_announce.append(transaction.hash)
             else:
-                if not self._to_send:
-                    self._call_later(GOSSIP_AFTER_S, self._send)
                 self._to_send.append(transaction)
+        if self._to_send and not self._is_batching:
+            self._send()
 
     def _send(self) -> None:
+        """Forward the queued transactions, and begin the next batch. If there are none, a quiet spell begins."""
         pending = [transaction for transaction in self._to_send if self._mempool.should_announce(transaction.hash)]
         self._to_send = []
+        self._is_batching = bool(pending)
+        if self._is_batching:
+            self._call_later(GOSSIP_AFTER_S, self._send)
         for kind, payload in payloads.pack_gossip(pending):
             self._broadcast(kind, payload)
 

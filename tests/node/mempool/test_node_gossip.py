@@ -46,11 +46,11 @@ class Node:
         self.mempool = Pool()
         self.mempool.update(transaction.hash for transaction in pending)
         self.timers: list[tuple[float, Callable[[], None]]] = []
-        self._sent: list[tuple[FrameKind, bytes]] = []
+        self.sent: list[tuple[FrameKind, bytes]] = []
         self.gossip = Gossip(
             self.mempool,
             is_gateway=GATEWAY.address.__eq__,
-            broadcast=lambda *message: self._sent.append(message),
+            broadcast=lambda *message: self.sent.append(message),
             call_later=lambda *timer: self.timers.append(timer),
         )
 
@@ -58,9 +58,29 @@ class Node:
         """Fire the timer with this delay, and return the messages that it sends. There must be exactly one timer."""
         [timer] = [timer for timer in self.timers if timer[0] == delay_s]
         self.timers.remove(timer)
-        self._sent.clear()
+        self.sent.clear()
         timer[1]()
-        return self._sent
+        return self.sent
+
+
+def test_the_first_transaction_after_a_quiet_spell_is_forwarded_at_once_and_the_following_in_batches() -> None:
+    transactions = [make(CLIENT, nonce) for nonce in range(5)]
+    node = Node(transactions)
+
+    def nonces(sent: list[tuple[FrameKind, bytes]]) -> list[list[int]]:
+        raws = [transaction.raw for transaction in transactions]
+        return [list(map(raws.index, unpack_transactions(payload))) for _, payload in sent]
+
+    for transaction in transactions[:3]:
+        node.gossip.put([transaction])
+    assert nonces(node.sent) == [[0]]
+    assert nonces(node.fire(GOSSIP_AFTER_S)) == [[1, 2]]
+    node.gossip.put([transactions[3]])
+    assert nonces(node.fire(GOSSIP_AFTER_S)) == [[3]], "under load, there is one message for each interval"
+    assert node.fire(GOSSIP_AFTER_S) == []
+    assert not node.timers
+    node.gossip.put([transactions[4]])
+    assert nonces(node.sent) == [[4]]
 
 
 def test_gateway_transactions_are_announced_later_and_only_if_still_pending() -> None:
@@ -69,7 +89,7 @@ def test_gateway_transactions_are_announced_later_and_only_if_still_pending() ->
     node.gossip.put([own[0], theirs[0]])
     node.gossip.put([theirs[1], own[1]])
     [(kind, payload)] = node.fire(GOSSIP_AFTER_S)
-    assert (kind, unpack_transactions(payload)) == (FrameKind.TRANSACTIONS, [theirs[0].raw, theirs[1].raw])
+    assert (kind, unpack_transactions(payload)) == (FrameKind.TRANSACTIONS, [theirs[1].raw])
     node.gossip.put([own[2], theirs[2]])
     node.mempool.remove(own[1].hash)  # the transaction is final
     [(kind, payload)] = node.fire(ANNOUNCE_AFTER_S)
