@@ -4,7 +4,6 @@ Each may raise Refused or OutcomeUnknown, and takes `timeout_s` to replace the c
 writes returns only once its record is final; otherwise also while that is `pending` on a gateway's disk.
 """
 
-import json
 import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
@@ -14,7 +13,16 @@ from uuid import UUID
 
 from psephos_client import responses, shapes
 from psephos_client.bodies import AddedVoter, Answers, ElectionBody, ElectionId, ProofBody, RevokedVoter, VoteBody
-from psephos_client.delivery import POLL_WAIT_S, Delivery, VoteName, election_path, path_part, query, status_query
+from psephos_client.delivery import (
+    POLL_WAIT_S,
+    Delivery,
+    VoteName,
+    election_path,
+    path_part,
+    query,
+    status_query,
+    vote_ids,
+)
 from psephos_client.errors import NotFound, OutcomeUnknown, Refused
 from psephos_client.failover import deliver, deliver_votes
 from psephos_client.pool import (
@@ -28,25 +36,14 @@ from psephos_client.pool import (
     Steps,
     check_seconds,
 )
+from psephos_client.values import choice_field, id_text, to_json
 
 RECOUNT_FAILURES_MAX = 3  # a recount is lost if its gateway fails this often in a row
 ID_CHARS_MAX = 256  # a gateway refuses a longer id, and normalising one can take quadratic time
 
 
-def _json(document: object) -> bytes:
-    return json.dumps(document, separators=(",", ":"), allow_nan=False, default=_plain).encode()
-
-
-def _plain(value: object) -> object:
-    if isinstance(value, UUID):
-        return str(value)
-    if isinstance(value, Mapping):
-        return dict(value)
-    raise TypeError(f"a value of the type {type(value).__name__} cannot be sent as JSON")
-
-
 def _post(path: str, shape: shapes.Shape, body: object) -> Request:
-    return Request("POST", path, shape, _json(body), GATEWAY_WAIT_S)
+    return Request("POST", path, shape, to_json(body), GATEWAY_WAIT_S)
 
 
 def _read(pool: Pool, request: Request, timeout_s: float | None) -> Steps[Any]:
@@ -75,11 +72,17 @@ def _election_name(election_id: object) -> str:
 # -- votes
 
 
-def _vote(vote: Mapping[str, Any], wait: bool, name: str = "transaction_id") -> Delivery:
-    if (given := vote.get("transaction_id")) in (None, ""):
-        raise ValueError(f"{name}: {given!r}, expected your own id of this vote, which tells a retry from a new vote")
-    ids = VoteName(_election_name(vote.get("election_id")), _id_text(vote.get("voter_id")), str(given))
+def _vote(vote: Mapping[str, Any], wait: bool) -> Delivery:
+    given = _transaction_id("transaction_id", vote)
+    ids = VoteName(_election_name(vote.get("election_id")), _id_text(vote.get("voter_id")), _id_text(given))
     return Delivery(_post("/api/votes/submit", shapes.taken, vote), writes=True, wait=wait, vote=ids)
+
+
+def _transaction_id(name: str, vote: Mapping[str, Any]) -> object:
+    given = vote.get("transaction_id")
+    if given is None or (isinstance(given, str) and not given):
+        raise ValueError(f"{name}: {given!r}, expected your own id of this vote, which tells a retry from a new vote")
+    return given
 
 
 def submit_vote(
@@ -114,9 +117,10 @@ def submit_choice(
     """Cast a ballot for an option, by its name or its number from 0; or for a list of them, where [] is blank.
 
     `transaction_id` is this vote's idempotency key: the same each time that you send it. The response's `status` is
-    `confirmed`, or without `wait` perhaps `pending`. Raises Refused or OutcomeUnknown.
+    `confirmed`, or without `wait` perhaps `pending`. Raises Refused or OutcomeUnknown. Raises TypeError for a choice
+    of another type, such as a dict, bytes or a bool.
     """
-    chosen = {"choice": choice} if isinstance(choice, int | str) else {"choices": list(choice)}
+    chosen = choice_field(choice)
     vote = {"voter_id": voter_id, "election_id": election_id, "transaction_id": transaction_id, **chosen}
     return deliver(Call(pool, timeout_s), _vote(vote, wait))
 
@@ -148,12 +152,14 @@ def submit_votes(
     Raises OutcomeUnknown if some have no outcome: its `outcomes` has the others. Raises Refused if a gateway refuses
     the request as a whole, as for a wrong API key.
     """
-    deliveries = [_vote(vote, wait, f"votes[{index}].transaction_id") for index, vote in enumerate(votes)]
+    deliveries, unsendable = _rows(votes, wait)
     if not deliveries:
         raise ValueError("votes: empty, expected at least one vote")
     _keep_each_voters_order(deliveries)
     last = yield from deliver_votes(Call(pool, timeout_s), deliveries)
     results = [_outcome(index, one) for index, one in enumerate(deliveries)]
+    for index, reason in unsendable.items():
+        results[index] = _rejected(index, {"transaction_id": None, "code": "not-valid", "detail": reason})
     if unknown := [one.error for one in deliveries if isinstance(one.error, OutcomeUnknown)]:
         first = unknown[0]
         error = OutcomeUnknown(f"{len(unknown)} of {len(results)} votes are open. {first}", first.code, first.problem)
@@ -164,6 +170,29 @@ def submit_votes(
     counts = Counter(one["status"] for one in results)
     summary = {name: counts[name] for name in last["summary"]} | {"total": len(results)}
     return cast("responses.VoteBatch", {**last, "results": results, "summary": summary})
+
+
+def _rows(votes: Iterable[object], wait: bool) -> tuple[list[Delivery], dict[int, str]]:
+    """A delivery for each row, and by index the reasons why some rows cannot be sent as JSON.
+
+    `null` goes out instead of such a row. A gateway rejects it alone, and its response completes the call's result.
+    """
+    if hasattr(votes, "keys"):  # one vote, or a table of pandas: its rows would be the names of the fields
+        raise TypeError(f"votes: {type(votes).__name__}, expected a list of votes")
+    deliveries = []
+    unsendable = {}
+    for index, vote in enumerate(votes):
+        if isinstance(vote, Mapping):
+            _transaction_id(f"votes[{index}].transaction_id", vote)
+            try:
+                deliveries.append(_vote(vote, wait))
+                continue
+            except (TypeError, ValueError) as error:
+                unsendable[index] = f"votes[{index}].{error}"
+        else:
+            unsendable[index] = f"votes[{index}]: {type(vote).__name__}, expected a dict"
+        deliveries.append(Delivery(_post("/api/votes/submit", shapes.taken, None)))
+    return deliveries, unsendable
 
 
 def _keep_each_voters_order(deliveries: Sequence[Delivery]) -> None:
@@ -181,8 +210,12 @@ def _outcome(index: int, delivery: Delivery) -> Any:
     """A vote's item in `results`; None if it is unknown."""
     if not isinstance(delivery.error, Refused):
         return delivery.response and {**delivery.response, "index": index}
-    fields = {name: value for name, value in delivery.problem.items() if name in responses.VoteOutcome.__annotations__}
-    return {"election_id": None, **fields, "index": index, "status": "rejected", "reason": delivery.problem["detail"]}
+    return _rejected(index, delivery.problem)
+
+
+def _rejected(index: int, problem: Mapping[str, Any]) -> dict[str, Any]:
+    fields = {name: value for name, value in problem.items() if name in responses.VoteOutcome.__annotations__}
+    return {"election_id": None, **fields, "index": index, "status": "rejected", "reason": problem["detail"]}
 
 
 def get_vote_confirmation_status(
@@ -281,10 +314,8 @@ def get_vote_receipt(
     that its reader trusts, or "published". This waits while the ballot is pending. Raises NotFound if no gateway
     that answers knows it; it may then still be pending at one that is down.
     """
-    given = {"choice": choice, "answers": None if answers is None else _json(answers), "checkpoint": checkpoint}
-    request = query(
-        "/api/votes/receipt", shapes.receipt, election_id=election_id, transaction_id=transaction_id, **given
-    )
+    given = {"choice": choice, "answers": None if answers is None else to_json(answers), "checkpoint": checkpoint}
+    request = query("/api/votes/receipt", shapes.receipt, **vote_ids(election_id, transaction_id), **given)
     return _receipt(Call(pool, timeout_s), request)
 
 
@@ -398,7 +429,8 @@ def get_election_results(
     ballots (`reason`), or is `disputed`. Raises OutcomeUnknown if that takes longer than `timeout_s`, and NotFound.
     """
     call = Call(pool, timeout_s)
-    request = query("/api/votes/results", shapes.election, election_id=election_id, final=final or None)
+    name = id_text("election_id", election_id)
+    request = query("/api/votes/results", shapes.election, election_id=name, final=final or None)
     repeats = count()
     while True:
         results: responses.Results = yield from _find(call, request._replace(wait_s=POLL_WAIT_S if final else 0))
@@ -468,9 +500,9 @@ def anchor(
     (`anchor-exists`) if the chain has another root, count or algorithm for this batch.
     """
     body = {"batch_id": batch_id, "merkle_root": merkle_root, "product_count": product_count, "algorithm": algorithm}
-    request = Request("POST", "/v1/anchor", shapes.anchor_taken, _json({**body, "callback_url": callback_url}))
+    request = Request("POST", "/v1/anchor", shapes.anchor_taken, to_json({**body, "callback_url": callback_url}))
     # A repeat with the URL would ask for a second callback.
-    return deliver(Call(pool, timeout_s), Delivery(request, writes=True, wait=wait, repeat_body=_json(body)))
+    return deliver(Call(pool, timeout_s), Delivery(request, writes=True, wait=wait, repeat_body=to_json(body)))
 
 
 def get_anchor(pool: Pool, batch_id: str | UUID, *, timeout_s: float | None = None) -> Steps[responses.AnchorResponse]:
@@ -554,12 +586,12 @@ def build_tree(
     The response has `proofs` for up to 1,000 leaves, and `matches` if you give an `expected_root`. Nothing is stored.
     """
     body = {"leaves": leaves, "leaf_hashes": leaf_hashes, "algorithm": algorithm, "expected_root": expected_root}
-    return _read(pool, Request("POST", "/v1/merkle/build", shapes.tree, _json({**body, "proofs": proofs})), timeout_s)
+    return _read(pool, Request("POST", "/v1/merkle/build", shapes.tree, to_json({**body, "proofs": proofs})), timeout_s)
 
 
 def verify_proof(pool: Pool, proof: ProofBody, *, timeout_s: float | None = None) -> Steps[responses.ProofVerdict]:
     """Let a gateway check a Merkle proof like `{"batch_id": …, "product_id": …, "proof": …}`: see `valid`, `reason`."""
-    return _find(Call(pool, timeout_s), Request("POST", "/v1/verify/proof", shapes.proof_verdict, _json(proof)))
+    return _find(Call(pool, timeout_s), Request("POST", "/v1/verify/proof", shapes.proof_verdict, to_json(proof)))
 
 
 # -- any other route

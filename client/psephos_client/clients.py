@@ -10,10 +10,11 @@ import os
 import random
 import re
 import ssl
+import threading
 import time
 import warnings
-from collections import defaultdict
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+import weakref
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
 from email.utils import parsedate_to_datetime
 from functools import partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast
@@ -21,6 +22,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 import httpx
 
 from psephos_client import calls, overloads
+from psephos_client.connections import IDLE_S_MAX, Connections
 from psephos_client.pool import Gateway, NoResponse, Pause, Pool, Response, Send, Steps, check_seconds
 from psephos_client.responses import ChangedElection, ElectionChanged
 
@@ -30,20 +32,21 @@ SomeAsyncClient = TypeVar("SomeAsyncClient", bound="AsyncClient")  # Python 3.10
 _FinalChange = Coroutine[Any, Any, ChangedElection]
 _AnyChange = Coroutine[Any, Any, ElectionChanged]
 
-log = logging.getLogger("psephos_client")
-log.addHandler(logging.NullHandler())
+log = logging.getLogger("psephos_client")  # it has no NullHandler, so warnings reach stderr unless logging is set up
 
-CONNECTIONS_MAX = 256  # of one event loop to one gateway; further attempts wait
 # Four times the largest receipt that a verifier reads. The largest results, 32 STV counts that repeat 128 KiB of
 # escaped names twice in each of 30 rounds, stay below half of it.
 RESPONSE_BYTES_MAX = 64 << 20
-_LIMITS = httpx.Limits(keepalive_expiry=30)  # a gateway closes an idle connection after 75 s
+_LIMITS = httpx.Limits(keepalive_expiry=IDLE_S_MAX)
 _OWN_HEADERS = ("accept-encoding", "content-length", "content-type", "prefer", "transfer-encoding")
-_FAILURES = (httpx.RequestError, OSError, asyncio.TimeoutError)
+_FAILURES = (httpx.RequestError, OSError)
+_NO_CONNECTION = NoResponse("all of this client's connections to it were in use", was_sent=False, is_own=True)
 
 
 class _Base:
     """The settings of both clients."""
+
+    _clock: Callable[[], float]  # monotonic seconds
 
     def __init__(
         self,
@@ -75,7 +78,7 @@ class _Base:
         if not urls:
             raise ValueError("gateways: empty, expected at least one URL")
         chance = random.SystemRandom().random  # differs between forked workers
-        self._pool = Pool(list(map(Gateway, urls)), check_seconds("timeout_s", timeout_s), time.monotonic, chance)
+        self._pool = Pool(list(map(Gateway, urls)), check_seconds("timeout_s", timeout_s), self._clock, chance)
         self._headers = httpx.Headers({"Content-Type": "application/json", "User-Agent": "psephos-client"})
         # Responses are read raw: a few packed bytes could fill the memory.
         self._headers["Accept-Encoding"] = "identity"
@@ -90,6 +93,8 @@ class _Base:
         )
         # Connections belong to a process, or to an event loop in it. A forked child leaves its parent's alone.
         self._connections: dict[Any, Any] = {}
+        # The garbage collector must not reach open sockets before they are closed, or it would warn of them.
+        weakref.finalize(self, self._connections.clear)
 
     def _request(self, step: Send) -> httpx.Request:
         url = step.gateway.url + step.request.path
@@ -97,6 +102,31 @@ class _Base:
         request.headers.update(step.headers)
         request.extensions = {"timeout": httpx.Timeout(step.idle_timeout_s).as_dict()}
         return request
+
+
+class _Wait:
+    """An attempt's wait for a free connection, for which its gateway gets no blame."""
+
+    def __init__(self, step: Send, clock: Callable[[], float]) -> None:
+        self._step = step
+        self._clock = clock
+        self._failures = step.gateway.failures
+        self._began_s = clock()
+        self._waited_s = 0.0
+        self.limit_s = (step.end_s - self._began_s) / 2  # the rest is for the request, or for another gateway
+
+    def end(self, *, has_slot: bool) -> bool:
+        """Return whether to send the request. That is of no use if the gateway has failed meanwhile."""
+        self._waited_s = self._clock() - self._began_s
+        return has_slot and self._step.gateway.failures <= self._failures
+
+    def excuse(self, result: Response | NoResponse) -> Response | NoResponse:
+        """Add the wait to the attempt's result. If the call's time has run out, the wait may be the cause."""
+        if not self._waited_s:
+            return result
+        if isinstance(result, NoResponse) and self._clock() >= self._step.end_s:
+            return result._replace(is_own=True)
+        return result._replace(waited_s=self._waited_s)
 
 
 def _check_url(index: int, text: str) -> str:
@@ -129,13 +159,20 @@ def _check_headers(headers: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def _log_step(method: str, step: Send | Pause) -> None:
-    """Log a retry or a failover. The line names the method and not the path, which may hold ids and a choice."""
-    if isinstance(step, Send) and step.after is not None:
-        gateway, what = step.after
-        if gateway is step.gateway:
-            log.info("%s: %s %s; retrying", method, gateway.url, what)
-        else:
-            log.warning("%s: %s %s; failing over to %s", method, gateway.url, what, step.gateway.url)
+    """Log a retry or a failover. The line names the method and not the path, which may hold ids and a choice.
+
+    It is a warning if the gateway gives no response or is left, but only once until that gateway succeeds again.
+    """
+    if not isinstance(step, Send) or step.after is None:
+        return
+    gateway, what = step.after
+    is_left = gateway is not step.gateway
+    level = logging.INFO
+    if (is_left or gateway.failures) and not gateway.is_reported:
+        gateway.is_reported = True
+        level = logging.WARNING
+    next_step = f"failing over to {step.gateway.url}" if is_left else "retrying"
+    log.log(level, "%s: %s %s; %s", method, gateway.url, what, next_step)
 
 
 class ResponseTooLarge(OSError):
@@ -201,6 +238,16 @@ def _awaitable(
     return method
 
 
+def _real_time_s() -> float:
+    """Monotonic seconds that go on while a test has frozen `time.monotonic`, as the timeouts of sockets do."""
+    return time.clock_gettime(time.CLOCK_MONOTONIC) if hasattr(time, "CLOCK_MONOTONIC") else time.monotonic()
+
+
+def _loop_time_s() -> float:
+    """The seconds by which the running event loop sleeps. A test may give it a clock of its own."""
+    return asyncio.get_running_loop().time()
+
+
 class _Transport(httpx.HTTPTransport):
     """A blocking transport that keeps a deadline. httpx limits only each read, which dripping bytes never exceed."""
 
@@ -212,7 +259,7 @@ class _Transport(httpx.HTTPTransport):
 
         def keep_deadline(event: str, info: dict[str, Any]) -> None:
             """Shorten the limits before each phase, and those of a new connection before each of its reads."""
-            limits.update({name: min(one, max(end_s - time.monotonic(), 0.001)) for name, one in limits.items()})
+            limits.update({name: min(one, max(end_s - _real_time_s(), 0.001)) for name, one in limits.items()})
             if event.endswith((".connect_tcp.complete", ".start_tls.complete")):
                 stream = info["return_value"]
                 stream.read = partial(self._read, stream.read)
@@ -221,10 +268,17 @@ class _Transport(httpx.HTTPTransport):
         return self.handle_request(request)
 
     def _read(self, read: Callable[[int, float], bytes], max_bytes: int, timeout: float) -> bytes:
-        left_s = self._end_s - time.monotonic()
+        left_s = self._end_s - _real_time_s()
         if left_s <= 0:
             raise TimeoutError
         return read(max_bytes, min(timeout, left_s))
+
+
+def _close_idle(pid: int, connections: Connections[_Transport]) -> None:
+    """Close the idle connections, unless this is a forked child of their process."""
+    if os.getpid() == pid:
+        for transport in connections.take_idle():
+            transport.close()
 
 
 class Client(_Base):
@@ -233,6 +287,8 @@ class Client(_Base):
     It has no thread, holds no record after a call, and trusts what a gateway says. A method returns the API's JSON
     (`psephos_client.responses`), or raises Refused or OutcomeUnknown.
     """
+
+    _clock = staticmethod(_real_time_s)
 
     submit_vote = _blocking(calls.submit_vote)
     submit_choice = _blocking(calls.submit_choice)
@@ -269,47 +325,83 @@ class Client(_Base):
 
     def close(self) -> None:
         """Close this process's idle connections. Nothing is lost without this, and a later call opens new ones."""
-        with contextlib.suppress(IndexError):
-            while True:
-                self._idle().pop().close()
+        _close_idle(os.getpid(), self._of_this_process())
 
-    def _idle(self) -> list[_Transport]:
-        idle: list[_Transport] = self._connections.setdefault(os.getpid(), [])
-        return idle
+    def _of_this_process(self) -> Connections[_Transport]:
+        pid = os.getpid()
+        if pid not in self._connections:
+            connections = self._connections.setdefault(pid, Connections(self._pool.gateways, self._clock))
+            weakref.finalize(self, _close_idle, pid, connections)  # for a client that is never closed
+        return cast("Connections[_Transport]", self._connections[pid])
 
     def _take(self, step: Send | Pause) -> Response | NoResponse | None:
         if isinstance(step, Pause):
             time.sleep(step.seconds)
             return None
+        connections = self._of_this_process()
+        wait = _Wait(step, self._clock)
+        turn = threading.Event()
         try:
-            transport = self._idle().pop()
-        except IndexError:
-            transport = _Transport(verify=self._tls, limits=_LIMITS, proxy=self._proxy)
-        try:
-            return self._exchange(transport, step)
-        except _FAILURES as error:
-            return _no_response(error)
+            connections.enter(step.gateway, turn)
+            if not turn.is_set() and not wait.end(has_slot=turn.wait(wait.limit_s)):
+                return _NO_CONNECTION
+            return wait.excuse(self._exchange(connections, step))
         finally:
-            self._idle().append(transport)
+            for transport in connections.leave(step.gateway, turn):
+                transport.close()
 
-    def _exchange(self, transport: _Transport, step: Send) -> Response:
+    def _exchange(self, connections: Connections[_Transport], step: Send) -> Response | NoResponse:
+        transport = connections.borrow(step.gateway) or _Transport(verify=self._tls, limits=_LIMITS, proxy=self._proxy)
         content = bytearray()
-        with contextlib.closing(transport.send(self._request(step), step.end_s)) as response:
-            for chunk in response.iter_raw():
-                _append(content, chunk)
+        try:
+            with contextlib.closing(transport.send(self._request(step), step.end_s)) as response:
+                for chunk in response.iter_raw():
+                    _append(content, chunk)
+        except BaseException as error:  # also KeyboardInterrupt, or a timeout of gevent
+            transport.close()
+            if isinstance(error, _FAILURES):
+                return _no_response(error)
+            raise
+        connections.keep(step.gateway, transport)
         return _response(response, bytes(content))
 
 
-class _LoopConnections:
-    """The connections of one event loop to one gateway."""
+_AsyncConnections = Connections[httpx.AsyncHTTPTransport]
 
-    def __init__(self) -> None:
-        self.idle: list[httpx.AsyncHTTPTransport] = []
-        self.slots = asyncio.Semaphore(CONNECTIONS_MAX)
+
+async def _close_all(transports: Iterable[httpx.AsyncHTTPTransport]) -> None:
+    """Close each of them, even if this task is cancelled meanwhile."""
+    async with contextlib.AsyncExitStack() as stack:
+        for transport in transports:
+            stack.push_async_callback(transport.aclose)
+
+
+async def _close_with_the_loop(connections: _AsyncConnections) -> AsyncIterator[None]:
+    """Once started, close the idle connections when the event loop shuts down, or when this generator is dropped.
+
+    An event loop has no other way to tell of its end: `asyncio.run` finalises its asynchronous generators (PEP 525).
+    """
+    try:
+        yield
+    finally:
+        await _close_all(connections.take_idle())
+
+
+async def _within(seconds: float, work: Coroutine[Any, Any, T]) -> T | None:
+    """The result of the work; None if it takes too long. Before Python 3.12, `wait_for` can swallow a cancellation."""
+    task = asyncio.create_task(work)
+    try:
+        await asyncio.wait([task], timeout=seconds)
+    finally:
+        if task.cancel():
+            await asyncio.wait([task])
+    return None if task.cancelled() else task.result()
 
 
 class AsyncClient(_Base):
     """A `Client` for asyncio, whose methods are awaited. The outcome of a call that you cancel is unknown."""
+
+    _clock = staticmethod(_loop_time_s)
 
     submit_vote = _awaitable(calls.submit_vote)
     submit_choice = _awaitable(calls.submit_choice)
@@ -346,43 +438,50 @@ class AsyncClient(_Base):
 
     async def close(self) -> None:
         """Close this event loop's idle connections. Nothing is lost without this, and a later call opens new ones."""
-        for connections in list(self._of_this_loop().values()):
-            while connections.idle:
-                await connections.idle.pop().aclose()
+        connections = await self._of_this_loop()
+        await _close_all(connections.take_idle())
 
-    def _of_this_loop(self) -> dict[Gateway, _LoopConnections]:
+    async def _of_this_loop(self) -> _AsyncConnections:
         owner = os.getpid(), asyncio.get_running_loop()
         if owner not in self._connections:
             for pid, loop in list(self._connections):
                 if loop.is_closed():  # as after each `asyncio.run`
                     self._connections.pop((pid, loop), None)
-            self._connections[owner] = defaultdict(_LoopConnections)
-        return cast("dict[Gateway, _LoopConnections]", self._connections[owner])
+            connections = _AsyncConnections(self._pool.gateways, self._clock)
+            closer = _close_with_the_loop(connections)
+            self._connections[owner] = connections, closer
+            await anext(closer)
+        return cast("_AsyncConnections", self._connections[owner][0])
 
     async def _take(self, step: Send | Pause) -> Response | NoResponse | None:
         if isinstance(step, Pause):
             await asyncio.sleep(step.seconds)
             return None
+        connections = await self._of_this_loop()
+        wait = _Wait(step, self._clock)
+        turn = asyncio.Event()
         try:
-            return await asyncio.wait_for(self._exchange(step), step.end_s - time.monotonic())
-        except _FAILURES as error:
-            return _no_response(error)
+            connections.enter(step.gateway, turn)
+            if not turn.is_set() and not wait.end(has_slot=bool(await _within(wait.limit_s, turn.wait()))):
+                return _NO_CONNECTION
+            result = await _within(step.end_s - self._clock(), self._exchange(connections, step))
+            return wait.excuse(result or _no_response(TimeoutError()))
+        finally:
+            await _close_all(connections.leave(step.gateway, turn))
 
-    async def _exchange(self, step: Send) -> Response | NoResponse:
-        connections = self._of_this_loop()[step.gateway]
-        failures = step.gateway.failures
-        async with connections.slots:
-            if step.gateway.failures > failures:
-                return NoResponse("it failed while this attempt waited for a connection", was_sent=False)
-            idle = connections.idle
-            transport = (
-                idle.pop() if idle else httpx.AsyncHTTPTransport(verify=self._tls, limits=_LIMITS, proxy=self._proxy)
-            )
-            try:
-                async with contextlib.aclosing(await transport.handle_async_request(self._request(step))) as response:
-                    content = bytearray()
-                    async for chunk in response.aiter_raw():
-                        _append(content, chunk)
-                    return _response(response, bytes(content))
-            finally:
-                idle.append(transport)
+    async def _exchange(self, connections: _AsyncConnections, step: Send) -> Response | NoResponse:
+        transport = connections.borrow(step.gateway) or httpx.AsyncHTTPTransport(
+            verify=self._tls, limits=_LIMITS, proxy=self._proxy
+        )
+        content = bytearray()
+        try:
+            async with contextlib.aclosing(await transport.handle_async_request(self._request(step))) as response:
+                async for chunk in response.aiter_raw():
+                    _append(content, chunk)
+        except BaseException as error:  # also a cancellation
+            await transport.aclose()
+            if isinstance(error, _FAILURES):
+                return _no_response(error)
+            raise
+        connections.keep(step.gateway, transport)
+        return _response(response, bytes(content))

@@ -12,6 +12,7 @@ from urllib.parse import quote, urlencode
 from psephos_client import shapes
 from psephos_client.errors import NotFound, OutcomeUnknown, PsephosError, Refused
 from psephos_client.pool import Call, Gateway, GatewayResponse, KeyClaim, NoResponse, Request, Setback
+from psephos_client.values import id_text
 
 POLL_WAIT_S = 5  # longer would save requests, but a gateway that hangs would be noticed later
 # After another error of a server, the record may be there. Even `not-durable`: a failed sync may have reached the disk.
@@ -46,9 +47,10 @@ class VoteName(NamedTuple):
 
 def path_part(name: str, id_: object) -> str:
     """An id for use in a path. Raises ValueError for "." and "..": httpx or a proxy would make another path of them."""
-    if str(id_) in (".", ".."):
+    text = id_text(name, id_)
+    if text in (".", ".."):
         raise ValueError(f"{name}: {id_!r}, expected an id")
-    return quote(str(id_), safe="")
+    return quote(text, safe="")
 
 
 def election_path(election_id: object, action: str = "") -> str:
@@ -65,8 +67,13 @@ def query(path: str, shape: shapes.Shape, /, **parameters: object) -> Request:
 
 def status_query(election_id: object, transaction_id: str) -> Request:
     """The request for a vote's status."""
-    path = "/api/votes/transaction-status"
-    return query(path, shapes.vote_status, election_id=election_id, transaction_id=transaction_id)
+    return query("/api/votes/transaction-status", shapes.vote_status, **vote_ids(election_id, transaction_id))
+
+
+def vote_ids(election_id: object, transaction_id: object) -> dict[str, str]:
+    """The parameters of a query that name a vote. Raises TypeError."""
+    ids = {"election_id": election_id, "transaction_id": transaction_id}
+    return {name: id_text(name, id_) for name, id_ in ids.items()}
 
 
 @dataclass(eq=False, repr=False)
@@ -194,8 +201,8 @@ class Delivery:
         self.is_doubtful = False
         self.detour = self.setback = None
         if isinstance(result, NoResponse):
-            self.setback = Setback(gateway, f"did not answer ({result.reason})")
-            self.last_event = f"{gateway.url} {self.setback.what}."
+            self.setback = Setback(gateway, result.what)
+            self.last_event = f"{gateway.url} {result.what}.{result.question}"
             self._note_kept(call, gateway, result.was_sent)
         elif result.status < 300:
             self._note_kept(call, gateway, True)

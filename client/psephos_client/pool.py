@@ -49,10 +49,13 @@ class Gateway:
     idle_timeout_s: float = IDLE_TIMEOUT_S_MIN  # how long it may be silent, besides an agreed wait
     ability: Ability = Ability.DELIVERS
     ability_at_s: float = -math.inf  # when that was last learnt
+    is_reported: bool = False  # whether the log has warned of it since its last success
 
     def note_response(self, now_s: float, response: "GatewayResponse") -> None:
         """It has answered. Back off only after a server error."""
         self.failures = 0
+        if response.status < 300:
+            self.is_reported = False
         self._note_ability(now_s, response.document)
         # A back-off diverts all votes, so being cut off must cause none: see `preference`.
         if response.status >= 500 and response.document["code"] != "no-validator":
@@ -164,6 +167,7 @@ class Response(NamedTuple):
     content: bytes
     retry_after_s: float = 0.0
     media_type: str = ""
+    waited_s: float = 0.0  # for a free connection
 
 
 class NoResponse(NamedTuple):
@@ -171,6 +175,19 @@ class NoResponse(NamedTuple):
 
     reason: str
     was_sent: bool
+    is_own: bool = False  # the cause lies in this client, so it says nothing about the gateway
+    waited_s: float = 0.0  # for a free connection
+
+    @property
+    def what(self) -> str:
+        """What has happened, to follow the gateway's URL in a sentence."""
+        is_asked = self.was_sent or not self.is_own
+        return f"did not answer ({self.reason})" if is_asked else f"was not asked ({self.reason})"
+
+    @property
+    def question(self) -> str:
+        """A sentence to add if no connection could be made; otherwise empty."""
+        return "" if self.was_sent or self.is_own else " Does a gateway run there?"
 
 
 class GatewayResponse(NamedTuple):
@@ -194,7 +211,7 @@ def check_seconds(name: str, seconds: float) -> float:
     """Return a time limit. Raises ValueError unless it is a positive, finite number."""
     if not 0 < seconds < math.inf:
         raise ValueError(f"{name}: {seconds!r}, expected a number of seconds above 0")
-    return seconds
+    return float(seconds)
 
 
 class Call:
@@ -228,7 +245,7 @@ class Call:
         began_s = self.pool.clock()
         failures = gateway.failures
         if began_s >= self.end_s:
-            return NoResponse("no time was left", was_sent=False)
+            return NoResponse("no time was left", was_sent=False, is_own=True)
         share_s = (self.end_s - began_s) / (2 if self.others(gateway) else 1)  # leave time for another gateway
         wait_s = min(request.wait_s, int(share_s / 2))
         # A gateway that is not asked to wait answers at once under overload, and without a quorum.
@@ -240,15 +257,18 @@ class Call:
             gateway.backoff_until_s = max(gateway.backoff_until_s, began_s + idle_timeout_s)
         result = yield Send(gateway, request, headers, idle_timeout_s, self.end_s, after)
         response: GatewayResponse | NoResponse = _read(result, request) if isinstance(result, Response) else result
+        if isinstance(response, NoResponse) and response.is_own:
+            return response
         now_s = self.pool.clock()
-        gateway.note_delay(now_s - began_s - excused_s)
+        took_s = now_s - began_s - result.waited_s
+        gateway.note_delay(took_s - excused_s)
         if isinstance(response, GatewayResponse) and not response.is_foreign:
             gateway.note_response(now_s, response)
         elif request is _READY and isinstance(result, Response):
             # A gateway that is not ready says 503. Anything else is from a proxy that does not pass this route on.
             gateway.ability = Ability.CANNOT_DELIVER if result.status == 503 else Ability.DELIVERS
         elif gateway.failures == failures:  # attempts that fail together count once
-            gateway.note_failure(now_s, now_s - began_s)
+            gateway.note_failure(now_s, took_s)
         return response
 
     def check_ability(self, gateway: Gateway) -> Steps[None]:
