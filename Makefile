@@ -3,7 +3,7 @@
 #   PYTHON=/path/to/python3.11    the interpreter
 #   ARGS="--validators 4"         arguments for the command, such as `psephos up`
 #   TESTS="tests/merkle -k log"   arguments for pytest
-.PHONY: bench-targets bench-peers help up down status check test test-all test-upgrade test-wheels test-clients test-pages test-evm test-netns test-power test-kubernetes test-long sim search mutants fuzz sbom compose clean environment environment-dev
+.PHONY: bench-targets bench-peers help up down status check test test-all test-upgrade test-wheels test-clients test-pages test-evm test-netns test-power test-kubernetes test-long sim search mutants fuzz docs docs-serve sbom compose clean environment environment-dev
 .DEFAULT_GOAL := help
 # With this variable, which many images set, each process would compile our code anew at each start.
 unexport PYTHONDONTWRITEBYTECODE
@@ -30,6 +30,8 @@ help:
 	@echo "make fuzz     fuzz framing, codecs and JSON-RPC, guided by coverage, and run the property tests, from a new seed (ARGS='--seconds 600')"
 	@echo "make bench-targets  run each benchmark of bench/targets.md five times (80 minutes, on a quiet machine)"
 	@echo "make bench-peers    send the same transactions to psephos and to anvil (needs Node.js 20)"
+	@echo "make docs     build the documentation site in build/docs/site; a broken link fails"
+	@echo "make docs-serve     build it, and show it at http://127.0.0.1:8800"
 	@echo "make sbom     list the dependencies with their hashes in dist/psephos.cdx.json (CycloneDX)"
 	@echo "make compose  run the same network as 'make up' with docker compose"
 	@echo "make clean    remove .venv and caches (never ./data)"
@@ -114,6 +116,19 @@ bench-targets: environment-dev
 bench-peers: environment-dev
 	.venv/bin/python -m bench.peers $(ARGS)
 
+# The site's tools have an environment of their own, so that `make up` and `make test` do not install them.
+build/docs/venv/installed: requirements-docs.lock | environment
+	.venv/bin/python -m venv --clear --without-pip $(@D)
+	$(@D)/bin/python scripts/install_lock.py $< --only-binary=:all: --quiet
+	@touch $@
+
+docs: build/docs/venv/installed
+	build/docs/venv/bin/python scripts/docs_source.py
+	build/docs/venv/bin/zensical build --clean --strict
+
+docs-serve: docs
+	build/docs/venv/bin/python -m http.server --bind 127.0.0.1 --directory build/docs/site 8800
+
 # The SBOM is a flat list, without a graph of dependencies. The library would warn about that.
 sbom: environment-dev
 	@mkdir -p dist
@@ -124,5 +139,5 @@ compose:
 	docker compose up
 
 clean:
-	rm -rf .venv build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
+	rm -rf .venv build dist .cache .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +

@@ -76,7 +76,8 @@ def test_every_dependency_has_a_lower_bound() -> None:
 
 
 def test_every_locked_package_is_pinned_by_hash() -> None:
-    for name, least in (("requirements.lock", 30), ("requirements-dev.lock", 30), ("requirements-installer.lock", 1)):
+    for kind, least in (("", 30), ("-dev", 30), ("-docs", 10), ("-installer", 1)):
+        name = f"requirements{kind}.lock"
         blocks = re.split(r"\n(?=[A-Za-z0-9])", (ROOT / name).read_text())
         packages = [block for block in blocks if re.match(r"[A-Za-z0-9._-]+==", block)]
         assert len(packages) >= least
