@@ -1,16 +1,17 @@
-"""Chooses how many votes go into one request.
-
-A gateway stores an open vote in microseconds, but needs 50 ms or more to encrypt a secret one, and says nothing until
-the whole batch is done. A full batch of those would time out, and the next gateway would do all the work again. The
-client does not know which kind it sends. So, like TCP's slow start, it begins small and grows by the measured time.
+"""Makes requests of many votes, and chooses how many of `submit_votes` go into each. `pace` has the reason.
 
 Each election has a limit of its own, since quick votes in one say nothing about another. So has the whole request.
 """
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
+from functools import partial
+from typing import Any
 
+from psephos_client import shapes
 from psephos_client.delivery import Delivery
+from psephos_client.pace import Pace
+from psephos_client.pool import GatewayResponse, Request
 
 FIRST_VOTES = 50
 BATCH_VOTES_MAX = 1_000
@@ -25,21 +26,20 @@ class BatchSizes:
     """The limits of one call: how many votes are expected to take at most BATCH_S."""
 
     def __init__(self) -> None:
-        self._limits = defaultdict[str | None, float](lambda: FIRST_VOTES)
-        self._vote_s = 0.0
+        self._paces = defaultdict[str | None, Pace](lambda: Pace(FIRST_VOTES, BATCH_S))
 
     def take(self, votes: Sequence[Delivery], left_s: float) -> list[Delivery]:
-        """The votes for the next request: at least one. Those with the fewest attempts go first, so all get a turn."""
+        """The votes for the next request: at least one, and the earliest first."""
         share = min(left_s / 4 / BATCH_S, 1)  # an attempt may get only half of the call's remaining time
         counts = Counter[str | None]()
         batch: list[Delivery] = []
         size = 0
 
         def is_full(key: str | None) -> bool:
-            limit = self._limits[key]
+            limit = self._paces[key].votes
             return counts[key] >= max(share * limit, min(limit, FIRST_VOTES))
 
-        for vote in sorted(votes, key=lambda vote: vote.attempts):
+        for vote in votes:
             if batch and (vote.half != batch[0].half or is_full(vote.election_id)):
                 continue
             size += len(vote.request.body) + 1
@@ -52,24 +52,35 @@ class BatchSizes:
 
     def expected_s(self, batch: Sequence[Delivery]) -> float:
         """How long a gateway may work on this batch, going by the last one."""
-        return min(self._vote_s * len(batch), BATCH_S)
+        return self._paces[_ALL].expected_s(len(batch))
 
     def note_response(self, taken: Sequence[Delivery], took_s: float) -> None:
-        """Learn from the votes that a gateway has `taken`. Those that it has refused may have cost it no time."""
+        """Learn from the votes that a gateway has `taken`."""
         for key, count in _counts(taken).items():
-            fitting = count * BATCH_S / max(took_s, 0.001)
-            self._limits[key] = fitting if took_s > BATCH_S else max(fitting, self._limits[key])
-        if taken:
-            self._vote_s = took_s / len(taken)
+            self._paces[key].note_response(count, took_s)
 
     def note_no_response(self, batch: Sequence[Delivery]) -> None:
         """Halve the limits, in case this batch was too much work."""
         for key, count in _counts(batch).items():
-            self._limits[key] = count / 2
+            self._paces[key].note_no_response(count)
 
 
 def _counts(votes: Sequence[Delivery]) -> Counter[str | None]:
     return Counter(key for vote in votes for key in (vote.election_id, _ALL))
+
+
+def batch_request(votes: Sequence[bytes], wait_s: int, work_s: float) -> Request:
+    """The request for these votes, each of which is the JSON of a vote's body."""
+    body = b'{"votes":[%b]}' % b",".join(votes)
+    return Request("POST", "/api/votes/batch", partial(shapes.batch, len(votes)), body, wait_s, work_s)
+
+
+def as_response(outcome: dict[str, Any]) -> GatewayResponse:
+    """A vote's outcome in a batch, as a success or a problem."""
+    status = {"rejected": 409, "not_taken": 503}.get(outcome["status"])
+    if status is None:
+        return GatewayResponse(200, outcome)
+    return GatewayResponse(status, {**outcome, "detail": outcome["reason"]})
 
 
 def bisect(batch: Sequence[Delivery]) -> None:

@@ -23,7 +23,8 @@ import httpx
 
 from psephos_client import calls, overloads
 from psephos_client.connections import IDLE_S_MAX, Connections
-from psephos_client.pool import Gateway, NoResponse, Pause, Pool, Response, Send, Steps, check_seconds
+from psephos_client.groups import TaskGroups, ThreadGroups
+from psephos_client.pool import Gateway, NoResponse, Pause, Pool, Response, Send, Share, Steps, check_seconds
 from psephos_client.responses import ChangedElection, ElectionChanged
 
 Arguments = ParamSpec("Arguments")
@@ -95,6 +96,12 @@ class _Base:
         self._connections: dict[Any, Any] = {}
         # The garbage collector must not reach open sockets before they are closed, or it would warn of them.
         weakref.finalize(self, self._connections.clear)
+        self._groups: dict[int, Any] = {}
+
+    def _groups_of_process(self, kind: type[T]) -> T:
+        """A forked child must not wait for its parent's threads, nor for a lock that they held."""
+        pid = os.getpid()
+        return cast("T", self._groups.get(pid) or self._groups.setdefault(pid, kind()))
 
     def _request(self, step: Send) -> httpx.Request:
         url = step.gateway.url + step.request.path
@@ -205,16 +212,7 @@ def _no_response(error: Exception) -> NoResponse:
 def _blocking(call: Callable[Concatenate[Pool, Arguments], Steps[T]]) -> Callable[Concatenate["Client", Arguments], T]:
     @wraps(call)
     def method(self: "Client", /, *given: Arguments.args, **named: Arguments.kwargs) -> T:
-        steps = call(self._pool, *given, **named)
-        result = None
-        with contextlib.closing(steps):
-            while True:
-                try:
-                    step = steps.send(result)
-                except StopIteration as end:
-                    return cast("T", end.value)
-                _log_step(call.__name__, step)
-                result = self._take(step)
+        return self._run(call.__name__, call(self._pool, *given, **named))
 
     return method
 
@@ -224,16 +222,7 @@ def _awaitable(
 ) -> Callable[Concatenate["AsyncClient", Arguments], Coroutine[Any, Any, T]]:
     @wraps(call)
     async def method(self: "AsyncClient", /, *given: Arguments.args, **named: Arguments.kwargs) -> T:
-        steps = call(self._pool, *given, **named)
-        result = None
-        with contextlib.closing(steps):
-            while True:
-                try:
-                    step = steps.send(result)
-                except StopIteration as end:
-                    return cast("T", end.value)
-                _log_step(call.__name__, step)
-                result = await self._take(step)
+        return await self._run(call.__name__, call(self._pool, *given, **named))
 
     return method
 
@@ -333,6 +322,20 @@ class Client(_Base):
             connections = self._connections.setdefault(pid, Connections(self._pool.gateways, self._clock))
             weakref.finalize(self, _close_idle, pid, connections)  # for a client that is never closed
         return cast("Connections[_Transport]", self._connections[pid])
+
+    def _run(self, method: str, steps: Steps[T]) -> T:
+        result: object = None
+        with contextlib.closing(steps):
+            while True:
+                try:
+                    step = steps.send(result)
+                except StopIteration as end:
+                    return cast("T", end.value)
+                if isinstance(step, Share):
+                    result = self._groups_of_process(ThreadGroups).share(step, partial(self._run, method))
+                else:
+                    _log_step(method, step)
+                    result = self._take(step)
 
     def _take(self, step: Send | Pause) -> Response | NoResponse | None:
         if isinstance(step, Pause):
@@ -452,6 +455,20 @@ class AsyncClient(_Base):
             self._connections[owner] = connections, closer
             await anext(closer)
         return cast("_AsyncConnections", self._connections[owner][0])
+
+    async def _run(self, method: str, steps: Steps[T]) -> T:
+        result: object = None
+        with contextlib.closing(steps):
+            while True:
+                try:
+                    step = steps.send(result)
+                except StopIteration as end:
+                    return cast("T", end.value)
+                if isinstance(step, Share):
+                    result = await self._groups_of_process(TaskGroups).share(step, partial(self._run, method))
+                else:
+                    _log_step(method, step)
+                    result = await self._take(step)
 
     async def _take(self, step: Send | Pause) -> Response | NoResponse | None:
         if isinstance(step, Pause):

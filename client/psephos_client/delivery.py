@@ -76,6 +76,11 @@ def vote_ids(election_id: object, transaction_id: object) -> dict[str, str]:
     return {name: id_text(name, id_) for name, id_ in ids.items()}
 
 
+def may_have_kept(error: GatewayResponse) -> bool:
+    """Whether a gateway may have the record despite this error. A proxy may have forwarded it, whatever it says."""
+    return error.is_foreign or (error.status >= 500 and error.document["code"] not in _KEPT_NOTHING)
+
+
 @dataclass(eq=False, repr=False)
 class Delivery:
     """One request on its way, or one vote of a batch. It ends with a `response` or an `error`."""
@@ -225,8 +230,7 @@ class Delivery:
         code = self.problem["code"]
         self.setback = Setback(gateway, f"answered {code[:40]!r}")
         self.last_event = f"{gateway.url} answered {code}: {self.problem['detail']}"
-        # A proxy may have forwarded the request, whatever it says afterwards.
-        self._note_kept(call, gateway, result.is_foreign or (result.status >= 500 and code not in _KEPT_NOTHING))
+        self._note_kept(call, gateway, may_have_kept(result))
         if result.status >= 500 or result.status in (408, 429):
             if self.may_move and (code in _UNABLE or not (self.writes and result.retry_after_s)):
                 self.home = None  # only a record stays with a gateway that is just busy

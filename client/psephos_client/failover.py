@@ -1,14 +1,13 @@
 """Repeats requests until each has an outcome or the call's time is over. `delivery` judges the responses."""
 
 from collections.abc import Sequence
-from functools import partial
 from typing import Any
 
-from psephos_client import preference, shapes
-from psephos_client.batching import BatchSizes, bisect
+from psephos_client import preference, shapes, sharing
+from psephos_client.batching import BATCH_VOTES_MAX, BatchSizes, as_response, batch_request, bisect
 from psephos_client.delivery import POLL_WAIT_S, Delivery, election_path, query, status_query
 from psephos_client.errors import Refused
-from psephos_client.pool import GATEWAY_WAIT_S, Call, Gateway, GatewayResponse, NoResponse, Pause, Request, Steps
+from psephos_client.pool import GATEWAY_WAIT_S, Call, Gateway, GatewayResponse, NoResponse, Pause, Steps
 
 _UNREADABLE = (400, 413, 422)  # a single vote can cause these for its whole batch, as by text that is not Unicode
 
@@ -23,7 +22,7 @@ def deliver(call: Call, delivery: Delivery, *, reconsiders: bool = True) -> Step
         if not delivery.claim(call, gateway):
             continue
         skipped = preference.skipped_for(call, gateway)
-        result = yield from call.attempt(gateway, delivery.request_for(gateway), delivery.setback)
+        result = yield from sharing.attempt(call, gateway, delivery)
         _back_off(call, gateway, [delivery], result)
         delivery.note(call, gateway, result, skipped)
         if reconsiders:
@@ -34,41 +33,51 @@ def deliver(call: Call, delivery: Delivery, *, reconsiders: bool = True) -> Step
 
 
 def deliver_votes(call: Call, votes: Sequence[Delivery]) -> Steps[dict[str, Any]]:
-    """Send votes in batches until each has ended. Returns the last response to a whole batch, or {} if none came."""
+    """Send votes in batches until each has ended. Returns the last response to a whole batch, or {} if none came.
+
+    This goes in rounds, in which each vote that is due gets one attempt. Only the start of a round looks at all votes.
+    Doing so for each batch would take quadratic time.
+    """
     last: dict[str, Any] = {}
     sizes = BatchSizes()
     while turn := (yield from _wait_for_turn(call, votes)):
         gateway, due = turn
-        batch = sizes.take(due, call.left_s)
-        skipped = preference.skipped_for(call, gateway)
-        result = yield from _send_batch(call, gateway, batch, sizes)
-        if (
-            isinstance(result, GatewayResponse)
-            and result.status in _UNREADABLE
-            and not result.is_foreign
-            and len(batch) > 1
-        ):
-            bisect(batch)
-            continue
-        _back_off(call, gateway, due if isinstance(result, GatewayResponse) and result.retry_after_s else batch, result)
-        results = [result] * len(batch)
-        if isinstance(result, GatewayResponse) and result.status < 300:
-            last = result.document
-            results = [_as_response(outcome) for outcome in last["results"]]
-        for vote, own in zip(batch, results, strict=True):
-            vote.note(call, gateway, own, skipped)
-        yield from preference.reconsider(call, gateway, batch)
+        queue = sorted(due, key=lambda vote: vote.attempts)
+        turn = gateway, queue[:BATCH_VOTES_MAX]
+        while turn:
+            gateway, due = turn
+            last = (yield from _deliver_batch(call, gateway, sizes.take(due, call.left_s), queue, sizes)) or last
+            turn = yield from _wait_for_turn(call, queue[:BATCH_VOTES_MAX])
     return last
+
+
+def _deliver_batch(
+    call: Call, gateway: Gateway, batch: list[Delivery], queue: list[Delivery], sizes: BatchSizes
+) -> Steps[dict[str, Any]]:
+    """Give a batch its attempt, and remove it from the front of the round's `queue`. Returns a success, or else {}."""
+    skipped = preference.skipped_for(call, gateway)
+    result = yield from _send_batch(call, gateway, batch, sizes)
+    if isinstance(result, GatewayResponse) and result.status in _UNREADABLE and not result.is_foreign and batch[1:]:
+        bisect(batch)
+        return {}
+    is_busy = isinstance(result, GatewayResponse) and result.retry_after_s
+    _back_off(call, gateway, queue if is_busy else batch, result)
+    sent = set(batch)
+    queue[:BATCH_VOTES_MAX] = [vote for vote in queue[:BATCH_VOTES_MAX] if vote not in sent]
+    success = result.document if isinstance(result, GatewayResponse) and result.status < 300 else {}
+    results = [as_response(outcome) for outcome in success["results"]] if success else [result] * len(batch)
+    for vote, own in zip(batch, results, strict=True):
+        vote.note(call, gateway, own, skipped)
+    yield from preference.reconsider(call, gateway, batch)
+    return success
 
 
 def _send_batch(
     call: Call, gateway: Gateway, batch: list[Delivery], sizes: BatchSizes
 ) -> Steps[GatewayResponse | NoResponse]:
     """Make one attempt, and let `sizes` learn from its time."""
-    body = b'{"votes":[%b]}' % b",".join(vote.request.body for vote in batch)
     wait_s = POLL_WAIT_S if all(vote.acknowledged_by is gateway for vote in batch) else GATEWAY_WAIT_S
-    shape = partial(shapes.batch, len(batch))
-    request = Request("POST", "/api/votes/batch", shape, body, wait_s, sizes.expected_s(batch))
+    request = batch_request([vote.request.body for vote in batch], wait_s, sizes.expected_s(batch))
     began_s = call.pool.clock()
     result = yield from call.attempt(gateway, request, next((vote.setback for vote in batch if vote.setback), None))
     if isinstance(result, GatewayResponse) and result.status < 300:
@@ -78,16 +87,6 @@ def _send_batch(
     elif result.was_sent if isinstance(result, NoResponse) else result.is_foreign:  # a proxy may time out, too
         sizes.note_no_response(batch)
     return result
-
-
-def _as_response(outcome: dict[str, Any]) -> GatewayResponse:
-    """A vote's outcome in a batch, as if the vote had been sent alone."""
-    status = {"rejected": 409, "not_taken": 503}.get(outcome["status"])
-    return (
-        GatewayResponse(200, outcome)
-        if status is None
-        else GatewayResponse(status, {**outcome, "detail": outcome["reason"]})
-    )
 
 
 def _back_off(call: Call, gateway: Gateway, sent: Sequence[Delivery], result: GatewayResponse | NoResponse) -> None:

@@ -1,18 +1,19 @@
 """Knows which gateways have failed or cannot deliver, and how long an attempt may take.
 
-Nothing here does I/O. A call is a generator (`Steps`): it yields `Send` or `Pause`, and a client carries that out.
+Nothing here does I/O. A call is a generator (`Steps`): it yields `Send`, `Share` or `Pause` to a client.
 Threads share a pool without a lock, which a fork could leave held. A lost update costs at most one needless attempt.
 """
 
 import json
 import math
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 from itertools import accumulate
 from typing import Any, NamedTuple, TypeVar
 
 from psephos_client import shapes
+from psephos_client.pace import Pace
 
 T = TypeVar("T")
 
@@ -107,6 +108,7 @@ class Pool:
     chance: Callable[[], float]
     key_claims: set[KeyClaim] = field(default_factory=set)  # of creations that the chain is not known to have decided
     movable: dict[str, bool] = field(default_factory=dict)  # by election: it has neither `revote` nor a random key
+    paces: dict[str, Pace] = field(default_factory=dict)  # by election: of the requests that calls share
 
     def note_election(self, election_id: str, election: Mapping[str, Any]) -> None:
         """Remember whether an election's votes may follow the preference, if this response shows its definition."""
@@ -203,7 +205,30 @@ class GatewayResponse(NamedTuple):
         return str(self.document.get("code")).startswith("http-")
 
 
-Steps = Generator[Send | Pause, Any, T]
+class SendAlone(NamedTuple):
+    """A result of `Share`: the vote needs a request of its own. It `may_be_kept` by the gateway from the shared one."""
+
+    may_be_kept: bool
+
+
+SharedResult = GatewayResponse | NoResponse | SendAlone
+
+
+class Share(NamedTuple):
+    """A step: join the concurrent calls that have the same `key`, and wait at most `left_s` for this vote's result.
+
+    The first of them sets the group's `votes_max`, and its `send` makes the attempt for all.
+    """
+
+    key: Hashable
+    vote: bytes
+    votes_max: int
+    left_s: float
+    send: Callable[[Sequence[bytes]], "Steps[list[SharedResult]]"]
+
+
+Step = Send | Share | Pause
+Steps = Generator[Step, Any, T]
 _READY = Request("GET", "/ready", shapes.readiness)
 
 

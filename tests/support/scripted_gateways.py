@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from psephos_client import calls
-from psephos_client.pool import Gateway, NoResponse, Pause, Pool, Response, Send, Steps
+from psephos_client.pool import Gateway, NoResponse, Pause, Pool, Response, Send, SendAlone, Share, Steps
 
 DEAD, LOST, PAUSED = NoResponse("refused", False), NoResponse("reset", True), NoResponse("silent", True)
 VOTE = ("voter-17", 42, "Ada", "vote-of-voter-17")
@@ -44,7 +44,8 @@ class World:
         self.pool = Pool(list(map(Gateway, results)), 60, lambda: self.now_s, random.Random(1).random)
 
     def run(self, call: Callable[..., Steps[Any]], *given: object, **named: object) -> Any:
-        steps, result = call(self.pool, *given, **named), None
+        steps = call(self.pool, *given, **named)
+        result: object = None
         while len(self.sent) < 5_000:
             try:
                 step = steps.send(result)
@@ -52,6 +53,8 @@ class World:
                 return end.value
             if isinstance(step, Pause):
                 self.now_s += step.seconds
+            elif isinstance(step, Share):
+                result = SendAlone(may_be_kept=False)
             else:
                 result = self._send(step)
         pytest.fail("the call does not end")

@@ -95,7 +95,10 @@ async def through_client(stage: Stage, sites: Sequence[Site], chance: random.Ran
         for site in cut_off:
             stage.connect(site, 0)
         began_s = time.time()
-        outcomes = await _submit(client, votes, wait=wait, timeout_s=None if has_hope else HOPELESS_TIMEOUT_S)
+        # Several votes go into one call, or each has its own caller. Concurrent callers share a request.
+        calls = [votes] if len(votes) == 1 or chance.random() < 0.3 else [[vote] for vote in votes]
+        submit = partial(_submit, client, wait=wait, timeout_s=None if has_hope else HOPELESS_TIMEOUT_S)
+        outcomes = [outcome for ended in await asyncio.gather(*map(submit, calls)) for outcome in ended]
         for vote, outcome in zip(votes, outcomes, strict=True):
             say("the client", "with" if wait else "without", "wait:", *vote, outcome)
             stage.history.client_calls.append(ClientCall(vote, wait, began_s, time.time(), sound, outcome))

@@ -1,0 +1,98 @@
+"""Lets concurrent votes share one request, as transactions share a sync in group commit. `groups` gathers them.
+
+Only a vote's first attempt is shared, as an item of `POST /api/votes/batch`. Its call gets the response that
+`POST /api/votes/submit` would have given, and goes on by itself. Where a batch does not tell that response, as after a
+refusal, the call sends its vote again alone.
+"""
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from psephos_client.batching import BATCH_BYTES_MAX, as_response, batch_request
+from psephos_client.delivery import Delivery, may_have_kept
+from psephos_client.pace import Pace
+from psephos_client.pool import (
+    ELECTIONS_MAX,
+    GATEWAY_WAIT_S,
+    IDLE_TIMEOUT_S_MIN,
+    Call,
+    Gateway,
+    GatewayResponse,
+    NoResponse,
+    Pool,
+    SendAlone,
+    Share,
+    SharedResult,
+    Steps,
+)
+
+SHARED_VOTES_MAX = 100
+SHARED_VOTES_FIRST = 10  # until a response has shown how long the election's votes take
+SHARED_VOTES_MIN = 2  # only a shared request can show that votes have become quick again
+SHARED_S = IDLE_TIMEOUT_S_MIN / 2  # the time to aim at. A gateway encrypts two batches at once, so it may double
+VOTE_BYTES_MAX = BATCH_BYTES_MAX // SHARED_VOTES_MAX
+
+
+def attempt(call: Call, gateway: Gateway, delivery: Delivery) -> Steps[GatewayResponse | NoResponse]:
+    """Make a delivery's next attempt: together with other calls if it can, and else alone."""
+    if _may_share(gateway, delivery):
+        result: SharedResult = yield _share(call, gateway, delivery)
+        if not isinstance(result, SendAlone):
+            return result
+        if result.may_be_kept:
+            delivery.holders.add(gateway)
+    return (yield from call.attempt(gateway, delivery.request_for(gateway), delivery.setback))
+
+
+def _may_share(gateway: Gateway, delivery: Delivery) -> bool:
+    """After a gateway's failure, one call finds out whether it is back. That call must not take others along."""
+    is_first_attempt = delivery.vote is not None and delivery.attempts == 0
+    return is_first_attempt and len(delivery.request.body) <= VOTE_BYTES_MAX and not gateway.failures
+
+
+def _share(call: Call, gateway: Gateway, delivery: Delivery) -> Share:
+    """The request has the time limits of its first call. So calls share it only if they have equally much time left."""
+    left_s = call.left_s
+    key = gateway, delivery.election_id, round(left_s, 1)
+    pace = _pace(call.pool, delivery.election_id)
+    fitting = pace.votes * min(left_s / 4 / SHARED_S, 1)  # an attempt may get only half of the remaining time
+    votes_max = min(max(int(fitting), SHARED_VOTES_MIN), SHARED_VOTES_MAX)
+    return Share(key, delivery.request.body, votes_max, left_s, partial(_send, call, gateway, pace))
+
+
+def _pace(pool: Pool, election_id: str) -> Pace:
+    if len(pool.paces) >= ELECTIONS_MAX:
+        pool.paces.clear()
+    return pool.paces.setdefault(election_id, Pace(SHARED_VOTES_FIRST, SHARED_S))
+
+
+def _send(call: Call, gateway: Gateway, pace: Pace, votes: Sequence[bytes]) -> Steps[list[SharedResult]]:
+    """Make one attempt with the votes of a group, and return a result for each."""
+    if len(votes) == 1:
+        return [SendAlone(may_be_kept=False)]
+    began_s = call.pool.clock()
+    result = yield from call.attempt(gateway, batch_request(votes, GATEWAY_WAIT_S, pace.expected_s(len(votes))))
+    if isinstance(result, NoResponse):
+        if result.was_sent:
+            pace.note_no_response(len(votes))
+        return [result] * len(votes)
+    if result.status >= 300:
+        # A busy server must not get more requests. Any other error may be due to one vote, or to the route.
+        own = result if result.retry_after_s else SendAlone(may_have_kept(result))
+        return [own] * len(votes)
+    results: list[SharedResult] = [_as_if_alone(outcome, result.document) for outcome in result.document["results"]]
+    pace.note_response(sum(isinstance(one, GatewayResponse) for one in results), call.pool.clock() - began_s)
+    return results
+
+
+def _as_if_alone(outcome: dict[str, Any], batch: Mapping[str, Any]) -> GatewayResponse | SendAlone:
+    """The single route's response to a vote. A refused item lacks fields of that route's problem, like `status`."""
+    response = as_response(outcome)
+    if response.status >= 300:
+        return SendAlone(may_have_kept(response))
+    document = {name: value for name, value in outcome.items() if name not in ("index", "standing")}
+    document |= {name: batch[name] for name in ("level", "warning") if name in batch}
+    if outcome["status"] == "repeated":  # another call has put the same vote into this request
+        document["status"] = outcome.get("standing", {}).get("status", "pending")
+    return GatewayResponse(response.status, document)
