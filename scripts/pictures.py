@@ -106,11 +106,14 @@ def create_meeting(page: Page) -> list[str]:
     page.get_by_label("Question", exact=True).fill(BOARD)
     for number, name in enumerate(CANDIDATES, 1):
         page.get_by_label(f"Option {number}", exact=True).fill(name)
+    page.get_by_text("Seats, abstention").click()
     page.get_by_label("Seats").fill("3")
     for title, majority in zip(MOTIONS, ("simple", "2/3"), strict=True):
         page.get_by_role("button", name="Add a motion").click()
         page.get_by_label("Question", exact=True).last.fill(title)
         page.get_by_label("What decides").last.select_option(majority)
+    page.get_by_text("Voters’ names and weights").click()
+    page.get_by_text("Later start, quorum").click()
     page.get_by_label("Voters may vote again").check()
     page.get_by_label("Names, one on each line").fill("\n".join(MEMBERS))
     page.get_by_label("Quorum").fill("1/2")
@@ -166,6 +169,7 @@ def hold_meeting(browser: Browser, client: httpx.Client, url: str) -> None:
         expect(page.get_by_text("Voting is over")).to_be_visible()
         page.get_by_role("link", name="Result sheet").click()
         expect(page.get_by_text("Final result")).to_be_visible()
+        page.get_by_text("Times, rules and fingerprint").click()  # as real printing does
         page.emulate_media(media="print")
         page.set_viewport_size({"width": SHEET[0], "height": 720})
         save_screenshot(page, "meeting-result")
@@ -178,6 +182,7 @@ def hold_ranking(browser: Browser, client: httpx.Client, url: str) -> None:
         for number, name in enumerate(CANDIDATES, 1):
             page.get_by_label(f"Option {number}", exact=True).fill(name)
         page.get_by_label("What decides").select_option("stv")
+        page.get_by_text("Seats, abstention").click()
         page.get_by_label("Seats").fill("2")
         page.get_by_label("Secret", exact=True).uncheck()
         page.get_by_role("button", name="Review").click()

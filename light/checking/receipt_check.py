@@ -26,7 +26,9 @@ from light.checking.records import Anchor, Ballot
 from light.checking.validator_sets import required_sealers
 from merkle import log, patricia, rlp
 from merkle.keccak import keccak256
+from serving.text.plural import counted
 
+_WHO_COULD_READ = "Whoever has enough of the trustees' keys could read this ballot, and one computer may have them all."
 _REVOTE_CAVEAT = "Voters may vote again in this election: a receipt cannot show that no later ballot replaced this one."
 
 
@@ -143,7 +145,7 @@ def iter_head_steps(
         raise InvalidReceipt("the state of the block", "the log's size and root are not those in the storage slots")
     of = "anchors" if head.election is None else f"ballots of election {head.election}"
     yield Step(
-        f"The block says that the list of {of} has {head.size} {'entry' if head.size == 1 else 'entries'}.",
+        f"The block says that the list of {of} has {counted(head.size, 'entry', 'entries')}.",
         (
             ("state root", data(head.header.state_root)),
             ("contract", data(head.storage.address)),
@@ -179,7 +181,7 @@ def _check_validator_sets(
     validators = first.validators
     height = first.header.number
     yield Step(
-        f"The network began with {_count(validators)}.",
+        f"The network began with {counted(len(validators), 'validator')}.",
         (("block 0", data(first.header.hash)), *_numbered("validator", validators)),
     )
     for change in changes:
@@ -193,7 +195,8 @@ def _check_validator_sets(
         validators = change.validators
         height = number
         yield Step(
-            f"The block names {_count(validators)} for the next blocks.", tuple(_numbered("validator", validators))
+            f"The block names {counted(len(validators), 'validator')} for the next blocks.",
+            tuple(_numbered("validator", validators)),
         )
     if head.header.number <= height:
         raise InvalidReceipt("the block", f"block {head.header.number} does not come after block {height}")
@@ -211,7 +214,8 @@ def _check_seals(
     validators, override = required_sealers(header, validators, overrides)
     if override is not None:
         yield Step(
-            f"After a loss of quorum, your override appointed {_count(validators)} for block {header.number}.",
+            f"After a loss of quorum, your override appointed {counted(len(validators), 'validator')} "
+            f"for block {header.number}.",
             (("override", data(override.digest)), *_numbered("validator", validators)),
         )
     with checking(f"the seals of {name}"):
@@ -223,8 +227,8 @@ def _check_seals(
             ) from None
     count = len(validators)
     yield Step(
-        f"Block {header.number} is final: {len(certificate.seals)} of its {_count(validators)} sealed it, "
-        f"and {quorum(count)} {'is' if quorum(count) == 1 else 'are'} enough.",
+        f"Block {header.number} is final: {len(certificate.seals)} of its {counted(count, 'validator')} sealed it, "
+        f"and {counted(quorum(count), 'is', 'are')} enough.",
         (("block hash", data(header.hash)), ("extraData", data(header.extra_data))),
     )
 
@@ -274,7 +278,7 @@ def _proven_slots(header: Header, contract: bytes, slots: Sequence[int], storage
 def _anchor_words(record: Anchor) -> str:
     return (
         f"The record anchors the Merkle root {record.merkle_root.hex()} of batch {batch_text(record.batch_id)}: "
-        f"{record.leaf_count} leaves, algorithm {record.algorithm}."
+        f"{counted(record.leaf_count, 'leaf', 'leaves')}, algorithm {record.algorithm}."
     )
 
 
@@ -290,17 +294,13 @@ def _ballot_words(receipt: Receipt, ballot: Ballot, definition: Definition) -> s
         signed = "a signed" if ballot.kind == KIND_SIGNED else "an"
         what = f"{signed} open ballot with these answers: {'; '.join(chosen)}."
     elif definition.is_shuffled:
-        what = "the encrypted ballot in this file. Its ranks and scores are decrypted only after the shuffles."
+        what = f"the encrypted ballot in this file. The count opens it only after the shuffles. {_WHO_COULD_READ}"
     elif ballot.kind == KIND_SECRET:
-        what = "the encrypted ballot in this file. Only the sum of the ballots is decrypted."
+        what = f"the encrypted ballot in this file. The count opens only the sum of all ballots. {_WHO_COULD_READ}"
     else:
         what = f"the sealed ballot in this file ({len(ballot.content)} bytes of ciphertext)."
     words = f"The fingerprint matches {what} It was cast in {definition.title!r}, and its tracker is {tracker}."
     return f"{words} {_REVOTE_CAVEAT}" if definition.revote else words
-
-
-def _count(validators: tuple[bytes, ...]) -> str:
-    return "1 validator" if len(validators) == 1 else f"{len(validators)} validators"
 
 
 def _numbered(name: str, items: tuple[bytes, ...]) -> Iterator[tuple[str, str]]:

@@ -17,6 +17,7 @@ from light.checking.proofs import FinalBlock, receipt_at
 from light.following.pool import NoValidator
 from portal.explorer import responses
 from portal.explorer.live import seals_view
+from serving.text.plural import counted
 
 CONTRACTS: Mapping[bytes, NativeContract] = contracts_of(NEWEST)
 TEXT_MAX = 160  # an event's argument is truncated to this many characters
@@ -99,7 +100,7 @@ async def summarise_block(gateway: Gateway, block: FinalBlock) -> responses.Bloc
             kind[await _describe(transaction, receipt, titles)] += 1
         else:
             ballots[cast.election] += cast.count
-    says = [f"{_counted(count, 'ballot')} in {await titles.of(election)}" for election, count in ballots.items()]
+    says = [f"{counted(count, 'ballot')} in {await titles.of(election)}" for election, count in ballots.items()]
     says += [text if count == 1 else f"{text} ({count} times)" for text, count in (others + ceremony).items()]
     return {
         **seals_view(gateway, block.header, block.certificate),
@@ -169,8 +170,8 @@ async def _describe(transaction: Transaction, receipt: TransactionReceipt, title
     if (cast := read_cast_event(receipt)) is not None:
         deferred = cast.outcomes.count(Outcome.DEFERRED)
         others = {"refused": len(cast.outcomes) - cast.count - deferred, "deferred": deferred}
-        more = "".join(f"; {count} more were {what}" for what, count in others.items() if count)
-        return f"{_counted(cast.count, 'ballot')} in {await titles.of(cast.election)}{more}"
+        more = "".join(f"; {counted(count, 'more was', 'more were')} {what}" for what, count in others.items() if count)
+        return f"{counted(cast.count, 'ballot')} in {await titles.of(cast.election)}{more}"
     for log in receipt.event_logs:
         contract = CONTRACTS.get(log.address)
         found = None if contract is None else contract.abi.decode_event(log)
@@ -178,11 +179,11 @@ async def _describe(transaction: Transaction, receipt: TransactionReceipt, title
             continue
         name, arguments = found
         if name == "Anchored":
-            return f"Anchor of batch {batch_text(arguments[0])}: {_counted(arguments[3], 'product')}"
+            return f"Anchor of batch {batch_text(arguments[0])}: {counted(arguments[3], 'product')}"
         if name == "RollChanged":
             id_, _, count, frozen = arguments
             what = (
-                f"had {_counted(count, 'change')}{', and was frozen' * frozen}" if count or not frozen else "was frozen"
+                f"had {counted(count, 'change')}{', and was frozen' * frozen}" if count or not frozen else "was frozen"
             )
             return f"The roll of {await titles.of(id_)} {what}"
         if name in _ELECTIONS:
@@ -238,7 +239,3 @@ def _text(value: object) -> str:
     if isinstance(value, bool):
         return str(value).lower()
     return hex_of(value) if isinstance(value, bytes) else str(value)
-
-
-def _counted(count: int, what: str) -> str:
-    return f"{count} {what}" if count == 1 else f"{count:,} {what}s"

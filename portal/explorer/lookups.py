@@ -42,6 +42,7 @@ _BLOCK = number_or_name(
     "block", f"^([0-9]{{1,9}}|0[xX][0-9a-fA-F]{{1,8}}|{HASH_PATTERN[1:-1]})$", "1207", _BLOCK_EXPECTED
 )
 _FIRST = number("first", (0, HEIGHT_MAX), 0, "index of the first transaction to show")
+_FIRST_BALLOT = number("first", (0, HEIGHT_MAX), 0, "position of the first ballot to show, from 0")
 _HASH = in_path("hash", HASH_PATTERN, HASH, "the transaction's hash")
 _WANTED = Parameter(
     "q", {"type": "string", "minLength": 1, "maxLength": 256}, "1207", "any id, hash or number", required=True
@@ -179,11 +180,12 @@ async def _block(request: web.Request, name: str) -> FinalBlock:
     "network",
     responses.ShownTransaction,
     _HASH,
+    _FIRST_BALLOT,
     problems=(404, 503),
     admission=Admission.BULK_READ,
 )
 async def transaction(request: web.Request) -> Json[responses.ShownTransaction]:
-    """Get a transaction of a final block, with its input, events, created contract, revert reason and raw bytes.
+    """Get a transaction of a final block, with its ballots, input, events, created contract, revert reason and bytes.
 
     Its bytes may hold ballots, and a contract may repeat them. So the caller gets them, in any form, only if it may
     also read `/log/{log}/leaves`.
@@ -191,13 +193,15 @@ async def transaction(request: web.Request) -> Json[responses.ShownTransaction]:
     gateway = request.app[GATEWAY]
     explorer = request.app[EXPLORER]
     hash_ = hash_of(request.match_info["hash"], "hash")
+    first = number_of(request, _FIRST_BALLOT, 0)
     explorer.charge(request, TRANSACTION_PRICE)
     located = await gateway.chain.find_transaction(hash_)
     if located is None:
         raise Problem(
             404, "unknown-transaction", "According to a quorum of validators, no final block has this transaction."
         )
-    return respond(await whole_transaction(gateway, *located, with_bytes=may_read(request, "/log/{log}/leaves")))
+    with_bytes = may_read(request, "/log/{log}/leaves")
+    return respond(await whole_transaction(gateway, *located, first_ballot=first, with_bytes=with_bytes))
 
 
 @operation("GET /api/addresses/{address}", "read", "network", responses.ShownAddress, _ADDRESS, problems=(503,))

@@ -186,6 +186,31 @@ class ShownCall(Response):
     ]
 
 
+class ShownBallot(Response):
+    """A ballot in a transaction."""
+
+    kind: Annotated[str, Field(description="`open`, `sealed`, `secret` or `unknown`", examples=["open"])]
+    outcome: Annotated[
+        str,
+        Field(
+            description="`accepted`, or why not, like `not_on_roll`; `reverted` if the whole transaction failed",
+            examples=["accepted"],
+        ),
+    ]
+    says: Annotated[str, Field(description="the outcome in words", examples=["accepted"])]
+    index: Annotated[
+        int | None, Field(description="its position in the election's log, from 0; null if not added", examples=[340])
+    ]
+    choices: Annotated[
+        list[str] | None,
+        Field(
+            description="the answer to each question in words, cut if it is long; null unless the ballot is open and "
+            "well-formed, and the caller may read logs' leaves",
+            examples=[["Ada, Grace"]],
+        ),
+    ]
+
+
 class ShownTransaction(BlockTransaction):
     """A transaction, its bytes and its block."""
 
@@ -201,6 +226,8 @@ class ShownTransaction(BlockTransaction):
     input_bytes: Annotated[int, Field(description="the length of the whole calldata", examples=[1_300])]
     call: Annotated[ShownCall | None, Field(description="null unless a function of a built-in contract was called")]
     event_count: Annotated[int, Field(examples=[1])]
+    ballots: Annotated[list[ShownBallot], Field(description="up to 100 of its ballots, from position `first`")]
+    ballot_count: Annotated[int, Field(description="the number of all its ballots", examples=[12])]
     created_contract: Annotated[
         str | None, Field(description="the address of the contract that the transaction deployed", examples=[None])
     ]

@@ -1,8 +1,9 @@
-"""Shows all of one transaction: its input, its events, the contract that it created, and why it failed."""
+"""Shows all of one transaction: its ballots, input and events, the contract that it created, and why it failed."""
 
 import contextlib
 
 from chain.contracts.contract import CALLDATA_BYTES_MAX
+from chain.contracts.elections.records import read_cast_event
 from chain.contracts.refusals import describe_error
 from chain.evm.calls import created_address
 from chain.evm.reasons import ERROR_SELECTOR, solidity_reason
@@ -11,7 +12,9 @@ from chain.receipt import EventLog
 from chain.transaction import Transaction, decode_transaction
 from gateway.service import Gateway
 from light.checking.proofs import FinalBlock, receipt_at
+from light.checking.records import ballots_of
 from portal.explorer import responses
+from portal.explorer.ballots import ballots_view
 from portal.explorer.blocks import CONTRACTS, EVENTS_MAX, cut, function_called, named, native_event, transaction_view
 from portal.explorer.live import seals_view
 
@@ -20,21 +23,25 @@ VALUE_CHARS_MAX = 2_050  # of an argument, an event's data or a reason: 1 KiB in
 
 
 async def whole_transaction(
-    gateway: Gateway, block: FinalBlock, index: int, *, with_bytes: bool
+    gateway: Gateway, block: FinalBlock, index: int, *, first_ballot: int, with_bytes: bool
 ) -> responses.ShownTransaction:
     """The transaction at `index` of a verified block. Raises NoValidator.
 
-    Without `with_bytes`, the result has nothing that could be part of a ballot: no input, and no bytes that a
-    contract has chosen.
+    Without `with_bytes`, the result has nothing that could be part of a ballot, except its kind: no choice, no input,
+    and no bytes that a contract has chosen. The list of ballots begins at position `first_ballot`.
     """
     raw = block.transactions[index]
     (receipt, gas_used) = receipt_at(block, index)
     transaction = decode_transaction(raw)
     is_creation = receipt.succeeded and not transaction.to
+    ballots = ballots_of(transaction.to, transaction.data, block.header.timestamp)
+    cast = read_cast_event(receipt)
     return {
         **await transaction_view(gateway, block, index),
         "events": [native_event(log) or _foreign_event(log, with_bytes) for log in receipt.event_logs[:EVENTS_MAX]],
         "event_count": len(receipt.event_logs),
+        "ballots": await ballots_view(gateway, ballots, cast, first_ballot, with_choices=with_bytes),
+        "ballot_count": len(ballots),
         "nonce": transaction.nonce,
         "value": str(transaction.value),
         "input": hex_of(transaction.data[:RAW_BYTES_MAX]) if with_bytes else None,

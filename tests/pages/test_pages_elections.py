@@ -28,6 +28,7 @@ from tests.support.election_pages import (
     links_of,
     page_of,
     submit,
+    unfold,
     vote,
 )
 from tests.support.processes import Cluster
@@ -63,6 +64,8 @@ def test_secret_election_works_from_creation_to_tally(network: Cluster, open_pag
         assert voter.evaluate("document.documentElement.scrollWidth") <= PHONE["width"]
         vote(voter, option)
         expect(voter.get_by_text(COUNTED)).to_be_visible()
+        expect(voter.get_by_role("searchbox")).to_have_count(0)
+        expect(voter.locator("#counted button:not(.quiet)")).to_have_text(["Keep the receipt"])
         voters.append(voter)
     with voters[0].expect_download() as download:
         voters[0].get_by_role("button", name="Keep the receipt").click()
@@ -74,6 +77,7 @@ def test_secret_election_works_from_creation_to_tally(network: Cluster, open_pag
     checker = open_page(f"{network.gateway_url}/check", **phone)
     checker.locator("input[type=file]").set_input_files(receipt)
     expect(checker.get_by_role("heading", name="Valid", exact=True)).to_be_visible()
+    expect(checker.locator("#verdict")).to_contain_text("one computer may have them all")
 
     second = open_page(links[0], **phone)
     expect(second.get_by_text("The ballot that was cast first counts")).to_be_visible()
@@ -86,7 +90,7 @@ def test_secret_election_works_from_creation_to_tally(network: Cluster, open_pag
 
     shown = open_page(page_of(links[0]))
     expect(shown.get_by_text("6 %")).to_be_visible()
-    expect(shown.get_by_text("nobody knows the counts before the end")).to_be_visible()
+    expect(shown.get_by_text("they are counted only after the end")).to_be_visible()
     expect(shown.locator("#bars strong")).to_have_count(0)
     organiser.goto(page_of(links[0], "/manage"))
     confirm(organiser, "End voting now")
@@ -198,7 +202,7 @@ def test_a_link_tells_in_our_words_what_became_of_its_code(network: Cluster, ope
 
 def test_the_form_keeps_its_work_and_voters_are_warned_of_weights(network: Cluster, open_page: OpenPage) -> None:
     form = open_page(f"{network.gateway_url}/elections/new")
-    expect(form.get_by_text("Phones cannot open")).to_be_visible()
+    unfold(form)
     names, voters = form.locator("[name=names]"), "Ann Lee, 2\nBo, 1\nCy, 3"  # Ann's weight is the average
     names.fill(voters)
     fill_question(form, "Where?", ["Hill", "Lake", "Town"])
@@ -206,9 +210,13 @@ def test_the_form_keeps_its_work_and_voters_are_warned_of_weights(network: Clust
     assert "Ann Lee" not in form.evaluate("JSON.stringify([localStorage, sessionStorage])")
     form.reload()
     expect(form.get_by_label("Voters may vote again")).to_be_checked()
+    expect(form.get_by_label("Voters may vote again")).to_be_visible()  # what a draft has changed is not folded away
     expect(form.get_by_label("Option 3", exact=True)).to_have_value("Town")
+    expect(form.get_by_text("Phones cannot open")).to_have_count(0)
+    unfold(form)
     names.fill(voters)
     link = create(form, "Where?", [], 3, secret=True)[0]
+    expect(form.get_by_text("Phones cannot open")).to_be_visible()
     for place in (form.locator(".slip").first, open_page(link).locator("#form")):
         expect(place).to_contain_text(ENGLISH["unequal_weights"])
 
@@ -219,6 +227,24 @@ def test_the_form_keeps_its_work_and_voters_are_warned_of_weights(network: Clust
     form.keyboard.press("Enter")
     expect(form.get_by_label("Option 3", exact=True)).to_have_value("Town")
     expect(form.get_by_label("Voters may vote again")).to_be_checked()
+
+
+def test_the_form_is_short_warns_of_secret_ballots_and_unfolds_an_error(network: Cluster, open_page: OpenPage) -> None:
+    form = open_page(f"{network.gateway_url}/elections/new")
+    warning = form.get_by_text("has audited the cryptography")
+    expect(warning).to_be_visible()
+    form.get_by_label("Secret", exact=True).uncheck()
+    expect(warning).to_be_hidden()
+    fill_question(form, "Where?", ["Hill", "Lake"])
+    seats = form.get_by_label("Seats")
+    for folded in (seats, form.get_by_label("Quorum"), form.get_by_label("Names, one on each line")):
+        expect(folded).to_be_hidden()
+    fold = form.get_by_text("Seats, abstention")
+    fold.click()
+    seats.fill("3")
+    fold.click()
+    form.get_by_role("button", name="Review").click()
+    expect(seats).to_be_focused()
 
 
 def test_each_of_1500_codes_casts_one_ballot(network: Cluster, open_page: OpenPage) -> None:
@@ -306,7 +332,8 @@ def test_organiser_sees_a_strange_voter_and_can_extend_and_cancel(network: Clust
     assert network.http.get(api).json()["closes_at"] == end + 24 * 3600
     sheet = elsewhere.context.new_page()
     sheet.goto(page_of(links[0]))
-    for words in ("THE ROLL DIFFERS", "first planned", "0 of 2 voters"):
+    expect(sheet.get_by_text("THE ROLL DIFFERS")).to_be_visible()
+    for words in ("first planned", "0 of 2 voters"):
         expect(sheet.locator("#sheet")).to_contain_text(words)
     confirm(elsewhere, "Cancel the election")
     expect(sheet.get_by_text("these ballots do not count")).to_be_visible()
@@ -395,6 +422,7 @@ def test_words_without_a_break_fit_every_page(network: Cluster, open_page: OpenP
     """The fixture `overflow` is what checks each of these states."""
     title, first, second, name = (letter * 90 for letter in "TABN")
     page = open_page(f"{network.gateway_url}/elections/new")
+    unfold(page)
     page.get_by_label("Names, one on each line").fill(f"Name;Email\n{name};{name}@b.c\nBo;{name}@b.c")
     fill_question(page, title, [first, second])
     for number, method in enumerate(("schulze", "stv", "star"), 2):

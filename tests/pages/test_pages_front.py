@@ -25,6 +25,14 @@ def test_front_page_shows_network_status_and_new_records(network: Cluster, open_
     expect(page.get_by_role("link", name="1 ballot in “Demo”").first).to_be_visible()
 
 
+def test_health_and_the_demonstration_are_on_the_first_screen(network: Cluster, open_page: OpenPage) -> None:
+    page = open_page(network.gateway_url, viewport=PHONE)
+    expect(page.locator("#commands")).to_be_visible()
+    expect(page.get_by_text("All 3 validators take part")).to_be_in_viewport(ratio=1)
+    expect(page.get_by_role("button", name="Vote in a demonstration")).to_be_in_viewport(ratio=1)
+    expect(page.locator("#commands")).not_to_be_in_viewport()
+
+
 def test_developers_get_commands_that_work_and_no_ceremony(network: Cluster, open_page: OpenPage) -> None:
     page = open_page(network.gateway_url)
     commands = page.locator("#commands code")
@@ -54,8 +62,7 @@ def test_search_by_id_opens_the_page_of_the_record(network: Cluster, open_page: 
     for wanted, path in (
         (cast["transaction_id"], f"/tx/{cast['transaction_hash']}"),
         (cast["block_hash"], f"/blocks/{cast['block_number']}"),
-    ):
-        page.goto(network.gateway_url)
+    ):  # the second search begins on the page that the first one has found
         page.get_by_role("searchbox").fill(wanted)
         page.get_by_role("searchbox").press("Enter")
         page.wait_for_url(network.gateway_url + path)
@@ -91,7 +98,7 @@ def test_search_works_with_the_keyboard_alone(network: Cluster, open_page: OpenP
     page = open_page(network.gateway_url)
     page.keyboard.press("Tab")
     expect(page.get_by_role("link", name="To the content")).to_be_focused()
-    page.keyboard.press("Enter")
+    page.keyboard.press("Tab")
     page.keyboard.press("Tab")
     expect(page.get_by_role("searchbox")).to_be_focused()
     page.keyboard.type("1")

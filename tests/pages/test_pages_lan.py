@@ -9,6 +9,7 @@ import pytest
 from playwright.sync_api import Page, Route, expect
 
 from tests.support.browser import AXE, PHONE, OpenPage, axe_findings
+from tests.support.election_pages import unfold
 from tests.support.processes import Cluster, until
 
 pytestmark = pytest.mark.pages
@@ -88,6 +89,7 @@ def test_election_pages_pass_the_accessibility_check_at_every_step(
     phone: dict[str, Any] = {"viewport": PHONE, "color_scheme": "dark", "bypass_csp": True}
     organiser = open_page(f"{site}/elections/new", **phone)
     organiser.get_by_text("Texts in another language").click()
+    unfold(organiser)
     check_accessible(organiser)
     for label, text in (("Question", "Which day?"), ("Option 1", "Monday"), ("Option 2", "Friday"), ("Codes", "2")):
         organiser.get_by_label(label, exact=True).fill(text)

@@ -19,6 +19,7 @@ from tests.support.election_pages import (
     links_of,
     page_of,
     rows_of,
+    unfold,
 )
 from tests.support.mailbox import mailbox
 from tests.support.organiser import in_process
@@ -58,6 +59,7 @@ def mailed(file: Path, link: str, *options: str) -> dict[str, str]:
 
 
 def create_meeting(page: Page, *, secret: bool) -> list[str]:
+    unfold(page)
     page.get_by_label("Title", exact=True).fill("General meeting 2027")
     page.get_by_label("Introduction").fill("The papers are at https://club.example/2027.")
     fill_question(page, BOARD, ["Ada", "Bo", "Cy", "Di", "Ed"])

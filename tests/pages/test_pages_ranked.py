@@ -20,6 +20,7 @@ from tests.support.election_pages import (
     links_of,
     page_of,
     rows_of,
+    unfold,
 )
 from tests.support.processes import Cluster
 
@@ -49,6 +50,7 @@ def enter_meeting(form: Page) -> None:
         item(form, number).get_by_label("What decides").select_option(method)
         form.get_by_role("button", name="Add a question" if number < 3 else "Add a motion").click()
     fill_question(item(form, 4), FEE, [])
+    unfold(form)
     item(form, 2).get_by_label("Seats").fill("2")
     form.get_by_label("Codes", exact=True).fill("8")
 

@@ -49,6 +49,8 @@ def test_a_researcher_follows_transactions_and_addresses(network: Cluster, open_
     vote = {"voter_id": "researcher", "election_id": 1, "choice": 0}
     cast = network.http.post(f"{url}/api/votes/submit", json=vote, headers={"Prefer": "wait=20"}).json()
     page.goto(f"{url}/tx/{cast['transaction_hash']}")
-    shows(page, "Elections.castBatch", "BallotsCast")
+    shows(page, "Elections.castBatch", "BallotsCast", cast["transaction_hash"])
+    option = network.http.get(f"{url}/api/votes/results?election_id=1").json()["questions"][0]["results"][0]["name"]
+    expect(page.get_by_role("cell")).to_have_text([f"{cast['ballot_index'] + 1:,}", "open", "accepted", option])
     page.get_by_role("main").get_by_role("link", name="Elections").click()
     shows(page, "Built-in contract Elections", "castBatch(uint256 election, bytes ballots)")

@@ -30,6 +30,10 @@ def test_the_block_after_a_dead_proposer_shows_the_round_change(network: Cluster
         for text in (": timeout", ": sends ROUND-CHANGE", ": sends PROPOSAL", "final at"):
             expect(diagram).to_contain_text(text)
         expect(page.get_by_text("Round 0: no PROPOSAL of validator-2 was seen")).to_be_visible()
+        is_whole = "(frame) => frame.scrollWidth <= frame.clientWidth"
+        assert page.locator(".diagram").evaluate(is_whole)
+        page.get_by_role("button", name="Enlarge the diagram").click()
+        assert not page.locator(".diagram").evaluate(is_whole)
         assert page.evaluate("document.documentElement.scrollWidth") <= PHONE["width"]  # only the diagram scrolls
     finally:
         network.verb("start", "validator-2")

@@ -4,10 +4,19 @@ import re
 from typing import Any
 
 import pytest
-from playwright.sync_api import Route, expect
+from playwright.sync_api import Locator, Route, expect
 
-from tests.support.browser import OpenPage
-from tests.support.election_pages import SLOW_MS, api_of, cast_by_http, downloaded, fill_question, links_of, page_of
+from tests.support.browser import AXE, OpenPage, axe_findings
+from tests.support.election_pages import (
+    SLOW_MS,
+    api_of,
+    cast_by_http,
+    downloaded,
+    fill_question,
+    links_of,
+    page_of,
+    unfold,
+)
 from tests.support.organiser import Organiser, in_process
 from tests.support.processes import Cluster
 
@@ -17,6 +26,7 @@ pytestmark = pytest.mark.pages
 def test_the_minutes_show_who_lacks_a_majority(network: Cluster, open_page: OpenPage) -> None:
     page = open_page(f"{network.gateway_url}/elections/new")
     fill_question(page, "Chair", ["Ann", "Bo"])
+    unfold(page)
     page.get_by_label("A winner needs").select_option("3/4")
     page.get_by_label("Title").first.fill("Meeting")
     for number in (2, 3):
@@ -24,6 +34,7 @@ def test_the_minutes_show_who_lacks_a_majority(network: Cluster, open_page: Open
         item = page.get_by_role("group", name=f"Item {number}")
         item.get_by_label("Question", exact=True).fill(f"Motion {number}")
     item.get_by_label("What decides").select_option("schulze")
+    unfold(page)
     item.get_by_label("None of the above").select_option("1")
     item.get_by_label("Ratio that no. 1").fill("3/1")
     unranked = item.get_by_label("Options without a rank")
@@ -60,6 +71,31 @@ def held(network: Cluster, id_: int, questions: list[Any], ballots: list[list[An
         one.vote(voter_id=str(number), answers=answers).raise_for_status()
     one.final()
     return one
+
+
+def top_of(element: Locator) -> float:
+    expect(element).to_be_visible()
+    box = element.bounding_box()
+    assert box is not None
+    return box["y"]
+
+
+def test_a_result_shows_the_winner_and_the_shares_before_the_metadata(network: Cluster, open_page: OpenPage) -> None:
+    one = held(network, 9_100, [{"title": "Chair", "options": ["Bo", "Ann"]}], [[["Ann"]]] * 3 + [[["Bo"]]] * 2)
+    screen = {"width": 375, "height": 667}
+    sheet = open_page(f"{network.gateway_url}/elections/{one.id}", viewport=screen, bypass_csp=True)
+    expect(sheet.locator(".outcome")).to_have_text("Elected: Ann.")
+    bars = sheet.locator(".bars rect")
+    parts = [sheet.locator(".outcome"), bars.first, bars.last, sheet.get_by_text("5 of 9 voters")]
+    tops = [top_of(part) for part in (*parts, sheet.get_by_text("Times, rules and fingerprint"))]
+    assert tops == sorted(tops)
+    assert top_of(bars.last) < screen["height"]
+    assert [bar.get_attribute("width") for bar in bars.all()] == ["60", "40"]
+    assert not AXE.exists() or axe_findings(sheet) == []
+    fingerprint = sheet.get_by_text("Fingerprint", exact=True)
+    expect(fingerprint).to_be_hidden()
+    sheet.pdf()  # printing for the minutes unfolds the metadata
+    expect(fingerprint).to_be_visible()
 
 
 def test_both_sheets_show_the_empty_ballots_that_count_against_a_majority(
@@ -153,6 +189,7 @@ def test_a_timeout_stands_beside_the_winner_on_every_page_and_in_the_minutes(
     sheet.get_by_role("button", name="Count all ballots here").click()
     expect(sheet.get_by_text("This is the reported result")).to_contain_text(warning)
     assert warning in downloaded(sheet, "Save the result (CSV)").read_text().splitlines()[1]
+    assert top_of(sheet.locator("#sheet").get_by_role("alert")) < top_of(sheet.locator(".bars"))
     sheet.emulate_media(media="print")
     expect(sheet.locator("#sheet").get_by_role("alert")).to_contain_text(warning)
     expect(open_page(f"{network.gateway_url}/elections/9202/manage").locator("#facts")).to_contain_text(warning)

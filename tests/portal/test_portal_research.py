@@ -8,6 +8,8 @@ import httpx
 import pytest
 
 from chain.address import with_checksum
+from chain.contracts.elections.records import pack_record
+from chain.election.content import KIND_OPEN
 from chain.evm.calls import created_address
 from chain.evm.settings import EvmSettings
 from chain.hexes import data as hex_of
@@ -86,6 +88,39 @@ async def test_no_part_of_a_transaction_shows_a_ballot_to_who_may_not_read_the_l
             assert NULLIFIER.hex() not in str(await shown(api, transaction))
         found = await shown(api, casts[1])
         assert (found["call"], found["revert_reason"]) == ({"function": "cast", "arguments": None}, "AlreadyCast")
+
+
+async def test_a_transaction_lists_its_ballots_with_choices_only_for_who_may_read_them(network: Network) -> None:
+    node = network.node
+    node.include(node.create_election(1))
+    # Voter 0 votes twice, and voter 1 marks both options. Each of the others casts a valid ballot.
+    sent = [(0, b"\0\1"), (0, b"\1\0"), (1, b"\1\1"), *((voter, b"\1\0") for voter in range(2, 101))]
+    records = (
+        pack_record(voter.to_bytes(32), number.to_bytes(32), 1, KIND_OPEN, marks)
+        for number, (voter, marks) in enumerate(sent, 1)
+    )
+    packed = b"".join(records)
+    batch = node.call_contract(GATEWAY_KEY, "Elections", "castBatch", 1, packed)
+    failed = node.call_contract(GATEWAY_KEY, "Elections", "castBatch", 2, packed)
+    node.include(batch, failed)
+    key, entry = key_for("read")
+    pages = PagesConfig(public=tuple(path for path in PUBLIC if path != "/log/{log}/leaves"))
+    async with network.gateway(api_keys=(ApiKeyConfig(**entry),), pages=pages) as (running, api):
+        election = await running.elections.get(1)
+        assert election is not None
+        first, second = election.definition.questions[0].names
+        found = await shown(api, batch, **{"X-API-Key": key})
+        assert (found["ballot_count"], len(found["ballots"])) == (102, 100)
+        assert [(one["kind"], one["outcome"], one["index"], one["choices"]) for one in found["ballots"][:4]] == [
+            ("open", "accepted", 0, [second]),
+            ("open", "nullifier_used", None, [first]),
+            ("open", "choice_outside", None, None),
+            ("open", "accepted", 1, [first]),
+        ]
+        assert (await shown(api, batch))["ballots"] == [one | {"choices": None} for one in found["ballots"]]
+        rest = await api.get(f"/api/transactions/{hex_of(batch.hash)}", first=100)
+        assert [one["index"] for one in rest.json()["ballots"]] == [98, 99]
+        assert {one["outcome"] for one in (await shown(api, failed))["ballots"]} == {"reverted"}
 
 
 async def test_an_address_shows_its_proven_account_and_is_found(network: Network) -> None:

@@ -19,9 +19,16 @@ def fill_question(place: Page | Locator, title: str, options: list[str]) -> None
         place.get_by_label(f"Option {number}", exact=True).fill(option)
 
 
+def unfold(page: Page) -> None:
+    """Open the folded settings in the form for a new election, except for the many texts."""
+    for summary in page.locator("#form details:not([open], #texts) > summary:visible").element_handles():
+        summary.click()
+
+
 def submit(page: Page, title: str, options: list[str], codes: int, *, secret: bool) -> None:
     """Fill in the form with one question, review it and press Create."""
     fill_question(page, title, options)
+    unfold(page)
     page.get_by_label("Codes", exact=True).fill(str(codes))
     page.get_by_label("Fewest ballots").fill("1")
     page.get_by_label("Secret", exact=True).set_checked(secret)

@@ -112,7 +112,7 @@ function statements(context, question, pairs, total) {
  */
 function marksOf(questions, chosen) {
   if (chosen.length !== questions.length)
-    throw new Error(`there are ${chosen.length} answers, expected ${questions.length}`)
+    throw new Error(`the number of answers is ${chosen.length}, expected ${questions.length}`)
   return questions.map((question, at) => {
     if ('type' in question) {
       const { length } = question.value.answers
@@ -130,7 +130,7 @@ function marksOf(questions, chosen) {
       throw new Error(`the choices must be different numbers from 0 to ${answers.length - 1}`)
     }
     if (!isBlank && (choices.size < min || choices.size > max)) {
-      throw new Error(`${choices.size} options are chosen, expected ${min} to ${max}`)
+      throw new Error(`the number of chosen options is ${choices.size}, expected ${min} to ${max}`)
     }
     return [...(blank ? [Number(isBlank)] : []), ...answers.map((_, i) => Number(choices.has(i)))]
   })

@@ -102,8 +102,10 @@ export const count = (value) => new Intl.NumberFormat(document.documentElement.l
  * Format a number with a singular or plural noun: "1 ballot", "2 ballots".
  * @param {number} number
  * @param {string} noun
+ * @param {string} [plural] if it is not the noun with an "s": counted(2, 'entry is', 'entries are')
  */
-export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? '' : 's'}`
+export const counted = (number, noun, plural = `${noun}s`) =>
+  `${number.toLocaleString('en')} ${number === 1 ? noun : plural}`
 
 /** An amount in coins, without rounding. @param {string} wei decimal digits; 10^18 are one coin */
 export function coins(wei) {
@@ -169,15 +171,7 @@ export function save(name, text, type = 'text/csv') {
   setTimeout(() => URL.revokeObjectURL(url), 60_000)
 }
 
-/** A hash, shortened in the middle; its tooltip shows all of it. @param {string} text @param {number} [length] */
-export const short = (text, length = 8) =>
-  h(
-    'code',
-    { title: text },
-    text.length > 2 * length + 3 ? `${text.slice(0, length + 2)}…${text.slice(-length)}` : text,
-  )
-
-/** An element that shows a text, such as a command, with a copy button. @param {string} text */
+/** An element that shows a text, such as a command or a hash, with a copy button. @param {string} text */
 export function copyable(text) {
   const code = h('code', { class: 'command' }, text)
   const copy = h('button', { type: 'button', class: 'quiet' }, 'Copy')

@@ -1,6 +1,6 @@
 // The part of the organiser's form in which one question is entered.
 
-import { button, h } from './dom.js'
+import { button, counted, h } from './dom.js'
 
 /** @import { Option, Question } from './paper.js' */
 
@@ -165,7 +165,7 @@ function readQuestion(boxes) {
   const given = options.read(method === 'schulze'),
     names = given.options.map((one) => one.name)
   const twice = names.find((name, at) => names.indexOf(name) < at),
-    tooMany = `There are only ${names.length} options.`
+    tooMany = `The question has only ${counted(names.length, 'option')}.`
   title.setCustomValidity(twice ? `Two options are named “${twice}”.` : '')
   decider.setCustomValidity(
     method && names.length > RANKED_OPTIONS_MAX
@@ -200,6 +200,15 @@ function readQuestion(boxes) {
 
 const MOTION = { majority: 'simple', blank: true, options: ['Yes', 'No'].map((name) => ({ name, description: '' })) }
 
+/** Whether a question from a draft or a copy sets something in the editor's folded part. @param {Question} question */
+function hasUnusualSettings(question) {
+  const { description, seats, min, max, blank, majority, unranked } = question
+  const hasHurdle = question.majority_to_win || question.none_of_the_above !== undefined
+  const hasOtherNumbers = seats !== 1 || min !== 1 || max !== 1
+  const hasOtherRules = blank !== Boolean(majority) || question.random_order || unranked === 'ignored'
+  return description || hasHurdle || hasOtherNumbers || hasOtherRules
+}
+
 /**
  * The editor of a question. `read` returns the question as the API takes it, and marks the boxes that do not fit it.
  * @param {boolean} isMotion @param {() => void} onRemove @param {Question} [given] what it starts with
@@ -209,15 +218,10 @@ export function questionEditor(isMotion, onRemove, given) {
     { title, options, seats, max } = boxes
   const heading = h('h2'),
     remove = button('Remove', onRemove)
-  const element = h(
-    'section',
-    { role: 'group' },
-    heading,
-    field('Question', title),
-    field('Explanation (optional)', boxes.description),
-    options.element,
-    field('What decides', boxes.decider),
-    boxes.help,
+  const more = h(
+    'details',
+    { open: Boolean(given && hasUnusualSettings(given)) },
+    h('summary', {}, 'Seats, abstention and other settings'),
     h(
       'div',
       { class: 'fields' },
@@ -231,7 +235,19 @@ export function questionEditor(isMotion, onRemove, given) {
     ),
     tick('Show the options in a random order', boxes.random),
     tick('Voters may abstain', boxes.blank),
-    h('p', { class: 'row' }, options.describe, remove),
+    field('Explanation (optional)', boxes.description),
+    options.describe,
+  )
+  const element = h(
+    'section',
+    { role: 'group' },
+    heading,
+    field('Question', title),
+    options.element,
+    field('What decides', boxes.decider),
+    boxes.help,
+    more,
+    remove,
   )
   if (given) options.element.dispatchEvent(new Event('input')) // adds an empty box for a further option
   seats.addEventListener('input', () => {

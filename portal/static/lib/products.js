@@ -1,5 +1,7 @@
 // Reads the products of a batch from a text or CSV file, exactly as `psephos/helpers/leaffile.py` does.
 
+import { counted } from './dom.js'
+
 /**
  * @typedef {{ delimiter: string, header: boolean, column: number | null }} Reading - How to read a file. Without a
  *   `delimiter`, each line is a product. `column` counts from 0; null makes the whole row a product.
@@ -76,7 +78,7 @@ export function productsOf(rows, reading) {
     if (BLANK.test(cells.join(''))) blank ||= line
     else if (blank) throw new Error(`Line ${blank} is empty. Is a product missing there? If not, delete the line.`)
     else if (cells.length !== first.length)
-      throw new Error(`Line ${line} has ${cells.length} cells, but the first line has ${first.length}.`)
+      throw new Error(`Line ${line} has ${counted(cells.length, 'cell')}, but the first line has ${first.length}.`)
     else products.push(make(cells))
   }
   if (!products.length) throw new Error('The file holds no products.')

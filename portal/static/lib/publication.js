@@ -2,6 +2,7 @@
 // The user must then look up one block hash on that chain. docs/guides/publishing.md has the rules.
 
 import { bytesOf, decode, encode, hexOf, integer, joined, numberOf, same, textBytes, word } from './bytes.js'
+import { counted } from './dom.js'
 import { must } from './form.js'
 import { keccak256 } from './keccak.js'
 import { steps } from './receipt.js'
@@ -74,7 +75,7 @@ function* publicSteps(publication, receipt) {
   const [name, explorer] = NETWORKS[publication.network] ?? [`chain-${publication.network}`, '']
   const number = numberOf(fields[8])
   yield `Account ${hexOf(sender)} wrote the Psephos block’s hash into block ${number} of ${name}, ` +
-    `${Math.floor(Math.max(late, 0) / 60)} minutes after the Psephos block was created.`
+    `${counted(Math.floor(Math.max(late, 0) / 60), 'minute')} after the Psephos block was created.`
   yield `Look up block ${number} of ${name}, which must have the hash ${hexOf(keccak256(theirs))}: ` +
     `${explorer ? explorer + number : `ask any node of ${name}`}`
 }

@@ -2,6 +2,7 @@
 // docs/reference/receipt-format.md has the rules.
 
 import { bytesOf, decode, encode, hexOf, integer, joined, numberOf, same, textBytes, word } from './bytes.js'
+import { counted } from './dom.js'
 import { must } from './form.js'
 import { sha256 } from './hashes.js'
 import { keccak256 } from './keccak.js'
@@ -10,6 +11,8 @@ import { checkProduct, rootFromProof, isKnown, leafHash, SAFE } from './tree.js'
 import { verifyStateProof } from './trie.js'
 
 const COMMIT = 3 // the kind of the messages by which validators seal a block
+const WHO_COULD_READ =
+  'Whoever has enough of the trustees’ keys could read this ballot, and one computer may have them all.'
 const KINDS = ['open', 'sealed', 'secret', 'signed']
 const [ELECTIONS, ANCHORS, TRUSTEES] = [1, 2, 4] // the last byte of each contract's address
 const ORDER = 2n ** 252n + 27742317777372353535851937790883648493n // of the group in which secret ballots are encrypted
@@ -59,7 +62,7 @@ function checkSeals({ hash, number, miner }, { round, seals }, validators, { cha
   )
   must(
     3 * signers.length >= 2 * count,
-    `block ${number} is not final: ${signers.length} of ${count} validators sealed it`,
+    `block ${number} is not final: ${signers.length} of ${counted(count, 'validator')} sealed it`,
   )
   const turn = (validators.indexOf(miner) - (number % count) + count) % count
   must(validators.includes(miner) && turn <= round, `block ${number} was proposed by somebody whose turn it was not`)
@@ -284,10 +287,10 @@ function* ballotSteps({ log, record }, block) {
   if (kind === 'secret')
     yield `It is the encrypted ballot in this file, ${where}. ${
       questions.every((one) => one.type === 'choose')
-        ? 'Nobody opens it alone.'
-        : 'Its rankings and scores are opened only after they are shuffled. ' +
+        ? 'The count opens only the sum of all ballots.'
+        : 'The count opens its rankings and scores only after they are shuffled. ' +
           'A receipt does not show that they are valid.'
-    }`
+    } ${WHO_COULD_READ}`
   else yield `It is ${kind === 'sealed' ? 'the sealed ballot in this file,' : 'an open ballot'} ${where}.`
   for (const [at, answer] of (answers ?? []).entries()) {
     const { title, type, options } = questions[at]
@@ -365,19 +368,20 @@ export function* steps(document, genesisHash, recoveries) {
   const validators = validatorsOf(document, block)
   const seals = checkSeals(block, document.block.certificate, validators, document)
   yield `Block ${block.number} of ${new Date(block.time * 1000).toLocaleString()} is final: ` +
-    `${seals} of ${validators.length} validators sealed it.`
+    `${seals} of ${counted(validators.length, 'validator')} sealed it.`
   checkState(document, block)
   const { log } = document
   yield `The block says that the list of ${log.of === 'anchors' ? 'anchors' : `ballots of election ${log.election}`} ` +
-    `has ${log.size} entries.`
+    `has ${counted(log.size, 'entry', 'entries')}.`
   if (document.format === 'psephos-log-head') return
   must(
     hexOf(rootFromProof(log.index, log.size, bytesOf(log.leafHash), log.inclusionProof.map(bytesOf))) === log.root,
     'it is not in the list',
   )
-  yield `This record is number ${log.index + 1} of them.`
+  yield `This record is number ${log.index + 1} in that list.`
   if (document.record === null) return
   must(same(leafHash(leafOf(document)), bytesOf(log.leafHash)), 'the record is not the one in the list')
   if (log.of === 'ballots') yield* ballotSteps(document, block)
-  else yield `It anchors a batch of ${document.record.leafCount} products with the root ${document.record.merkleRoot}.`
+  else
+    yield `It anchors a batch of ${counted(Number(document.record.leafCount), 'product')} with the root ${document.record.merkleRoot}.`
 }

@@ -44,7 +44,7 @@ export function differences(table, entries) {
   return [
     ...unlisted.map(
       ([credential, weight]) =>
-        `Somebody else has added the voter ${credential.slice(0, 12)}…, ` +
+        `Somebody else has added the voter ${credential}, ` +
         `${weight ? `with the weight ${weight}` : 'who is void now'}.`,
     ),
     ...found,

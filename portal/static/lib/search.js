@@ -1,4 +1,4 @@
-// The search box #search, which finds records, blocks and accounts by any kind of id. Its responses appear in #found.
+// The search box in the header, which finds records, blocks and accounts by any kind of id. Results appear in #found.
 
 import { ask } from './api.js'
 import { byId, h, link, show } from './dom.js'
@@ -24,6 +24,7 @@ const trackerAdvice = () =>
 async function find(event) {
   event.preventDefault()
   const wanted = /** @type {HTMLInputElement} */ (byId('wanted')).value.trim()
+  if (!wanted) return
   try {
     const { found, note } = await ask(`/api/search?q=${encodeURIComponent(wanted)}`)
     if (found.length === 1) location.assign(found[0].path)
@@ -52,4 +53,4 @@ async function find(event) {
   }
 }
 
-export const startSearch = () => byId('search').addEventListener('submit', find)
+byId('search').addEventListener('submit', find)

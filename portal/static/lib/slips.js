@@ -48,7 +48,7 @@ export async function makeSlips(uuid, voters, first) {
         row: { ...voters[at + i], number: first + at + i, credential, revoked: false },
       })),
     )
-    tell('', `${count(slips.length)} of ${count(voters.length)} codes are made …`)
+    tell('', `Making the codes: ${count(slips.length)} of ${count(voters.length)} …`)
     await pause(0)
   }
   return slips
@@ -161,7 +161,7 @@ const siteOf = (network) => network.pages_url || location.origin
  * A warning's title and text if slips lead to this computer alone; else null.
  * @param {import('./api.js').Network} network @returns {[string, string] | null}
  */
-export function reachWarning(network) {
+function reachWarning(network) {
   if (!/^((.+\.)?localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/.test(new URL(siteOf(network)).hostname)) return null
   return [
     'Phones cannot open these links: the slips lead to this computer alone.',

@@ -1,7 +1,7 @@
 // All texts that voters read: on the slip with their code, on the voting page and on the receipt.
 // An organiser may replace labels. Every other text is a statement on secrecy or on a ballot's fate, and stays ours.
 
-import { h } from './dom.js'
+import { h, s } from './dom.js'
 import { ENGLISH, TRANSLATIONS } from './languages.js'
 import { isShuffled } from './paper.js'
 
@@ -74,6 +74,12 @@ export function whoCanRead(trustees) {
 /** Whether voters' weights differ. @param {Map<string, number>} weights by credential; 0 if revoked */
 export const areUnequal = (weights) => new Set([...weights.values()].filter(Boolean)).size > 1
 
+const PADLOCK = 'M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4M12 15v2'
+const EYE = 'M2 12c5-9 15-9 20 0c-5 9-15 9-20 0zM9.5 12a2.5 2.5 0 1 0 5 0a2.5 2.5 0 1 0-5 0'
+
+/** @param {string} outline the data of an SVG path */
+const sign = (outline) => s('svg', { viewBox: '0 0 24 24', 'aria-hidden': 'true' }, s('path', { d: outline }))
+
 /**
  * What ballot and slip say on secrecy: the sign for open or secret, who can read a vote, and what can reveal it.
  * @param {Reader} text @param {Paper} paper @param {boolean} isUnequal whether the voters' weights differ
@@ -83,7 +89,7 @@ export function secrecy({ statement }, { definition, trustees }, isUnequal) {
   return h(
     'div',
     { class: `secrecy ${isSecret ? 'secret' : 'open'}` },
-    h('b', {}, statement(isSecret ? 'sign_secret' : 'sign_open')),
+    h('b', {}, sign(isSecret ? PADLOCK : EYE), statement(isSecret ? 'sign_secret' : 'sign_open')),
     h('p', {}, statement(...whoCanRead(trustees))),
     isSecret && isUnequal && h('p', { class: 'risk' }, statement('unequal_weights')),
     isShuffled(definition) && h('p', { class: 'risk' }, statement('made_public')),

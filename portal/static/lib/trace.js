@@ -1,7 +1,7 @@
 // Shows a height of consensus: the diagram that the gateway has drawn (portal/diagram.py), and the same in words.
 
 import { ask } from './api.js'
-import { h, s, show } from './dom.js'
+import { button, byId, h, s, show } from './dom.js'
 
 /** @typedef {import('./api.js').Got<'/api/traces/1'>['diagram'][number]} Shape */
 
@@ -10,6 +10,12 @@ let shown = '' // an unchanged diagram is left alone, so that its tooltips stay 
 /** @param {Shape} shape */
 const element = ({ tag, attributes, text }) =>
   s(/** @type {'path'} */ (tag), attributes, tag === 'text' ? text : text && s('title', {}, text))
+
+/** A button for narrow screens, on which the whole diagram has small text. The enlarged diagram scrolls sideways. */
+const enlarge = button('Enlarge the diagram', () => {
+  const isEnlarged = byId('trace').classList.toggle('enlarged')
+  enlarge.textContent = isEnlarged ? 'Show the whole diagram' : 'Enlarge the diagram'
+})
 
 /** Fill the element #trace. Never rejects. @param {number | 'pending'} height */
 export async function showTrace(height) {
@@ -24,6 +30,7 @@ export async function showTrace(height) {
     show(
       'trace',
       root && h('div', frame, s('svg', root.attributes, shapes.map(element))),
+      root && h('p', { class: 'enlarge' }, enlarge),
       h('ul', {}, lines),
       root && h('p', { class: 'small soft' }, trace.note, ' ', command, ' gives each validator’s events.'),
     )

@@ -12,13 +12,14 @@ import { count, counted, h, s } from './dom.js'
  * all questions of an election. `weight` has voted, and `hasSealed` says whether some of it is in sealed ballots.
  */
 /**
- * @typedef {{ name: string, votes: number | null, share?: number | null, mark?: string, needs?: number }} Row - A line
- * of the sheet, or of its CSV file. `needs` is the majority that it needs, in percent.
+ * @typedef {{ name: string, votes: number | null, share?: number | null, fill?: number | null, mark?: string,
+ * needs?: number }} Row - A line of the sheet, or of its CSV file. `needs` is the majority that it needs, in percent.
+ * `fill` is the percentage that its bar shows, if no `share` is written beside it.
  */
 /** @typedef {{ shown: Children[], rows: Row[] }} Working - `rows` has the same figures as `shown`, for the CSV file. */
 
 export const ABSTENTIONS = 'Abstentions (blank)'
-const LABELLED_MIN = 6 // percent of a bar's width: a narrower part has no room for its round's number
+const LABELLED_MIN = 4 // percent of a bar's width: a narrower part has no room for its round's number
 
 /** Votes with up to five decimals. @param {number} votes */
 const exact = (votes) => votes.toLocaleString('en', { maximumFractionDigits: 5 })
@@ -30,15 +31,13 @@ const named = (name, mark) =>
 /** @param {Children[]} words */
 const note = (...words) => h('p', { class: 'soft small' }, ...words)
 
-/** A list with a bar for each row that has votes. Where a majority is needed, bars show shares, and a line marks it.
+/** A list of rows. Each one that has a share gets a bar, on which a line marks the majority that it needs.
  * @param {Row[]} rows */
 export function bars(rows) {
-  const showsShares = rows.some((row) => row.needs)
-  const most = Math.max(1, ...rows.map((row) => row.votes ?? 0))
   return h(
     'ul',
     { class: 'bars' },
-    rows.map(({ name, votes, share = null, mark, needs }) =>
+    rows.map(({ name, votes, share = null, fill = share, mark, needs }) =>
       h(
         'li',
         {},
@@ -48,12 +47,11 @@ export function bars(rows) {
           named(name, mark),
           votes !== null && h('strong', {}, count(votes), share === null ? '' : ` (${share} %)`),
         ),
-        votes !== null &&
-          !(showsShares && share === null) &&
+        fill !== null &&
           s(
             'svg',
             { viewBox: '0 0 100 1', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
-            s('rect', { width: showsShares ? (share ?? 0) : (100 * votes) / most, height: 1 }),
+            s('rect', { width: fill, height: 1 }),
             needs !== undefined && s('line', { x1: needs, x2: needs, y2: 1, class: 'majority' }),
           ),
       ),
@@ -154,10 +152,10 @@ function schulzeWorking({ title, results, order = [], pairs = {} }, markOf) {
 /** One option's votes as a bar with a part for each round that added to them, and the quota as a line.
  * @param {number[]} totals by round
  * @param {number} quota
- * @param {number} most the votes of a full bar
+ * @param {number} all the votes of all options, which would fill the bar
  * @param {boolean} isOut */
-function growingBar(totals, quota, most, isOut) {
-  const percent = (/** @type {number} */ votes) => `${(100 * votes) / most}%`
+function growingBar(totals, quota, all, isOut) {
+  const percent = (/** @type {number} */ votes) => `${(100 * votes) / all}%`
   const parts = totals
     .map((total, at) => ({ at, from: totals[at - 1] ?? 0, gain: total - (totals[at - 1] ?? 0) }))
     .filter(({ gain }) => gain > 0)
@@ -166,7 +164,7 @@ function growingBar(totals, quota, most, isOut) {
     { class: isOut && 'out', 'aria-hidden': 'true' },
     parts.map(({ at, from, gain }) => [
       s('rect', { x: percent(from), width: percent(gain), height: '100%', class: at > 0 && 'gained' }),
-      100 * gain >= LABELLED_MIN * most &&
+      100 * gain >= LABELLED_MIN * all &&
         s('text', { x: percent(from + gain / 2), y: '50%', class: at > 0 && 'gained' }, at + 1),
     ]),
     s('line', { x1: percent(quota), x2: percent(quota), y2: '100%' }),
@@ -237,7 +235,7 @@ function fatesOf({ results, winners, rounds = [] }, lacksQuorum) {
 function stvWorking(result, markOf, lacksQuorum) {
   const { title, quota = 0, rounds = [] } = result
   const options = fatesOf(result, lacksQuorum)
-  const most = 1.04 * Math.max(quota, ...options.map((one) => one.peak)),
+  const all = options.reduce((sum, one) => sum + one.totals[0], 0),
     lost = 'No further choice, or rounded off'
   /** @type {[string, HTMLElement[]][]} */
   const lines = options.map(({ name, totals, out, won }) => [
@@ -252,11 +250,6 @@ function stvWorking(result, markOf, lacksQuorum) {
   ])
   return {
     shown: [
-      note(
-        `The dashed line is the quota: a seat needs ${counted(quota, 'vote')}. Each ` +
-          'bar begins with the first choices, and grows by the votes that move to it. ' +
-          'Its parts are numbered by round.',
-      ),
       h(
         'ul',
         { class: 'bars rounds' },
@@ -276,9 +269,14 @@ function stvWorking(result, markOf, lacksQuorum) {
                 h('strong', {}, exact(peak)),
               ),
             ),
-            growingBar(totals, quota, most, out >= 0),
+            growingBar(totals, quota, all, out >= 0),
           ),
         ),
+      ),
+      note(
+        `The dashed line is the quota: a seat needs ${counted(quota, 'vote')}. Each ` +
+          'bar begins with the first choices, and grows by the votes that move to it. ' +
+          'Its parts are numbered by round.',
       ),
       h('h3', {}, 'The rounds'),
       h(
@@ -306,7 +304,7 @@ function stvWorking(result, markOf, lacksQuorum) {
 
 /** @param {QuestionResult} result @param {MarkOf} markOf @param {boolean} lacksQuorum @returns {Working} */
 function starWorking(result, markOf, lacksQuorum) {
-  const scores = countsOf(result, markOf, true).map((row) => ({ ...row, share: null })),
+  const scores = countsOf(result, markOf, true).map((row) => ({ ...row, share: null, fill: row.share })),
     { runoffs = [] } = result
   const parts = runoffs.map(({ finalists, preferred, no_preference: neither, winner, lot }, at) => {
     const heading = runoffs.length > 1 ? `Run-off for seat ${at + 1}` : 'Run-off',
@@ -317,12 +315,14 @@ function starWorking(result, markOf, lacksQuorum) {
       preferred[a] === preferred[b]
         ? 'The run-off is tied. Then the higher sum decides, then the number of top scores, then a lot: it goes to'
         : 'More votes prefer'
+    const rows = [
+      ...finalists.map((name) => ({ name, votes: preferred[name] })),
+      { name: 'Both scored alike', votes: neither },
+    ]
+    const all = preferred[a] + preferred[b] + neither
     return {
       heading,
-      rows: [
-        ...finalists.map((name) => ({ name, votes: preferred[name] })),
-        { name: 'Both scored alike', votes: neither },
-      ],
+      rows: rows.map((row) => ({ ...row, fill: (100 * row.votes) / all })),
       words: `${why} ${winner}.${lot ? ' A lot was drawn for this seat.' : ''}`,
     }
   })
@@ -330,6 +330,7 @@ function starWorking(result, markOf, lacksQuorum) {
     shown: [
       h('h3', {}, 'Sums of the scores'),
       bars(scores),
+      note('A full bar would be the highest score from everybody.'),
       ...parts.map(({ heading, rows, words }) => [h('h3', {}, heading), rows.length > 0 && bars(rows), note(words)]),
     ],
     rows: [

@@ -2,7 +2,7 @@
 
 import { Refusal, ask, useApiKey } from '../lib/api.js'
 import { treeOf } from '../lib/batch.js'
-import { byId, counted, h, link, moment, pairs, say, short, show, tell } from '../lib/dom.js'
+import { byId, counted, h, link, moment, pairs, say, copyable, show, tell } from '../lib/dom.js'
 import { showLabels } from '../lib/labels.js'
 import { addressLink } from '../lib/names.js'
 import { listsIn } from '../lib/products.js'
@@ -72,14 +72,14 @@ async function load() {
   tell(tone, title, text)
   if (anchor.error) byId('notice').append(h('p', {}, anchor.error))
   if (anchor.refused) {
-    const other = short(anchor.refused.merkle_root, 16)
+    const other = copyable(anchor.refused.merkle_root)
     byId('notice').append(h('p', {}, 'Another anchor of this batch was sent here and refused. Its root: ', other))
   }
   if (anchor.status === 'failed') byId('notice').append(...again())
   /** @type {[string, any][]} */
   const facts = [
     ['Batch', anchor.batch_id],
-    ['Merkle root', short(anchor.merkle_root, 32)],
+    ['Merkle root', copyable(anchor.merkle_root)],
     ['Tree', anchor.algorithm],
   ]
   if (anchor.anchored_at) {

@@ -1,7 +1,7 @@
 // The page of one block: its contents in words, the validators that sealed it, and its raw data.
 
 import { ask } from '../lib/api.js'
-import { byId, counted, h, link, moment, pairs, say, short, show, tell } from '../lib/dom.js'
+import { byId, counted, h, link, moment, pairs, say, copyable, show, tell } from '../lib/dom.js'
 import { validatorNames } from '../lib/names.js'
 import { showTrace } from '../lib/trace.js'
 
@@ -43,7 +43,7 @@ async function load() {
     ['Time', moment(block.time)],
     ['Proposed by', [nameOf(block.proposer), ...turn]],
     ['Agreed in round', block.round],
-    ['Hash', short(block.hash, 16)],
+    ['Hash', copyable(block.hash)],
     ['Parent', block.height > 1 ? link(`/blocks/${block.height - 1}`, `Block ${block.height - 1}`) : 'genesis'],
     ['Bytes', block.bytes],
   ])

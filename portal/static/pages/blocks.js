@@ -25,13 +25,13 @@ function full(block) {
   return h(
     'tr',
     {},
-    h('td', {}, link(`/blocks/${block.height}`, String(block.height))),
+    h('td', { class: 'unbroken' }, link(`/blocks/${block.height}`, String(block.height))),
     h(
       'td',
       {},
       block.says.map((/** @type {string} */ one) => h('div', {}, one)),
     ),
-    h('td', {}, nameOf(block.proposer), late),
+    h('td', { class: 'unbroken' }, nameOf(block.proposer), late),
     h('td', { class: 'number' }, moment(block.time)),
   )
 }
@@ -41,7 +41,7 @@ const empty = (first, last) =>
   h(
     'tr',
     { class: 'soft' },
-    h('td', {}, first < last && `${first}–`, link(`/blocks/${last}`, String(last))),
+    h('td', { class: 'unbroken' }, first < last && `${first}–`, link(`/blocks/${last}`, String(last))),
     h('td', {}, counted(last - first + 1, 'empty block')),
     h('td'),
     h('td'),

@@ -35,6 +35,9 @@ import { ABSTENTIONS, bars, workingOf } from '../lib/working.js'
 /** @typedef {Results['questions'][number]} QuestionResult */
 
 const DIFFERENCES_SHOWN = 20
+const ROLL_DIFFERS = 'THE ROLL DIFFERS FROM IT.'
+// These facts are always in sight. The others are folded away, unless they are warnings.
+const MAIN_FACTS = ['Turnout', 'On their way', 'Quorum']
 // Nobody knows whether the silent gateway held any vote, so this must not say that votes were lost.
 const TIMEOUT_WARNING = 'Delivery timed out: votes may be missing.'
 const id = decodeURIComponent(location.pathname.split('/')[2]),
@@ -73,7 +76,7 @@ function comparison() {
     [
       'Organiser’s table',
       found.length
-        ? `THE ROLL DIFFERS FROM IT. ${found.slice(0, DIFFERENCES_SHOWN).join(' ')}${more}`
+        ? `${ROLL_DIFFERS} ${found.slice(0, DIFFERENCES_SHOWN).join(' ')}${more}`
         : 'The roll agrees with it.',
     ],
   ]
@@ -197,14 +200,16 @@ function questionPart(question, at, result, isHidden, standing, caveat) {
       { href: `${path}/ballots?question=${at}&format=${format}`, download: `ballots-${id}-${at + 1}.${format}` },
       format.toUpperCase(),
     )
+  const untitled = isHidden ? 'Options' : 'Result' // instead of the page's title once more
   const element = h(
     'section',
     {},
-    h('h2', { dir: 'auto' }, question.title),
-    prose(question.description),
-    h('p', { class: 'soft small' }, decidedBy(question)),
+    h('h2', { dir: 'auto' }, question.title === paper.definition.title ? untitled : question.title),
+    said,
     warning && h('p', { class: 'notice warn small' }, h('span', {}, warning)),
-    isPlain ? [said, ...shown.flat()].flat() : [...shown.flat(), said].flat(),
+    shown.flat(2),
+    h('p', { class: 'soft small' }, decidedBy(question)),
+    prose(question.description),
     isPlain &&
       h(
         'p',
@@ -230,17 +235,17 @@ function whyCountsAreHidden(
   if (disputed) return 'There is no result.'
   if (kinds !== 'secret' && kinds !== 'sealed') return 'This gateway has not read the ballots yet.'
   if (kinds === 'sealed') return 'The ballots are sealed: only the organiser’s own service can open and count them.'
-  if (state === 'cancelled') return 'The election was cancelled. Its ballots are never opened.'
+  if (state === 'cancelled') return 'The election was cancelled. Its ballots are not counted.'
   if (state === 'open' || state === 'scheduled') {
     return awaitsKey(paper)
       ? 'Voting begins once the trustees have made their key. They do so in three rounds, ' +
-          `and ${done} of ${trustees} have done their part of this one.`
-      : 'The ballots are secret: nobody knows the counts before the end.'
+          `and ${done} of ${trustees} ${done === 1 ? 'has' : 'have'} finished this one.`
+      : 'The ballots are secret: they are counted only after the end.'
   }
   if (state === 'closed' && total < least)
     return (
-      `Fewer than ${least} ballots were cast. They are never opened, ` +
-      'since so few would show how their voters chose.'
+      `There is no result: it needs at least ${counted(least, 'ballot')}, ` +
+      'since fewer would show how their voters chose.'
     )
   if (isShuffled(paper.definition))
     return (
@@ -249,7 +254,7 @@ function whyCountsAreHidden(
     )
   return (
     'Voting is over. The trustees are opening the sum of the ballots: ' +
-    `${done} of ${trustees} have done their part, and ${needed} are needed.`
+    `${done} of ${trustees} ${done === 1 ? 'has' : 'have'} finished, and ${counted(needed ?? 0, 'is', 'are')} needed.`
   )
 }
 
@@ -276,7 +281,7 @@ function standingOf({ kinds, state }, { total, stale, verified }) {
   if (kinds === 'secret') {
     const opened = isShuffled(paper.definition)
       ? `shuffled ${counted(total, 'ballot')}, and then opened their rankings and scores`
-      : `opened the sum of ${counted(total, 'ballot')}, and no single one`
+      : `opened the sum of ${counted(total, 'ballot')}`
     return verified
       ? `Final result. The trustees have ${opened}. This gateway has verified their proofs.`
       : `Not verified yet. The trustees have ${opened}, but this gateway has not checked their proofs.`
@@ -287,6 +292,34 @@ function standingOf({ kinds, state }, { total, stale, verified }) {
     `Result so far${stale ? ', from before this gateway lost the network' : ''}. ` +
     'Choices in this election are public, and anybody can read them on the chain.'
   )
+}
+
+/** The election's state and turnout.
+ * @param {Election} election
+ * @param {string} about what the counts are worth, or why there are none
+ * @param {[string, boolean][]} steps see `stepsOf`
+ * @param {[string, string][]} facts see `factsOf` */
+const statusPart = (election, about, steps, facts) =>
+  h(
+    'section',
+    {},
+    h('p', {}, stateTag(election), ' ', about),
+    steps.length > 0 &&
+      h(
+        'ol',
+        { class: 'steps' },
+        steps.map(([words, isDone]) => h('li', { class: !isDone && 'open' }, words)),
+      ),
+    facts
+      .filter(([name]) => MAIN_FACTS.includes(name))
+      .map(([name, value]) => h('div', {}, h('span', { class: 'soft' }, `${name}: `), value)),
+  )
+
+/** Fill the part of the sheet that is folded away. @param {[string, string][]} facts */
+function showDetails(facts) {
+  const shown = pairs(facts.map(([name, value]) => [name, name === 'Fingerprint' ? h('code', {}, value) : value]))
+  show('facts', prose(paper.definition.description), shown)
+  byId('details').hidden = false
 }
 
 /** @param {Election} election @param {Results} results @param {[string, boolean][]} steps see `stepsOf` */
@@ -312,9 +345,12 @@ function showSheet(election, results, steps) {
   const parts = paper.definition.questions.map((question, at) =>
     questionPart(question, at, results.questions[at], isHidden, standing, caveat),
   )
+  const status = statusPart(election, about, steps, facts)
+  const rollWarning = facts.find(([, value]) => value.startsWith(ROLL_DIFFERS))
   show(
-    'sheet',
+    'answer',
     caveat && h('div', { class: 'notice warn', role: 'alert' }, h('strong', {}, caveat)),
+    rollWarning && h('p', { class: 'notice bad' }, h('span', {}, rollWarning.join(': '))),
     results.disputed &&
       h(
         'div',
@@ -328,21 +364,11 @@ function showSheet(election, results, steps) {
         ),
         results.reason && h('p', { class: 'small' }, results.reason),
       ),
-    h(
-      'section',
-      {},
-      h('p', {}, stateTag(election), ' ', about),
-      steps.length > 0 &&
-        h(
-          'ol',
-          { class: 'steps' },
-          steps.map(([words, isDone]) => h('li', { class: !isDone && 'open' }, words)),
-        ),
-      prose(paper.definition.description),
-      pairs(facts.map(([name, value]) => [name, name === 'Fingerprint' ? h('code', {}, value) : value])),
-    ),
+    !standing.isFinal && status, // counts that are not final need this explanation first
     parts.map((part) => part.element),
+    standing.isFinal && status,
   )
+  showDetails(facts.filter((fact) => fact !== rollWarning && !MAIN_FACTS.includes(fact[0])))
   csv = [
     ['question', 'option', 'votes', 'percent', 'mark', 'outcome'],
     ...parts.flatMap((part) => part.rows),
@@ -467,6 +493,7 @@ async function load() {
   }
 }
 
+addEventListener('beforeprint', () => byId('details').setAttribute('open', '')) // the minutes need all facts
 const again = throttle(load)
 again()
 // Reload on new blocks. All open pages then ask at the same time, so the gateway reads the chain only once.

@@ -1,9 +1,8 @@
-// The front page: what to do first, a search, the network's state, the elections, and the latest records.
+// The front page: the network's state, what to do first, the elections, and the latest records.
 
 import { apiKey, ask } from '../lib/api.js'
 import { byId, copyable, h, link, moment, onPress, say, show } from '../lib/dom.js'
 import { follow, throttle } from '../lib/live.js'
-import { startSearch } from '../lib/search.js'
 import { showUnreachable, showState } from '../lib/state.js'
 
 const ELECTIONS_SHOWN = 6
@@ -91,7 +90,6 @@ const fill = (id, load) =>
   })
 const newRecords = throttle(() => fill('latest', latest))
 
-startSearch()
 onPress('try', tryVoting)
 ask('/api/network').then(
   ({ demo, developers }) => {

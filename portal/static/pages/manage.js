@@ -230,7 +230,7 @@ function showTable() {
     .filter(([credential, weight]) => weight && !own.has(credential))
     .map(([credential, weight]) => ({
       number: 0,
-      name: `Not in your table: ${credential.slice(0, 12)}…`,
+      name: `Not in your table: ${credential}`,
       weight,
       credential,
       revoked: false,

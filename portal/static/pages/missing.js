@@ -1,5 +1,1 @@
-// The page for a path that leads nowhere.
-
-import { startSearch } from '../lib/search.js'
-
-startSearch()
+// The page for a path that leads nowhere. The frame loads a script for each page, and this one has nothing to do.

@@ -22,7 +22,7 @@ import { questionEditor } from '../lib/editor.js'
 import { isShuffled, paperOf, pathOf } from '../lib/paper.js'
 import { decidedBy, questionBox } from '../lib/questions.js'
 import { keepTable } from '../lib/roll.js'
-import { handOut, listSlips, makeSlips, patiently, reachWarning, sent } from '../lib/slips.js'
+import { handOut, listSlips, makeSlips, patiently, sent } from '../lib/slips.js'
 import { ENGLISH, reader, whoCanRead } from '../lib/texts.js'
 import { listWarnings, voterBox } from '../lib/voterbox.js'
 import { WEIGHT_MAX } from '../lib/voterlist.js'
@@ -33,6 +33,7 @@ const MADE_PUBLIC =
   'After the count, every ranking and every list of scores is public, without its voter. ' +
   'A rare one can identify a voter, ' +
   'for example one who was told to cast it. The ballot says so.'
+const NO_AUDIT = 'Nobody outside this project has audited the cryptography of secret ballots.'
 const TRIES = 30
 const WEEK_MS = 7 * 24 * 3600 * 1000
 const DRAFT = 'psephos-election-draft'
@@ -110,9 +111,10 @@ function update() {
   const [above, below] = field('quorum').value.split('/').map(Number)
   editors.forEach((editor, at) => editor.place(at + 1, editors.length === 1))
   for (const id of ['add-question', 'add-motion']) byId(id).hidden = editors.length === QUESTIONS_MAX
-  byId('voters').hidden = isSealed
+  for (const part of form.querySelectorAll('.with-codes')) part.toggleAttribute('hidden', isSealed)
   for (const name of ['names', 'codes', 'quorum']) field(name).disabled = isSealed
   byId('secrecy').hidden = field('least').disabled = !field('secret').checked
+  byId('unaudited').hidden = !field('secret').checked
   say('readers', `Voters are told: “${readers()}”`)
   field('codes').min = String(Math.max(named.length, 1))
   field('closes').setCustomValidity(
@@ -174,12 +176,18 @@ function keepDraft() {
   )
 }
 
+/** Open the folded part of the form that has this box, if there is one. @param {Element} box */
+const unfold = (box) => box.closest('details')?.setAttribute('open', '')
+
 /** Replace the form's questions, and set those boxes that the draft has. @param {Draft} draft */
 function fill({ boxes, questions }) {
   for (const name of DRAFTED) {
     const value = boxes[name]
-    if (typeof value === 'boolean') field(name).checked = value
-    else field(name).value = value ?? field(name).value
+    const box = field(name)
+    if (typeof value === 'boolean') box.checked = value
+    else box.value = value ?? box.value
+    const isUsual = box.type === 'checkbox' ? box.checked === box.defaultChecked : box.value === box.defaultValue
+    if (!isUsual) unfold(box)
   }
   for (const { element } of editors.splice(0)) element.remove()
   for (const question of questions) addQuestion(Boolean(question.majority), question)
@@ -223,6 +231,7 @@ function review() {
   const warnings = [
     new Set(all.map((voter) => voter.weight)).size > 1 &&
       'Voters have different numbers of votes. A rare number can show, even in the sums alone, how its voter chose.',
+    one.kinds === 'secret' && NO_AUDIT,
     isShuffled(one) && MADE_PUBLIC,
     all.length < least &&
       `You have only ${counted(all.length, 'voter')}. With fewer than ${least} ballots there is no result.`,
@@ -317,7 +326,6 @@ async function createAndHandOut() {
   byId('notice').scrollIntoView()
   madeId ||= await create()
   localStorage.removeItem(DRAFT)
-  show('reach').hidden = true
   const id = madeId,
     manage = `/elections/${id}/manage`
   if (field('sealed').checked) return location.assign(manage)
@@ -375,6 +383,8 @@ field('names').addEventListener('input', () => {
   field('codes').value = String(listed().voters.length || field('codes').value)
 })
 form.addEventListener('input', update)
+// A browser cannot point to an error in a box that is folded away.
+form.addEventListener('invalid', (event) => unfold(/** @type {Element} */ (event.target)), { capture: true })
 byId('add-question').addEventListener('click', () => addQuestion(false).title.focus())
 byId('add-motion').addEventListener('click', () => addQuestion(true).title.focus())
 form.addEventListener('input', keepDraft)
@@ -393,11 +403,10 @@ byId('texts').append(
     ),
   ),
 )
+say('no-audit', NO_AUDIT)
 say('made-public', MADE_PUBLIC)
 field('closes').value = localTime(Date.now() + WEEK_MS)
 addQuestion(false)
 restoreDraft()
 trustees = await ask('/api/trustees').catch(() => null)
 update()
-const warning = await ask('/api/network').then(reachWarning, () => null)
-if (warning && !madeId) show('reach', h('strong', {}, warning[0]), h('p', {}, warning[1]))

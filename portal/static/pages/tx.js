@@ -1,7 +1,7 @@
-// The page of one transaction: its effect in words, its input, its events, and its raw data.
+// The page of one transaction: its effect in words, its ballots, its input, its events, and its raw data.
 
 import { ask } from '../lib/api.js'
-import { coins, count, counted, h, link, moment, pairs, short, show, tell } from '../lib/dom.js'
+import { byId, coins, copyable, count, counted, h, link, moment, onPress, pairs, show, tell } from '../lib/dom.js'
 import { addressLink } from '../lib/names.js'
 
 /** @typedef {import('../lib/api.js').Got<'/api/transactions/hash'>} Transaction */
@@ -17,14 +17,48 @@ const listed = (values) =>
     ]),
   )
 
+/** Why a ballot's choice is not shown. @param {Transaction['ballots'][number]} ballot @param {Transaction} found */
+function whyNoChoice({ kind }, { input }) {
+  if (kind === 'secret' || kind === 'sealed') return 'encrypted'
+  return input === null ? 'needs an API key' : 'cannot be read'
+}
+
+/** Add a page of ballots to the table. @param {Transaction} found */
+function addBallots(found) {
+  const rows = found.ballots.map((ballot) =>
+    h(
+      'tr',
+      {},
+      h('td', { class: 'unbroken' }, ballot.index === null ? '–' : count(ballot.index + 1)),
+      h('td', {}, ballot.kind),
+      h('td', { class: ballot.outcome === 'accepted' ? 'good' : 'warn' }, ballot.says),
+      ballot.choices
+        ? h(
+            'td',
+            {},
+            ballot.choices.map((choice) => h('div', {}, h('bdi', {}, choice || 'no option'))),
+          )
+        : h('td', { class: 'soft' }, whyNoChoice(ballot, found)),
+    ),
+  )
+  byId('rows').append(...rows)
+  byId('more').hidden = byId('rows').childElementCount === found.ballot_count
+  byId('ballots').hidden = false
+}
+
+async function moreBallots() {
+  addBallots(await ask(`/api/transactions/${hash}?first=${byId('rows').childElementCount}`))
+}
+
 /** @param {Transaction} found */
-function input({ call, input: data, input_bytes: size, contract }) {
+function input({ call, input: data, input_bytes: size, contract, ballot_count: ballots }) {
+  const values = call?.arguments && listed(call.arguments)
   const bytes = data && h('pre', { tabindex: 0 }, data, data.length < 2 * size + 2 && '…')
   show(
     'input',
     h('h2', {}, 'Input'),
     call && h('h3', {}, `${contract}.${call.function}`),
-    call?.arguments && listed(call.arguments),
+    !ballots && values, // the table above shows the ballots better than their bytes
     !bytes
       ? h(
           'p',
@@ -32,7 +66,7 @@ function input({ call, input: data, input_bytes: size, contract }) {
           `Its ${counted(size, 'byte')} may hold ballots, so this gateway shows them only to callers with an API key.`,
         )
       : call?.arguments
-        ? h('details', {}, h('summary', {}, `All ${counted(size, 'byte')}`), bytes)
+        ? h('details', {}, h('summary', {}, `All ${counted(size, 'byte')}`), ballots > 0 && values, bytes)
         : bytes,
   )
 }
@@ -74,17 +108,19 @@ async function load() {
     ['To', found.to && addressLink(found.to, found.contract)],
     ['Created contract', found.created_contract && addressLink(found.created_contract)],
     ['Value', found.value === '0' ? null : coins(found.value)],
-    ['Hash', short(found.hash, 32)],
+    ['Hash', copyable(found.hash)],
     ['Nonce', found.nonce],
     ['Gas', count(found.gas_used)],
     ['Bytes', count(found.bytes)],
   ]
   show('facts', pairs(facts.filter(([, value]) => value !== null)))
+  if (found.ballot_count) addBallots(found)
   if (found.input_bytes) input(found)
   if (found.event_count) events(found)
   show('raw', h('summary', {}, 'Raw data, to check it yourself'), h('pre', {}, JSON.stringify(found, null, 2)))
 }
 
+onPress('more', () => moreBallots().catch((error) => tell('warn', error.message)))
 load().catch((error) =>
   tell('warn', error.message, 'A transaction that was sent a moment ago may still come. ', link('/', 'Search again')),
 )

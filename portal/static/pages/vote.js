@@ -248,7 +248,7 @@ async function showCounted({ body, tracker }, found) {
       if (receipt.record?.tracker !== tracker) return tell('bad', said('other_ballot'))
       save(`receipt-${id}-${found.ballot_index + 1}.json`, JSON.stringify(receipt, null, 1), 'application/json')
     },
-    {},
+    { class: 'wide' },
   )
   const other = button(text('show'), () =>
     other.replaceWith(
@@ -272,29 +272,28 @@ async function showCounted({ body, tracker }, found) {
     'counted',
     tick,
     h('h2', { tabindex: -1 }, said('counted')),
-    h('p', {}, said('tracker'), h('code', { class: 'tracker', dir: 'ltr' }, tracker)),
-    h('p', { class: 'soft small' }, said('tracker_help')),
-    h(
-      'p',
-      { class: 'soft small' },
-      said('place', { block: count(found.block_number), ballot: count(found.ballot_index + 1) }),
-    ),
-    network && h('p', { class: 'paper' }, text('network'), ' ', h('code', {}, networkMark(network))),
+    keep,
+    h('p', { class: 'screen small' }, said('done')),
     h(
       'div',
-      { class: 'buttons screen' },
-      keep,
+      { class: 'lesser soft' },
+      h('p', { class: 'small' }, said('tracker'), h('code', { class: 'tracker', dir: 'ltr' }, tracker)),
+      h('p', { class: 'small' }, said('tracker_help')),
+      h(
+        'p',
+        { class: 'small' },
+        said('place', { block: count(found.block_number), ballot: count(found.ballot_index + 1) }),
+      ),
+      network && h('p', { class: 'paper' }, text('network'), ' ', h('code', {}, networkMark(network))),
+    ),
+    h(
+      'div',
+      { class: 'links screen' },
       button(text('print'), () => window.print()),
       other,
-      button(text('next'), startAnew),
-    ),
-    h('p', { class: 'screen soft small' }, said('done')),
-    h(
-      'p',
-      { class: 'screen small' },
       h('a', { href: '/check' }, text('check')),
-      ' · ',
       h('a', { href: `/elections/${id}` }, text('result')),
+      button(text('next'), startAnew),
     ),
   )
   byId('counted').querySelector('h2')?.focus()
