@@ -11,6 +11,7 @@ from connectors.publish.publisher import read_publication
 from connectors.publish.state import FinalTransaction
 from light.checking.publication import BlockName
 from light.following.rpc_client import RpcFailure, ValidatorRefusal, hex_int
+from serving.text.plural import counted
 
 YEAR_S = 365 * 86_400
 
@@ -50,7 +51,7 @@ async def _check_endpoint(config: PublishConfig, endpoints: Endpoints, url: str)
             yield Finding(False, f"refuses the `finalized` tag ({error}): if it lacks the tag, set `confirmations`")
             return
         behind = head - hex_int(final["number"])
-        yield Finding(True, f"its last block is {head}, and its last final block is {behind} blocks older")
+        yield Finding(True, f"its last block is {head}, and its last final block is {counted(behind, 'block')} older")
     else:
         final = await endpoints.ask(url, "eth_getBlockByNumber", hex(max(head - config.confirmations, 0)), False)
     if not final["transactions"]:

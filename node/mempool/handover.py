@@ -15,6 +15,7 @@ import time
 from node.mempool.pool import Mempool
 from node.p2p import payloads
 from node.p2p.network import PeerNetwork
+from serving.text.plural import counted
 
 log = logging.getLogger(__name__)
 
@@ -37,8 +38,7 @@ async def hand_over(mempool: Mempool, network: PeerNetwork) -> None:
         hashes = [digest for digest in hashes if digest in mempool]
     if hashes:
         log.warning(
-            "stopping with %d transactions that are not final. They were offered to %d peers; "
-            "if one gets no receipt, its sender must send it again",
-            len(hashes),
-            len(told),
+            "stopping with %s not final, offered to %s; if one gets no receipt, its sender must send it again",
+            counted(len(hashes), "transaction that is", "transactions that are"),
+            counted(len(told), "peer"),
         )

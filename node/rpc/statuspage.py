@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from chain.finality import quorum
+from serving.text.plural import counted
 
 REFRESH_S = 2  # seconds between reloads, which the HTTP `Refresh` header triggers (the page has no script)
 _STYLE = (
@@ -42,7 +43,8 @@ def _describe_state(status: Mapping[str, Any], validators: Mapping[str, Any]) ->
             f"The network waits: this node can reach only {len(here)} of {len(deciding)} validators, but {needed} are "
             "needed. Nothing is lost. Check that the other validators are running and that their ports are reachable."
         )
-    return "good", f"This node is running. From here, {len(here)} of {len(deciding)} validators can be reached."
+    validators = counted(len(deciding), "validator")
+    return "good", f"This node is running. From here, {len(here)} of {validators} can be reached."
 
 
 def status_page(status: Mapping[str, Any], validators: Mapping[str, Any]) -> str:

@@ -20,6 +20,7 @@ from psephos.helpers.gatewayclient import GatewayClient, GatewayError, add_gatew
 from psephos.helpers.labels import batch_id_of, labels_of, write_links, write_sheet
 from psephos.helpers.options import add_data_dir
 from psephos.helpers.output import add_json
+from serving.text.plural import counted
 
 AGAIN_S = 0.25
 NAME_CHARS_MAX = 80
@@ -76,7 +77,7 @@ def run(options: argparse.Namespace) -> int:
         written = {"tree": str(batch.tree), "links": str(links), "labels": str(sheet) if has_sheet else None}
         print(json.dumps({**anchor, "name": name, "page": page, **written}, indent=1))
         return 0
-    print(f"✓ {batch.size:,} product{'s' * (batch.size > 1)} anchored as batch {batch_id}, and final")
+    print(f"✓ {counted(batch.size, 'product')} anchored as batch {batch_id}, and final")
     print(f"  root     {batch.root.hex()}")
     print(f"  when     {anchor['anchored_at']}, in block {anchor['block_number']}")
     print(f"  account  {anchor['anchored_by']} (the gateway's)")

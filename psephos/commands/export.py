@@ -25,6 +25,7 @@ from psephos.helpers.options import add_database_options
 from psephos.helpers.progress import progress
 from serving.disk.files import writing_output
 from serving.text.bounded_json import parse_json
+from serving.text.plural import counted
 
 KINDS = ("blocks", "elections", "roll", "ballots", "anchors")
 EXAMPLES = ("psephos export validator-1 --only ballots --out ballots.jsonl",)
@@ -63,7 +64,7 @@ def run(options: argparse.Namespace) -> int:
             return 0
         except OSError as error:
             raise CommandError(f"{options.out or 'standard output'}: {error.strerror or error}") from None
-    print(f"wrote {count} lines for blocks {options.from_height} to {last}", file=sys.stderr)
+    print(f"wrote {counted(count, 'line')} for blocks {options.from_height} to {last}", file=sys.stderr)
     return 0
 
 

@@ -11,6 +11,7 @@ from chain.errors import CommandError
 from psephos.helpers.governance import add_member_options, members_after, read_change, show_votes, vote, voting_keys
 from psephos.helpers.nodeclient import NodeClient, find_node
 from psephos.helpers.output import Document, result
+from serving.text.plural import counted
 
 ELECTIONS_SHOWN = 10
 EXAMPLES = (
@@ -96,7 +97,7 @@ def _ids(elections: list[storage.Election]) -> str:
 def _show_gateways(node: NodeClient) -> Document:
     sets = node.ask("poa_getValidators")
     gateways = sets["gateways"]
-    print(f"{len(gateways)} gateways after height {int(sets['height'], 16)}")
+    print(f"{counted(len(gateways), 'gateway')} after height {int(sets['height'], 16)}")
     for address in gateways:
         print(f"  {node.name(address)}")
     return {"height": int(sets["height"], 16), "gateways": [node.named(address) for address in gateways]}

@@ -34,6 +34,7 @@ from psephos.helpers.offline import StoppedNode, open_stopped_node
 from psephos.helpers.options import add_database_options
 from psephos.helpers.output import add_json
 from psephos.helpers.progress import UpdateBar, progress
+from serving.text.plural import counted
 
 Document = dict[str, Any]
 
@@ -285,8 +286,8 @@ def _show_integrity(integrity: Document, console: Console) -> None:
     if integrity["holds"]:
         console.print(
             Text("✓", "green"),
-            f"{integrity['blocks']} blocks, {integrity['transactions']} transactions and "
-            f"{integrity['ballots']} ballots re-executed: "
+            f"{counted(integrity['blocks'], 'block')}, {counted(integrity['transactions'], 'transaction')} and "
+            f"{counted(integrity['ballots'], 'ballot')} re-executed: "
             f"{integrity['entries'] - integrity['entries_not_kept']} database entries match the results",
         )
     if integrity["states_from_height"]:

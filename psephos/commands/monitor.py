@@ -26,6 +26,7 @@ from serving.disk.files import write_atomically
 from serving.network.authorities import HTTPS
 from serving.network.fetching import fetch
 from serving.text.bounded_json import parse_json
+from serving.text.plural import counted
 
 PROOF_VALUES_MAX = 256  # a consistency proof has at most 65 hashes
 TIMEOUT_S = 20.0
@@ -113,7 +114,10 @@ def _check_log(client: httpx.Client, url: str, state: Path, options: argparse.Na
         return UNKNOWN
     _save(state, seen)
     before = "first check:" if last is None else f"grew from {last.size} to"
-    print(f"✓ {before} {seen.size} entries as of block {seen.block_number}, root {seen.root}", flush=True)
+    print(
+        f"✓ {before} {counted(seen.size, 'entry', 'entries')} as of block {seen.block_number}, root {seen.root}",
+        flush=True,
+    )
     document |= {"valid": True, "fault": None, "head": seen.document()}
     return HONEST
 

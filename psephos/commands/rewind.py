@@ -28,6 +28,7 @@ from psephos.helpers.rewinding import RewindResult, rewind_gateway
 from serving.disk.keyfiles import load_key
 from serving.monitoring.forks import Forks
 from serving.settings import load_settings
+from serving.text.plural import counted
 from serving.text.shell import shell_word
 
 EXAMPLES = ("psephos rewind data/gateway", "psephos rewind data/gateway --yes")
@@ -120,7 +121,9 @@ def _gateway(path: Path, options: argparse.Namespace) -> _Outcome:
     report = untold.completed(asyncio.run(rewind_gateway(config, apply=options.yes, keep=untold.keep)))
     _print_loss(report.loss)
     if report.loss.blocks:
-        print(f"To deliver again: {len(report.records)} ballots and anchors, and {report.calls} changes of elections.")
+        records = counted(len(report.records), "ballot or anchor", "ballots and anchors")
+        calls = counted(report.calls, "change of an election", "changes of elections")
+        print(f"To deliver again: {records}, and {calls}.")
     if report.elections:
         print(f"Elections with ballots in lost blocks: {', '.join(map(str, report.elections))}. {WARNING}")
     if report.missing:

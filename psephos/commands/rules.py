@@ -13,6 +13,7 @@ from psephos.helpers.governance import describe_upgrade, read_proposals, show_pr
 from psephos.helpers.nodeclient import NodeClient, find_node
 from psephos.helpers.options import add_key_options, add_node_options, same_network
 from psephos.helpers.output import Document, add_json, result
+from serving.text.plural import counted
 
 # By default, new rules take effect this many blocks after the proposal. That delay is a matter of seconds under load,
 # and of minutes on an idle network.
@@ -87,8 +88,8 @@ def _show(options: argparse.Namespace, node: NodeClient, network: _Network) -> D
     wanted = network.decided.version if network.decided else max(NEWEST, network.version)
     print(f"version {network.version} of the rules is in force")
     if network.decided:
-        left = max(network.decided.height - network.height, 0)
-        print(f"version {wanted} is decided, and takes effect at height {network.decided.height} (in {left} blocks)")
+        left = counted(max(network.decided.height - network.height, 0), "block")
+        print(f"version {wanted} is decided, and takes effect at height {network.decided.height} (in {left})")
     elif wanted > network.version:
         print(f"version {wanted} can be proposed: psephos rules propose{same_network(options)}")
     for address in network.validators:

@@ -19,6 +19,7 @@ from laboratory.workers import CORES, workers
 from psephos.helpers.output import add_json
 from psephos.helpers.progress import progress
 from serving.disk.files import write_atomically
+from serving.text.plural import counted
 
 OUT = Path("psephos-sim")
 SEEDS = 100
@@ -89,7 +90,7 @@ def _finish(out: Path, record: RunRecord) -> report.ReportDocument:
 
 def _play(plan: Plan, out: Path, console: Console, source: str | None = None) -> report.ReportDocument:
     folder.begin(out, plan, source)
-    console.print(f"sim: {plan.validators} validators, seed {plan.seed}, {plan.duration_s:g} s")
+    console.print(f"sim: {counted(plan.validators, 'validator')}, seed {plan.seed}, {plan.duration_s:g} s")
     if plan.faults:
         console.print("the plan orders:")
     for fault in plan.faults:
@@ -135,9 +136,9 @@ def _play_seeds(seeds: range, options: argparse.Namespace, console: Console) -> 
             simulated_ms += result.simulated_ms
             update(completed=done, description=f"{len(failed)} failed")
             if not console.is_terminal and done % PROGRESS_EVERY == 0:
-                console.print(f"{done} of {len(seeds)} seeds, {len(failed)} failed")
+                console.print(f"{done} of {counted(len(seeds), 'seed')}, {len(failed)} failed")
     console.print(
-        f"{len(seeds)} seeds in {time.monotonic() - began:.0f} s: {heights} heights, {acknowledged} ballots "
+        f"{counted(len(seeds), 'seed')} in {time.monotonic() - began:.0f} s: {heights} heights, {acknowledged} ballots "
         f"acknowledged, {simulated_ms / 3_600_000:.1f} simulated hours; {len(failed)} failed. The plans are in {out}"
     )
     failed.sort(key=lambda each: each.seed)

@@ -14,6 +14,7 @@ from psephos.helpers.governance import voting_keys
 from psephos.helpers.nodeclient import NodeClient, find_node
 from psephos.helpers.options import add_key_options, add_node_options
 from psephos.helpers.output import Document, add_json, result
+from serving.text.plural import counted
 
 ROUNDS = {
     Phase.COMMIT: "round 1 of 3, commitments",
@@ -141,7 +142,7 @@ def _vote(node: NodeClient, keys: Iterable[SigningKey], members: tuple[bytes, ..
         for name, values in node.send(key, "propose", members, threshold, contract=CONTRACT):
             if name == "Proposed":
                 voter = node.name("0x" + key.address.hex())
-                print(f"{voter} voted for {len(members)} trustees: {values[3]} of {values[4]} votes needed")
+                print(f"{voter} voted for {counted(len(members), 'trustee')}: {values[3]} of {values[4]} votes needed")
             elif name == "CeremonyBegun":
                 print(f"decided: ceremony {values[0]} has begun. `psephos trustees list` shows its progress")
                 return

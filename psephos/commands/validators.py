@@ -10,6 +10,7 @@ from psephos.helpers.governance import add_member_options, members_after, read_c
 from psephos.helpers.nodeclient import NodeClient, find_node
 from psephos.helpers.output import Document, result
 from psephos.helpers.quorum_check import check_quorum, find_absent
+from serving.text.plural import counted
 
 EXAMPLES = (
     "psephos validators list",
@@ -36,7 +37,7 @@ def run(options: argparse.Namespace) -> int:
 def describe_fault_tolerance(count: int) -> str:
     """Describe the quorum and the fault tolerance of a set of `count` validators."""
     return (
-        f"{count} validators, quorum {quorum(count)}: tolerates {crash_tolerance(count)} crashed and "
+        f"{counted(count, 'validator')}, quorum {quorum(count)}: tolerates {crash_tolerance(count)} crashed and "
         f"{tolerance(count)} Byzantine"
     )
 

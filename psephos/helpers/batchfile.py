@@ -15,6 +15,7 @@ from psephos.helpers.leaffile import LeafFile
 from psephos.helpers.progress import UpdateBar, progress
 from psephos.helpers.treefile import TreeFile, write_tree
 from serving.disk.files import writing_output
+from serving.text.plural import counted
 
 FORMATS = ("lines", "jsonl", "json", "csv")
 SHOWN_CHARS = 80
@@ -93,7 +94,9 @@ def build_tree(options: argparse.Namespace, how: trees.Algorithm) -> Batch:
             tree.unlink()
         raise CommandError(f"{options.file} holds no leaves")
     print(taken, file=sys.stderr)
-    note = f"{size} leaves, {how.name}" + (f"; tree in {tree}" if how.safe else f", unsafe: {how.weakness}")
+    note = f"{counted(size, 'leaf', 'leaves')}, {how.name}" + (
+        f"; tree in {tree}" if how.safe else f", unsafe: {how.weakness}"
+    )
     print(note, file=sys.stderr)
     if taken.first_empty is not None:
         print(f"warning: a leaf has no text; the first such leaf has index {taken.first_empty}", file=sys.stderr)
@@ -139,7 +142,7 @@ def _short(leaf: bytes) -> str:
 def _warn_of_duplicates(tree: TreeFile) -> None:
     count, first = tree.count_duplicates()
     if count:
-        are = "1 leaf is" if count == 1 else f"{count} leaves are"
+        are = counted(count, "leaf is", "leaves are")
         print(f"warning: {are} the same as an earlier leaf; the first duplicate has index {first}", file=sys.stderr)
 
 

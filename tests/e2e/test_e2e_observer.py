@@ -24,7 +24,7 @@ def test_a_stopped_observer_hands_on_and_an_unknown_one_says_so(cluster: Cluster
     )
     cluster.call(OBSERVER, "eth_sendRawTransaction", data(second.raw))  # gossip never carries this one
     table.stop(["observer"])
-    assert "1 transactions that are not final" in cluster.verb("logs", "observer")
+    assert "1 transaction that is not final" in cluster.verb("logs", "observer")
     cluster.call(1, "eth_sendRawTransaction", data(first.raw))
     until(lambda: cluster.call(1, "eth_getTransactionReceipt", data(second.hash)) is not None, 30, "both are final")
 

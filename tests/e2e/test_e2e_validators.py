@@ -235,4 +235,4 @@ def test_override_resumes_the_chain_after_permanent_quorum_loss(cluster: Cluster
     restart(cluster, 1)
     advances(cluster, 1, 1)
     shown = cluster.verb("validators", "list")
-    assert "1 validators, quorum 1" in shown
+    assert "1 validator, quorum 1" in shown

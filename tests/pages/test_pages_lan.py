@@ -130,7 +130,7 @@ def test_election_pages_pass_the_accessibility_check_at_every_step(
 
 def test_node_serves_its_own_status_page(lan: Cluster, open_page: OpenPage) -> None:
     page = open_page(lan.rpc_url(1), viewport=PHONE, color_scheme="dark", bypass_csp=True)
-    expect(page.get_by_text("This node is running. From here, 1 of 1 validators can be reached.")).to_be_visible()
+    expect(page.get_by_text("This node is running. From here, 1 of 1 validator can be reached.")).to_be_visible()
     assert page.evaluate("document.documentElement.scrollWidth") <= PHONE["width"]
 
     def still(route: Route) -> None:

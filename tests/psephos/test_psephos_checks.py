@@ -265,12 +265,12 @@ class TestMerkle:
     ) -> None:
         path = tmp_path / "serials.csv"
         path.write_text("SN-1\nSN-2\n")
-        for typed, size in (("n\n", 2), ("what\ny\n", 1)):
+        for typed, size in (("n\n", "2 leaves"), ("what\ny\n", "1 leaf")):
             terminal = io.StringIO(typed)
             terminal.isatty = lambda: True  # type: ignore[method-assign]
             monkeypatch.setattr("sys.stdin", terminal)
             assert main(["merkle", "build", str(path)]) == 0
-            assert f"{size} leaves" in capsys.readouterr().err
+            assert size in capsys.readouterr().err
 
     def test_a_tree_of_another_version_is_named_once(self, tmp_path: Path) -> None:
         path = tmp_path / "a.tree"

@@ -51,6 +51,7 @@ from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
 from psephos.helpers.output import Document, add_json, printable, result
 from psephos.helpers.progress import progress
 from serving.disk.files import rename
+from serving.text.plural import counted
 
 PROVEN_WITHIN_S = 30.0
 POLL_INTERVAL_S = 0.2
@@ -229,7 +230,7 @@ class _Clerk:
             await self._send("add", [], lambda: roll.election.is_frozen, freeze=True)
         missing = await self._show_missing() if options.missing else None
         require_equal(self._table, roll.weights, self._path)
-        size = f"{len(roll.weights):,} voters with the weight {sum(roll.weights.values()):,}"
+        size = f"{counted(len(roll.weights), 'voter')} with the weight {sum(roll.weights.values()):,}"
         print(f"✓ the {'frozen ' * roll.election.is_frozen}roll equals {self._path}: {size}")
         totals = {"voters": len(roll.weights), "weight": sum(roll.weights.values())}
         return {"valid": True, **totals, "frozen": roll.election.is_frozen, "missing": missing}
@@ -388,7 +389,8 @@ class _Clerk:
         if is_new:
             rename(self._unchecked, out)
         self._save(slips)
-        print(f"✓ {out} holds {len(slips):,} slips{'' if is_new else ' already. To add voters, name a new file'}.")
+        advice = "" if is_new else " already. To add voters, name a new file"
+        print(f"✓ {out} holds {counted(len(slips), 'slip')}{advice}.")
         may = "cast or replace" if roll.election.definition.revote else "cast"
         print(f"  Whoever has a code can {may} its ballot. Hand the slips out, then destroy the file.")
         weights = Counter(roll.weights.values())

@@ -15,6 +15,7 @@ from psephos.commands.election.times import WHEN, date_text, parse_time
 from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
 from psephos.helpers.options import add_data_dir, same_network
 from psephos.helpers.output import printable
+from serving.text.plural import counted
 
 _TYPES = {method: type_ for type_, methods in rules(NEWEST).methods.items() for method in methods if method}
 FILE_BYTES_MAX = 1 << 20
@@ -83,7 +84,7 @@ def run(options: argparse.Namespace) -> int:
     if made["kinds"] == "secret" and made["encryption"] is None:
         print("  It takes ballots once the trustees have made their key: `psephos trustees list` shows their progress.")
     if made["kinds"] == "secret" and made["ballots_min"] < FEW_BALLOTS:
-        print(f"  The tally can be decrypted with as few as {made['ballots_min']} ballots.")
+        print(f"  The tally can be decrypted with as few as {counted(made['ballots_min'], 'ballot')}.")
         print("  Such a small tally may reveal individual votes: see --ballots-min")
     return 0
 

@@ -31,6 +31,7 @@ from psephos.helpers.output import printable
 from psephos.helpers.progress import progress
 from serving.disk.files import appending
 from serving.http.hosts import LOCAL, is_address
+from serving.text.plural import counted
 
 Compose = Callable[[Letter], EmailMessage]
 
@@ -266,7 +267,7 @@ def _show(letters: Sequence[Letter], compose: Compose) -> bool:
     for message in map(compose, good[:1]):
         head = [f"{name}: {message[name]}" for name in ("From", "To", "Subject")]
         print("\n".join([*head, "", *message.get_content().splitlines(), ""]))
-    print(f"Nothing was sent. There are messages for {len(good):,} voters.")
+    print(f"Nothing was sent. There are messages for {counted(len(good), 'voter')}.")
     return len(good) == len(letters)
 
 
@@ -303,7 +304,8 @@ def _send(server: MailServer, letters: Sequence[Letter], compose: Compose, notes
                 continue
             except OSError as error:  # before ValueError, since a bad certificate is that too
                 raise CommandError(
-                    f"the mail server failed after {sent:,} of {len(due):,} messages ({printable(describe(error))}). "
+                    f"the mail server failed after {sent:,} of {counted(len(due), 'message')} "
+                    f"({printable(describe(error))}). "
                     "Check --smtp, --from and the password, and repeat the command: it goes on where it was"
                 ) from None
             except ValueError as error:

@@ -19,6 +19,7 @@ from psephos.helpers.follow import add_source_options
 from psephos.helpers.gatewayclient import GatewayClient, GatewayError, add_gateway_options, find_gateway
 from psephos.helpers.options import add_data_dir
 from psephos.helpers.output import add_json, printable
+from serving.text.plural import counted
 
 Response = dict[str, Any]
 
@@ -124,7 +125,8 @@ def _heading(election: Response) -> Iterator[str]:
         yield f"Delivered    {election['delivered_after_end']:,} of the ballots after the end"
     yield f"Fingerprint  {election['fingerprint'] or 'none yet: the trustees are making their key'}"
     if roll := election["roll"]:
-        yield f"Roll         {roll['voters']:,} voters with the weight {roll['weight']:,}{', frozen' * roll['frozen']}"
+        voters = counted(roll["voters"], "voter")
+        yield f"Roll         {voters} with the weight {roll['weight']:,}{', frozen' * roll['frozen']}"
 
 
 def _show(election: Response) -> Iterator[str]:
@@ -163,7 +165,7 @@ def _sheet(election: Response, result: Response) -> Iterator[str]:
     if election["kinds"] == "secret":
         names = ", ".join(election.get("trustee_names", ())) or election["trustees"]
         yield f"Trustees     {election['trustees_needed']} of {names}"
-    yield f"Voted        {result['total']:,} voters with the weight {result['total_weight']:,}"
+    yield f"Voted        {counted(result['total'], 'voter')} with the weight {result['total_weight']:,}"
     if result["quorum_met"] is not None:
         yield f"Quorum       {election['quorum']} of the roll's weight: {'met' if result['quorum_met'] else 'NOT met'}"
     if election["roll"]:

@@ -36,6 +36,7 @@ from psephos.commands.election.working import rows_beside_options, rule_lines, s
 from psephos.helpers.output import add_json, printable
 from psephos.helpers.progress import progress
 from psephos.helpers.trust import add_trust_options, trusted_domain
+from serving.text.plural import counted
 
 VALID = 0
 FALSE = 1
@@ -184,11 +185,14 @@ def _report_record(checked: CheckedRecord, tracker: str | None, *, is_trusted: b
         report.missing.append(missing)
     elif facts.stored.is_shuffled and facts.trustees is not None:
         report.shown.append(
-            f"The count is proven: {facts.trustees.threshold} trustees have shuffled the ballots, and as many have "
-            "decrypted them, with valid proofs. The trustees have attested exactly this count."
+            f"The count is proven: {counted(facts.trustees.threshold, 'trustee has', 'trustees have')} shuffled the "
+            "ballots, and as many have decrypted them, with valid proofs. "
+            "The trustees have attested exactly this count."
         )
     elif facts.stored.is_secret:
-        report.shown.append(f"The decryption is proven: both proofs of {len(facts.decryptions)} trustees hold.")
+        report.shown.append(
+            f"The decryption is proven: both proofs of {counted(len(facts.decryptions), 'trustee')} hold."
+        )
     if facts.sums.sealed_voters:
         report.notes.append(f"{facts.sums.sealed_voters} of the ballots are sealed: they are kept, and never counted.")
     if not is_trusted:
@@ -198,8 +202,9 @@ def _report_record(checked: CheckedRecord, tracker: str | None, *, is_trusted: b
     if definition.roll:
         frozen = "is final" if facts.is_closed or Flag.FROZEN in facts.stored.flags else "is not frozen"
         report.notes.append(
-            f"The roll has {facts.roll.voters} voters of weight {facts.roll.weight}, and {frozen}; it had "
-            f"{facts.roll.changes} changes after the opening. Only the organiser can tell if it is the right one."
+            f"The roll has {counted(facts.roll.voters, 'voter')} of weight {facts.roll.weight}, and {frozen}; it had "
+            f"{counted(facts.roll.changes, 'change')} after the opening. Only the organiser can tell if it is the "
+            "right one."
         )
     else:
         report.notes.append("The election has no roll, so no check can show who was entitled to vote.")
@@ -301,10 +306,11 @@ def _report_archive(audited: AuditResult, tracker: str | None) -> _Findings:
 def _report_ballots(report: _Findings, box: BallotBox, tracker: str | None, *, is_last: bool) -> None:
     """`is_last` says whether no more ballots can come."""
     ballots = len(box.trackers)
-    counted = len(box.voters)
-    report.about |= {"ballots": ballots, "counted": counted}
-    again = f", and {ballots - counted} of them were replaced by later ones" if ballots > counted else ""
-    report.shown.append(f"All {ballots} ballots are valid{again}. The sums are those of the {counted} that count.")
+    voters = len(box.voters)
+    report.about |= {"ballots": ballots, "counted": voters}
+    again = f", and later ones replaced {ballots - voters} of them" if ballots > voters else ""
+    valid = "The only ballot is valid" if ballots == 1 else f"All {ballots} ballots are valid"
+    report.shown.append(f"{valid}{again}. The sums are those of the {counted(voters, 'that counts', 'that count')}.")
     if tracker is None:
         return
     counts = box.trackers.get(tracker)
@@ -372,7 +378,7 @@ def _print_text(report: _Findings) -> None:
         quorum = {None: "", True: "; the quorum is met", False: "; the quorum is not met, so nobody is elected"}[
             result.quorum_met
         ]
-        say(f"  {result.total:,} voters of weight {result.total_weight:,}{quorum}")
+        say(f"  {counted(result.total, 'voter')} of weight {result.total_weight:,}{quorum}")
     for sign, style, lines in (("✓", "green", report.shown), ("?", "yellow", report.missing), ("·", "", report.notes)):
         for line in lines:
             say(f"{sign} {line}", style)

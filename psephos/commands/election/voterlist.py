@@ -10,6 +10,7 @@ from chain.contracts.elections.roll import WEIGHT_MAX
 from chain.errors import as_command_error
 from psephos.commands.election.votertable import SLIP_COLUMNS, TABLE_COLUMNS, Row, csv_lines, delimiter_of, read_text
 from psephos.helpers.output import printable
+from serving.text.plural import counted
 
 SHOWN_MAX = 50
 _HEADING = re.compile(
@@ -161,7 +162,7 @@ def _typed_lines(text: str, skipped: int) -> Iterator[tuple[int, list[str]]]:
 def voter_lines(listed: VoterList) -> Iterator[str]:
     """The list as it was understood: its totals, a table of the first voters, and the first warnings."""
     voters, warnings = listed
-    yield f"Read {len(voters):,} voters with the weight {sum(int(row['weight']) for row in voters):,}:"
+    yield f"Read {counted(len(voters), 'voter')} with the weight {sum(int(row['weight']) for row in voters):,}:"
     rows = [list(voters[0]), *(list(row.values()) for row in voters[:SHOWN_MAX])]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     yield from (printable("  " + "  ".join(map(str.ljust, row, widths)).rstrip()) for row in rows)
