@@ -273,7 +273,8 @@ async def test_the_guides_first_program_works(tmp_path: Path, capsys: pytest.Cap
     key, entry = key_for("vote", "read")
     async with two_sites(tmp_path) as (_, site, _):
         await site.start(api_keys=[entry], limits={"wait_s": 30})
-        await asyncio.to_thread(exec, code.replace('["http://127.0.0.1:8000"]', f'["{site.api.url}"], api_key=key'), {"key": key})
+        code = code.replace('["http://127.0.0.1:8000"]', f'["{site.api.url}"], api_key=key')
+        await asyncio.to_thread(exec, code, {"key": key})
     assert capsys.readouterr().out == "confirmed 1\n"
 
 
