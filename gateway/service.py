@@ -113,7 +113,7 @@ class Gateway:
         )
         self.membership = Membership(self.pool, self.follower, self.chain, state, self.sender)
         self.outbox = Outbox(journal, self.sender, self.chain, config.limits)
-        self.outbox.register(CallKind(self.chain, lambda: self.elections.rules))
+        self.outbox.register(CallKind(self.chain, lambda: self.elections.rules, self.address))
         self.callbacks = Callbacks(config.callbacks, lambda: not self.pool.verdict.may_confirm())
         self.publications = Publications(config.publications, self.domain)
         self.anchors = AnchorService(
@@ -135,7 +135,7 @@ class Gateway:
         self.counts = Counts(self.pool, self.follower, self.chain, self.count_memory)
         self.ballots = self.outbox.register(BallotKind(self.chain, self.elections, self.membership, config.batch))
         self.overload = Overload(lambda: self.waits.decide_on_hurry())
-        self.concerns = Concerns(self.pool, self.follower, self.membership, self.overload, self.endings)
+        self.concerns = Concerns(self.pool, self.follower, self.membership, self.overload, self.endings, self.elections)
         self.diagnosis = Diagnosis(self.pool, self.follower, self.sender, self.outbox.delivery, journal)
         self.health = Health(self.pool, journal, self.sender, self.outbox.delivery, self.overload, self.diagnosis)
         self.waits: Waits = Waits(config.limits, self.pool, journal, self.outbox, self.overload, self.health)

@@ -143,8 +143,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            an election waits for gateway {{ $labels.gateway }}: bring it back with its journal within
-            {{ $value | humanizeDuration }}. Removing it gives up its votes, and the result still says complete
+            an election waits for gateway {{ $labels.gateway }}: bring it back with its journal, or restore the quorum,
+            within {{ $value | humanizeDuration }}. Removing it gives up its votes, and the result still says complete
       # A gateway that comes back too late rejects its votes before it is first scraped, so `increase` alone would miss them.
       - alert: PsephosVotesMissedTheEnd
         expr: >-

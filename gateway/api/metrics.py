@@ -56,7 +56,7 @@ REJECTED = Metric(
 DELIVERY_LEFT = Metric(
     "psephos_gateway_delivery_left_seconds",
     "gauge",
-    "Time left to bring back another gateway; present only while an election has waited unusually long for it.",
+    "Time left for this or another gateway to deliver; present only while an election has waited unusually long.",
     ("gateway",),
 )
 

@@ -15,7 +15,6 @@ from chain.election.state import ElectionState
 from chain.rules import NEWEST, rules
 from chain.transaction import TRANSACTION_BYTES_MAX
 from gateway.config import BatchConfig
-from gateway.elections.calls import placeholder
 from gateway.elections.contents import KIND_CHOICE, completed
 from gateway.elections.registry import Elections
 from gateway.elections.secret_pace import SecretPace
@@ -31,8 +30,10 @@ from light.checking.records import (
     Ballot,
     Location,
     Refusal,
+    call_gas,
     cast_batch,
     cast_batch_gas,
+    placeholder_call,
     same_ballot,
     unpack_ballots,
 )
@@ -326,7 +327,8 @@ class BallotKind(Kind[Ballot]):
         ballots = [entry.record for entry in entries]
         election = self._elections.known(id_)
         if election is None or not {ballot.kind for ballot in ballots}.issubset(self._sendable(election, entries[0])):
-            return placeholder(id_, entries)
+            call = placeholder_call(id_)
+            return PendingTransaction(call.to, call.data, call_gas(call.data), entries)
         calldata = cast_batch(id_, [ballot.packed() for ballot in ballots])
         gas = cast_batch_gas(calldata, len(entries), election.stored, self._elections.rules)
         return PendingTransaction(ELECTIONS, calldata, gas, entries)

@@ -5,30 +5,45 @@ backdate. Ballots that gateways had accepted before the request would then be to
 But no block is older than its parent. So a `close` is journaled at once, as `closeAt` with the second of the request,
 and is held until a final block has reached that second. Whichever block then includes it cannot be any earlier.
 
-An idle chain makes few blocks, so a `placeholder` is sent meanwhile. The `close` itself gets a nonce only when it is
+That second may be far away: this gateway's clock was ahead, or the validators' clocks were set back. So the `close` is
+also released once the head is as new as the blocks that most validators would have made well after the request. No
+timer may release it: after an outage, the head is old, and a Byzantine proposer could end the grace in the past.
+
+Example: the head is dated 12:00:00, and all clocks are set back to 11:00. A `close` is requested for 12:00:03, which no
+block will reach for an hour. Ten seconds later, the validators' pending blocks still say 12:00:00, so it is sent.
+
+An idle chain makes few blocks, so empty transfers are sent meanwhile. The `close` itself gets a nonce only when it is
 sent, and so delays no ballot. Since the second is part of the record, it survives restarts and rewinds.
 """
 
 import hashlib
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
-from typing import Any
 
 from chain.block import Header
-from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections.storage import Flag, read_election
 from chain.rules import Rules
 from gateway.outbox.entry import FOREVER_S, Entry
 from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue
 from gateway.outbox.queries import ASK_AGAIN_S
-from gateway.outbox.sender import Included, PendingTransaction
+from gateway.outbox.sender import Included, PendingTransaction, empty_transfer
 from gateway.outbox.steps import Enqueue, Later, Settle, Step
 from light.checking.records import ELECTIONS_ABI, CallRecord, Location, Refusal, call_gas, election_call
 from light.following.follower import CLOCK_SKEW_S_MAX
 from light.reading.definitions import ProvenSlots
 from light.reading.reads import ChainReader
+from serving.process.clock import since_boot_s
 
 CHANGES = ("changeRoll", "extend", "close", "closeAt", "cancel")  # an organiser's calls for an existing election
+
+
+@dataclass(slots=True)
+class _Hold:
+    """A `close` waits for a block of the Unix time `until`. It was requested by `requested_s` (of `since_boot_s`)."""
+
+    until: float
+    requested_s: float
 
 
 class CallKind(Kind[CallRecord]):
@@ -38,13 +53,14 @@ class CallKind(Kind[CallRecord]):
     record_type = CallRecord
     is_barrier = True
 
-    def __init__(self, chain: ChainReader, rules: Callable[[], Rules]) -> None:
-        """`rules` returns the newest rules that are known to be in force."""
+    def __init__(self, chain: ChainReader, rules: Callable[[], Rules], address: bytes) -> None:
+        """`rules` returns the newest rules that are known to be in force. `address` is this gateway's account."""
         super().__init__()
         self._chain = chain
         self._rules = rules
+        self._address = address
         self._closing: dict[int | None, Entry[CallRecord]] = {}  # by election: the `close` that is held or in flight
-        self._targets_s: dict[Entry[CallRecord], int] = {}  # for each of these, the block time that it waits for
+        self._holds: dict[Entry[CallRecord], _Hold] = {}  # for each of these
         # The calls that were pending at the start, so that an earlier process may have sent them.
         self._recovered: set[Entry[CallRecord]] = set()
 
@@ -85,33 +101,33 @@ class CallKind(Kind[CallRecord]):
         if (id_ := election_of(call, "closeAt")) is not None:
             self._closing[id_] = entry
             if self._is_held(entry):
-                return placeholder(id_, entries)
+                return empty_transfer(self._address, entries)
             if not self._rules().close_ahead_s_max:  # version 1 has no `closeAt`, but by now `close` does the same
                 call = election_call("close", id_)
         return PendingTransaction(call.to, call.data, call_gas(call.data), entries)
 
     def _is_held(self, close: Entry[CallRecord]) -> bool:
-        """Whether no final block has reached the second in which a `closeAt` was requested.
+        """Whether a `closeAt` must still wait for a newer block. See the module's docstring.
 
-        During an outage, nothing corrects this gateway's clock, so that second may lie years ahead. The request cannot
-        have come later than now. So the wait is cut to the tolerated skew, by the clocks of most validators.
+        A gateway's clock may be CLOCK_SKEW_S_MAX ahead of the validators'. So only what they say that much later covers
+        all ballots from before the request. It is remembered: on a slow link, their newest word is always ahead of the
+        head.
         """
-        if close not in self._targets_s:
-            self._targets_s[close] = int.from_bytes(close.record.data[36:68], "big")
-        ahead_s = self._chain.seconds_until(self._targets_s[close])
-        self._targets_s[close] -= int(max(ahead_s - CLOCK_SKEW_S_MAX, 0))
-        return self._chain.head.timestamp < self._targets_s[close]
+        if close not in self._holds:
+            self._holds[close] = _Hold(int.from_bytes(close.record.data[36:68], "big"), since_boot_s())
+        hold = self._holds[close]
+        hold.until = min(hold.until, self._chain.pending_timestamp(hold.requested_s + CLOCK_SKEW_S_MAX))
+        return self._chain.head.timestamp < hold.until
 
     def settle(self, included: Included) -> list[Step]:
         (entry,) = included.pending.entries
-        id_ = election_of(entry.record, "closeAt")
-        if id_ is not None and included.pending.data == placeholder(id_, []).data:
+        if entry in self._holds and not included.pending.data:  # an empty transfer went in its place
             return [Enqueue([entry], ASK_AGAIN_S if self._is_held(entry) else None)]
         return super().settle(included)
 
     def on_ended(self, entries: Sequence[Entry[CallRecord]]) -> None:
         for entry in entries:
-            if self._targets_s.pop(entry, None) is not None:
+            if self._holds.pop(entry, None) is not None:
                 del self._closing[election_of(entry.record, "closeAt")]
 
     async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> list[Step]:
@@ -124,15 +140,6 @@ class CallKind(Kind[CallRecord]):
         if entry in self._recovered and await self.queries.ask(is_done):
             return [Settle([entry], Location(header.number, header.hash, bytes(32)), "repeated")]
         return self.on_refused(entry, refusal)
-
-
-def placeholder(id_: int, entries: list[Entry[Any]]) -> PendingTransaction:
-    """A transaction that causes a block, in the place of an election's `entries` that cannot be sent yet.
-
-    It always fails, and so changes nothing: no election is `delivering` with an end of 0.
-    """
-    calldata = election_call("delivered", id_, 0).data
-    return PendingTransaction(ELECTIONS, calldata, call_gas(calldata), entries)
 
 
 async def _queue_after(close: Entry[CallRecord], later: Entry[CallRecord]) -> list[Step]:

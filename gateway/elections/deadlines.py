@@ -1,11 +1,12 @@
 """Warns operators before an election's grace period ends, while they can still bring a gateway back.
 
 A gateway that is down cannot raise an alarm. So it names its deadlines when it stops, and the other gateways report it
-while an election waits for it. Nothing here asks a validator.
+while an election waits for it. A gateway that runs but cannot deliver reports itself. That goes by the clock, since
+without a quorum no block shows the end. Nothing here asks a validator.
 """
 
 import heapq
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from chain.contracts.elections.storage import Election
@@ -23,6 +24,7 @@ class OverdueGateway(NamedTuple):
     deadline: int
     election: int
     address: str  # 0x-hex
+    is_own: bool = False  # whether it is the gateway that reports this
 
     def left_s(self, now_s: float) -> int:
         """The seconds from the Unix time `now_s` to the deadline; 0 once it has passed."""
@@ -30,28 +32,45 @@ class OverdueGateway(NamedTuple):
 
     def condition(self, now_s: float) -> Condition:
         """The warning at the Unix time `now_s`."""
-        message = (
-            f"election {self.election} waits for gateway {self.address}: bring it back with its journal within "
-            f"{self.left_s(now_s)} s, by {format_time(self.deadline)}, or the result will say that votes may be "
-            "missing. Removing the gateway gives up its votes, and the result still says `complete`"
-        )
+        in_time = f"within {self.left_s(now_s)} s, by {format_time(self.deadline)}"
+        if self.is_own:
+            message = (
+                f"election {self.election} has ended, and this gateway has not finished its delivery: restore the "
+                f"quorum, or what else holds this gateway up, {in_time}. After that, its pending votes are rejected"
+            )
+        else:
+            message = (
+                f"election {self.election} waits for gateway {self.address}: bring it back with its journal {in_time}, "
+                "or the result will say that votes may be missing. Removing the gateway gives up its votes, and the "
+                "result still says `complete`"
+            )
         return Condition(Code.DELIVERY_OVERDUE, message, f"from {self.address}")
 
 
 def find_overdue(awaited: Mapping[int, Awaited], own: bytes, now_s: float, usual_s: float) -> list[OverdueGateway]:
-    """The gateways but `own` for which an election has waited unusually long at the Unix time `now_s`.
-
-    That is `usual_s` seconds after the end of voting, or half of a grace that would otherwise leave no time to act.
-    """
+    """The gateways but `own` for which an election has waited unusually long at the Unix time `now_s`."""
     urgent: dict[bytes, OverdueGateway] = {}
     for waiting in awaited.values():
         election = waiting.election
-        if election.closes_at + min(usual_s, election.delivery_grace_s / 2) <= now_s < _deadline(election):
+        if _is_overdue(election, now_s, usual_s):
             for address in waiting.gateways:
                 found = OverdueGateway(_deadline(election), election.id, "0x" + address.hex())
                 urgent[address] = min(found, urgent.get(address, found))
     urgent.pop(own, None)
     return heapq.nsmallest(NAMED_MAX, urgent.values())
+
+
+def find_own_overdue(undelivered: Iterable[Election], own: bytes, now_s: float, usual_s: float) -> list[OverdueGateway]:
+    """The gateway `own`, if one of the elections whose delivery it has not finished has waited unusually long."""
+    overdue = (election for election in undelivered if _is_overdue(election, now_s, usual_s))
+    found = (OverdueGateway(_deadline(election), election.id, "0x" + own.hex(), is_own=True) for election in overdue)
+    return heapq.nsmallest(1, found)
+
+
+def _is_overdue(election: Election, now_s: float, usual_s: float) -> bool:
+    """True from `usual_s` seconds after the end of voting until the deadline, but for at least half of the grace."""
+    overdue_at = election.closes_at + min(usual_s, election.delivery_grace_s / 2)
+    return bool(election.closes_at) and overdue_at <= now_s < _deadline(election)
 
 
 def describe_pending(records_count: int, ballots: Mapping[int, int], elections: Elections) -> str:

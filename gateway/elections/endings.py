@@ -128,6 +128,15 @@ class Endings:
         if election.id not in self._state.ends:
             self._expect(election.id, election.closes_at)
 
+    def unreported(self) -> list[int]:
+        """The elections whose end has come by the clock, and for which this gateway may still have to say `delivered`.
+
+        Unlike `awaited`, this needs no block that shows the end.
+        """
+        return [
+            id_ for id_, call in self._due.items() if id_ not in self.awaited or (call is not None and call.pending)
+        ]
+
     async def _read_news(self) -> None:
         state = self._state
         height = self._follower.head.header.number

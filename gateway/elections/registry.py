@@ -8,7 +8,7 @@ import math
 import time
 from dataclasses import replace
 from functools import lru_cache, partial
-from typing import NamedTuple, get_args
+from typing import NamedTuple, cast, get_args
 
 from chain.contracts.elections import storage
 from chain.election.definition import Definition, InvalidDefinition, uuid_of, write_definition
@@ -140,6 +140,10 @@ class Elections:
     def pending_ballots(self, id_: int) -> int:
         """The number of an election's ballots that this gateway has accepted, and that are not final yet."""
         return self._outbox.kind(Ballot).pending_in(id_)
+
+    def with_pending_ballots(self) -> set[int]:
+        """The ids of the elections that have `pending_ballots`."""
+        return cast("set[int]", set(self._outbox.kind(Ballot).pending_counts))  # a ballot's group is its election
 
     def known(self, id_: int) -> ProvenElection | None:
         """The election as it was last read from the chain, however long ago; None if it was not."""

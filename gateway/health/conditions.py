@@ -2,10 +2,14 @@
 
 import asyncio
 from collections import Counter
+from collections.abc import Iterator
 
-from gateway.elections.deadlines import OverdueGateway, find_overdue
+from chain.contracts.elections.storage import Election
+from chain.election.state import ElectionState
+from gateway.elections.deadlines import OverdueGateway, find_overdue, find_own_overdue
 from gateway.elections.endings import Endings
 from gateway.elections.overdue import OVERDUE_S
+from gateway.elections.registry import Elections
 from gateway.outbox.membership import Membership
 from light.following.follower import Follower
 from light.following.pool import Pool
@@ -24,13 +28,20 @@ class Concerns:
     """The `conditions` of `/ready`."""
 
     def __init__(
-        self, pool: Pool, follower: Follower, membership: Membership, overload: Overload, endings: Endings
+        self,
+        pool: Pool,
+        follower: Follower,
+        membership: Membership,
+        overload: Overload,
+        endings: Endings,
+        elections: Elections,
     ) -> None:
         self._overload = overload
         self._pool = pool
         self._follower = follower
         self._membership = membership
         self._endings = endings
+        self._elections = elections
         self.overdue_gateways: list[OverdueGateway] = []  # as of the last interval, so that `/ready` stays cheap
 
     def conditions(self) -> list[Condition]:
@@ -62,12 +73,24 @@ class Concerns:
                 found.append(Condition(Code.VALIDATOR_LISTED_TWICE, message, f"0x{address.hex()}"))
         return found + [gateway.condition(self._follower.now_s()) for gateway in self.overdue_gateways]
 
+    def _undelivered(self) -> Iterator[Election]:
+        """The elections for which this gateway has pending ballots, or owes its `delivered`, as it last read them."""
+        with_ballots = self._elections.with_pending_ballots()
+        for id_ in with_ballots.union(self._endings.unreported()):
+            election = self._elections.known(id_)
+            if election is None or election.state > ElectionState.DELIVERING:
+                continue
+            if id_ in with_ballots or self._membership.allows(election.definition.registrars):
+                yield election.stored
+
     async def run(self) -> None:
         """Look for overdue gateways, and log the conditions, until cancelled."""
         condition_log = ConditionLog()
         while True:
             now_s = self._follower.now_s()
             usual_s = OVERDUE_S + 2 * self._pool.block_time_s  # one block shows the end, and another has `delivered`
-            self.overdue_gateways = find_overdue(self._endings.awaited, self._membership.address, now_s, usual_s)
+            own = self._membership.address
+            self.overdue_gateways = find_own_overdue(self._undelivered(), own, now_s, usual_s)
+            self.overdue_gateways += find_overdue(self._endings.awaited, own, now_s, usual_s)
             condition_log.update(self.conditions())
             await asyncio.sleep(INTERVAL_S)

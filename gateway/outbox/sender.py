@@ -61,6 +61,11 @@ class PendingTransaction:
     attempts: int = 0
 
 
+def empty_transfer(address: bytes, entries: Iterable[Entry[Any]] = ()) -> PendingTransaction:
+    """A transfer of nothing from the account `address` to itself. It only takes a nonce, and causes a block."""
+    return PendingTransaction(address, b"", 21_000, list(entries))
+
+
 @dataclass(slots=True)
 class Included:
     """A transaction that was found in a verified final block, as it was before and after signing."""
@@ -433,7 +438,7 @@ class Sender:
     def _fill_holes(self) -> None:
         """Send an empty transfer to this account for each unused nonce, because a gap blocks later transactions."""
         while self._holes:
-            self.submit(PendingTransaction(self._key.address, b"", 21_000))
+            self.submit(empty_transfer(self._key.address))
 
     async def _push(self, validator: Validator) -> None:
         """Send and resend all in-flight transactions to one validator, until cancelled."""

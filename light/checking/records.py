@@ -219,6 +219,15 @@ def election_call(name: str, *arguments: object) -> CallRecord:
     return CallRecord(ELECTIONS, ELECTIONS_ABI.encode_call(name, *arguments))
 
 
+def placeholder_call(election: int) -> CallRecord:
+    """The call that a gateway sends in the place of ballots whose election it has not found yet.
+
+    It always fails, and so changes nothing: no election is `delivering` with an end of 0. Gateways before release 2.0
+    also sent it while they held a `close`.
+    """
+    return election_call("delivered", election, 0)
+
+
 def create_call(election: int, definition: Definition) -> CallRecord:
     """The call that creates an election. Raises InvalidDefinition."""
     return election_call("create", election, write_definition(definition))

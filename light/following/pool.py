@@ -62,6 +62,7 @@ from light.following.verdict import ALL_BLOCKS, FinalityVerdict
 from merkle.errors import InvalidProof
 from serving.admission.reads import is_for_reader
 from serving.network.link_estimate import SLOWEST_ROUND_TRIP_S
+from serving.process.clock import since_boot_s
 from serving.process.tasks import cancel_and_wait, spawn, wait_at_most
 from serving.settings import BLOCK_TIME_S_MAX
 
@@ -72,6 +73,7 @@ Ask = Callable[["Validator"], Coroutine[Any, Any, T]]
 
 LAG_S_MAX = 2.0  # a validator counts as behind if it lacks a block that was verified this long ago
 CLOCK_INTERVAL_S = 10.0  # how often each validator's clock is read
+_ANY_OFFSET_S = -math.inf, math.inf  # of a clock that has not been read
 SLOW_MS = 1_000.0
 REVERTED = 3  # the JSON-RPC error code for a reverted contract call
 _PRUNED = "historical state"  # how the error for a deleted state begins, as in geth
@@ -134,6 +136,30 @@ class AllFailed(NoValidator):
         self.errors = list(errors.values())
 
 
+@dataclass(frozen=True, slots=True)
+class ClockReading:
+    """The Unix `timestamp` of the block that a validator would have made between two moments of `since_boot_s`.
+
+    The timestamp is rounded down, and was taken at some moment between request and response. So it gives a range,
+    and a delayed response only widens that range: time in transit is never mistaken for a wrong clock.
+    """
+
+    timestamp: int
+    asked_s: float
+    received_s: float
+    received_at: float  # the same moment by the local wall clock
+
+    @property
+    def offsets_s(self) -> tuple[float, float]:
+        """The least and the most that the validator's Unix time can be ahead of `since_boot_s`."""
+        return self.timestamp - self.received_s, self.timestamp + 1 - self.asked_s
+
+    @property
+    def is_old(self) -> bool:
+        """Whether to read again. A jump of the local wall clock is a reason, too: the validator may share it."""
+        return max(since_boot_s() - self.received_s, abs(time.time() - self.received_at)) >= CLOCK_INTERVAL_S
+
+
 @dataclass(eq=False)
 class Validator:
     """A validator's last observed state. `latency_ms` is the duration of the last successful probe."""
@@ -145,9 +171,7 @@ class Validator:
     recoveries: frozenset[RecoveryPoint] = frozenset()
     block_time_s: float = 0.0
     round_trip_s: float = 0.0  # to the other validators, as it reports: their median
-    # The least and the most that its Unix time can be ahead of time.monotonic(), by its last response.
-    clock_offsets_s: tuple[float, float] = (-math.inf, math.inf)
-    clock_read_at: float = -math.inf  # the local Unix time of that response
+    clock: ClockReading | None = None  # the last one
     latency_ms: float | None = None
     delays: Delays = field(default_factory=Delays)
     last_error: str | None = None
@@ -218,7 +242,7 @@ class Pool:
         self._summary = ""
         self._members: frozenset[bytes] = frozenset()  # addresses that decide the next height, once they are known
         self._heads: deque[tuple[float, int]] = deque()  # (time, height) of recently verified heads, oldest first
-        self._clock_offsets_s = -math.inf, math.inf  # the bounds that a majority supports: see `_read_clock`
+        self._clock_offsets_s = _ANY_OFFSET_S  # the bounds that a majority supports: see `_read_clock`
         self._taking_part = 0
         self._all_take_part = False
         self.witness: Witness | None = None
@@ -280,9 +304,23 @@ class Pool:
 
     def time_s(self, own_s: float) -> float:
         """The Unix time `own_s`, moved only as far as the clocks of more than half of the validators demand."""
-        now_s = time.monotonic()
+        now_s = since_boot_s()
         least_s, most_s = self._clock_offsets_s
         return min(max(own_s, now_s + least_s), now_s + most_s)
+
+    def pending_timestamp(self, asked_from_s: float) -> float:
+        """The earliest Unix time that the pending blocks of more than half of the validators did not exceed.
+
+        Only readings count that were asked for at `asked_from_s` (of `since_boot_s`) or later. With too few of them,
+        the result is infinite. A minority can neither lower it below an honest reading, nor raise it above all of them.
+        """
+        lowest: dict[bytes, int] = {}  # by address, so that a validator that is listed twice counts once
+        for validator in self.validators:
+            reading = validator.clock
+            if reading is not None and reading.asked_s >= asked_from_s and validator.address in self._members:
+                lowest[validator.address] = min(reading.timestamp, lowest.get(validator.address, reading.timestamp))
+        half = self.set_size // 2
+        return sorted(lowest.values())[half] if len(lowest) > half else math.inf
 
     def note_head(self, height: int, members: Iterable[bytes]) -> None:
         """Record a verified height and the next validator set. Both are used to judge each validator's status."""
@@ -643,8 +681,7 @@ class Pool:
         else:
             validator.height = height
             validator.latency_ms = took_s * 1000
-            # This goes by the wall clock, which also shows that the host was suspended. The monotonic clock does not.
-            if not validator.reachable or abs(time.time() - validator.clock_read_at) >= CLOCK_INTERVAL_S:
+            if not validator.reachable or validator.clock is None or validator.clock.is_old:
                 await self._read_clock(validator)
             reason = FORKED if validator.is_forked else self._explain_inactivity(height, due, connected)
             self._answered(validator, reason, is_slow=validator.latency_ms > SLOW_MS)
@@ -708,19 +745,14 @@ class Pool:
             link.end(transfer)
 
     async def _read_clock(self, validator: Validator) -> None:
-        """Learn a validator's time from the block that it would make now. Validators of every version show that.
-
-        The timestamp is rounded down, and was taken at some moment between request and response. So it gives a range,
-        and a delayed response only widens that range: time in transit is never mistaken for a wrong clock.
-        """
+        """Learn a validator's time from the block that it would make now. Validators of every version show that."""
         with contextlib.suppress(RpcFailure, ValidatorRefusal):
-            asked_s = time.monotonic()
+            asked_s = since_boot_s()
             block = await self._ask_briefly(validator, "eth_getBlockByNumber", "pending", False)
             if isinstance(block, dict):
-                timestamp = hex_int(block.get("timestamp"))
-                validator.clock_offsets_s = timestamp - time.monotonic(), timestamp + 1 - asked_s
-                validator.clock_read_at = time.time()
-                least_s, most_s = zip(*(listed.clock_offsets_s for listed in self.validators), strict=True)
+                validator.clock = ClockReading(hex_int(block.get("timestamp")), asked_s, since_boot_s(), time.time())
+                ranges_s = [listed.clock.offsets_s if listed.clock else _ANY_OFFSET_S for listed in self.validators]
+                least_s, most_s = zip(*ranges_s, strict=True)
                 self._clock_offsets_s = median_low(least_s), median_high(most_s)
 
     async def _watch(self, validator: Validator) -> None:

@@ -146,6 +146,10 @@ class ChainReader:
         """The seconds until most validators' clocks reach a Unix time; 0 if they may have, or are unknown."""
         return max(time_s - self._pool.time_s(time_s), 0.0)
 
+    def pending_timestamp(self, asked_from_s: float) -> float:
+        """See `Pool.pending_timestamp`."""
+        return self._pool.pending_timestamp(asked_from_s)
+
     def allow_s(self, quick_s: float) -> float:
         """How long to wait for a few calls or the next block, if `quick_s` is enough on quick links."""
         return quick_s + READ_ROUND_TRIPS * self._pool.own_round_trip_s

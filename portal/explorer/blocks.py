@@ -14,6 +14,7 @@ from chain.transaction import Transaction, decode_transaction
 from gateway.service import Gateway
 from light.checking.identifiers import batch_text, show_election_id
 from light.checking.proofs import FinalBlock, receipt_at
+from light.checking.records import placeholder_call
 from light.following.pool import NoValidator
 from portal.explorer import responses
 from portal.explorer.live import seals_view
@@ -164,7 +165,7 @@ async def transaction_view(
 async def _describe(transaction: Transaction, receipt: TransactionReceipt, titles: Titles) -> str:
     """Describe one transaction."""
     if not receipt.succeeded:
-        return "A call that was refused" if transaction.to else "A contract that could not be created"
+        return await _describe_failure(transaction, titles)
     if not transaction.to:
         return "A new contract"
     if (cast := read_cast_event(receipt)) is not None:
@@ -196,9 +197,23 @@ async def _describe(transaction: Transaction, receipt: TransactionReceipt, title
     return _describe_call(transaction)
 
 
+async def _describe_failure(transaction: Transaction, titles: Titles) -> str:
+    """Describe a transaction that has failed."""
+    election = int.from_bytes(transaction.data[4:36], "big")
+    placeholder = placeholder_call(election)
+    if (transaction.to, transaction.data) == (placeholder.to, placeholder.data):
+        title = await titles.of(election)
+        return (
+            f"A placeholder, which fails on purpose: its sender needed a new block before it could go on with {title}"
+        )
+    return "A call that was refused" if transaction.to else "A contract that could not be created"
+
+
 def _describe_call(transaction: Transaction) -> str:
     """Describe a transaction that transfers no value and emits no event."""
     if not transaction.data:
+        if transaction.to == transaction.sender:
+            return "An empty transfer, such as a gateway sends to itself to cause a block before it closes an election"
         return "A transaction without effect"
     contract = CONTRACTS.get(transaction.to)
     if contract is None:

@@ -14,12 +14,11 @@ from chain.contracts.elections.storage import Flag
 from chain.contracts.proposals import NOBODY, ProposalKind
 from chain.genesis import genesis_document
 from chain.override import Override, override_document
-from gateway.elections.calls import placeholder
 from gateway.outbox.disk import InUse
 from gateway.outbox.format import Accepted
 from gateway.outbox.rewinding import StoppedJournal
 from gateway.service import Gateway
-from light.checking.records import ELECTIONS_ABI, Ballot, election_call
+from light.checking.records import ELECTIONS_ABI, Ballot, election_call, placeholder_call
 from light.following.pool import NoValidator
 from light.reading.state import VerifiedState
 from psephos.helpers import rewinding
@@ -80,7 +79,7 @@ def calls(network: Network, after: int) -> list[str]:
     chain, names = network.node.chain, {one.id: name for name, one in ELECTIONS_ABI.functions.items()}
     blocks = filter(None, map(chain.block, range(after + 1, chain.head.number + 1)))
     sent = (one for block in blocks for one in block.transactions if one.sender == GATEWAY_KEY.address)
-    return [names.get(one.data[:4], "anchor") for one in sent if one.data != placeholder(2, []).data]
+    return [names.get(one.data[:4], "anchor") for one in sent if one.data not in (b"", placeholder_call(2).data)]
 
 
 def files_of(folder: Path) -> dict[Path, bytes]:

@@ -2,12 +2,17 @@
 
 Servers and clients on this loop may talk over real loopback sockets. Computing takes no time on its clock, so a test
 sees the same timeouts on a busy machine as on an idle one. It cannot wait for another thread or process.
+
+Clocks can go wrong, too: see `set_all_clocks`, `sleep_all_hosts` and `WallClock`.
 """
 
 import asyncio
+import contextlib
 import selectors
 import sys
-from collections.abc import Callable, Coroutine
+import time
+from collections.abc import Callable, Coroutine, Iterator
+from contextvars import ContextVar
 from functools import wraps
 from typing import Any, ParamSpec, TypeVar
 
@@ -22,6 +27,26 @@ EPOCH_S = 1_750_000_000  # the Unix time at which each run begins
 PASS_S = 0.000_01  # what a pass of the loop takes while sockets are open, so that no response comes in zero time
 # Linux delivers a loopback packet during the call that sends it. Other systems need a moment of real time.
 LOOPBACK_S = 0 if sys.platform == "linux" else 0.002
+_COUNTS_SLEEP = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC_RAW)  # the second is that of macOS
+
+
+class WallClock:
+    """The wall clock of one host. On fake time, it is `ahead_s` seconds ahead of the others; a test may change that."""
+
+    def __init__(self) -> None:
+        self.ahead_s = 0.0
+
+    @contextlib.contextmanager
+    def in_use(self) -> Iterator[None]:
+        """The tasks and servers that are started in this context read this clock for as long as they run."""
+        token = _OWN_CLOCK.set(self)
+        try:
+            yield
+        finally:
+            _OWN_CLOCK.reset(token)
+
+
+_OWN_CLOCK = ContextVar[WallClock | None]("own_clock", default=None)
 
 
 class _JumpingSelector(selectors.DefaultSelector):
@@ -43,6 +68,12 @@ class _FakeTimeLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         self._jumping = _JumpingSelector()
         super().__init__(self._jumping)
+        self.wall_offset_s = EPOCH_S - self.time()
+        self.slept_s = 0.0
+
+    def wall_time(self) -> float:
+        own = _OWN_CLOCK.get()
+        return self.time() + self.wall_offset_s + (0 if own is None else own.ahead_s)
 
     def time(self) -> float:
         return self._jumping.now_s
@@ -56,15 +87,34 @@ class _FakeTimeLoop(asyncio.SelectorEventLoop):
         return done
 
 
+def _running_loop() -> _FakeTimeLoop:
+    loop = asyncio.get_running_loop()
+    assert isinstance(loop, _FakeTimeLoop), "this needs fake time"
+    return loop
+
+
+def set_all_clocks(by_s: float) -> None:
+    """Set all wall clocks forward, or back if `by_s` is negative, as on a host that runs a whole network."""
+    _running_loop().wall_offset_s += by_s
+
+
+def sleep_all_hosts(for_s: float) -> None:
+    """Let time pass as in a host's sleep: no task runs, and `time.monotonic` and all timers stand still."""
+    set_all_clocks(for_s)
+    _running_loop().slept_s += for_s
+
+
 def run_on_fake_time(main: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine, while the module `time` shows the loop's clock. A failed background task ends it."""
     with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=_FakeTimeLoop) as runner:
-        clock = runner.get_loop().time
-        offset_s = EPOCH_S - clock()
+        loop = runner.get_loop()
+        assert isinstance(loop, _FakeTimeLoop)
+        clock = loop.time
         patch.setattr("time.monotonic", clock)
         patch.setattr("time.monotonic_ns", lambda: int(clock() * 1e9))
-        patch.setattr("time.time", lambda: clock() + offset_s)
-        patch.setattr("time.time_ns", lambda: int((clock() + offset_s) * 1e9))
+        patch.setattr("time.time", loop.wall_time)
+        patch.setattr("time.time_ns", lambda: int(loop.wall_time() * 1e9))
+        patch.setattr("time.clock_gettime", lambda id_: clock() + loop.slept_s * (id_ == _COUNTS_SLEEP))
         return runner.run(supervise(main))
 
 

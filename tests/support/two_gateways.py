@@ -10,7 +10,12 @@ import httpx
 
 from chain.rules import NEWEST
 from chain.signing import SigningKey
+from gateway.api.common import CALLS, GUARD
+from gateway.api.metrics import METRICS, fill
 from gateway.config import ElectionsConfig
+from gateway.server import make_app
+from serving.monitoring.metrics import Page
+from tests.support.fake_time import WallClock
 from tests.support.gateway_network import Network, until, validators_at
 from tests.support.lone_node import GATEWAY_KEY
 
@@ -27,13 +32,15 @@ class Site:
         self._running = contextlib.AsyncExitStack()
         self.name, self.address = name, "0x" + key.address.hex()
         self.proxies = network.new_proxies()
+        self.clock = WallClock()
         self.is_up = False
 
     async def start(self, **settings: Any) -> None:
         running = self._network.gateway(
             self.name, key=self._key, validators=validators_at(self.proxies), elections=ElectionsConfig(), **settings
         )
-        self.gateway, self.api = await self._running.enter_async_context(running)
+        with self.clock.in_use():
+            self.gateway, self.api = await self._running.enter_async_context(running)
         self.is_up = True
 
     async def stop(self) -> None:
@@ -76,6 +83,14 @@ class Site:
             return is_idle and gateway.follower.head.header.number == chain.head.number
 
         await until(is_done, f"{self.name} has caught up", WITHIN_S)
+
+
+async def metrics(site: Site) -> str:
+    """The text of a gateway's metrics."""
+    page = Page(METRICS)
+    app = make_app(site.gateway)
+    await fill(page, site.gateway, app[CALLS], app[GUARD])
+    return page.text().decode()
 
 
 def _copy_unless_gone(source: str, target: str) -> None:

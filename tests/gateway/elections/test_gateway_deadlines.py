@@ -1,9 +1,11 @@
 """When a wait for a gateway counts as unusually long."""
 
+from dataclasses import replace
+
 import pytest
 
 from chain.contracts.elections.storage import Election, Flag
-from gateway.elections.deadlines import NAMED_MAX, find_overdue
+from gateway.elections.deadlines import NAMED_MAX, find_overdue, find_own_overdue
 from gateway.elections.endings import Awaited
 
 END = 1_000
@@ -24,5 +26,11 @@ def test_the_most_urgent_other_gateways_are_named_once_each() -> None:
     many = [bytes([number] * 20) for number in range(100)]
     awaited = {1: waiting(1, 900, many), 2: waiting(2, 100, [OWN, many[-1]]), 3: waiting(3, 500, many)}
     found = find_overdue(awaited, OWN, END + 60, 30)
-    assert found[0] == (END + 100, 2, "0x" + many[-1].hex())
+    assert found[0] == (END + 100, 2, "0x" + many[-1].hex(), False)
     assert [overdue.election for overdue in found[1:]] == [3] * (NAMED_MAX - 1)
+
+
+def test_a_gateway_names_its_own_nearest_deadline_but_none_of_an_election_without_an_end() -> None:
+    elections = [waiting(id_, grace_s, []).election for id_, grace_s in enumerate([900, 100, 50])]
+    endless = replace(elections[0], closes_at=0, delivery_grace_s=END + 70)
+    assert find_own_overdue([*elections, endless], OWN, END + 60, 30) == [(END + 100, 1, "0x" + OWN.hex(), True)]

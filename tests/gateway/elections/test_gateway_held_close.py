@@ -4,16 +4,18 @@ import asyncio
 import itertools
 import time
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from chain.contracts.elections import storage
 from gateway.config import ValidatorCallsConfig
-from light.following.follower import CLOCK_SKEW_S_MAX
+from light.checking.records import election_call, placeholder_call
 from psephos.helpers.rewinding import rewind_gateway
-from tests.support.fake_time import on_fake_time
+from tests.support.fake_time import on_fake_time, set_all_clocks
 from tests.support.gateway_meetings import answer, change, create, results
-from tests.support.gateway_network import Network, gateway_files, until
+from tests.support.gateway_network import Network, ValidatorProxy, gateway_files, until
+from tests.support.lone_node import ALICE
 from tests.support.two_gateways import Site, three_sites, two_sites
 
 pytestmark = pytest.mark.slow
@@ -21,6 +23,7 @@ pytestmark = pytest.mark.slow
 RPC = ValidatorCallsConfig(probe_interval_ms=2_000)
 ADA = [[0], []]
 IDLE_S = 20  # more than `closeAt` makes up for
+RELEASED_WITHIN_S = 30
 
 
 def closes_at(network: Network) -> int:
@@ -88,7 +91,123 @@ async def test_a_close_by_a_clock_that_is_far_ahead_is_not_held_for_long(
         await site.start(rpc=RPC)
         await create(site.api, closes_at=0)
         monkeypatch.setattr(site.gateway.follower, "now_s", lambda: time.time() + 86_400)
-        assert (await change(site.api, "close", wait=CLOCK_SKEW_S_MAX + 5)).status_code == 200
+        assert (await change(site.api, "close", wait=RELEASED_WITHIN_S)).status_code == 200
+
+
+@on_fake_time
+async def test_a_close_that_is_far_ahead_is_released_although_each_block_takes_longer_than_a_reading_of_the_clocks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with two_sites(tmp_path) as (network, site, _):
+        await site.start(rpc=RPC)
+        await create(site.api, closes_at=0)
+        network.mining = False
+        monkeypatch.setattr(site.gateway.follower, "now_s", lambda: time.time() + 86_400)
+        assert (await change(site.api, "close", wait=0)).status_code == 202
+        for _ in range(4):
+            proposed_at = int(time.time())
+            await asyncio.sleep(15)
+            network.node.mine(proposed_at)
+        assert closes_at(network)
+
+
+@pytest.mark.parametrize(("rules", "back_s", "restarts"), [(1, 60, False), (2, 3_600, False), (2, 3_600, True)])
+@on_fake_time
+async def test_a_close_is_sent_soon_after_all_clocks_were_set_back(
+    tmp_path: Path, rules: int, back_s: int, restarts: bool
+) -> None:
+    async with two_sites(tmp_path, rules=rules) as (network, site, other):
+        await site.start(rpc=RPC)
+        await other.start(rpc=RPC)
+        await create(site.api, closes_at=0, revote=True)
+        assert (await answer(site.api, "ann", ADA, "t1")).status_code == 200
+        set_all_clocks(-back_s)
+        await asyncio.sleep(5)
+        assert (await answer(other.api, "bob", ADA, "t2")).status_code == 200
+        assert (await change(site.api, "close", wait=0)).status_code == 202
+        assert (await change(site.api, "cancel", wait=0)).status_code == 202
+        if restarts:
+            await site.kill()
+            await site.start(rpc=RPC)
+        await until(lambda: closes_at(network), "the close is final", RELEASED_WITHIN_S)
+        await results(site.api, state="closed", delivery="complete", total=2)
+        assert site.gateway.outbox.pending_count == 0
+        assert (await answer(other.api, "cy", ADA, "t3")).status_code == 409
+
+
+def tell_pending_timestamp(proxy: ValidatorProxy, timestamp: int) -> None:
+    told = {"timestamp": hex(timestamp)}
+    proxy.tamper = lambda method, block: block | told if method == "eth_getBlockByNumber" else block
+
+
+@on_fake_time
+async def test_one_validator_cannot_keep_a_close_held(tmp_path: Path) -> None:
+    async with two_sites(tmp_path) as (network, site, _):
+        tell_pending_timestamp(site.proxies[0], int(time.time()) + 86_400)
+        await site.start(rpc=RPC)
+        await create(site.api, closes_at=0)
+        set_all_clocks(-3_600)
+        await asyncio.sleep(5)
+        assert (await change(site.api, "close", wait=RELEASED_WITHIN_S)).status_code == 200
+        assert closes_at(network)
+
+
+@pytest.mark.parametrize("running_count", [0, 1, 3])
+@on_fake_time
+async def test_neither_an_outage_nor_one_validator_releases_a_close(tmp_path: Path, running_count: int) -> None:
+    async with two_sites(tmp_path) as (network, site, _):
+        await open_election_on_a_backdating_chain(network, site)
+        tell_pending_timestamp(site.proxies[0], network.node.chain.head.timestamp)
+        network.lose_quorum(running_count)
+        await asyncio.sleep(IDLE_S)  # so the last readings of those that are down are older than the request
+        asked_at = int(time.time())
+        assert (await change(site.api, "close", wait=0)).status_code == 202
+        await asyncio.sleep(2 * RELEASED_WITHIN_S)
+        network.regain_quorum()
+        await asyncio.sleep(5)
+        await assert_held_until(network, asked_at)
+
+
+@on_fake_time
+async def test_a_close_by_a_clock_within_the_tolerance_waits_for_its_own_second(tmp_path: Path) -> None:
+    async with two_sites(tmp_path, rules=1) as (network, site, _):
+        site.clock.ahead_s = 9
+        await site.start(rpc=RPC)
+        await create(site.api, closes_at=0)
+        await asyncio.sleep(5)  # the validators' clocks are next read while the close is held
+        asked_at = int(time.time()) + 9
+        assert (await change(site.api, "close")).status_code == 200
+        assert closes_at(network) >= asked_at
+
+
+@on_fake_time
+async def test_a_close_leaves_no_failed_transaction_and_the_explorer_explains_placeholders(tmp_path: Path) -> None:
+    async with two_sites(tmp_path) as (network, site, _):
+        await site.start(rpc=RPC)
+        created = (await create(site.api, closes_at=0))["block_number"]
+        await asyncio.sleep(2)
+        assert (await change(site.api, "close")).status_code == 200
+        await site.catch_up()
+
+        async def shown_after(height: int) -> list[dict[str, Any]]:
+            heights = range(height + 1, network.node.chain.head.number + 1)
+            blocks = [(await site.api.get(f"/api/blocks/{number}")).json() for number in heights]
+            return [transaction for block in blocks for transaction in block["contents"]]
+
+        shown = await shown_after(created)
+        assert all(transaction["succeeded"] for transaction in shown)
+        assert shown[0]["to"] == shown[0]["sender"] == site.address
+        assert shown[0]["says"].startswith("An empty transfer")
+
+        await asyncio.sleep(2)
+        before = network.node.chain.head.number
+        calls = placeholder_call(1), election_call("delivered", 1, 1)
+        network.node.include(*(network.node.sign(ALICE, call.to, call.data) for call in calls))
+        await site.catch_up()
+        placeholder, other = await shown_after(before)
+        assert not placeholder["succeeded"]
+        assert placeholder["says"].startswith("A placeholder, which fails on purpose")
+        assert other["says"] == "A call that was refused"
 
 
 @on_fake_time

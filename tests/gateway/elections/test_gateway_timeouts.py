@@ -11,18 +11,14 @@ from typing import Any
 import pytest
 
 from chain.contracts import members
-from gateway.api.common import CALLS, GUARD
-from gateway.api.metrics import METRICS, fill
 from gateway.messages.timestamps import format_time
-from gateway.server import make_app
 from light.checking.records import election_call
 from light.following.pool import NoValidator
 from serving.disk.keyfiles import store_key
-from serving.monitoring.metrics import Page
 from tests.support.gateway_network import Network, until
 from tests.support.lone_node import ALICE, VALIDATOR_KEYS
 from tests.support.organiser import in_process
-from tests.support.two_gateways import WITHIN_S, Site, two_sites
+from tests.support.two_gateways import WITHIN_S, Site, metrics, two_sites
 
 pytestmark = pytest.mark.slow
 
@@ -64,13 +60,6 @@ async def results(site: Site) -> Any:
 async def delivery(site: Site) -> tuple[str | None, list[str] | None]:
     shown = await results(site)
     return shown["delivery"], shown["undelivered_gateways"]
-
-
-async def metrics(site: Site) -> str:
-    page = Page(METRICS)
-    app = make_app(site.gateway)
-    await fill(page, site.gateway, app[CALLS], app[GUARD])
-    return page.text().decode()
 
 
 async def command(*arguments: str, code: int = 0) -> str:
