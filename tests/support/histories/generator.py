@@ -125,6 +125,8 @@ class Generator:
         }
         for fault in (self.lose_quorum, self.backdate, self.add_gateway):
             weights[fault] = self._chance.choice([0.1, 1, 3])
+        for fault in (self.set_clock, self.sleep):
+            weights[fault] = self._chance.choice([0.1, 1, 3])
         for fault in (self.stop_or_kill, self.cut_off, self.vote_out):
             weights[fault] = self._chance.choice([0.5, 4, 7])
         return weights
@@ -135,6 +137,8 @@ class Generator:
             self.vote: [self.vote_again, self.close, self.stop_or_kill, self.vote_out],
             self.close: [self.vote, self.let_the_grace_pass],
             self.wait: [self.vote],
+            self.set_clock: [self.vote, self.vote_again, self.close, self.cut_off],
+            self.sleep: [self.vote, self.vote_again],
             self.let_the_grace_pass: [self.vote_out, self.add_gateway],
             self.stop_or_kill: [self.close, self.restart],
             self.restart: [self.vote, self.retry],
@@ -295,6 +299,17 @@ class Generator:
             if self._history.now.is_delivering(election):
                 await asyncio.sleep(1)
         await self._read_results(site, election)
+
+    async def set_clock(self) -> None:
+        """Set a gateway's clock back, forward, or right again. It must have read the validators' clocks before."""
+        site = self._site(lambda site: site.name in self._history.now.well)
+        await self._await_catching_up(site)
+        self._stage.set_clock(site, self._chance.choice([-3_600, -60, 0, 60, 3_600]))
+
+    async def sleep(self) -> None:
+        """The hosts sleep, and one gateway's network may return only later."""
+        self._stage.connect(self._site(), self._chance.choice([0, 0, 3]))
+        self._stage.sleep(self._chance.choice([12, 25, 600]))
 
     # -- faults, and their repairs
 

@@ -25,6 +25,8 @@ BLOCK_TRAVEL_S = 1  # until a gateway that follows the chain knows of a new bloc
 NOTICE_S = 5  # a gateway that is well for so long knows of every earlier block
 SETTLE_S = 10  # and after so long, it has delivered its ballots, and said so
 FAILOVER_S = 15  # until the client has found a gateway that can deliver
+# A gateway corrects a wrong clock by timestamps in whole seconds. So two gateways may still differ by this much.
+CORRECTED_CLOCKS_S = 2.5
 
 HIDDEN = "a result says `complete`, but lacks a vote that was accepted in time"
 ENDLESS = "an election does not end, although all its gateways are well"
@@ -56,6 +58,7 @@ class Judge:
     def __init__(self, history: History, election: Election) -> None:
         self.history = history
         self.election = election
+        self.skew_s = CORRECTED_CLOCKS_S if history.has_wrong_clocks else 0
         self.attempts = [attempt for attempt in history.attempts if attempt.vote.election == election]
         self.client_calls = [call for call in history.client_calls if call.vote.election == election]
         self.results, self.record_ids = history.endings[election]["gateway-1"]
@@ -129,7 +132,7 @@ class Judge:
 
     def _is_superseded(self, attempt: Attempt) -> bool:
         counted = self.counted.get(attempt.vote.voter)
-        first_s = self._first_sent_s(attempt)
+        first_s = self._first_sent_s(attempt) - self.skew_s
         return self.election.revote and any(other.vote == counted and other.sent_s > first_s for other in self.attempts)
 
     # -- when each reason for a rejection is true: see REASONS
@@ -141,7 +144,7 @@ class Judge:
         return not attempt.vote.is_eligible
 
     def came_too_late(self, attempt: Attempt) -> bool:
-        return attempt.answered_s >= self.deadline_s
+        return attempt.answered_s >= self.deadline_s - self.skew_s
 
     def is_at_wrong_gateway(self, attempt: Attempt) -> bool:
         return bool(self.election.registrars) and attempt.gateway not in self.election.registrars
@@ -156,7 +159,7 @@ class Judge:
         return self._came_too_early(attempt) or was_given_up or self.is_cancelled or self.has_timed_out
 
     def _came_too_early(self, attempt: Attempt) -> bool:
-        return self._first_sent_s(attempt) < self.election.opens_at
+        return self._first_sent_s(attempt) < self.election.opens_at + self.skew_s
 
     # -- the result
 
@@ -171,6 +174,10 @@ class Judge:
             yield f"the log has a ballot that no gateway has accepted: {self.election}"
         if len(self.log) != len(set(self.log) if self.election.revote else self.counted):
             yield f"a vote counts twice: {self.log}"
+        end_s = self.history.now.planned_ends[self.election] + self.skew_s
+        for attempt in self.attempts:
+            if attempt.vote in self.log and self._first_sent_s(attempt) >= end_s:
+                yield f"a vote counts that was sent after the planned end: {attempt}"
         if self.results["total"] != len(self.counted):
             yield f"the total is not that of the log: {self.results}"
         if self.election.kinds == "open" or self.results.get("counted"):
@@ -196,7 +203,7 @@ class Judge:
             yield f"a complete result names undelivered gateways: {self.results}"
 
     def _check_timeout(self) -> Iterator[str]:
-        if self.at_the_end.since_s < int(self.deadline_s) + self.election.grace_s:
+        if self.at_the_end.since_s < int(self.deadline_s - self.skew_s) + self.election.grace_s:
             yield f"a timeout comes before the grace is over: {self.election}"
         blamed = {self.history.names[address] for address in self.results["undelivered_gateways"]}
         registrars = self.history.now.registrars(self.election)
@@ -254,9 +261,9 @@ class Judge:
         """Whether a vote was valid, its election open, and the gateway known to be able to deliver, all this time."""
 
         def takes_votes(now: Situation) -> bool:
-            return now.is_open(self.election) and until_s < now.planned_ends[self.election]
+            return now.is_open(self.election) and until_s + self.skew_s < now.planned_ends[self.election]
 
-        was_open = self.history.held(takes_votes, since_s - BLOCK_TRAVEL_S, until_s)
+        was_open = self.history.held(takes_votes, since_s - BLOCK_TRAVEL_S - self.skew_s, until_s)
         was_able = self.history.held(lambda now: now.can_deliver(gateway, self.election), since_s - NOTICE_S, until_s)
         return vote.is_eligible and was_open and was_able
 

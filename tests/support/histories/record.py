@@ -141,6 +141,7 @@ class History:
     client_calls: list[ClientCall] = field(default_factory=list)
     sightings: list[Sighting] = field(default_factory=list)
     close_requests: list[CloseRequest] = field(default_factory=list)
+    has_wrong_clocks: bool = False  # whether a gateway's wall clock was ever set
     endings: dict[Election, dict[str, Ending]] = field(default_factory=dict)  # at each gateway
 
     @property

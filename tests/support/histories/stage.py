@@ -10,7 +10,7 @@ from chain.contracts import members
 from chain.contracts.elections import storage
 from chain.transaction import Transaction
 from gateway.config import ValidatorCallsConfig
-from tests.support.fake_time import EPOCH_S
+from tests.support.fake_time import EPOCH_S, sleep_all_hosts
 from tests.support.gateway_network import Network
 from tests.support.histories.record import Attempt, History, Json, Situation, Vote
 from tests.support.two_gateways import Site
@@ -43,6 +43,8 @@ class Stage:
         if site not in self.sites:
             self.sites.append(site)
         await site.start(rpc=self._timing)
+        if not self._is_well(site):  # nothing could correct its clock, as SECURITY.md admits
+            site.clock.ahead_s = 0
         self.note_situation()
 
     async def stop(self, site: Site, *, kill: bool) -> None:
@@ -54,6 +56,18 @@ class Stage:
     def connect(self, site: Site, validators_count: int) -> None:
         say(site.name, "reaches", validators_count, "validators")
         site.reach(validators_count)
+        self.note_situation()
+
+    def set_clock(self, site: Site, ahead_s: int) -> None:
+        say("the clock of", site.name, "is set", ahead_s, "s ahead of the others")
+        site.clock.ahead_s = ahead_s
+        self.history.has_wrong_clocks = True
+
+    def sleep(self, for_s: int) -> None:
+        """All hosts sleep, like a laptop that runs the whole network. No gateway is well meanwhile."""
+        say("the hosts sleep for", for_s, "s")
+        self.history.situations.append(self.history.now._replace(since_s=time.time(), well=frozenset()))
+        sleep_all_hosts(for_s)
         self.note_situation()
 
     async def post_votes(
