@@ -6,7 +6,7 @@ import uuid
 import orjson
 
 from laboratory.bench.follower import FinalityWatcher, log_reader
-from laboratory.bench.generator import Generator, Requests
+from laboratory.bench.generator import Load, Requests
 from laboratory.bench.run import Workload
 from laboratory.bench.testbed import Testbed
 from laboratory.bench.votes import WAIT
@@ -60,7 +60,7 @@ class _Log:
         self._roots = [_root(name, number) for number in range(count)]
         self._problems: list[str] = []
 
-    async def latencies(self, generator: Generator, follower: FinalityWatcher) -> list[float]:
+    async def latencies(self, generator: Load, follower: FinalityWatcher) -> list[float]:
         """The latency of each anchor in seconds, from its scheduled send time to finality on all validators."""
         found: dict[int, float] = {}
         first = self._base

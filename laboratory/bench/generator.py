@@ -10,6 +10,7 @@ the measurement error known as coordinated omission.
 import asyncio
 import contextlib
 import time
+from abc import ABC, abstractmethod
 from array import array
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
@@ -52,8 +53,42 @@ class RequestLane:
     idle: list[HttpConnection] = field(default_factory=list)
 
 
-class Generator:
-    """Sends `requests` over `clients` connections spread over `endpoints`. All times are from time.perf_counter."""
+class Load(ABC):
+    """Sends `count` requests, and notes what becomes of each. All times are from time.perf_counter."""
+
+    def __init__(self, count: int) -> None:
+        self.due = array("d", bytes(8 * count))  # the time at which each request is due
+        self.sent = array("d", bytes(8 * count))
+        self.answered = array("d", bytes(8 * count))  # the time of each response; 0 if there is none
+        self.accepted = array("l", bytes(8 * count))  # for each request, how many of its records were accepted
+        self.failures: list[str] = []
+        self.overloaded = 0  # how often the gateway answered that, and got the request again later
+        self.began_s = 0.0
+        self.left = count  # the number of unanswered requests
+        self.pids: dict[str, int] = {}  # the processes that it has started, by name
+
+    @abstractmethod
+    async def connect(self) -> None:
+        """Do all that is not to be timed."""
+
+    @abstractmethod
+    def start(self) -> None:
+        """Start the clock and the load."""
+
+    @abstractmethod
+    async def wait(self) -> None:
+        """Wait until each request has been answered or given up."""
+
+    @abstractmethod
+    async def aclose(self) -> None:
+        """Stop sending, and free all that it holds."""
+
+    def set_final_count(self, records: int) -> None:  # noqa: B027 (only a load that limits pending records needs it)
+        """Update the total number of final records."""
+
+
+class Generator(Load):
+    """Sends `requests` over `clients` connections spread over `endpoints`."""
 
     def __init__(
         self,
@@ -76,18 +111,11 @@ class Generator:
         self._rate = rate
         self._in_flight_max = in_flight_max
         count = len(requests.data)
+        super().__init__(count)
         self._clients = min(clients, count) if not requests.lanes else requests.lanes
         step = requests.lanes or 1
         self._lanes = [RequestLane(first, step, count) for first in range(step)]
-        self.due = array("d", bytes(8 * count))  # the time at which each request is due
-        self.sent = array("d", bytes(8 * count))
-        self.answered = array("d", bytes(8 * count))  # the time of each response; 0 if there is none
-        self.accepted = array("l", bytes(8 * count))  # for each request, how many of its records were accepted
-        self.failures: list[str] = []
-        self.overloaded = 0  # how often the gateway answered that, and got the request again later
         self.final_count = 0  # the number of final records, set by `set_final_count`; needed to enforce `in_flight_max`
-        self.began_s = 0.0
-        self.left = count  # the number of unanswered requests
         self._sent_records = 0
         self._done = asyncio.Event()
         self._ticker: asyncio.TimerHandle | None = None
@@ -118,6 +146,9 @@ class Generator:
     async def wait(self) -> None:
         """Wait until each request has been answered or given up."""
         await self._done.wait()
+
+    async def aclose(self) -> None:
+        self.close()
 
     def close(self) -> None:
         """Close all connections."""

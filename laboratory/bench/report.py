@@ -49,10 +49,12 @@ def show(console: Console, results: dict[str, Any]) -> None:
     runs = results["runs"]
     many = f", medians of {len(runs)} runs" if len(runs) > 1 else ""
     rate = f", {median['rate']:,.0f} records a second requested" if median["rate"] else ""
+    senders = f"{median['through']} of psephos-client" if median["through"] else "connections"
     console.print(
         Text(f"\n{median['kind']}, {median['mode']}:", "bold"),
         f"{median['records']:,.0f} records, "
-        f"{median['records_a_request']:,.0f} per request, {median['clients']:,.0f} connections{rate}{many}",
+        f"{median['records_a_request']:,.0f} per {'call' if median['through'] else 'request'}, "
+        f"{median['clients']:,.0f} {senders}{rate}{many}",
     )
     console.print(
         Text(f"  {median['per_second']:,.0f} records a second", "bold"),
@@ -70,7 +72,8 @@ def show(console: Console, results: dict[str, Any]) -> None:
     if median.get("death"):
         _show_failover(console, median["death"])
     console.print(f"  longest time without a final record: {median['longest_gap_s'] * 1e3:,.0f} ms")
-    console.print(f"  requests answered `overloaded`, and sent again: {max(run['overloaded'] for run in runs):,}")
+    if not median["through"]:  # the client repeats them unseen
+        console.print(f"  requests answered `overloaded`, and sent again: {max(run['overloaded'] for run in runs):,}")
     console.print(_processes(median))
     _show_limits(console, median)
 

@@ -15,8 +15,9 @@ from typing import Any
 from chain.errors import CommandError
 from laboratory.bench import figures, machine
 from laboratory.bench.follower import FinalityWatcher, Read
-from laboratory.bench.generator import Generator, Judge, Requests
+from laboratory.bench.generator import Generator, Judge, Load, Requests
 from laboratory.bench.testbed import Testbed
+from laboratory.bench.through_client import ClientLoad
 from laboratory.bench.wire import HttpTarget
 from serving.http.connections import raise_file_limit
 
@@ -28,7 +29,7 @@ GENERATOR_LIMIT = 0.85  # if the generator used more than this share of one core
 FILES_SPARE = 128  # descriptors for everything except connections
 
 # Called after a run. Returns each record's latency in seconds, from its scheduled send time to finality.
-Latencies = Callable[[Generator, FinalityWatcher], Awaitable[list[float]]]
+Latencies = Callable[[Load, FinalityWatcher], Awaitable[list[float]]]
 Check = Callable[[], Awaitable[list[str]]]  # returns a message for each check that failed
 
 
@@ -61,6 +62,7 @@ class SendingPace:
     in_flight_max: int | None = None
     kill_at: float | None = None  # a validator is killed once this share of the records is final
     hangs: bool = False  # the validator is suspended instead of killed
+    through: str | None = None  # "threads" or "tasks": the `clients` are callers of one psephos-client
 
 
 @dataclass(slots=True)
@@ -94,19 +96,20 @@ async def measure(bed: Testbed, work: Workload, pace: SendingPace) -> Run:
     async with FinalityWatcher(bed.rpc_urls, work.read, bed.pids()) as follower:
         # Warm up codecs, connections and caches, so that the run measures the steady state.
         await make_final(work.endpoints, work.warmup, work.judge, follower, clients=8)
-        rate = None if pace.rate is None else pace.rate / work.requests.records
-        generator = Generator(
-            work.endpoints,
-            work.requests,
-            work.judge,
-            clients=pace.clients,
-            rate=rate,
-            in_flight_max=pace.in_flight_max,
-        )
-        with contextlib.closing(generator):
+        async with contextlib.aclosing(_load(bed, work, pace)) as generator:
             await generator.connect()
+            follower.pids |= generator.pids
             clock = await _run_timed_load(bed, work, pace, follower, generator)
             return await _result(bed, work, pace, follower, generator, clock)
+
+
+def _load(bed: Testbed, work: Workload, pace: SendingPace) -> Load:
+    if pace.through is not None:
+        return ClientLoad(bed.gateway_url, work.requests, pace.through, pace.clients)
+    rate = None if pace.rate is None else pace.rate / work.requests.records
+    return Generator(
+        work.endpoints, work.requests, work.judge, clients=pace.clients, rate=rate, in_flight_max=pace.in_flight_max
+    )
 
 
 async def make_final(
@@ -133,7 +136,7 @@ async def make_final(
             raise CommandError(f"{base + total - follower.records} of {total} records did not become final")
 
 
-async def until_answered(generator: Generator, follower: FinalityWatcher) -> None:
+async def until_answered(generator: Load, follower: FinalityWatcher) -> None:
     """Wait for all responses. Raises CommandError when no more responses come and no more records become final."""
     waiting = asyncio.create_task(generator.wait())
     seen = (-1, -1)
@@ -143,6 +146,7 @@ async def until_answered(generator: Generator, follower: FinalityWatcher) -> Non
             waiting.cancel()
             raise CommandError(f"the run has stalled: {now[0]} requests are unanswered, {now[1]} records are final")
         seen = now
+    waiting.result()
 
 
 async def _run_timed_load(
@@ -150,7 +154,7 @@ async def _run_timed_load(
     work: Workload,
     pace: SendingPace,
     follower: FinalityWatcher,
-    generator: Generator,
+    generator: Load,
 ) -> _Clock:
     base = follower.records
     disk = bed.folder_sizes()
@@ -194,7 +198,7 @@ async def _fail_validator(
 
 
 async def _result(
-    bed: Testbed, work: Workload, pace: SendingPace, follower: FinalityWatcher, generator: Generator, clock: _Clock
+    bed: Testbed, work: Workload, pace: SendingPace, follower: FinalityWatcher, generator: Load, clock: _Clock
 ) -> Run:
     final = follower.records - clock.base
     began_s = generator.began_s
@@ -212,6 +216,7 @@ async def _result(
         "kind": work.kind,
         "mode": work.mode,
         "clients": min(pace.clients, len(work.requests.data)),
+        "through": pace.through,
         "rate": pace.rate,
         "records": work.records,
         "records_a_request": work.requests.records,
@@ -256,7 +261,7 @@ def _costs(follower: FinalityWatcher, clock: _Clock, final: int) -> dict[str, An
         }
     ours_s = sum(process["cpu_s"] for process in processes.values())
     generator = processes.get("generator", {"cores": 0.0})
-    is_known = len(processes) > 1
+    is_known = bool(processes.keys() - {"generator", "client"})
     return {
         "processes": processes,
         "cpu_us_a_record": ours_s / final * 1e6 if final else 0.0,

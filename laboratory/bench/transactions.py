@@ -12,7 +12,7 @@ from chain import hexes
 from chain.errors import CommandError
 from chain.transaction import sign_transaction
 from laboratory.bench.follower import FinalityWatcher, transactions_reader
-from laboratory.bench.generator import Generator, Requests
+from laboratory.bench.generator import Load, Requests
 from laboratory.bench.run import Workload
 from laboratory.bench.testbed import Testbed
 from laboratory.bench.wire import HttpTarget, RpcCaller, RpcFailed
@@ -93,7 +93,7 @@ async def _read_sink_balance(url: str) -> int:
 
 
 async def _latencies(
-    hashes: Sequence[Sequence[bytes]], url: str, first_height: int, generator: Generator, follower: FinalityWatcher
+    hashes: Sequence[Sequence[bytes]], url: str, first_height: int, generator: Load, follower: FinalityWatcher
 ) -> list[float]:
     """The latency of each transaction in seconds, from its scheduled send time to finality."""
     due = {hash_: generator.due[number] for number, group in enumerate(hashes) for hash_ in group}

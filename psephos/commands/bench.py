@@ -9,7 +9,7 @@ from rich.console import Console
 
 from chain.errors import CommandError
 from cluster.console import make_console
-from laboratory.bench import report
+from laboratory.bench import report, through_client
 from laboratory.bench.run import Run, SendingPace, measure, reserve_files
 from laboratory.bench.secretvotes import FORMS
 from laboratory.bench.testbed import Testbed, existing_network, fresh_network
@@ -19,6 +19,7 @@ from psephos.helpers.benchmarks import COUNT_MAX, add_common_options, check_rang
 
 BATCH_MAX = 1_000
 CLIENTS_MAX = 8_192
+CALLERS = 512  # with --through, the default is at most this many threads or tasks
 DESCRIPTION = """\
 Starts a new network of real processes in a temporary folder. All records are signed before timing begins. A record is
 counted when it is final on all validators. At the end, the command checks the results; it exits with 1 if a check
@@ -26,6 +27,7 @@ fails.
 """
 EXAMPLES = (
     "psephos bench votes --mode batch",
+    "psephos bench votes --through tasks --clients 512",
     "psephos bench votes --kind secret --count 2000",
     "psephos bench transactions --runs 3",
     "psephos bench anchors --rate 200",
@@ -36,6 +38,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = DESCRIPTION
     # Defaults for the options that a kind of benchmark does not have.
     parser.set_defaults(batch=None, kill_at=None, hang=False, gateway=None, mode="single", ballots="open", form=None)
+    parser.set_defaults(through=None)
     kinds = parser.add_subparsers(dest="kind", required=True, metavar="KIND")
     votes = kinds.add_parser("votes", help="send ballots through the gateway, and wait until they are confirmed")
     votes.add_argument(
@@ -46,6 +49,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         choices=FORMS,
         help="who encrypts a secret vote: the client, which sends it `packed` (as the pages do) or as Belenios' "
         "`json`; or the gateway, which gets the `choice` (default: packed in batches, else choice)",
+    )
+    votes.add_argument(
+        "--through",
+        choices=through_client.WAYS,
+        help="call psephos-client in threads or in tasks, as many as --clients, as a backend does. "
+        "Its CPU time is in the row `client` (default: a lean load generator sends prepared requests)",
     )
     add_common_options(votes)
     _add_load_options(votes)
@@ -102,6 +111,10 @@ def check(options: argparse.Namespace) -> None:
     is_given = bool(options.rpc or options.gateway)
     if options.form is not None and options.ballots != "secret":
         raise CommandError("--form needs --kind secret")
+    if options.through is not None:
+        if options.rate is not None:
+            raise CommandError("--through sends each vote when a caller is free: omit --rate")
+        through_client.require_client()
     if options.hang and options.kill_at is None:
         raise CommandError("--hang needs --kill-at, which says when to suspend the validator")
     if is_given and options.kill_at:
@@ -120,12 +133,14 @@ async def run_loads(options: argparse.Namespace, console: Console) -> list[Run]:
     """Run the votes, transactions or anchors benchmark, and return the result of each run."""
     kind = "secret votes" if options.ballots == "secret" else options.kind
     clients, count = SIZES[kind, options.mode]
+    if options.through is not None:
+        clients = min(clients, CALLERS)
     clients = options.clients or clients
     count = options.count or count
     reserve_files(clients)
     # Voting clients wait until their ballots are final, so they need no limit on pending records.
     in_flight = None if options.kind == "votes" else options.in_flight
-    pace = SendingPace(clients, options.rate, in_flight, options.kill_at, options.hang)
+    pace = SendingPace(clients, options.rate, in_flight, options.kill_at, options.hang, options.through)
 
     async def run_once(bed: Testbed) -> Run:
         work = await workload_of(

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import sys
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -304,6 +305,30 @@ async def test_threads_share_a_request(monkeypatch: pytest.MonkeyPatch) -> None:
     assert list(map(len, requests)) == [8]
 
 
+GREENLETS = """
+from gevent import monkey; monkey.patch_all(thread={patches_threads})
+import gevent, sys
+from psephos_client import Client
+client = Client(sys.argv[1], timeout_s=600)
+client._pool.clock = lambda now_s=client._pool.clock(): now_s
+jobs = [gevent.spawn(client.submit_choice, "v", 1, 0, str(number)) for number in range(8)]
+print(*(job.get()["transaction_id"] for job in jobs))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("patches_threads", "sizes"), [(True, [8]), (False, [1] * 8)])
+async def test_greenlets_share_a_request_if_they_can_wait_for_each_other(
+    patches_threads: bool, sizes: list[int]
+) -> None:
+    async with serving() as (other, requests):
+        command = sys.executable, "-c", GREENLETS.format(patches_threads=patches_threads), other._pool.gateways[0].url
+        process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
+        output, _ = await process.communicate()
+    assert output == b"0 1 2 3 4 5 6 7\n"
+    assert list(map(len, requests)) == sizes
+
+
 def share(left_s: float) -> Share:
     def send(votes: Sequence[bytes]) -> Steps[list[SharedResult]]:
         yield from ()
@@ -332,20 +357,6 @@ def test_a_thread_waits_no_longer_than_its_deadline(monkeypatch: pytest.MonkeyPa
         return result
 
     assert set(in_threads(2, work, monkeypatch)) == {SendAlone(True), NoResponse("TimeoutError", was_sent=True)}
-
-
-def test_a_caller_never_waits_for_a_sender_on_its_own_thread(monkeypatch: pytest.MonkeyPatch) -> None:
-    """That happens under gevent's `patch_all(thread=False)`."""
-    gathering = groups.ThreadGroups()
-    inner: list[SharedResult] = []
-
-    def switch(_: float) -> None:
-        monkeypatch.undo()
-        inner.append(gathering.share(share(0), lambda _: [SendAlone(False)]))
-
-    monkeypatch.setattr(time, "sleep", switch)
-    gathering.share(share(0), lambda _: [SendAlone(False)])
-    assert inner == [SendAlone(False)]
 
 
 # -- submit_votes

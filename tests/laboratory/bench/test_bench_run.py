@@ -341,6 +341,7 @@ def psephos(*arguments: str) -> "subprocess.CompletedProcess[str]":
         (["votes", "--count", "0"], "--count 0: must be from 1 to"),
         (["votes", "--kill-at", "1"], "--kill-at 1: must be from 0.01 to 0.99"),
         (["votes", "--form", "json"], "--form needs --kind secret"),
+        (["votes", "--through", "tasks", "--rate", "5"], "omit --rate"),
         (["votes", "--hang"], "--hang needs --kill-at"),
         (["votes", "--kill-at", "0.5", "--rpc", "http://x", "--gateway", "http://y"], "--kill-at works only on"),
         (["votes", "--rpc", "http://x"], "pass --gateway and one --rpc"),
@@ -351,6 +352,26 @@ def psephos(*arguments: str) -> "subprocess.CompletedProcess[str]":
 def test_bench_explains_invalid_options(arguments: list[str], told: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["bench", *arguments]) == 1
     assert told in capsys.readouterr().err
+
+
+def test_bench_says_that_it_needs_the_client(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setitem(sys.modules, "psephos_client", None)  # as if it were not installed
+    assert main(["bench", "votes", "--through", "threads"]) == 1
+    assert "needs psephos-client" in capsys.readouterr().err
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("way", ["threads", "tasks"])
+def test_votes_through_the_client_are_counted_and_its_cpu_time_is_apart(way: str, tmp_path: Path) -> None:
+    options = ("--through", way, "--count", "400", "--clients", "16", "--validators", "1", "--json")
+    done = psephos("votes", *options, "--scratch", str(tmp_path))
+    assert done.returncode == 0, done.stderr
+    (run,) = json.loads(done.stdout)["runs"]
+    assert (run["final"], run["refused"], run["through"]) == (400, 0, way)
+    assert run["processes"]["client"]["cpu_s"] > 0
+    assert f"16 {way} of psephos-client" in done.stderr
 
 
 @pytest.mark.e2e
