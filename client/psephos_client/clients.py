@@ -41,7 +41,6 @@ RESPONSE_BYTES_MAX = 64 << 20
 _LIMITS = httpx.Limits(keepalive_expiry=IDLE_S_MAX)
 _OWN_HEADERS = ("accept-encoding", "content-length", "content-type", "prefer", "transfer-encoding")
 _FAILURES = (httpx.RequestError, OSError)
-_NO_CONNECTION = NoResponse("all of this client's connections to it were in use", was_sent=False, is_own=True)
 
 
 class _Base:
@@ -122,10 +121,14 @@ class _Wait:
         self._waited_s = 0.0
         self.limit_s = (step.end_s - self._began_s) / 2  # the rest is for the request, or for another gateway
 
-    def end(self, *, has_slot: bool) -> bool:
-        """Return whether to send the request. That is of no use if the gateway has failed meanwhile."""
+    def end(self, *, has_slot: bool) -> NoResponse | None:
+        """Return why the request is not to be sent; None if it is."""
         self._waited_s = self._clock() - self._began_s
-        return has_slot and self._step.gateway.failures <= self._failures
+        if self._step.gateway.failures > self._failures:
+            return NoResponse("it has just failed to answer other calls", was_sent=False, is_own=True)
+        if not has_slot:
+            return NoResponse("all of this client's connections to it were in use", was_sent=False, is_own=True)
+        return None
 
     def excuse(self, result: Response | NoResponse) -> Response | NoResponse:
         """Add the wait to the attempt's result. If the call's time has run out, the wait may be the cause."""
@@ -346,8 +349,10 @@ class Client(_Base):
         turn = threading.Event()
         try:
             connections.enter(step.gateway, turn)
-            if not turn.is_set() and not wait.end(has_slot=turn.wait(wait.limit_s)):
-                return _NO_CONNECTION
+            if not turn.is_set():
+                turn.wait(wait.limit_s)
+                if unsent := wait.end(has_slot=turn.is_set()):
+                    return unsent
             return wait.excuse(self._exchange(connections, step))
         finally:
             for transport in connections.leave(step.gateway, turn):
@@ -479,8 +484,10 @@ class AsyncClient(_Base):
         turn = asyncio.Event()
         try:
             connections.enter(step.gateway, turn)
-            if not turn.is_set() and not wait.end(has_slot=bool(await _within(wait.limit_s, turn.wait()))):
-                return _NO_CONNECTION
+            if not turn.is_set():
+                await _within(wait.limit_s, turn.wait())
+                if unsent := wait.end(has_slot=turn.is_set()):
+                    return unsent
             result = await _within(step.end_s - self._clock(), self._exchange(connections, step))
             return wait.excuse(result or _no_response(TimeoutError()))
         finally:

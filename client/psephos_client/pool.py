@@ -182,7 +182,7 @@ class NoResponse(NamedTuple):
 
     @property
     def what(self) -> str:
-        """What has happened, to follow the gateway's URL in a sentence."""
+        """The words that follow the gateway's URL in a log line or an error."""
         is_asked = self.was_sent or not self.is_own
         return f"did not answer ({self.reason})" if is_asked else f"was not asked ({self.reason})"
 

@@ -130,6 +130,20 @@ async def test_a_hung_gateway_takes_only_its_share_and_its_queue_moves_on(monkey
         assert hung.open_count == 0, "failed connections are closed"
 
 
+@on_fake_time
+async def test_a_call_that_waits_behind_a_failure_names_the_failure(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(connections, "CONNECTIONS_MAX", 1)
+    caplog.set_level(logging.INFO, "psephos_client")
+    async with serve() as server, AsyncClient(server.url) as client:
+        calls = asyncio.gather(*(client.get_election("held") for _ in range(3)))
+        await asyncio.sleep(IDLE_TIMEOUT_S_MIN + 1)
+        server.release.set()
+        await calls
+    assert "was not asked (it has just failed to answer other calls)" in caplog.text
+
+
 @pytest.mark.parametrize("kind", [Client, AsyncClient])
 async def test_a_call_that_gets_no_connection_keeps_its_deadline_and_blames_no_gateway(
     kind: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
@@ -180,6 +194,7 @@ async def test_expired_connections_are_closed_also_to_a_gateway_that_is_not_call
         assert (first.open_count, second.open_count) == (1, 0)
 
 
+@pytest.mark.slow
 @on_fake_time
 async def test_a_call_that_is_cancelled_at_any_moment_ends_and_keeps_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connections, "CONNECTIONS_MAX", 1)
