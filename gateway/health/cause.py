@@ -19,6 +19,7 @@ CAUSES: Mapping[Cause, str] = {
     "undecided": "the validators answer, but decide nothing",
     "lagging": "this gateway lags behind the validators",
     "undelivered": "the validators answer, but have not taken this gateway's records",
+    "too_large": "the validators, or a proxy before them, refuse one of this gateway's transactions as too large",
     "history": "the validators may lack blocks that were final",
 }
 LAG_S = 5.0  # the gateway lags if it lacks a block that the validators have had for so long
@@ -60,6 +61,8 @@ class Diagnosis:
             return "history"
         if pool.taking_part() < needed:
             return "undecided"
+        if is_stalled and self._sender.is_oversized:
+            return "too_large"
         if head.header.number < pool.best_height() and (is_stalled or head.header.number < self._due_height):
             return "lagging"
         limit_s = OVERDUE_IF_STALLED_S if is_stalled else OVERDUE_S

@@ -48,12 +48,13 @@ ElectionIdOut = Annotated[
     Field(description="a number up to 2^53 - 1; a larger id is a string (a UUID or decimal digits)", examples=[1]),
 ]
 Level = Annotated[int, Field(ge=1, le=5, description="degradation level, from 1 (healthy) to 5", examples=[1])]
-Cause = Literal["no_quorum", "undecided", "lagging", "undelivered", "history"]
+Cause = Literal["no_quorum", "undecided", "lagging", "undelivered", "too_large", "history"]
 CauseOfWaiting = Annotated[
     Cause | None,
     Field(
         description="why records wait: no quorum answers; the validators answer but decide nothing; this gateway lags "
-        "behind them; they have not taken its records; or they lack final blocks. null if nothing holds records up",
+        "behind them; they have not taken its records; they refuse a transaction as too large; or they lack final "
+        "blocks. null if nothing holds records up",
         examples=[None],
     ),
 ]

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
@@ -21,7 +22,7 @@ from light.checking.proofs import FinalBlock, receipt_at
 from light.checking.records import Location, Refusal
 from light.following.follower import Follower
 from light.following.pool import NoValidator, Pool, Validator
-from light.following.rpc_client import RpcFailure, ValidatorRefusal, hex_int
+from light.following.rpc_client import RequestTooLarge, RpcFailure, ValidatorRefusal, hex_int
 from light.reading.reads import prove_account
 from serving.network.link_estimate import SAMPLE_BYTES_MIN
 from serving.process.tasks import call_later, cancel_and_wait, spawn, wait_at_most
@@ -31,6 +32,7 @@ log = logging.getLogger(__name__)
 RESEND_S_MAX = 30.0
 POST_BYTES_MAX = 4 << 20
 POST_COUNT_MAX = 500
+SIZE_LIMIT_S = 60.0  # how long the requests to a validator stay small after it has refused one as too large
 REPEAT_BYTES_MAX = SAMPLE_BYTES_MIN  # before it sends more again, the sender asks what a validator still has
 BUSY_PAUSE_S = 0.3
 BUSY_GROWTH_MAX = 8
@@ -105,6 +107,7 @@ class _Sent:
     signed_at: float
     text: str  # the transaction's JSON-RPC parameter, encoded once for all validators
     taken: bool = False  # whether a validator has accepted it
+    is_too_large: bool = False  # whether a request with only this transaction was refused for its size
     refused: dict[Validator, str] = field(default_factory=dict)
 
 
@@ -122,6 +125,21 @@ class SendQueue:
         self._intervals_s: dict[bytes, float] = {}  # the current back-off of each resent transaction, by hash
         self.posted_below = 0  # a transaction with a lower nonce counts as a repeat
         self.wake = asyncio.Event()  # set by `put`
+        self._limit_bytes = 0  # see `limit_size`
+        self._limited_until_s = -math.inf
+
+    def limit_size(self, bytes_max: int, now_s: float) -> None:
+        """For SIZE_LIMIT_S, let `due` return at most `bytes_max` bytes, but at least one transaction."""
+        self._limit_bytes = bytes_max
+        self._limited_until_s = now_s + SIZE_LIMIT_S
+
+    def is_limited(self, now_s: float) -> bool:
+        """Whether a limit of `limit_size` is in force."""
+        return now_s < self._limited_until_s
+
+    def put_back(self, portion: Iterable[_Sent]) -> None:
+        """Return a batch that was not delivered to the front of the queue."""
+        self._fresh = dict.fromkeys(portion) | self._fresh
 
     def put(self, sent: _Sent) -> None:
         """Add a transaction to send."""
@@ -145,7 +163,8 @@ class SendQueue:
         """Remove and return the next batch of due transactions, sorted by nonce.
 
         If any transaction is due, the batch has at least one, even if it exceeds `bytes_max`.
-        After sending the batch, the caller must pass each transaction to `schedule_resend`, or else call `restart`.
+        After sending the batch, the caller must pass each transaction to `schedule_resend` or `put_back`, or else call
+        `restart`.
         """
         while self._times_s and self._times_s[0] <= now_s:
             for nonce, hash_ in self._again.pop(heappop(self._times_s)):
@@ -154,6 +173,8 @@ class SendQueue:
                     self._fresh[sent] = None
                     interval_s = self._intervals_s.get(hash_, self._resend_s)
                     self._intervals_s[hash_] = min(interval_s * 2, RESEND_S_MAX)
+        if self.is_limited(now_s):
+            bytes_max = min(bytes_max, self._limit_bytes)
         portion: list[_Sent] = []
         size = 0
         for sent in self._fresh:
@@ -285,6 +306,12 @@ class Sender:
         waited_s = min(unmoved_s, self.oldest_age_s())
         blocks_s = 2 * (pool.block_time_s + pool.block_s)
         return waited_s > STALLED_S + blocks_s + STALLED_ROUND_TRIPS * pool.own_round_trip_s
+
+    @property
+    def is_oversized(self) -> bool:
+        """Whether no validator has taken the first transaction in flight, and one has refused it for its size."""
+        first = self._in_flight.get(min(self._in_flight, default=-1))
+        return first is not None and first.is_too_large and not first.taken
 
     def submit(self, pending: PendingTransaction) -> None:
         """Sign a transaction with the next nonce, and send it to every validator. Call this only if `has_capacity`.
@@ -463,6 +490,10 @@ class Sender:
                 due = await self._still_needed(validator, due)
                 calls = [("eth_sendRawTransaction", (sent.text,)) for sent in due]
                 responses = await self._pool.batch(validator, calls)
+            except RequestTooLarge:
+                self._note_too_large(validator, due)
+                await asyncio.sleep(BUSY_PAUSE_S)
+                continue
             except Exception as failure:
                 if isinstance(failure, RpcFailure):
                     log.debug("%s: %s", validator.node.node_id, failure)
@@ -474,6 +505,30 @@ class Sender:
             self._note_responses(validator, due, responses)
             if len(due) > 1:
                 await asyncio.sleep(LINGER_S if len(self._in_flight) < BUSY_COUNT else LINGER_BUSY_S)
+
+    def _note_too_large(self, validator: Validator, due: Sequence[_Sent]) -> None:
+        """Halve the requests to a validator that has refused one for its size, as a proxy before it may.
+
+        A transaction that is too large even alone is sent again after its back-off, since an operator can raise the
+        limit. Meanwhile, the other validators may take the transaction.
+        """
+        queue = self._queues[validator]
+        now = asyncio.get_running_loop().time()
+        size = sum(len(sent.transaction.raw) for sent in due)
+        waiting = [sent for sent in due if self._in_flight.get(sent.transaction.nonce) is sent]
+        if len(due) == 1:
+            outlook = "It had one transaction, which waits: raise the limit, or lower `batch.bytes_max` and restart"
+            is_news = not due[0].is_too_large
+            due[0].is_too_large = True
+            queue.schedule_resend(waiting, now)
+        else:
+            outlook = "Smaller requests follow"
+            is_news = not queue.is_limited(now)
+            queue.limit_size(size // 2, now)
+            queue.put_back(waiting)
+        if is_news:
+            name = validator.node.node_id
+            log.warning("%s, or a proxy before it, refuses %d bytes as too large (413). %s", name, 2 * size, outlook)
 
     async def _still_needed(self, validator: Validator, due: list[_Sent]) -> list[_Sent]:
         """Leave out large repeats of what the validator has, in its mempool or in a block. Raises RpcFailure."""

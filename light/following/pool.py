@@ -49,6 +49,7 @@ from light.following.hedging import TRUST_S_MAX, Attempt, HedgedRequest
 from light.following.rpc_client import (
     IdleTimeout,
     Request,
+    RequestTooLarge,
     RpcClient,
     RpcFailure,
     TooManyBytes,
@@ -460,6 +461,8 @@ class Pool:
         link.begin(transfer)
         try:
             yield idle_timeout_s + self._work_s
+        except RequestTooLarge:
+            raise  # the validator works, and takes smaller requests
         except RpcFailure as failure:
             # Anybody can make a gateway ask for something slow or large, so only the probes judge that.
             if not (isinstance(failure, (IdleTimeout, TooManyBytes)) and is_for_reader()):

@@ -38,6 +38,10 @@ class IdleTimeout(RpcFailure):
     """A response did not begin in time, stopped, or trickled."""
 
 
+class RequestTooLarge(RpcFailure):
+    """A server, or a proxy before it, has refused an upload for its size (RFC 9110, section 15.5.14)."""
+
+
 class TooManyBytes(RpcFailure):
     """The responses that were arriving from one server were too long together."""
 
@@ -225,6 +229,8 @@ class RpcClient:
                 raise _LeftUnread from None
             self._invalidate_connections(url)
             raise RpcFailure(_without_address(describe(error), url)) from None
+        if status == 413 and len(body) >= UPLOAD_BYTES_MIN:  # a server that refuses even a small call is out of order
+            raise RequestTooLarge(f"refused a request of {len(body)} bytes as too large", status)
         if status != 200:
             raise RpcFailure(f"returned status {status}", status)
         if len(content) > self._response_bytes_max // 4 and not _is_plain(content):

@@ -59,6 +59,8 @@ class ValidatorProxy:
         self.drops_transactions = False  # accepts transactions, but loses them
         self.hangs = False  # accepts calls, but never answers
         self.tamper: Tamper | None = None
+        self.body_bytes_max = 32 << 20  # a longer request gets the status 413
+        self.largest_bytes = 0  # of the requests that were not too long
         self.junk: bytes | None = None  # the response to every call, if set
 
     async def start(self) -> None:
@@ -94,7 +96,11 @@ class ValidatorProxy:
         return self.alive and not self._is_down()
 
     async def _respond(self, request: web.Request) -> web.Response:
-        document = orjson.loads(await request.read())
+        body = await request.read()
+        if len(body) > self.body_bytes_max:
+            return web.Response(status=413)
+        self.largest_bytes = max(self.largest_bytes, len(body))
+        document = orjson.loads(body)
         if self.hangs:
             await asyncio.Event().wait()
         if self.junk is not None:

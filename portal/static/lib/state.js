@@ -17,6 +17,7 @@ const CAUSES = /** @type {const} */ ({
   undecided: ['bad', 'The network waits. The validators answer, but decide nothing.', 'counted as soon as they go on'],
   lagging: ['warn', 'This gateway lags behind the validators.', 'confirmed as soon as it has caught up'],
   undelivered: ['warn', 'The validators have not taken this gateway’s records yet.', 'sent until they have'],
+  too_large: ['bad', 'The validators refuse this gateway’s requests as too large.', 'sent once the limit is raised'],
   history: ['bad', 'The validators may lack the newest blocks of this gateway.', 'not counted yet'],
 })
 

@@ -112,7 +112,7 @@ function onNetwork(news) {
 }
 
 function isStalled() {
-  if (!network || network.cause === 'lagging' || network.cause === 'undelivered') return false
+  if (!network || ['lagging', 'undelivered', 'too_large'].includes(network.cause ?? '')) return false
   return network.level === 3 || (network.waiting > 0 && performance.now() - movedAt > STANDS_AFTER_MS)
 }
 

@@ -1,0 +1,90 @@
+"""Validators, or proxies before them, that refuse large requests with the status 413."""
+
+import asyncio
+import base64
+from pathlib import Path
+
+import pytest
+
+from gateway.config import BatchConfig, ValidatorCallsConfig
+from gateway.outbox.sender import SIZE_LIMIT_S
+from tests.support.fake_time import on_fake_time
+from tests.support.gateway_network import until
+from tests.support.two_gateways import Site, two_sites
+
+pytestmark = pytest.mark.slow
+
+SEALED = base64.b64encode(bytes(range(250)) * 8).decode()
+LIMIT_BYTES = 100_000
+
+
+async def start(site: Site) -> None:
+    await site.start(batch=BatchConfig(ballots_max=10), rpc=ValidatorCallsConfig(probe_interval_ms=2_000))
+    election = {"election_id": 1, "title": "Board", "options": ["Ada", "Bo"]}
+    assert (await site.api.post("/api/elections", election, Prefer="wait=20")).status_code == 201
+    assert (await site.api.vote("first", wait=20)).status_code == 200
+
+
+async def pile_up(site: Site, name: str) -> None:
+    """Let 100 votes wait during an outage, and end the outage. They make ten transactions of 41 kB in JSON-RPC."""
+    await site.cut_off()
+    votes = [{"election_id": 1, "voter_id": f"{name}-{number}", "encrypted_vote": SEALED} for number in range(100)]
+    response = await site.api.post("/api/votes/batch", {"votes": votes}, Prefer="wait=0")
+    assert response.json()["summary"]["pending"] == 100
+    await asyncio.sleep(1)
+    site.reach(3)
+
+
+@on_fake_time
+async def test_requests_shrink_until_they_fit_and_grow_again(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async with two_sites(tmp_path) as (network, site, _):
+        await start(site)
+        for proxy in site.proxies:
+            proxy.body_bytes_max = LIMIT_BYTES
+        await pile_up(site, "early")
+        await site.catch_up()
+        assert network.node.chain.ballots_count == 101
+        assert "or a proxy before it, refuses" in caplog.text
+        assert "returned status 413" not in caplog.text, "no validator was taken for unhealthy"
+
+        for proxy in site.proxies:
+            proxy.body_bytes_max = 10 * LIMIT_BYTES
+        await asyncio.sleep(SIZE_LIMIT_S)
+        await pile_up(site, "late")
+        await site.catch_up()
+        assert max(proxy.largest_bytes for proxy in site.proxies) > LIMIT_BYTES
+
+
+@on_fake_time
+async def test_one_validators_limit_does_not_shrink_the_requests_to_others(tmp_path: Path) -> None:
+    async with two_sites(tmp_path) as (network, site, _):
+        await start(site)
+        site.proxies[0].body_bytes_max = 20_000
+        network.mining = False
+        await pile_up(site, "voter")
+        await until(lambda: all(proxy.largest_bytes > LIMIT_BYTES for proxy in site.proxies[1:]), "the others get all")
+        await asyncio.sleep(10)
+        assert (await site.api.get("/ready")).json()["cause"] != "too_large"
+        network.mining = True
+        await site.catch_up()
+        assert network.node.chain.ballots_count == 101
+
+
+@on_fake_time
+async def test_a_transaction_that_is_too_large_alone_waits_and_is_named(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with two_sites(tmp_path) as (network, site, _):
+        await start(site)
+        for proxy in site.proxies:
+            proxy.body_bytes_max = 20_000
+        await pile_up(site, "voter")
+        await asyncio.sleep(15)
+        ready = (await site.api.get("/ready")).json()
+        assert (ready["level"], ready["cause"], ready["journal_depth"]) == (3, "too_large", 100)
+        assert "It had one transaction" in caplog.text
+
+        for proxy in site.proxies:
+            proxy.body_bytes_max = LIMIT_BYTES
+        await site.catch_up()
+        assert network.node.chain.ballots_count == 101
