@@ -563,11 +563,12 @@ def get_anchor_receipt(
 def retry_anchor(pool: Pool, batch_id: str | UUID, *, timeout_s: float | None = None) -> Steps[responses.AnchorRetried]:
     """Retry a `failed` anchor, or its failed callback, now. Only the gateway that has it can, so each is asked in turn.
 
-    Raises Refused if all say `not-failed` or `unknown-anchor`.
+    Raises Refused if none can: `anchor-exists` if the anchor has lost to another root, else `not-failed` or
+    `unknown-anchor`.
     """
     request = Request("POST", _batch_path("/v1/anchor/{}/retry", batch_id), shapes.anchor_retried)
     delivery = Delivery(request, writes=True)
-    delivery.wrong_gateway += ("not-failed", "unknown-anchor")
+    delivery.wrong_gateway += ("anchor-exists", "not-failed", "unknown-anchor")
     return deliver(Call(pool, timeout_s), delivery)
 
 

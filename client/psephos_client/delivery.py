@@ -322,6 +322,7 @@ class Delivery:
         self.error = OutcomeUnknown(message, self.problem.get("code"), self.problem)
 
 
-def _certainty(problem: Mapping[str, Any]) -> tuple[bool, bool, bool]:
-    """Orders problems: a proxy's, `key-mismatch`, any other, and last that of a gateway which knows nothing."""
-    return not problem["code"].startswith("http-"), problem["code"] != "key-mismatch", problem.get("status") == 404
+def _certainty(problem: Mapping[str, Any]) -> tuple[bool, bool, bool, bool]:
+    """Orders problems: a proxy's, `key-mismatch`, any other, `not-failed`, and last a 404."""
+    code = problem["code"]
+    return not code.startswith("http-"), code != "key-mismatch", problem.get("status") == 404, code == "not-failed"

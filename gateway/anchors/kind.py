@@ -1,6 +1,5 @@
 """Anchors as a kind of record: each has a transaction of its own, and is retried if validators refuse it."""
 
-import asyncio
 import logging
 import struct
 import time
@@ -16,7 +15,7 @@ from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue
 from gateway.outbox.membership import Membership
 from gateway.outbox.queries import ASK_AGAIN_S
 from gateway.outbox.sender import Included, PendingTransaction
-from gateway.outbox.steps import Enqueue, FindRefusal, Hold, Reject, Settle, Step
+from gateway.outbox.steps import Enqueue, FindRefusal, Later, Reject, Settle, Step
 from light.checking.records import Anchor, Refusal, anchor_call, anchor_difference, anchored_index, call_gas
 from light.reading.reads import ChainReader, ChainRecord
 
@@ -50,7 +49,7 @@ class AnchorKind(Kind[Anchor]):
         return sorted((entry for entry in self._off_chain.values() if not has_lost(entry)), key=anchor_order)
 
     def failed(self) -> list[Entry[Anchor]]:
-        """The anchors that were refused too often."""
+        """The anchors that were refused too often, or that this gateway may not send."""
         return [entry for entry in self._off_chain.values() if entry.failed is not None]
 
     def on_added(self, entry: Entry[Anchor]) -> None:
@@ -78,12 +77,20 @@ class AnchorKind(Kind[Anchor]):
         return Anchor(batch_id, root, count, data[_FIELDS.size :].decode())
 
     def due(self, in_flight: int) -> Queue[Anchor] | list[Step]:
-        """While this gateway is not voted in, its anchors wait, and use up no attempts."""
-        return self.queues[None] if self._membership.allows() else [Hold(self.queues.pop(None), self._await_membership)]
+        """A gateway that is not voted in sends no anchor, but still finds an outcome for each."""
+        if self._membership.allows():
+            return self.queues[None]
+        return [Later([partial(self._end_unsent, entry) for entry in self.queues.pop(None)])]
 
-    async def _await_membership(self) -> None:
-        while not self._membership.allows():  # noqa: ASYNC110 - one task for all anchors, and only after a removal
-            await asyncio.sleep(ASK_AGAIN_S)
+    async def _end_unsent(self, entry: Entry[Anchor]) -> list[Step]:
+        """Settle an anchor that another gateway has sent. Otherwise it fails, until this gateway is voted in."""
+        if (steps := await self._outcome_on_chain(entry)) is not None:
+            return steps
+        await self._membership.await_refresh()  # after a start, the saved membership may be outdated
+        if self._membership.allows():
+            return [Enqueue([entry])]
+        self._fail(entry, str(Refusal.of_error("NotGateway", self._membership.address)))
+        return []
 
     def on_sender_refused(self, entries: list[Entry[Anchor]], refusal: Refusal) -> list[Step]:
         return [Enqueue(entries)]
@@ -110,10 +117,15 @@ class AnchorKind(Kind[Anchor]):
             return [Enqueue([entry], ASK_AGAIN_S)]
         if refusal.name != "AnchorExists":
             return self.on_refused(entry, refusal)
+        if (steps := await self._outcome_on_chain(entry)) is not None:
+            return steps
+        return self._back_off(entry, "one validator says that the batch is anchored, but a quorum says that it is not")
+
+    async def _outcome_on_chain(self, entry: Entry[Anchor]) -> list[Step] | None:
+        """Settle or reject an anchor whose batch the chain has. Returns None if a quorum says that it has not."""
         on_chain = await self.queries.ask(partial(self._chain.anchor, entry.key, by_quorum=True))
         if on_chain is None:
-            claim = "one validator says that the batch is anchored, but a quorum says that it is not"
-            return self._back_off(entry, claim)
+            return None
         if (conflict := conflict_of(entry.record, on_chain)) is not None:
             return [Reject([entry], conflict)]
         return [Settle([entry], on_chain.location, "repeated", on_chain.index)]
@@ -130,11 +142,17 @@ class AnchorKind(Kind[Anchor]):
         entry.queued = False
         if entry.attempts < self._config.attempts_max:
             return [Enqueue([entry], self._config.backoff_ms / 1000 * 2 ** (entry.attempts - 1))]
+        self._fail(entry, error)
+        return []
+
+    def _fail(self, entry: Entry[Anchor], error: str) -> None:
+        """Tell the caller that an anchor has failed. The anchor stays in the journal, and is tried again later."""
+        entry.updated_at_ms = time.time_ns() // 1_000_000
+        entry.queued = False
         entry.failed = error[:WORDS_CHARS_MAX]
-        log.warning("an anchor was refused %d times: %s", entry.attempts, entry.failed)
+        log.warning("an anchor has failed after %d refusals: %s", entry.attempts, entry.failed)
         entry.wake()
         self._on_outcome(entry)
-        return []
 
 
 def conflict_of(anchor: Anchor, on_chain: Entry[Anchor] | ChainRecord) -> Refusal | None:

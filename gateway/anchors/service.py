@@ -28,7 +28,7 @@ from light.checking.publication import network_name
 from light.checking.records import UNSPECIFIED, Anchor, Location, anchor_difference, anchor_fields
 from light.following.pool import NoValidator, Pool
 from light.reading.reads import ChainReader, ChainRecord
-from serving.process.tasks import BackgroundTasks
+from serving.process.tasks import BackgroundTasks, wait_at_most
 
 log = logging.getLogger(__name__)
 
@@ -388,8 +388,10 @@ class AnchorService:
         await self._callbacks.forget(batch_id)
 
     async def _retry_periodically(self) -> None:
+        """Retry the failed anchors every `retry_failed_s`, and at once when this gateway is voted in again."""
         while True:
-            await asyncio.sleep(self._config.retry_failed_s)
+            await wait_at_most(self._config.retry_failed_s, self._membership.was_voted_in.wait())
+            self._membership.was_voted_in.clear()
             failed = self.kind.failed()
             if failed:
                 log.info("trying %d failed anchors again", len(failed))

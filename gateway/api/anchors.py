@@ -9,7 +9,7 @@ from gateway.anchors.service import CURSOR_PATTERN, STATUSES, status_of
 from gateway.api.common import GATEWAY, Json, number_of, read_body, respond
 from gateway.api.operations import Admission, Parameter, Reply, in_path, in_query, number, operation
 from gateway.messages import responses
-from gateway.messages.problems import Problem, not_valid
+from gateway.messages.problems import Problem, anchor_exists, not_valid
 from gateway.messages.requests import AnchorBody, parse_batch_id, show_batch_id
 from gateway.outbox.entry import Entry
 from gateway.service import Gateway
@@ -138,10 +138,18 @@ async def show(request: web.Request) -> Json[responses.AnchorResponse]:
 
 
 @operation(
-    "POST /v1/anchor/{anchor_id}/retry", "anchor", "anchors", responses.AnchorRetried, _ANCHOR_PATH, problems=(404, 503)
+    "POST /v1/anchor/{anchor_id}/retry",
+    "anchor",
+    "anchors",
+    responses.AnchorRetried,
+    _ANCHOR_PATH,
+    problems=(404, 409, 503),
 )
 async def retry(request: web.Request) -> Json[responses.AnchorRetried]:
-    """Retry a failed anchor, or its failed callback, now. The status is 400 if neither has failed."""
+    """Retry a failed anchor, or its failed callback, now.
+
+    The status is 400 if neither has failed, and 409 if the anchor has lost to another root of its batch.
+    """
     gateway = request.app[GATEWAY]
     batch_id = batch_in(request, "anchor_id")
     known: Entry[Anchor] | ChainRecord | None = gateway.anchors.entry(batch_id)
@@ -153,13 +161,20 @@ async def retry(request: web.Request) -> Json[responses.AnchorRetried]:
     if isinstance(known, Entry):
         if known.failed is not None:
             gateway.anchors.retry(known)
-        elif has_lost(known) and isinstance(await gateway.anchors.find(batch_id), ChainRecord):
-            status = "completed"  # by another anchor. Only the callback, which says `failed`, can be tried again
+        elif has_lost(known) and isinstance(standing := await gateway.anchors.find(batch_id), ChainRecord):
+            # Only the callback, which says `failed`, can be tried again.
+            if not await gateway.anchors.retry_callback(known):
+                raise anchor_exists(standing.record, known.record, standing.location)
+            return _retried(batch_id)
         elif known.refusal is not None:
             known = gateway.outbox.add(known.record)  # needs a new entry: the old one is marked as rejected
             await known.durable()
     if not await gateway.anchors.retry_callback(known) and status != "failed":
         raise Problem(400, "not-failed", f"This anchor is {status}.")
+    return _retried(batch_id)
+
+
+def _retried(batch_id: bytes) -> Json[responses.AnchorRetried]:
     message = "Retry started. Processing in background."
     return respond({"message": message, "anchor_id": anchor_id(batch_id), "job_id": job_id(batch_id)})
 

@@ -48,6 +48,7 @@ class Membership:
         self._is_current = asyncio.Event()  # no read is wanted or under way
         self._is_wanted.set()
         self.address = sender.address
+        self.was_voted_in = asyncio.Event()  # set when the account regains its rights; its one reader clears it
         follower.watchers.append(self._note_block)
 
     @property
@@ -112,6 +113,8 @@ class Membership:
         was_allowed = self.allows()
         self._state.is_gateway, exclusion = await self._chain.read_storage(self._read_rights)
         self._sender.set_exclusion(exclusion)
+        if self.allows() and not was_allowed:
+            self.was_voted_in.set()
         if self.allows() != was_allowed:
             with contextlib.suppress(OSError):  # the periodic save reports it
                 await self._state.save()

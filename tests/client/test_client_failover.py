@@ -135,6 +135,11 @@ def test_an_anchor_is_retried_at_the_gateway_where_it_has_failed() -> None:
     assert world.run(calls.retry_anchor, "batch")["job_id"] == "j"
     with pytest.raises(Refused, match="not-failed"):
         World(a=[not_failed], b=[unknown]).run(calls.retry_anchor, "batch")
+    lost = problem(409, "anchor-exists", final=True)
+    assert World(a=[lost], b=[ok(anchor_id="", job_id="j")]).run(calls.retry_anchor, "batch")["job_id"] == "j"
+    for first, second in ((lost, not_failed), (not_failed, lost)):
+        with pytest.raises(Refused, match="anchor-exists"):
+            World(a=[first], b=[second]).run(calls.retry_anchor, "batch")
 
 
 @pytest.mark.parametrize("end", [{"verified": True}, {"state": "cancelled"}, {"reason": "few"}, {"disputed": True}])

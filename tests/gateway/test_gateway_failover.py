@@ -64,7 +64,9 @@ async def test_a_refused_root_changes_nothing_that_others_read(pair: Pair) -> No
         await second.catch_up()
         await assert_shows_a_and_refuses_b(second.api)
         assert (await post_anchor(second.api, ROOT_B))[0] == 409
-        assert (await second.api.post(f"/v1/anchor/{BATCH}/retry")).status_code == 400
+        retried = await second.api.post(f"/v1/anchor/{BATCH}/retry")
+        assert (retried.status_code, retried.json()["code"]) == (409, "anchor-exists")
+        assert retried.json()["standing"]["merkle_root"] == ROOT_A
         status, again = await post_anchor(second.api, ROOT_A)
         assert (status, again["status"], "background" in again["message"]) == (200, "completed", False)
         await second.cut_off()

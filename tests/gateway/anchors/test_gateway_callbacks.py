@@ -336,3 +336,35 @@ async def test_a_root_that_loses_does_not_touch_the_callback_of_the_one_that_sta
         await second.start(callbacks=callbacks)
         await until(lambda: backend.told, "it is told", 60)
         assert [(one["status"], one["merkle_root"]) for one in backend.told] == [("completed", "aa" * 32)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("closed", [False, True])
+async def test_each_anchor_of_a_gateway_that_is_voted_out_gets_an_outcome(
+    tmp_path: Path, backend: Backend, closed: bool
+) -> None:
+    copied, lost, alone = (uuid.UUID(int=number) for number in (1, 2, 3))
+
+    def told() -> list[tuple[str, str]]:
+        return sorted((one["batch_id"], one["status"]) for one in backend.told)
+
+    async with two_sites(tmp_path, closed=closed) as (network, site, other):
+        await other.start()
+        site.reach(0)
+        await site.start(callbacks=settings(network, f"127.0.0.1:{backend.port}"))
+        for batch in (copied, lost, alone):
+            assert (await site.api.post("/v1/anchor", body(batch, backend.url))).status_code == 202
+        await other.api.post("/v1/anchor", body(copied, "") | {"callback_url": None})
+        await other.api.post("/v1/anchor", body(lost, "") | {"callback_url": None, "merkle_root": "cd" * 32})
+        await other.catch_up()
+        network.vote_on_gateway(site.address, False)
+        site.reach(3)
+        await until(lambda: len(backend.told) == 3, "each caller is told", 60)
+        assert told() == [(str(copied), "completed"), (str(lost), "failed"), (str(alone), "failed")]
+        shown = (await site.api.get(f"/v1/anchor/{alone}")).json()
+        assert (shown["status"], "not a gateway" in shown["error"]) == ("failed", True), shown
+
+        backend.told.clear()
+        network.vote_on_gateway(site.address, True)
+        await until(lambda: backend.told, "it is retried long before `retry_failed_s`", 60)
+        assert told() == [(str(alone), "completed")]

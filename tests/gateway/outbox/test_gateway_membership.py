@@ -99,7 +99,7 @@ async def test_accepted_records_wait_until_their_gateway_is_back(tmp_path: Path,
         ready = (await site.api.get("/ready")).json()
         assert (ready["level"], ready["cause"]) == (3, "undelivered")
         assert ready["journal_depth"] == 3, "only the close is rejected"
-        assert (await site.api.get(f"/v1/anchor/{BATCH}")).json()["status"] == "pending"
+        assert (await site.api.get(f"/v1/anchor/{BATCH}")).json()["status"] == "failed"
         assert closed or await vote(site, "cy", 2, site.gateway.waits.default_s()) == 200, (
             "held records block no others"
         )
