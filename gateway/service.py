@@ -113,7 +113,7 @@ class Gateway:
         )
         self.membership = Membership(self.pool, self.follower, self.chain, state, self.sender)
         self.outbox = Outbox(journal, self.sender, self.chain, config.limits)
-        self.outbox.register(CallKind(self.chain, lambda: self.elections.rules, self.address))
+        calls = self.outbox.register(CallKind(self.chain, lambda: self.elections.rules, self.address))
         self.callbacks = Callbacks(config.callbacks, lambda: not self.pool.verdict.may_confirm())
         self.publications = Publications(config.publications, self.domain)
         self.anchors = AnchorService(
@@ -129,7 +129,15 @@ class Gateway:
         keys = ElectionKeys(secret, self.domain, config.election_keys)
         boards = Boards(self.pool, self.follower, self.chain, config.state.with_name("verdicts"))
         self.elections: Elections = Elections(
-            self.chain, self.follower, state, keys, self.outbox, config.elections, genesis.ballots_min, boards
+            self.chain,
+            self.follower,
+            state,
+            keys,
+            self.outbox,
+            calls.creations,
+            config.elections,
+            genesis.ballots_min,
+            boards,
         )
         self.endings = Endings(self.chain, self.follower, state, self.elections, self.outbox, self.address)
         self.counts = Counts(self.pool, self.follower, self.chain, self.count_memory)

@@ -107,15 +107,15 @@ class Pool:
     clock: Callable[[], float]
     chance: Callable[[], float]
     key_claims: set[KeyClaim] = field(default_factory=set)  # of creations that the chain is not known to have decided
-    movable: dict[str, bool] = field(default_factory=dict)  # by election: it has neither `revote` nor a random key
+    movable: dict[str, bool] = field(default_factory=dict)  # by election: it has no `revote`
     paces: dict[str, Pace] = field(default_factory=dict)  # by election: of the requests that calls share
 
     def note_election(self, election_id: str, election: Mapping[str, Any]) -> None:
         """Remember whether an election's votes may follow the preference, if this response shows its definition."""
-        if "revote" in election and "voter_key" in election:
+        if "revote" in election:
             if len(self.movable) >= ELECTIONS_MAX:
                 self.movable.clear()
-            self.movable[election_id] = election["revote"] is False and election["voter_key"] in ("shared", "none")
+            self.movable[election_id] = election["revote"] is False
 
     def claims_of(self, election_id: str | None) -> list[KeyClaim]:
         """The claims on an election's key. Other threads may change them meanwhile."""

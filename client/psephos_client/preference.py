@@ -9,8 +9,8 @@ a quorum, nothing changes. A gateway that is avoided gets no requests, so `/read
 
 Preference must never reverse a voter's votes. Suppose that an election has `revote`, vote A is pending at the first
 gateway, and the voter's newer vote B is confirmed at the second. The first gateway knows a repeat of A for what it is.
-The second would take it for a new vote, which replaces B. And with a random key, only one gateway can cast at all. So a
-vote follows the preference only once its election is known to have neither (`Delivery.follows_preference`).
+The second would take it for a new vote, which replaces B. So a vote follows the preference only once its election is
+known not to have `revote` (`Delivery.follows_preference`).
 """
 
 from collections.abc import Sequence

@@ -93,6 +93,8 @@ def _as_if_alone(outcome: dict[str, Any], batch: Mapping[str, Any]) -> GatewayRe
         return SendAlone(may_have_kept(response))
     document = {name: value for name, value in outcome.items() if name not in ("index", "standing")}
     document |= {name: batch[name] for name in ("level", "warning") if name in batch}
+    if batch.get("warning") and outcome.get("warning"):  # one about the gateway, and one about this vote
+        document["warning"] = f"{batch['warning']}; {outcome['warning']}"
     if outcome["status"] == "repeated":  # another call has put the same vote into this request
         document["status"] = outcome.get("standing", {}).get("status", "pending")
     return GatewayResponse(response.status, document)

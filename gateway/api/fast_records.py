@@ -235,11 +235,11 @@ class PendingVote(PendingRecord):
 
     def end(self) -> None:
         """Answer the vote, or hand it over to aiohttp if its ballot was refused or is not durable yet."""
-        entry, transaction_id, _ = self.found
+        entry = self.found.entry
         handler = self.handler
         try:
             if entry.refusal is None and entry.is_durable:
-                shown = vote_response(handler.records.gateway, entry, transaction_id)
+                shown = vote_response(handler.records.gateway, entry, self.found.transaction_id)
                 handler.send(self, *with_status(shown))
             else:
                 handler.hand_over(self)

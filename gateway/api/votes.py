@@ -28,7 +28,16 @@ from gateway.messages import responses
 from gateway.messages.problems import Problem, not_valid, unknown_election
 from gateway.messages.requests import BallotBody, VoteBatchBody, VoteBody, VoteRequest, read_vote, read_votes
 from gateway.service import Gateway
-from gateway.votes.casting import Cast, Casting, cast_vote, cast_votes, rejection, repetition, response_for
+from gateway.votes.casting import (
+    Cast,
+    Casting,
+    cast_vote,
+    cast_votes,
+    creation_warning,
+    rejection,
+    repetition,
+    response_for,
+)
 from gateway.votes.results import FinalResults
 from gateway.votes.views import (
     standing_view,
@@ -215,6 +224,8 @@ async def _outcomes(
             _add_problem(result, row)
         elif (made := (casting := next(remaining)).cast) and made.entry.refusal is None:
             result = {**vote_view(gateway, made.entry, made.transaction_id), "index": index}
+            if (warning := creation_warning(gateway, made)) is not None:
+                result["warning"] = warning
             if casting.repeats:
                 result["status"] = "repeated"
                 result["standing"] = standing_view(made.entry)

@@ -5,6 +5,7 @@
 - `ballots` and `calls` are this package's two kinds of record. `secret_pace` sizes the batches of secret ballots.
 - `voter_limits` bounds a voter who needs no API key.
 - `registry` caches proven elections, and reads proven tallies. `views` formats an election for callers.
+- `creations` has the definitions of this gateway's own elections, until it has read them.
 - `boards` checks the count of a shuffled election once, and keeps the verdict.
 - `counts` makes results. For questions that rank or score it reads the ballots.
 - `endings` tells the chain when this gateway has delivered all its ballots of an election.

@@ -16,6 +16,7 @@ from chain.rules import NEWEST, rules
 from chain.transaction import TRANSACTION_BYTES_MAX
 from gateway.config import BatchConfig
 from gateway.elections.contents import KIND_CHOICE, completed
+from gateway.elections.creations import ID_TAKEN
 from gateway.elections.registry import Elections
 from gateway.elections.secret_pace import SecretPace
 from gateway.messages.problems import refused
@@ -123,8 +124,8 @@ class BallotKind(Kind[Ballot]):
 
     def as_sent(self, ballot: Ballot) -> Ballot:
         """A ballot as it will be sent, as far as that is known. See `contents.completed`."""
-        election = self._elections.known(ballot.election) if ballot.kind == KIND_CHOICE else None
-        return ballot if election is None else completed(election.paper, ballot) or ballot
+        paper = self._elections.paper(ballot.election) if ballot.kind == KIND_CHOICE else None
+        return ballot if paper is None else completed(paper, ballot) or ballot
 
     async def recorded(self, election: ProvenElection, ballot: Ballot) -> ChainRecord | None:
         """This ballot in the log, or else its voter's ballot that counts; None if a quorum denies both.
@@ -219,7 +220,7 @@ class BallotKind(Kind[Ballot]):
                 return []
             self._lookups.add(first.election)
             return [Later([partial(self._look_up_election, first.election)])]
-        if first.kind in self._sendable(election, queue[0]):
+        if first.kind in self._sendable(election, queue[0]) and not self._elections.creations.is_orphan(queue[0]):
             is_allowed = self._membership.allows(election.definition.registrars)
             return [] if is_allowed else [self._hold_or_end(election, self.queues.pop(queue.group))]
         return [step for entry in self.queues.pop(queue.group) for step in self._complete(election, entry)]
@@ -268,6 +269,9 @@ class BallotKind(Kind[Ballot]):
 
     def _complete(self, election: ProvenElection, entry: Entry[Ballot]) -> list[Step]:
         """Fit a ballot to its election, which may have been unknown when it was accepted; or reject it."""
+        if self._elections.creations.is_orphan(entry):
+            self._elections.creations.forget_orphan(entry)
+            return [Reject([entry], ID_TAKEN)]
         kinds = self._sendable(election, entry)
         kind = entry.record.kind
         if not kinds:
@@ -308,10 +312,11 @@ class BallotKind(Kind[Ballot]):
             while ballots_max > 1 and gas(self._elections.rules, ballots_max, ballots_max * record_bytes) > GAS_MAX:
                 ballots_max = ballots_max * 7 // 8
         self._missing.discard(first.election)
+        is_orphan = self._elections.creations.is_orphan
         while queue and len(entries) < ballots_max:
             ballot = queue[0].record
             size += RECORD_HEAD_BYTES + len(ballot.content)
-            if entries and (size > self._bytes_max or (kinds and ballot.kind not in kinds)):
+            if entries and (size > self._bytes_max or (kinds and ballot.kind not in kinds) or is_orphan(queue[0])):
                 break
             entries.append(queue.popleft())
         self._linger.sent(len(entries))
@@ -408,7 +413,7 @@ class BallotKind(Kind[Ballot]):
         """Retry or reject ballots that a block with the timestamp `block_s` has refused as too early.
 
         That block may be backdated by any amount. So a ballot that was accepted after the opening is always retried.
-        An earlier one was accepted unchecked, during an outage. It is retried only if the opening is near.
+        An earlier one was accepted without its election's definition. It is retried only if the opening is near.
         """
         opens_at = (await self.queries.ask(partial(self._election, entries[0].record))).stored.opens_at
         if opens_at <= block_s:  # the time was not the reason: the trustees' key for these ballots was in lost blocks

@@ -24,6 +24,7 @@ from functools import partial
 from chain.block import Header
 from chain.contracts.elections.storage import Flag, read_election
 from chain.rules import Rules
+from gateway.elections.creations import SHRUNK_BYTES, Creations, document_of
 from gateway.outbox.entry import FOREVER_S, Entry
 from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue
 from gateway.outbox.queries import ASK_AGAIN_S
@@ -59,6 +60,7 @@ class CallKind(Kind[CallRecord]):
         self._chain = chain
         self._rules = rules
         self._address = address
+        self.creations = Creations()
         self._closing: dict[int | None, Entry[CallRecord]] = {}  # by election: the `close` that is held or in flight
         self._holds: dict[Entry[CallRecord], _Hold] = {}  # for each of these
         # The calls that were pending at the start, so that an earlier process may have sent them.
@@ -67,16 +69,20 @@ class CallKind(Kind[CallRecord]):
     def on_added(self, entry: Entry[CallRecord]) -> None:
         if entry.pending and entry.sequence >= 0:
             self._recovered.add(entry)
+        if (id_ := election_of(entry.record, "create")) is not None:
+            self.creations.add(id_, entry)
 
     def on_dropped(self, entry: Entry[CallRecord]) -> None:
         self._recovered.discard(entry)
+        if (id_ := election_of(entry.record, "create")) is not None:
+            self.creations.drop(id_, entry)
 
     def describe(self, record: CallRecord) -> tuple[bytes, None, int]:
         return hashlib.sha256(self.encode(record)).digest(), None, ENTRY_BYTES + len(record.data)
 
     def shrink(self, record: CallRecord) -> CallRecord:
         """Keep what `election_of` reads. A repeated call is recognised by the entry's key."""
-        return CallRecord(record.to, record.data[:36])
+        return CallRecord(record.to, record.data[:SHRUNK_BYTES])
 
     def encode(self, record: CallRecord) -> bytes:
         return record.to + record.data
@@ -127,6 +133,8 @@ class CallKind(Kind[CallRecord]):
 
     def on_ended(self, entries: Sequence[Entry[CallRecord]]) -> None:
         for entry in entries:
+            if entry.location is not None and (created := election_of(entry.record, "create")) is not None:
+                self.creations.on_final(created)
             if self._holds.pop(entry, None) is not None:
                 del self._closing[election_of(entry.record, "closeAt")]
 
@@ -155,12 +163,6 @@ def _is_done(call: CallRecord, slots: ProvenSlots) -> bool:
     if election_of(call, "create") is not None:
         return election.definition_hash == hashlib.sha256(document_of(call)).digest()
     return (Flag.CLOSED_EARLY if election_of(call, "cancel") is None else Flag.CANCELLED) in election.flags
-
-
-def document_of(create: CallRecord) -> bytes:
-    """The definition's document in a call of `create`."""
-    begin, end = ELECTIONS_ABI.tail_bytes(create.data, 2)
-    return create.data[begin:end]
 
 
 def election_of(call: CallRecord, *functions: str) -> int | None:

@@ -22,7 +22,8 @@ from serving.disk.keyfiles import random_scalar
 from serving.process.batcher import Batcher
 from serving.process.workers import compute
 
-# The number of an option, accepted while the election could not be read. It is only in the journal: see `completed`.
+# The number of an option, accepted without the election's definition. It is only in the journal: see `completed`.
+# New ballots of this kind need `auto_create`. Releases before 2.0 made them in any outage.
 KIND_CHOICE = 255
 AT_ONCE = 200  # maximum number of packed ballots checked in one batch, which takes about 0.1 s
 GATHER_S = 0.08  # after a check of several ballots, the next ones gather for this long
@@ -98,7 +99,7 @@ def _require_transaction_id(paper: Paper, vote: VoteRequest) -> None:
 class PlainContents:
     """Makes the open and sealed ballots of an election whose voters have no credentials.
 
-    `paper` is None if the election cannot be read now. Only a sealed ballot or an option's number is then accepted.
+    `paper` is None if the election is unknown. Only a sealed ballot or an option's number can be made then.
     """
 
     __slots__ = ("_by_choice", "_key", "_kinds", "_paper", "_rules")

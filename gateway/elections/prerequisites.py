@@ -10,9 +10,8 @@ from typing import Any
 
 from chain.contracts import members
 from chain.contracts.elections import storage
-from chain.election.definition import Definition, read_definition
-from chain.rules import NEWEST, rules
-from gateway.elections.calls import CHANGES, document_of, election_of
+from gateway.elections.calls import CHANGES, election_of
+from gateway.elections.creations import fits
 from gateway.elections.registry import Elections
 from gateway.outbox.entry import Entry
 from gateway.outbox.outbox import Outbox
@@ -61,7 +60,7 @@ class Prerequisites:
                 self._left_s -= ASK_AGAIN_S
         if (election := self._elections.known(id_)) is None:
             return Refusal.of_error("UnknownElection", id_)
-        if all(_fits(own, election.definition) for own in self._refused(id_, "create")):
+        if all(fits(own, election.definition) for own in self._refused(id_, "create")):
             return None
         return Refusal("ElectionExists", "its election was in lost blocks, and another one has taken that id since")
 
@@ -94,9 +93,3 @@ class Prerequisites:
             )
 
         return not self._refused(id_, "create", "changeRoll") and await self._chain.read_storage(has_others)
-
-
-def _fits(create: CallRecord, found: Definition) -> bool:
-    """Whether ballots for the election of a `create` mean the same in the one that was `found` in its place."""
-    own = read_definition(document_of(create), rules(NEWEST))
-    return (own.title, own.questions, own.key_check) == (found.title, found.questions, found.key_check)

@@ -6,11 +6,14 @@ import heapq
 import logging
 import math
 import time
+from collections import deque
+from collections.abc import Coroutine
 from dataclasses import replace
 from functools import lru_cache, partial
 from typing import NamedTuple, cast, get_args
 
 from chain.contracts.elections import storage
+from chain.election.content import Paper
 from chain.election.definition import Definition, InvalidDefinition, uuid_of, write_definition
 from chain.election.state import ElectionState
 from chain.receipt import bloom_bits
@@ -18,7 +21,8 @@ from chain.rules import NEWEST, Rules, rules
 from chain.secret.trustees import InvalidDecryption
 from gateway.config import ElectionsConfig
 from gateway.elections.boards import Boards
-from gateway.elections.contents import PackedChecks, PlainContents
+from gateway.elections.contents import KIND_CHOICE, PackedChecks, PlainContents
+from gateway.elections.creations import Creations
 from gateway.elections.demos import demo_elections
 from gateway.elections.keys import ElectionKeys
 from gateway.elections.nullifier import ElectionKey
@@ -51,6 +55,7 @@ ROLL_ENTRIES_SAVED = 100_000  # a larger roll is only in memory
 # A random key whose election was never created is erased this long after it was last requested.
 UNUSED_S = 3_600.0
 CREATE_WAIT_S = 10.0
+AUTO_CREATED_KEPT = 1_024
 CLOSED_BITS = bloom_bits(storage.ABI.events["ElectionClosed"].id)
 CANCELLED_BITS = bloom_bits(storage.ABI.events["ElectionCancelled"].id)
 _STATE_NAMES: dict[ElectionState, ElectionStateName] = {
@@ -89,6 +94,7 @@ class Elections:
         state: VerifiedState,
         keys: ElectionKeys,
         outbox: Outbox,
+        creations: Creations,
         config: ElectionsConfig,
         ballots_min: int,
         boards: Boards,
@@ -99,11 +105,13 @@ class Elections:
         self._state = state
         self._outbox = outbox
         self.keys = keys
+        self.creations = creations
         self._boards = boards
         self._overdue = OverdueTrustees(chain)
         self.packed_checks = PackedChecks()
         self._ballots_min = ballots_min
         self.auto_create = config.auto_create
+        self.auto_created: deque[int] = deque(maxlen=AUTO_CREATED_KEPT)  # the last ids that `auto_create` has used
         self._auto_options = config.auto_create_options
         self._demos = demo_elections(time.time()) if config.auto_create and config.demos else {}
         self._asked_at: dict[int, float] = {}  # the monotonic time at which each random key was last requested
@@ -115,7 +123,8 @@ class Elections:
         self._reading: dict[int, asyncio.Task[ProvenElection | None]] = {}
         self._reading_rolls: dict[tuple[int, int], asyncio.Task[None]] = {}  # by election and number of entries
         self._making: dict[int, asyncio.Task[bool]] = {}
-        self._rereading: set[asyncio.Task[None]] = set()  # see `_note_block`
+        self._rereading: set[asyncio.Task[None]] = set()  # see `_read_in_background`
+        creations.on_final = lambda id_: self._read_in_background(self._read_created(id_))
         follower.watchers.append(self._note_block)
 
     async def stop(self) -> None:
@@ -129,8 +138,13 @@ class Elections:
 
     def key(self, id_: int) -> ElectionKey:
         """Return the election's key. Falls back to the derived key if this gateway has no matching random key."""
+        paper = self.paper(id_)
+        return self.keys.matching(id_, None if paper is None else paper.definition.key_check)
+
+    def paper(self, id_: int) -> Paper | None:
+        """The ballot paper of an election that is `known`, or whose creation is in this gateway's journal."""
         known = self._state.elections.find(id_)
-        return self.keys.matching(id_, None if known is None else known.definition.key_check)
+        return self.creations.paper(id_) if known is None else known.paper
 
     @property
     def rules(self) -> Rules:
@@ -190,7 +204,7 @@ class Elections:
     def plain_contents(self, key: ElectionKey, election: ProvenElection | None) -> PlainContents:
         """The maker of an election's unsigned ballots. It is kept, since it remembers the marks of each choice."""
         if election is None:
-            return PlainContents(key, None, self.rules)
+            return PlainContents(key, self.creations.paper(key.election), self.rules)
         kept = self._plain.get(key.election)
         in_force = self.rules
         if kept is None or not kept.is_for(key, election.paper, in_force):
@@ -241,9 +255,18 @@ class Elections:
         ids = [id_ for id_ in self._read_at.keys() | self._reading.keys() if may_have_logged(election_bits(id_))]
         room = REFRESHED_AT_ONCE - len(self._rereading)
         for id_ in heapq.nlargest(room, ids, key=lambda id_: self._read_at.get(id_, math.inf)):
-            task = asyncio.create_task(self._reread(id_))
-            self._rereading.add(task)
-            task.add_done_callback(self._rereading.discard)
+            self._read_in_background(self._reread(id_))
+
+    def _read_in_background(self, reading: Coroutine[None, None, None]) -> None:
+        task = asyncio.create_task(reading)
+        self._rereading.add(task)
+        task.add_done_callback(self._rereading.discard)
+
+    async def _read_created(self, id_: int) -> None:
+        """Read and save an election that this gateway has just created, so that it can take votes in any outage."""
+        await self._reread(id_)
+        with contextlib.suppress(OSError):  # `Upkeep` tries again, and reports it
+            await self._state.save()
 
     async def _reread(self, id_: int) -> None:
         with contextlib.suppress(NoValidator):
@@ -319,6 +342,7 @@ class Elections:
                 return known
             raise
         if election is not None:
+            self._end_creation(election)
             for forgotten in self._state.keep(election):
                 for kept in (self._read_at, self._heights, self._plain, self._errors):
                     kept.pop(forgotten, None)
@@ -326,6 +350,16 @@ class Elections:
             self._heights[id_] = height
             await self._erase_mismatched_key(election)
         return election
+
+    def _end_creation(self, election: ProvenElection) -> None:
+        """Let an election that was just read take the place of this gateway's own definition of it."""
+        ballots = self._outbox.kind(Ballot).pending() if self.known(election.id) is None else ()
+        with_marks = (
+            entry
+            for entry in ballots
+            if entry.record.election == election.id and entry.record.kind != KIND_CHOICE and not entry.is_rewound
+        )
+        self.creations.note_read(election.id, election.definition, with_marks)
 
     async def random_key(self, id_: int) -> ElectionKey:
         """Create and store a random key for a new election, or return the existing random key.
@@ -446,9 +480,9 @@ class Elections:
         options = [f"Option {number}" for number in range(self._auto_options)]
         plain = {"election_id": str(id_), "title": f"Election {id_}", "options": options}
         body = ElectionBody.read(self._demos.get(id_) or plain)
-        await self._outbox.add(create_call(id_, self.definition_of(body))).final(
-            CREATE_WAIT_S + 2 * self._chain.block_time_s
-        )
+        creation = self._outbox.add(create_call(id_, self.definition_of(body)))
+        self.auto_created.append(id_)
+        await creation.final(CREATE_WAIT_S + 2 * self._chain.block_time_s)
         log.info("election %d did not exist and was created (elections.auto_create)", id_)
         return await self.get(id_, fresh=True) is not None
 

@@ -360,7 +360,7 @@ class CastBallot(VoteName, BallotPlace):
 
 
 class VoteResponse(CastBallot, Repetition, Degradation):
-    """The outcome of a vote."""
+    """The outcome of a vote. There is also a `warning` if the vote has created its election by `auto_create`."""
 
 
 class CodedVoteResponse(VoteResponse):
@@ -403,7 +403,7 @@ class VoteOutcome(LogPlace, Repetition):
     errors: NotRequired[list[FieldError]]
     tracker: NotRequired[Tracker]
     standing: NotRequired[StandingBallot]
-    warning: NotRequired[Annotated[str, Field(description="why `standing` cannot be shown")]]
+    warning: NotRequired[Annotated[str, Field(description="on an election that it created, or on `standing`")]]
 
 
 class VoteSummary(Response):

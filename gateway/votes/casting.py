@@ -8,17 +8,23 @@ decide in all three cases. They are checked in this order, and the first row tha
 | `_election`       | the gateway is catching up (*)                                      | no-validator          |
 |                   | the election is being created again after a rewind                  | rewinding             |
 |                   | the election needs a newer program                                  | no-validator          |
-|                   | the election does not exist, and `auto_create` is off               | unknown-election      |
+|                   | the election does not exist, and this gateway is not creating it    | unknown-election      |
 |                   | the gateway is voted out (*)                                        | not-gateway           |
 | `_check_election` | the gateway has another key than the election                       | key-mismatch          |
 |                   | the election names registrars, but not this gateway                 | not-registrar         |
 |                   | the election has not opened, or waits for its trustees' key         | election-not-open     |
+|                   | the election is unread (**), and is secret or has codes             | no-validator          |
 | `plain`, `signed` | the vote does not fit the election, or the voter is not on the roll | `Invalid`             |
+|                   | the vote cannot be made without a definition or roll that is unread | no-validator          |
 |                   | the voter has exceeded the rate limit                               | too-many-requests     |
 | `store`           | the gateway is voted out, and does not know the vote's id           | not-gateway           |
 |                   | the vote is a retry of a ballot that the gateway knows              | that ballot's outcome |
+|                   | the definition is unknown, and the voter or the id has a ballot     | no-validator          |
 |                   | the voter has another ballot, and may not vote again                | already-cast          |
 |                   | the gateway is catching up                                          | no-validator          |
+|                   | the definition is unknown, and `auto_create` is off                 | no-validator          |
+|                   | the election is unread, and its end has passed                      | no-validator          |
+|                   | the election has a roll, and its creation is pending                | no-validator          |
 |                   | the election has ended, and the chain has this ballot               | confirmed             |
 |                   | the election has ended, and the chain has the voter's other ballot  | already-cast          |
 |                   | the election has ended                                              | election-not-open     |
@@ -30,6 +36,9 @@ decide in all three cases. They are checked in this order, and the first row tha
 
 (*) Unless a ballot of the election is pending in this gateway. The vote may be a retry of that ballot, so `store`
 decides. `cast_at_once` skips the step `_election`, and so takes only the votes that this step would pass at once.
+
+(**) An election is unread if this gateway has never had it from the chain. Its definition is still known if this
+gateway's journal holds its creation (`gateway.elections.creations`), and the vote is then checked against that.
 """
 
 import asyncio
@@ -39,10 +48,12 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from chain.contracts.elections.records import Outcome
-from chain.election.content import KIND_OPEN, KIND_SECRET, KIND_SIGNED
+from chain.election.content import KIND_SECRET, KIND_SIGNED
+from chain.election.definition import Definition
 from chain.election.state import ElectionState
 from gateway.elections.ballots import REPEATS
-from gateway.elections.contents import KIND_CHOICE, Admit, Content, signed_content, weight_of
+from gateway.elections.contents import Admit, Content, signed_content, weight_of
+from gateway.elections.nullifier import ElectionKey
 from gateway.elections.registry import READ_S, state_name, state_now
 from gateway.elections.voter_limits import require_room
 from gateway.health.catching_up import CATCHING_UP
@@ -62,9 +73,7 @@ from serving.admission.overload import THREAD_WEIGHT_MAX
 
 T = TypeVar("T")
 
-# If `auto_create` is set, a ballot waits this long for its election to be created. If the wait times out, the
-# ballot is accepted without being checked against the election's definition.
-CREATE_S = 1.0
+CREATE_S = 1.0  # if `auto_create` is set, a vote waits at most this long for its election to be created
 ROLL_S = 5.0  # a vote waits at most this long for the roll. After that, only the chain checks a `voter_id`
 VOTE_BYTES = 100  # what storing a vote of a batch costs, in the weights of `serving.admission.overload`
 ALREADY_CAST = "This voter has already cast a different ballot in this election; only the first counts."
@@ -73,7 +82,7 @@ MAY_BE_THIS = (
     "that matches, the gateway cannot tell whether this is it."
 )
 NOT_FINAL = " That ballot is not final yet, and one at another gateway may still overtake it."
-MAY_REVOTE = " The election cannot be read now: if it lets voters vote again, send this vote again later."
+UNREAD = "This gateway has not read the election, and cannot read it now. Try again, or another gateway."
 MAY_BE_HELD = (
     " If this vote was sent to another gateway before the end, that gateway may hold it, and it may still count: send "
     "it again once the election's state is `closed`."
@@ -86,6 +95,7 @@ class Cast(NamedTuple):
     entry: Entry[Ballot]
     transaction_id: str
     is_retry: bool
+    is_first: bool = False  # whether the gateway had not read the election when the vote arrived
 
 
 def _admit_all(nullifier: bytes, signature: bytes) -> None:
@@ -112,7 +122,9 @@ async def cast_vote(
 
 
 async def _cast(gateway: Gateway, vote: VoteRequest, admit: Admit, is_keyless: bool, *, doubt_roll: bool) -> Cast:
-    box = _BallotBox(gateway, vote.election_id, await _election(gateway, vote.election_id, doubt_roll), admit)
+    is_first = gateway.elections.known(vote.election_id) is None
+    election = await _election(gateway, vote.election_id, doubt_roll)
+    box = _BallotBox(gateway, vote.election_id, election, admit, is_first=is_first)
     if not box.is_signed:
         return box.store(box.plain(vote), is_keyless)
     async with gateway.overload.threads(box.weight(vote), is_batch=False):
@@ -151,7 +163,7 @@ def _is_open(election: ProvenElection, now_s: float) -> bool:
 async def _election(gateway: Gateway, id_: int, doubt_roll: bool) -> ProvenElection | None:
     """Fetch an election and its roll. If it would refuse votes, or with `doubt_roll`, catch up with the chain first.
 
-    Returns None if no validator can provide it now. Ballots are then journaled without a check against the definition.
+    Returns None if it has never been read, and no validator can provide it now, or it is still being created.
     """
     elections = gateway.elections
     if gateway.catch_up.is_on:
@@ -171,8 +183,8 @@ async def _election(gateway: Gateway, id_: int, doubt_roll: bool) -> ProvenElect
     except (NoValidator, TimeoutError):
         return None
     if election is None:
-        if elections.auto_create:
-            return None  # the election is being created
+        if elections.auto_create or elections.creations.is_pending(id_):
+            return None
         raise unknown_election(id_)
     is_refusing = election.awaits_key or not _is_open(election, gateway.follower.now_s())
     may_grow = doubt_roll and election.definition.roll and not election.is_frozen
@@ -194,15 +206,19 @@ async def _check_membership(gateway: Gateway, election: ProvenElection) -> None:
 class _BallotBox:
     """Makes and stores the ballots that one request casts in one election."""
 
-    __slots__ = ("_admit", "_election", "_gateway", "_id", "_key", "_plain", "_voters", "is_signed")
+    __slots__ = ("_admit", "_election", "_gateway", "_id", "_is_first", "_key", "_plain", "_voters", "is_signed")
 
-    def __init__(self, gateway: Gateway, id_: int, election: ProvenElection | None, admit: Admit) -> None:
-        """`election` is None if it cannot be read now. Raises Problem if this gateway cannot cast ballots in it yet."""
+    def __init__(
+        self, gateway: Gateway, id_: int, election: ProvenElection | None, admit: Admit, *, is_first: bool = False
+    ) -> None:
+        """`election` is None if it is unread. Raises Problem if this gateway cannot cast ballots in it yet."""
         elections = gateway.elections
+        election = election or elections.known(id_)  # it may have been read while a batch waited for its turn
         self._gateway = gateway
         self._id = id_
         self._election = election
         self._admit = admit
+        self._is_first = is_first
         self._key = elections.key(id_)
         self._plain = elections.plain_contents(self._key, election)
         self._voters = None
@@ -212,6 +228,8 @@ class _BallotBox:
             self.is_signed = election.definition.has_credentials
             if election.definition.roll:  # a backend vouches for its voter, but anybody can invent a code
                 self._voters = elections.known_voters(election, whole=not election.definition.has_codes)
+        elif (own := elections.paper(id_)) is not None:
+            _check_own_definition(gateway, self._key, own.definition)
 
     def plain(self, vote: VoteRequest) -> Content:
         """The content of a vote in an election that is not `is_signed`. Raises Problem."""
@@ -231,10 +249,14 @@ class _BallotBox:
     def _admit_listed(self, vote: VoteRequest, key: bytes, signature: bytes) -> None:
         if self._voters is not None and not self._voters.weight_of(key):
             assert self._election is not None
-            if len(self._voters) < self._election.roll.entries:
+            entries = self._election.roll.entries
+            # Every roll is empty when its election is created. In an outage, that would refuse all voters.
+            may_be_filled = entries == 0 and self._gateway.pool.level() == 3
+            if len(self._voters) >= entries and not may_be_filled:
+                _require_caught_up(self._gateway)
+                raise NotListed(vote, is_revoked=self._voters.is_revoked(key))
+            if self._election.definition.has_codes:
                 raise Unavailable("no-validator", "No validator can provide the election's roll now: try again.")
-            _require_caught_up(self._gateway)
-            raise NotListed(vote, is_revoked=self._voters.is_revoked(key))
         self._admit(key, signature)
 
     def store(self, made: Content, is_keyless: bool = False) -> Cast:
@@ -249,20 +271,21 @@ class _BallotBox:
         now_s = gateway.follower.now_s()
         cast_at = max(int(1000 * now_s), ballots.last_cast_at(self._id, nullifier) + 1)
         ballot = Ballot(self._id, nullifier, self._key.record_id(transaction_id), kind, content, cast_at)
-        revote = election is not None and election.definition.revote
+        paper = gateway.elections.paper(self._id) if election is None else election.paper
+        definition = None if paper is None else paper.definition
         # A gateway that is voted out still answers the retries of its ballots. They may yet count, and a refusal would
         # send the caller to another gateway, where the copy could replace the voter's newer vote.
         if not gateway.membership.is_gateway and ballots.by_alias(ballot.record_id) is None:
-            _require_right_to_cast(gateway, election)
-        if (earlier := _earlier_attempt(gateway, ballot, revote)) is not None:
+            _require_right_to_cast(gateway, definition)
+        if (earlier := _earlier_attempt(gateway, ballot, definition)) is not None:
             return Cast(earlier, transaction_id, is_retry=True)
         _require_caught_up(gateway)
+        if self._election is None:
+            _require_own_election(gateway, ballot)
         if election is not None and not _is_open(election, cast_at / 1000):
             raise ElectionOver(election, state_name(election, cast_at / 1000), ballot, transaction_id)
         other = ballots.by_record_id.get(ballot.record_id)
         if other is not None and other.refusal is None:
-            if election is None and other.record.kind in (KIND_SECRET, KIND_SIGNED):  # its voter has another name there
-                raise Unavailable("no-validator", "No validator can provide the election now: try again.")
             raise EarlierBallot(other, "record-id-taken", "This transaction_id belongs to another voter's ballot.")
         if is_keyless:
             known = [entry for entry in ballots.all_of(self._id, nullifier) if entry.refusal is None]
@@ -271,9 +294,9 @@ class _BallotBox:
                 return Cast(original, transaction_id, is_retry=True)
             require_room(ballot, known, has_own_rate=gateway.config.rates.voter_per_minute > 0)
         if not gateway.membership.is_gateway:  # the id may be that of a rejected ballot, so this is no retry
-            _require_right_to_cast(gateway, election)
+            _require_right_to_cast(gateway, definition)
         gateway.upkeep.touched.add(self._id)
-        return Cast(gateway.outbox.add(ballot), transaction_id, is_retry=False)
+        return Cast(gateway.outbox.add(ballot), transaction_id, is_retry=False, is_first=self._is_first)
 
 
 def _require_caught_up(gateway: Gateway) -> None:
@@ -281,62 +304,94 @@ def _require_caught_up(gateway: Gateway) -> None:
         raise Unavailable("no-validator", f"The vote was not accepted: {CATCHING_UP}. Try again, or another gateway.")
 
 
-def _require_right_to_cast(gateway: Gateway, election: ProvenElection | None) -> None:
+def _require_own_election(gateway: Gateway, ballot: Ballot) -> None:
+    """Raise Unavailable unless this gateway's own creation of an unread election lets it accept a new ballot.
+
+    Without a definition, the ballot may never count, although the result will say `complete`: the election may have a
+    random key, for example. So another gateway must get the vote. Only a development network takes that risk.
+    """
+    own = gateway.elections.creations.paper(ballot.election)
+    if own is None:
+        is_allowed = gateway.elections.auto_create
+    else:
+        definition = own.definition
+        has_ended = 0 < definition.closes_at <= ballot.cast_at / 1000  # unless it was extended
+        lacks_roll = definition.roll and gateway.elections.creations.is_pending(ballot.election)
+        is_allowed = not (has_ended or lacks_roll)
+    if not is_allowed:
+        raise Unavailable("no-validator", UNREAD)
+
+
+def _require_right_to_cast(gateway: Gateway, definition: Definition | None) -> None:
     """Raise Problem if this gateway is not voted in, unless the election is known not to need that."""
-    if election is not None:
-        gateway.membership.require(election.definition.registrars)
+    if definition is not None:
+        gateway.membership.require(definition.registrars)
     elif not gateway.membership.allows():
         detail = "This gateway is not voted in, and cannot read whether the election names it as a registrar."
         raise Unavailable("no-validator", detail)
+
+
+def _check_definition(gateway: Gateway, definition: Definition, *, is_scheduled: bool) -> None:
+    """Raise Problem if this gateway is no registrar, or if an election that `is_scheduled` has not opened yet."""
+    if definition.registrars and gateway.address not in definition.registrars:
+        raise refused(Refusal.of_error("NotRegistrar", gateway.address))
+    if is_scheduled and gateway.follower.now_s() < definition.opens_at:
+        detail = f"The election has not opened yet: it opens at {format_time(definition.opens_at)}."
+        raise Conflict("election-not-open", detail, state="scheduled", opens_at=definition.opens_at)
+
+
+def _check_own_definition(gateway: Gateway, key: ElectionKey, definition: Definition) -> None:
+    """`_check_election` for an unread election whose creation is in this gateway's journal."""
+    if definition.key_check not in (bytes(32), key.check):  # a random key is erased when its election is over
+        raise key_mismatch()
+    _check_definition(gateway, definition, is_scheduled=True)
+    if definition.has_credentials:  # such a ballot needs the trustees' key, or the roll of codes
+        raise Unavailable("no-validator", UNREAD)
 
 
 def _check_election(gateway: Gateway, election: ProvenElection) -> None:
     """Raise Problem if this gateway may not cast ballots in the election, or not yet."""
     if not gateway.elections.key_fits(election):
         raise key_mismatch()
-    registrars = election.definition.registrars
-    if registrars and gateway.address not in registrars:
-        raise refused(Refusal.of_error("NotRegistrar", gateway.address))
-    if election.state is ElectionState.SCHEDULED and gateway.follower.now_s() < (opens_at := election.stored.opens_at):
-        detail = f"The election has not opened yet: it opens at {format_time(opens_at)}."
-        raise Conflict("election-not-open", detail, state="scheduled", opens_at=opens_at)
+    _check_definition(gateway, election.definition, is_scheduled=election.state is ElectionState.SCHEDULED)
     if election.definition.is_secret and election.awaits_key:
         state = state_name(election, gateway.follower.now_s())
         detail = "The election opens once the trustees have made their key."
         raise Conflict("election-not-open", detail if state == "scheduled" else _why_over(state), state=state)
 
 
-def _earlier_attempt(gateway: Gateway, ballot: Ballot, revote: bool) -> Entry[Ballot] | None:
-    """The entry of which `ballot` is a retry. Raises EarlierBallot if the voter has another, and only that counts."""
+def _earlier_attempt(gateway: Gateway, ballot: Ballot, definition: Definition | None) -> Entry[Ballot] | None:
+    """The entry of which `ballot` is a retry. Raises EarlierBallot if the voter has another, and only that counts.
+
+    Without the `definition`, only an exact repeat can be judged. For any other second ballot, this raises Unavailable.
+    """
     ballots = gateway.ballots
     last = ballots.last_of(ballot.election, ballot.nullifier)
-    if last is None and not revote:  # the usual case
+    if last is None and definition is not None and not definition.revote:  # the usual case
         return None
     named = ballots.by_alias(ballot.record_id)
-    if named is not None and named.refusal is None and named.record.nullifier == ballot.nullifier:
-        if revote:
+    if named is not None and named.refusal is not None:
+        named = None
+    if last is not None and last.refusal is not None:
+        last = None
+    if definition is None:
+        if named is not None and named.record.nullifier == ballot.nullifier and same_ballot(named.record, ballot):
             return named
-        last = named  # not the latest, if the voter has sent others while the election could not be read
-    if last is None or last.refusal is not None:
+        if named is not None or last is not None:
+            raise Unavailable("no-validator", UNREAD)
         return None
-    first = ballots.as_sent(last.record)
-    second = ballots.as_sent(ballot)
-    is_unread = gateway.elections.known(ballot.election) is None
-    if is_unread and (first.kind, second.kind) == (KIND_OPEN, KIND_CHOICE):
-        if first.record_id != second.record_id:
-            return None  # they cannot be compared, so the chain decides
-        # Which choice the first one's marks stand for depends on `blank`, so even a true retry cannot be recognised.
-        raise Unavailable("no-validator", "No validator can provide the election now: try again.")
-    if same_ballot(first, second, revote=revote):
-        if is_unread and last is not named:
-            # The election may have `revote`. Then the same choice with a new id is a new vote, which must outrank one
-            # that the voter has cast at another gateway in between. So store it, and let the chain decide.
-            return None
+    if named is not None and named.record.nullifier == ballot.nullifier:
+        if definition.revote:
+            return named
+        last = named  # not the latest, if an older release took several while it could not read the election
+    if last is None:
+        return None
+    if same_ballot(ballots.as_sent(last.record), ballots.as_sent(ballot), revote=definition.revote):
         ballots.alias(ballot.record_id, last)
         return last
-    if revote:
+    if definition.revote:
         return None
-    raise EarlierBallot(last, "already-cast", MAY_REVOTE if is_unread else "")
+    raise EarlierBallot(last, "already-cast")
 
 
 class NotListed(Invalid):
@@ -358,10 +413,10 @@ class EarlierBallot(Conflict):
     """A ballot conflicts with an earlier one, which may not be durable yet.
 
     Do not report this error directly. Report the Problem that `confirm` returns. For the code `already-cast`, that
-    finds its own words, and `detail` only has advice to append.
+    finds its own words.
     """
 
-    def __init__(self, earlier: Entry[Ballot], code: str, detail: str) -> None:
+    def __init__(self, earlier: Entry[Ballot], code: str, detail: str = "") -> None:
         super().__init__(code, detail)
         self._earlier = earlier
 
@@ -374,19 +429,18 @@ class EarlierBallot(Conflict):
         await self._earlier.durable()
         # Build the error only now, since the earlier ballot may have become final during the wait.
         if self.code == "already-cast":
-            return _already_cast(self._earlier, self.detail)
+            return _already_cast(self._earlier)
         return Conflict(self.code, self.detail + NOT_FINAL, final=False) if self._earlier.waits else self
 
 
-def _already_cast(first: Entry[Ballot] | ChainRecord, advice: str = "") -> Problem:
+def _already_cast(first: Entry[Ballot] | ChainRecord) -> Problem:
     """Build the error for a voter's second ballot. It shows where the first one is, but not its choice."""
     assert isinstance(first.record, Ballot)
     standing = {name: value for name, value in standing_view(first).items() if value is not None}
     detail = _why_second(first.record)
     if standing["status"] == "pending":
         detail += NOT_FINAL
-    is_final = standing["status"] == "confirmed" and advice != MAY_REVOTE
-    return Conflict("already-cast", detail + advice, standing=standing, final=is_final)
+    return Conflict("already-cast", detail, standing=standing, final=standing["status"] == "confirmed")
 
 
 def _why_second(ballot: Ballot) -> str:
@@ -453,6 +507,7 @@ async def cast_votes(
     Raises what `WorkQueue.wait` raises, but only before any ballot is stored.
     """
     ids = list({vote.election_id: None for vote in votes})
+    unread = {id_ for id_ in ids if gateway.elections.known(id_) is None}
     found = await asyncio.gather(*(_or_problem(_election, gateway, id_, True) for id_ in ids))
     # Without a second turn, all batches that have waited for the same election would be stored in one pass.
     await gateway.overload.wait_for_loop(VOTE_BYTES * len(votes), is_begun=True)
@@ -460,7 +515,9 @@ async def cast_votes(
     # Do not `await` anything while creating the boxes: an election's key could change during the wait.
     for id_, election in zip(ids, found, strict=True):
         try:
-            boxes[id_] = election if isinstance(election, Problem) else _BallotBox(gateway, id_, election, admit)
+            if isinstance(election, Problem):
+                raise election
+            boxes[id_] = _BallotBox(gateway, id_, election, admit, is_first=id_ in unread)
         except Problem as problem:
             boxes[id_] = problem
     boxed = [(boxes[vote.election_id], vote) for vote in votes]
@@ -543,13 +600,25 @@ async def _find_late(gateway: Gateway, castings: Sequence[Casting]) -> None:
 
 async def response_for(gateway: Gateway, cast: Cast) -> VoteResponse:
     """Wait until a ballot is durable, and build the vote's response. Raises Problem if the ballot was refused."""
-    entry, transaction_id, _ = cast
+    entry = cast.entry
+    transaction_id = cast.transaction_id
     await entry.durable()
     found = await repetition(gateway, cast)
     if entry.refusal is not None:
         named = {"transaction_id": transaction_id, "election_id": show_election_id(entry.record.election)}
         raise await rejection(gateway, entry, named)
-    return {**vote_response(gateway, entry, transaction_id), **found}
+    shown: VoteResponse = {**vote_response(gateway, entry, transaction_id), **found}
+    if (warning := creation_warning(gateway, cast)) is not None:
+        shown["warning"] = "; ".join(filter(None, (shown.get("warning"), warning)))
+    return shown
+
+
+def creation_warning(gateway: Gateway, cast: Cast) -> str | None:
+    """The warning for a vote that has created its election by `auto_create`, since the id may be mistyped."""
+    id_ = cast.entry.record.election
+    if not cast.is_first or id_ not in gateway.elections.auto_created:
+        return None
+    return f"election {id_} did not exist, so this vote has created it (setting `elections.auto_create`): check the id"
 
 
 async def repetition(gateway: Gateway, cast: Cast) -> Repetition:
@@ -557,11 +626,11 @@ async def repetition(gateway: Gateway, cast: Cast) -> Repetition:
 
     A retry is marked only where its content may differ from that of the ballot which stands.
     """
-    entry, _, is_retry = cast
+    entry = cast.entry
     election = gateway.elections.known(entry.record.election)
     shown = Repetition()
     revote = election is not None and election.definition.revote
-    is_retry = is_retry or entry.outcome in REPEATS
+    is_retry = cast.is_retry or entry.outcome in REPEATS
     if is_retry and (revote or entry.record.kind in (KIND_SECRET, KIND_SIGNED)):
         shown["repeated"] = True
     if revote and await is_superseded(gateway, entry, ask_chain=is_retry):

@@ -69,13 +69,11 @@ def test_if_none_can_deliver_a_vote_is_pending_at_the_first_until_one_can() -> N
     "election",
     [
         ok(revote=True, voter_key="shared"),
-        ok(revote=False, voter_key="random"),
-        ok(revote=False, voter_key="elsewhere"),
         problem(403, "scope-missing"),
         problem(404, "unknown-election"),
     ],
 )
-def test_votes_stay_unless_their_election_is_known_to_have_neither_revote_nor_a_random_key(election: Response) -> None:
+def test_votes_stay_unless_their_election_is_known_to_have_no_revote(election: Response) -> None:
     world = cut_off(election=election)
     assert world.vote()["status"] == "pending"
     with pytest.raises(OutcomeUnknown):
@@ -84,9 +82,22 @@ def test_votes_stay_unless_their_election_is_known_to_have_neither_revote_nor_a_
     assert set(world.posts) == {"a"}
 
 
+def test_votes_move_in_an_election_with_a_random_key() -> None:
+    world = cut_off(election=ok(revote=False, voter_key="random"))
+    assert (world.vote()["status"], world.posts) == ("confirmed", "ab")
+
+
 @pytest.mark.parametrize(
     "then",
-    [DEAD, LOST, PAUSED, Response(403, b""), problem(503, "overloaded", 99), problem(422, "not-on-roll")],
+    [
+        DEAD,
+        LOST,
+        PAUSED,
+        Response(403, b""),
+        problem(503, "overloaded", 99),
+        problem(422, "not-on-roll"),
+        problem(409, "key-mismatch"),
+    ],
 )
 def test_a_vote_that_was_accepted_stays_pending_if_the_other_gateway_does_not_take_it(then: Any) -> None:
     world = cut_off(then=then)

@@ -459,9 +459,7 @@ def check_model(backend: Backend, blocks: Blocks) -> None:
         assert logged in explained, "no gateway has accepted this ballot"
     for one in votes:
         vote = one.request
-        # A gateway that has never read a secret election cannot encrypt. It shows no tracker, and rejects it later.
-        is_unread = vote.election_id == SECRET and one.body["tracker"] is None
-        if one.was_open and vote.transaction_id != SHARED_ID and not is_unread:
+        if one.was_open and vote.transaction_id != SHARED_ID:
             assert blocks.of_voter(vote), f"the voter has no ballot: {one}"
 
 

@@ -91,6 +91,11 @@ def every_result_has_a_warning(patch: pytest.MonkeyPatch) -> str:
     return "a timeout comes before the grace is over"
 
 
+def votes_are_accepted_blindly(patch: pytest.MonkeyPatch) -> str:
+    patch.setattr("gateway.votes.casting._require_own_election", lambda *_: None)
+    return oracle.HIDDEN
+
+
 @pytest.mark.long
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize(
@@ -101,6 +106,7 @@ def every_result_has_a_warning(patch: pytest.MonkeyPatch) -> str:
         a_removal_rejects_pending_votes,
         nobody_repeats_delivered,
         every_result_has_a_warning,
+        votes_are_accepted_blindly,
     ],
 )
 def test_the_histories_find_a_planted_bug(

@@ -48,6 +48,7 @@ async def test_an_early_close_is_not_taken_for_an_extension_while_proofs_fail(tm
 
 
 @pytest.mark.parametrize("revote", [False, True])
+@pytest.mark.usefixtures("blind_acceptance")
 @on_fake_time
 async def test_a_new_vote_is_not_taken_for_a_retry_while_its_election_is_unread(tmp_path: Path, revote: bool) -> None:
     async with two_sites(tmp_path) as (_, other, site):
@@ -59,9 +60,9 @@ async def test_a_new_vote_is_not_taken_for_a_retry_while_its_election_is_unread(
         if revote:
             assert (await other.api.vote("ann", 1, transaction_id="second", wait=20)).status_code == 200
         await asyncio.sleep(1)
-        for _ in range(2):
-            assert (await site.api.vote("ann", 0, transaction_id="last", wait=0)).status_code == 202
+        assert (await site.api.vote("ann", 0, transaction_id="last", wait=0)).status_code == 503
         await site.catch_up()
+        assert (await site.api.vote("ann", 0, transaction_id="last", wait=20)).status_code == 200
         assert [option["count"] for option in (await results(site.api))["results"]] == [1, 0]
         status = await site.api.get("/api/votes/transaction-status", election_id=1, transaction_id="last")
         assert status.json()["status"] == "confirmed"
@@ -112,8 +113,10 @@ async def test_a_ballot_that_misses_the_end_is_counted_as_such_although_no_valid
 ) -> None:
     async with two_sites(tmp_path) as (_, other, site):
         await start(other, site)
-        await site.cut_off()
         await create(other, delivery_grace_s=2)
+        await site.catch_up()
+        await results(site.api)
+        await site.cut_off()
         monkeypatch.setattr(site.gateway.chain, "revert_data", no_agreement)
         assert (await site.api.vote("ann", wait=0)).status_code == 202
         await change(other.api, "close")

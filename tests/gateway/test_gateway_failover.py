@@ -107,6 +107,8 @@ async def test_a_refused_ballot_does_not_hide_the_one_that_has_its_id(pair: Pair
     _, first, second = pair
     await create(first.api)
     counted = (await first.api.vote("ann", 0, transaction_id="t", wait=30)).json()
+    await second.catch_up()
+    assert (await second.api.get("/api/elections/1")).is_success
     await second.cut_off()
     assert (await second.api.vote("ann", 1, transaction_id="t", wait=0)).status_code == 202
     await second.catch_up()
@@ -163,8 +165,10 @@ async def test_a_late_vote_hears_that_a_dead_gateway_may_hold_it(pair: Pair) -> 
 @pytest.mark.parametrize("blank", [True, False])
 async def test_a_gateway_that_has_forgotten_the_election_recognises_no_retry(pair: Pair, blank: bool) -> None:
     """With `blank`, the marks of the choice 0 are those that the choice 1 has without it."""
-    _, first, _ = pair
-    await create(first.api, blank=blank)
+    _, first, second = pair
+    await create(second.api, blank=blank)
+    await first.catch_up()
+    assert (await first.api.get("/api/elections/1")).is_success
     await first.cut_off()
     assert (await first.api.vote("ann", 0, transaction_id="t", wait=0)).status_code == 202
     await first.forget()
@@ -173,13 +177,13 @@ async def test_a_gateway_that_has_forgotten_the_election_recognises_no_retry(pai
         assert (await first.api.vote("ann", choice, transaction_id="t", wait=0)).status_code == 503
 
 
-async def test_a_refused_ballot_does_not_turn_a_retry_into_a_conflict(pair: Pair) -> None:
+async def test_a_gateway_that_has_forgotten_its_own_election_still_refuses_a_second_vote(pair: Pair) -> None:
     _, first, _ = pair
     await create(first.api)
     assert (await first.api.vote("ann", 0, transaction_id="t", wait=30)).status_code == 200
     await first.forget()
     first.reach(0)
     await first.start()
-    assert (await first.api.vote("ann", 1, transaction_id="another", wait=0)).status_code == 202, "the chain decides"
+    assert (await first.api.vote("ann", 1, transaction_id="another", wait=0)).status_code == 409
     await first.catch_up()
     assert (await first.api.vote("ann", 0, transaction_id="t")).json()["status"] == "confirmed"

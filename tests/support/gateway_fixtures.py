@@ -48,6 +48,15 @@ def fast_lane(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 @pytest.fixture
+def blind_acceptance(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Gateways accept votes for elections that they have never read, as before release 2.0.
+
+    This is for tests of the ballots that the journals of those releases may still hold.
+    """
+    monkeypatch.setattr(casting, "_require_own_election", lambda *_: None)
+
+
+@pytest.fixture
 def patient_anchor_lookups(monkeypatch: pytest.MonkeyPatch) -> None:
     """For tests that expect 200 or 409 for an anchor that only the chain has.
 

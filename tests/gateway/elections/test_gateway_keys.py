@@ -178,7 +178,7 @@ async def test_two_gateways_cannot_share_a_key_or_a_journal(network: Network, tm
 
 
 @pytest.mark.slow
-async def test_unchecked_ballots_under_a_random_key_are_not_cast_under_another(
+async def test_ballots_under_a_random_key_are_not_cast_under_another(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Another gateway created the election first, with its own key. Using both keys could count a voter twice."""
@@ -196,13 +196,14 @@ async def test_unchecked_ballots_under_a_random_key_are_not_cast_under_another(
         item = gateway.ballots.by_alias(gateway.elections.keys.derived(1).record_id("unseen"))
         assert item is None, "it was taken under the random key"
         (refused,) = gateway.ballots.entries.values()
-        assert (refused.location, refused.refusal and refused.refusal.name) == (None, "KeyMismatch")
+        assert (refused.location, refused.refusal and refused.refusal.name) == (None, "ElectionExists")
         await until(lambda: not gateway.elections.keys.next_random_ids(9), "the useless key is erased", 20)
         assert (await api.vote("ann", 1, wait=20)).status_code == 200
         result = (await api.get("/api/votes/results", election_id=1)).json()
         assert [one["count"] for one in result["results"]] == [0, 1]
 
 
+@pytest.mark.usefixtures("blind_acceptance")
 async def test_random_key_is_refused_while_ballots_are_pending_under_the_shared_key(network: Network) -> None:
     network.kill_all()
     async with network.gateway(elections=ElectionsConfig()) as (gateway, api):

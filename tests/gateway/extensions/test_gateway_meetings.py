@@ -199,6 +199,7 @@ async def test_only_registrars_change_an_election(network: Network) -> None:
             assert (await change(api, name, body)).json()["code"] == "not-registrar"
 
 
+@pytest.mark.usefixtures("blind_acceptance")
 async def test_choice_taken_for_an_unknown_election_gets_its_marks_later(network: Network) -> None:
     async with network.gateway("first") as (_, api):
         await api.post("/api/elections", SHORT | {"blank": True}, Prefer="wait=20")

@@ -20,6 +20,7 @@ from gateway.config import AnchorsConfig, BatchConfig, ElectionsConfig
 from gateway.elections.ballots import BallotKind
 from gateway.elections.calls import CallKind
 from gateway.elections.contents import KIND_CHOICE
+from gateway.elections.creations import Creations
 from gateway.outbox.delivery import WOKEN_AT_ONCE, Delivery
 from gateway.outbox.entry import Entry, wait_until_final
 from gateway.outbox.outbox import Outbox
@@ -37,7 +38,9 @@ def knowing(kinds: str, **fields: Any) -> Any:
     """A registry for which every election is known, and takes ballots of these kinds."""
     meeting = Meeting().create(kinds, keyed=False, **fields)
     election = ProvenElection(meeting.stored, meeting.paper, ElectionState.OPEN)
-    return SimpleNamespace(known=lambda _: election, key_fits=lambda _: True, rules=rules(NEWEST))
+    return SimpleNamespace(
+        known=lambda _: election, key_fits=lambda _: True, creations=Creations(), rules=rules(NEWEST)
+    )
 
 
 async def make_outbox(
@@ -190,6 +193,7 @@ async def test_unchecked_ballots_under_a_wrong_key_are_never_cast(network: Netwo
         assert (result["total"], result["pending"]) == (1, 0)
 
 
+@pytest.mark.usefixtures("blind_acceptance")
 async def test_unchecked_ballots_for_an_unknown_election_are_rejected_with_the_reason(network: Network) -> None:
     network.kill_all()
     async with network.gateway(elections=ElectionsConfig()) as (gateway, api):

@@ -111,6 +111,7 @@ async def test_accepted_records_wait_until_their_gateway_is_back(tmp_path: Path,
 
 @on_both_networks
 @pytest.mark.parametrize("end", ["close", "cancel"])
+@pytest.mark.usefixtures("blind_acceptance")
 @on_fake_time
 async def test_held_ballots_are_rejected_once_they_cannot_count(tmp_path: Path, closed: bool, end: str) -> None:
     async with two_sites(tmp_path, closed=closed) as (network, site, other):
@@ -181,6 +182,7 @@ def serve_blocks_up_to(site: Site, network: Network, height: int) -> None:
 
 
 @pytest.mark.parametrize("end", ["caught up", "timeout", "no quorum"])
+@pytest.mark.usefixtures("blind_acceptance")
 @on_fake_time
 async def test_a_gateway_that_starts_far_behind_is_not_ready(tmp_path: Path, end: str) -> None:
     async with two_sites(tmp_path) as (network, other, site):

@@ -88,7 +88,7 @@ async def through_client(stage: Stage, sites: Sequence[Site], chance: random.Ran
         wait = chance.random() < 0.7
         election = votes[0].election
         now = stage.history.now
-        able = [site for site in sites if site.name in sound and now.can_deliver(site.name, election)]
+        able = [site for site in sites if site.name in sound and now.can_cast(site.name, election)]
         has_hope = bool(able) and now.is_open(election) and not election.revote
         # The hardest case is rare among the generator's faults: all gateways answer, and only the last can deliver.
         cut_off = able[:-1] if has_hope and wait and chance.random() < 0.6 else []

@@ -32,6 +32,7 @@ PAUSES_S = (0, 0, 0, 0, 0.03, 0.1, 0.3, 1, 2)  # after a step. Most are short, s
 LONG_GRACE_S = 3_600  # the default, which no history waits for
 GRACES_S = (0, 4, SETTLE_S + 3, SETTLE_S + 3, LONG_GRACE_S, LONG_GRACE_S)
 UNTIMELY_SHARE = 0.15  # of the votes, so many do not care whether their election is open
+RANDOM_KEY_SHARE = 0.25  # of the elections
 LINK_DELAYS_S = (0, 0, 0.01, 0.08)
 # Probes of idle validators would be most of a history's CPU time. So only one history in ten has the default timing.
 RARE_PROBES = ValidatorCallsConfig(probe_interval_ms=4_000, poll_ms=10_000)
@@ -111,6 +112,7 @@ class Generator:
             self.vote: 14,
             self.retry: 4,
             self.vote_again: 6,
+            self.vote_in_an_unread_election: 3,
             self.read_results: 1,
             self.open_election: 10,
             self.extend: 1,
@@ -135,6 +137,7 @@ class Generator:
         """The steps that can make a step matter. A cut link is harmless unless somebody votes behind it, and so on."""
         return {
             self.vote: [self.vote_again, self.close, self.stop_or_kill, self.vote_out],
+            self.vote_in_an_unread_election: [self.reconnect, self.close],
             self.close: [self.vote, self.let_the_grace_pass],
             self.wait: [self.vote],
             self.set_clock: [self.vote, self.vote_again, self.close, self.cut_off],
@@ -170,6 +173,15 @@ class Generator:
         site = self._site()
         election = self._election(*(ElectionState if self._chance.random() < UNTIMELY_SHARE else [ElectionState.OPEN]))
         await self._send_votes(site, [self._new_vote(election) for _ in range(self._chance.choice([1, 1, 1, 3]))])
+
+    async def vote_in_an_unread_election(self) -> None:
+        """Create an election, and cut a gateway off before any vote has made it read that election."""
+        site = self._site()
+        count = len(self._history.elections)
+        await self.open_election()
+        for election in self._history.elections[count:]:
+            self._stage.connect(site, 0)
+            await self._send_votes(site, [self._new_vote(election)])
 
     async def retry(self) -> None:
         await self._send_votes(self._site(), [self._recent_vote()])
@@ -220,6 +232,7 @@ class Generator:
             registrars=frozenset(registrar.name for registrar in registrars),
             opens_at=chance.choice([0, 0, int(time.time()) + 3]),
             grace_s=chance.choice(GRACES_S),
+            key_holder=site.name if chance.random() < RANDOM_KEY_SHARE else None,
         )
         lasts_s = chance.choice([12, 25, 86_400, 86_400 if election.kinds == "secret" else 0])
         if election.kinds == "secret" and not self._trustees.shares:
@@ -235,6 +248,7 @@ class Generator:
             "opens_at": election.opens_at,
             "closes_at": lasts_s and int(time.time()) + lasts_s,
             "delivery_grace_s": election.grace_s,
+            "voter_key": "shared" if election.key_holder is None else "random",
         }
         say(site.name, "creates", body)
         created = await site.api.post("/api/elections", body, Prefer="wait=30")

@@ -146,13 +146,6 @@ class Judge:
     def came_too_late(self, attempt: Attempt) -> bool:
         return attempt.answered_s >= self.deadline_s - self.skew_s
 
-    def is_at_wrong_gateway(self, attempt: Attempt) -> bool:
-        return bool(self.election.registrars) and attempt.gateway not in self.election.registrars
-
-    def was_not_encrypted(self, attempt: Attempt) -> bool:
-        """A gateway that has never read a secret election cannot encrypt. Its response then has no tracker."""
-        return self.election.kinds == "secret" and attempt.response["tracker"] is None
-
     def missed_the_election(self, attempt: Attempt) -> bool:
         """A vote that came in time may miss a `complete` result only if its gateway was voted out, and not back."""
         was_given_up = attempt.gateway not in self.at_the_end.registrars(self.election)
@@ -264,7 +257,7 @@ class Judge:
             return now.is_open(self.election) and until_s + self.skew_s < now.planned_ends[self.election]
 
         was_open = self.history.held(takes_votes, since_s - BLOCK_TRAVEL_S - self.skew_s, until_s)
-        was_able = self.history.held(lambda now: now.can_deliver(gateway, self.election), since_s - NOTICE_S, until_s)
+        was_able = self.history.held(lambda now: now.can_cast(gateway, self.election), since_s - NOTICE_S, until_s)
         return vote.is_eligible and was_open and was_able
 
     # -- psephos-client
@@ -296,18 +289,12 @@ def _waits_for_nobody(sighting: Sighting) -> bool:
 
 
 # The cases in which SECURITY.md admits that a `complete` result lacks a vote, as far as these histories can cause them.
-EXCEPTIONS: tuple[Callable[[Judge, Attempt], bool], ...] = (
-    Judge.was_voted_out,
-    Judge.is_at_wrong_gateway,
-    Judge.was_not_encrypted,
-)
+EXCEPTIONS: tuple[Callable[[Judge, Attempt], bool], ...] = (Judge.was_voted_out,)
 
 # The `code` of each rejection that these histories can cause, and when it is true.
 REASONS: dict[str, Callable[[Judge, Attempt], bool]] = {
     "already-cast": Judge.has_another_ballot,
     "not-on-roll": Judge.is_not_on_roll,
     "too-late": Judge.came_too_late,
-    "not-registrar": Judge.is_at_wrong_gateway,
-    "kind-not-allowed": Judge.was_not_encrypted,
     "election-not-open": Judge.missed_the_election,
 }

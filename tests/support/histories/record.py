@@ -27,6 +27,7 @@ class Election:
     registrars: frozenset[str] = field(repr=False)  # empty: whoever is a member
     opens_at: int = field(repr=False)
     grace_s: int = field(repr=False)
+    key_holder: str | None = field(repr=False)  # the gateway that has its random key; None if the key is shared
 
 
 class Vote(NamedTuple):
@@ -116,6 +117,9 @@ class Situation(NamedTuple):
     def can_deliver(self, gateway: str, election: Election) -> bool:
         may_send = gateway in self.members or not self.is_network_closed
         return may_send and gateway in self.well and gateway in self.registrars(election)
+
+    def can_cast(self, gateway: str, election: Election) -> bool:
+        return self.can_deliver(gateway, election) and election.key_holder in (None, gateway)
 
     def is_open(self, election: Election) -> bool:
         return self.states.get(election) is ElectionState.OPEN
