@@ -120,6 +120,18 @@ async def test_shared_votes_leave_a_dead_gateway_and_one_that_is_cut_off(tmp_pat
                 assert [(end["status"], end["transaction_id"]) for end in ends] == [("confirmed", n) for n in names]
 
 
+@pytest.mark.slow
+@on_fake_time
+async def test_shared_votes_keep_the_warning_that_they_have_created_their_election(tmp_path: Path) -> None:
+    async with (
+        two_sites(tmp_path) as (network, _, _),
+        network.gateway() as (_, api),
+        AsyncClient(api.url) as client,
+    ):
+        ends = await asyncio.gather(*(client.submit_choice(name, 7, 0, name) for name in "abc"))
+    assert ["election 7 did not exist" in (end.get("warning") or "") for end in ends] == [True] * 3
+
+
 # -- against a scripted server
 
 Respond = Callable[[list[str]], Awaitable[web.Response | None]]  # gets the transaction ids; None confirms them
