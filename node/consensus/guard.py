@@ -22,7 +22,8 @@ MAGIC = b"PSG1"
 _HEADER_BYTES = 12  # magic or mark (4) ‖ payload length (u32) ‖ CRC-32 of the payload (u32), big-endian
 
 # A guard file is a sequence of records. `replay` treats damage in the middle of the file as corruption. Damage in the
-# last record is a harmless torn write: its sync never finished, so no signature that depends on this record was sent.
+# last record is taken for a torn write, which is harmless: its sync never finished, so no signature that depends on
+# this record was sent. A clean stop leaves a single record, in which any damage is corruption.
 # Each record holds entries of the following kinds.
 _BIND, _SIGNED, _PREPARED, _LOST, _FLOOR, _OVERRIDE, _RESUMPTION = range(7)
 

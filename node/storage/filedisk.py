@@ -62,5 +62,6 @@ class FileDisk:
         """Wait for the last write, then close the sign guard's file and the database."""
         self._thread.shutdown()
         if self._guard is not None:
+            self._guard.seal()
             self._guard.close()
         self._database.close()

@@ -13,7 +13,7 @@ from pathlib import Path
 from chain.domain import Domain
 from chain.errors import OperatorError
 from chain.formats import check_format
-from node.consensus.guard import GuardCorrupt, create_records, format_of, replay
+from node.consensus.guard import GuardCorrupt, GuardState, create_records, format_of, replay
 from serving.disk.files import exists, sync_file, sync_folder, write_atomically
 
 log = logging.getLogger(__name__)
@@ -64,12 +64,19 @@ class GuardFile:
             os.close(self._descriptor)
             raise GuardError(f"another process just replaced the sign guard {path}; a validator must never run twice")
         try:
-            self.state, self._bytes_count = replay(path.read_bytes(), domain, address)
+            content = path.read_bytes()
+            self.state, self._bytes_count = replay(content, domain, address)
         except GuardCorrupt as error:
             os.close(self._descriptor)
             raise GuardError(
                 f"{path}: {error}; move it away and start again. The node will resume signing once it is safe to do so"
             ) from None
+        if torn_bytes := len(content) - self._bytes_count:
+            log.warning(
+                "the last %d bytes of the sign guard %s are no intact record, and are dropped. That is normal after a "
+                "crash; otherwise check the disk",
+                *(torn_bytes, path),
+            )
         # Rewrite the whole file before signing anything. If the last sync failed or was interrupted, the bytes just
         # read may exist only in the page cache, and a later sync may skip them. They must be durable, since the node
         # may sign a recorded statement again without writing a new record. The rewrite also removes a torn tail.
@@ -110,9 +117,9 @@ class GuardFile:
             log.warning("the sign guard has recovered: this validator signs above height %d", self.state.floor)
         self._logged = now
 
-    def compact(self) -> None:
-        """Atomically replace the file with a snapshot of the current state. Raises OSError."""
-        records = self.state.snapshot_records()
+    def compact(self, state: GuardState | None = None) -> None:
+        """Atomically replace the file with a snapshot of a state, by default the current one. Raises OSError."""
+        records = (state or self.state).snapshot_records()
         temporary = self._path.with_name(self._path.name + ".new")
         _write(temporary, records)
         descriptor = os.open(temporary, os.O_RDWR | os.O_APPEND)
@@ -126,6 +133,12 @@ class GuardFile:
         os.close(self._descriptor)
         self._descriptor = descriptor
         self._bytes_count = len(records)
+
+    def seal(self) -> None:
+        """At a clean stop, rewrite what the file holds as one record, in which damage cannot pass for a torn write."""
+        with suppress(OSError, GuardCorrupt):  # the file stays as it is, and the next start judges it
+            written, _ = replay(self._path.read_bytes(), self.state.domain, self.state.address)
+            self.compact(written)
 
     def close(self) -> None:
         """Release the lock."""

@@ -234,7 +234,7 @@ def _open(path: Path) -> plyvel.DB:
             return open_()
         cut = sum(map(cut_torn_tail, [*_logs(path)[-1:], *path.glob("MANIFEST-*[0-9]")]))
         if cut:
-            log.warning("the end of the database %s was torn: removed %d bytes of an unfinished write", path, cut)
+            log.warning("the end of the database %s was torn or damaged: set %d bytes aside", path, cut)
         if "missing files" not in str(error):
             if not cut:
                 raise

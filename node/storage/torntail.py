@@ -4,6 +4,8 @@ An interrupted batch was never acknowledged, so it is safe to discard. LevelDB i
 truncated. But on some file systems, the torn part reads as zeros or as old bytes. LevelDB with paranoid checks then
 refuses to open the database. Damage before the last batch is not repaired, so LevelDB still reports it as corruption.
 
+Damage to a complete last batch looks like a torn write. So the bytes are kept, and the node fetches that block again.
+
 Formats: github.com/google/leveldb/blob/main/doc/log_format.md, and db/version_edit.cc for what a MANIFEST holds.
 """
 

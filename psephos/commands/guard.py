@@ -81,7 +81,7 @@ def _show_guard(path: Path, domain: Domain, address: bytes, folder: Path) -> Doc
     size = len(content)
     print(f"guard of 0x{state.address.hex()} on chain {state.domain.chain_id}: {path}, {size} bytes")
     if whole_bytes < size:
-        print(f"  torn: the last {size - whole_bytes} bytes are an incomplete record; no signature relied on them")
+        print(f"  torn: the last {size - whole_bytes} bytes are no intact record: a torn write, or damage")
     if state.lost:
         print(
             f"  LOST: signs nothing until other validators report a safe height. "

@@ -44,6 +44,18 @@ def test_appended_records_survive_reopening(path: Path) -> None:
     assert state.may_sign(prepare(20))
 
 
+def test_damage_to_the_last_signature_of_a_clean_stop_is_refused(path: Path) -> None:
+    guard = GuardFile(path, DOMAIN, ADDRESS)
+    sign(guard, 1)
+    guard.seal()
+    guard.close()
+    data = path.read_bytes()
+    assert replay(data, DOMAIN, ADDRESS)[0].height == 1
+    path.write_bytes(data[:-1] + bytes([data[-1] ^ 1]))
+    with pytest.raises(GuardError, match="a torn write cannot explain it"):
+        GuardFile(path, DOMAIN, ADDRESS)
+
+
 def test_guard_file_has_mode_0600(path: Path) -> None:
     assert path.stat().st_mode & 0o777 == 0o600
 

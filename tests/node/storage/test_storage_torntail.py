@@ -79,7 +79,7 @@ def test_the_database_opens_with_all_but_the_torn_batch(
     assert database.get(b"key %d" % (BATCHES - 1)) is None
     database.write({b"head": b"again"})
     database.close()
-    assert "was torn" in caplog.text
+    assert "was torn or damaged" in caplog.text
     database = LevelDB(tmp_path / "chain")
     assert database.get(b"head") == b"again"
     database.close()
