@@ -20,6 +20,7 @@ from gateway.elections.counts import Counts
 from gateway.elections.deadlines import describe_pending
 from gateway.elections.endings import Endings, clear_client_mark
 from gateway.elections.keys import ElectionKeys
+from gateway.elections.known_loss import KnownLoss
 from gateway.elections.prerequisites import Prerequisites
 from gateway.elections.registry import Elections
 from gateway.elections.upkeep import Upkeep
@@ -139,11 +140,24 @@ class Gateway:
             genesis.ballots_min,
             boards,
         )
-        self.endings = Endings(self.chain, self.follower, state, self.elections, self.outbox, self.address)
+        self.known_loss = KnownLoss(self.pool, self.follower, self.chain, journal, self.sender)
+        self.endings = Endings(
+            self.chain, self.follower, state, self.elections, self.outbox, self.sender, self.known_loss
+        )
         self.counts = Counts(self.pool, self.follower, self.chain, self.count_memory)
         self.ballots = self.outbox.register(BallotKind(self.chain, self.elections, self.membership, config.batch))
         self.overload = Overload(lambda: self.waits.decide_on_hurry())
-        self.concerns = Concerns(self.pool, self.follower, self.membership, self.overload, self.endings, self.elections)
+        self.concerns = Concerns(
+            self.pool,
+            self.follower,
+            self.membership,
+            self.overload,
+            self.endings,
+            self.elections,
+            self.known_loss,
+            journal,
+            state,
+        )
         self.diagnosis = Diagnosis(self.pool, self.follower, self.sender, self.outbox.delivery, journal)
         self.health = Health(self.pool, journal, self.sender, self.outbox.delivery, self.overload, self.diagnosis)
         self.waits: Waits = Waits(config.limits, self.pool, journal, self.outbox, self.overload, self.health)
@@ -200,6 +214,8 @@ class Gateway:
         self._tasks.spawn(self.overload.run(), forever=True)
         self._tasks.spawn(self.endings.run(), forever=True)
         self._tasks.spawn(self.membership.run(), forever=True)
+        self.known_loss.hold_sender()
+        self._tasks.spawn(self.known_loss.run())
         self.outbox.delivery.start()
         self._tasks.spawn(warn_of_shared_key(self.pool, self.sender))
         self._tasks.spawn(clear_client_mark(self.chain, self.follower, self.outbox, self.address))

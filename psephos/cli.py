@@ -69,7 +69,7 @@ SECTIONS = {
         "export": "write blocks, ballots and anchors of a stopped node, one JSON object per line",
         "mirror": "keep a copy of the verified chain in SQL tables",
         "publish": "write the hashes of blocks into a public chain",
-        "journal": "check a gateway's journal of accepted records that are not final yet",
+        "journal": "check or repair a gateway's journal of accepted records",
     },
     "Recover from a loss": {
         "backup": "copy the chain of a running node",

@@ -132,6 +132,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is at level {{ $value }}: its journal's disk has failed"
+      - alert: PsephosJournalLoss
+        expr: psephos_gateway_journal_loss == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} may have lost accepted votes: its /ready names the elections that will time out"
       - alert: PsephosJournalOld
         expr: psephos_gateway_journal_age_seconds > 60 and ignoring (cause) psephos_gateway_waiting{cause="no_quorum"} == 0
         for: 1m

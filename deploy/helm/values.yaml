@@ -42,6 +42,7 @@ gateway:
   count: 2              # with two gateways, a restart causes no downtime
   keys: gateway-keys    # a Secret with gateway-1.key, gateway-2.key …, their master.secret and, optionally, callback.secret
   rewind: false         # only after blocks were lost: see docs/guides/kubernetes-recovery.md
+  repair: false         # only if a journal is damaged: runs `psephos journal repair` before each start
   env: {}
   storage: {size: 10Gi, class: ""}
   resources: {requests: {cpu: 250m, memory: 256Mi}, limits: {memory: 1Gi}}

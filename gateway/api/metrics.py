@@ -29,6 +29,9 @@ BYTES = Metric("psephos_gateway_journal_bytes", "gauge", "Bytes of pending recor
 AGE = Metric(
     "psephos_gateway_journal_age_seconds", "gauge", "How long the oldest pending record has waited; 0 if none waits."
 )
+LOSS = Metric(
+    "psephos_gateway_journal_loss", "gauge", "1 while an unfinished election may lack votes that this gateway has lost."
+)
 DURABLE = Metric("psephos_gateway_durable_total", "counter", "Records synced to disk before they were acknowledged.")
 RECORDS = Metric("psephos_gateway_records_total", "counter", "Records that are final or refused.", ("kind", "outcome"))
 FINALITY = Metric(
@@ -63,7 +66,7 @@ DELIVERY_LEFT = Metric(
 METRICS = (
     *COMMON, LEVEL, HEIGHT, HEAD_TIME, UP, TAKING_PART, LATENCY, VALIDATOR_HEIGHT, DEPTH, BYTES, AGE, DURABLE, RECORDS,
     FINALITY, FAILED_ANCHORS, IN_FLIGHT, IN_FLIGHT_AGE, CALLBACKS, FAILED_CALLBACKS, PUBLISHED, CONNECTIONS, HTTP,
-    HTTP_FAILED, OVERLOADED, FORK_DETECTED, CAUSE, REJECTED, DELIVERY_LEFT,
+    HTTP_FAILED, OVERLOADED, FORK_DETECTED, CAUSE, REJECTED, DELIVERY_LEFT, LOSS,
 )  # fmt: skip
 
 
@@ -91,6 +94,7 @@ async def fill(page: Page, gateway: Gateway, calls: Calls, guard: ConnectionGuar
     page.put(BYTES, gateway.outbox.pending_bytes)
     oldest_ms = gateway.journal.oldest_received_at_ms()
     page.put(AGE, 0 if oldest_ms is None else max(0.0, now_s - oldest_ms / 1000))
+    page.put(LOSS, len(gateway.known_loss.conditions()))
     page.put(DURABLE, gateway.journal.accepted_count)
     for (kind, outcome), count in sorted(gateway.outbox.delivery.ends.items()):
         page.put(RECORDS, count, kind, outcome)

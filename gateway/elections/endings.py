@@ -14,13 +14,15 @@ from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections import storage
 from chain.election.state import ElectionState
 from chain.receipt import bloom_bits, decode_receipt
+from gateway.elections.known_loss import KnownLoss
 from gateway.elections.registry import CANCELLED_BITS, CLOSED_BITS, Elections, election_bits
 from gateway.messages.problems import Problem
-from gateway.outbox.entry import Entry
+from gateway.outbox.entry import Entry, NotDurable
 from gateway.outbox.membership import DECIDED_BITS
 from gateway.outbox.outbox import Outbox
+from gateway.outbox.sender import PendingTransaction, Sender
 from light.checking.proofs import FinalBlock
-from light.checking.records import CallRecord, election_call
+from light.checking.records import CallRecord, call_gas, election_call
 from light.following.follower import JUMP_HEIGHTS, Follower
 from light.following.pool import NewerElection, NoValidator
 from light.reading.definitions import ProvenSlots
@@ -71,7 +73,8 @@ class Endings:
 
     `delivered` is a promise to accept no further ballot. It is given only when a verified block shows that voting has
     ended, which nothing can undo, and when that is saved. So neither a wrong clock nor a restart can break the promise,
-    and an extension always comes before it.
+    and an extension always comes before it. A gateway that cannot write gives it all the same: otherwise one full disk
+    would make every election time out. A gateway with a `KnownLoss` does not give it.
 
     Each election's end is read once, and again when it has come. A closing by hand shows in its block's bloom filter. A
     gateway that is new, or has missed many blocks, reads the ends of all elections, the newest first.
@@ -88,14 +91,18 @@ class Endings:
         state: VerifiedState,
         elections: Elections,
         outbox: Outbox,
-        address: bytes,
+        sender: Sender,
+        loss: KnownLoss,
     ) -> None:
         self._chain = chain
         self._follower = follower
         self._state = state
         self._elections = elections
         self._outbox = outbox
-        self._address = address
+        self._sender = sender
+        self._address = sender.address
+        self._loss = loss
+        self._withheld: set[int] = set()  # the elections that wait for this gateway in vain, because of the loss
         self._quiet: set[int] = set()  # heights after `state.watch` at which no election was ended by hand
         self._coming = sorted((end, id_) for id_ in list(state.ends) if (end := state.ends.find(id_)))  # a heap
         self._due: OrderedDict[int, Entry[CallRecord] | None] = OrderedDict()  # each with its call of `delivered`
@@ -197,6 +204,10 @@ class Endings:
             if self._state.ends.find(id_) == end:
                 self._due.setdefault(id_)
         self._review_awaited()
+        for id_ in [id_ for id_ in self._withheld if id_ not in self.awaited or not self._loss.affects(id_)]:
+            self._withheld.remove(id_)
+            if id_ in self.awaited:
+                self._due.setdefault(id_)
         for id_, call in list(islice(self._due.items(), AT_ONCE)):
             self._due.move_to_end(id_)
             if not self._elections.pending_ballots(id_) and not (call is not None and call.pending):
@@ -249,9 +260,24 @@ class Endings:
         if is_over:  # since `election` was read
             return
         self.awaited[id_] = Awaited(election, gateways, header.number)
-        if may_report and (me in gateways or not gateways):
-            await self._state.save()
-            if not self._elections.pending_ballots(id_):
-                self._due[id_] = self._outbox.add(election_call("delivered", id_, election.closes_at))
+        if me in gateways and self._loss.affects(id_):
+            self._withheld.add(id_)
+            del self._due[id_]
+        elif may_report and (me in gateways or not gateways):
+            await self._say_delivered(election)
         else:
             del self._due[id_]
+
+    async def _say_delivered(self, election: storage.Election) -> None:
+        with contextlib.suppress(OSError):  # `Concerns` reports it
+            await self._state.save()
+        if self._elections.pending_ballots(election.id):
+            return
+        call = election_call("delivered", election.id, election.closes_at)
+        entry = self._outbox.add(call)
+        try:
+            await entry.durable()
+        except NotDurable:  # the election stays due, so this is repeated until the chain shows the call
+            self._sender.offer(PendingTransaction(call.to, call.data, call_gas(call.data)))
+        else:
+            self._due[election.id] = entry

@@ -8,11 +8,14 @@ from chain.contracts.elections.storage import Election
 from chain.election.state import ElectionState
 from gateway.elections.deadlines import OverdueGateway, find_overdue, find_own_overdue
 from gateway.elections.endings import Endings
+from gateway.elections.known_loss import KnownLoss
 from gateway.elections.overdue import OVERDUE_S
 from gateway.elections.registry import Elections
+from gateway.outbox.journal import Journal, Storage
 from gateway.outbox.membership import Membership
 from light.following.follower import Follower
 from light.following.pool import Pool
+from light.reading.state import VerifiedState
 from serving.admission.overload import Overload
 from serving.monitoring.conditions import Code, Condition, ConditionLog
 
@@ -35,6 +38,9 @@ class Concerns:
         overload: Overload,
         endings: Endings,
         elections: Elections,
+        loss: KnownLoss,
+        journal: Journal,
+        state: VerifiedState,
     ) -> None:
         self._overload = overload
         self._pool = pool
@@ -42,11 +48,15 @@ class Concerns:
         self._membership = membership
         self._endings = endings
         self._elections = elections
+        self._loss = loss
+        self._journal = journal
+        self._state = state
         self.overdue_gateways: list[OverdueGateway] = []  # as of the last interval, so that `/ready` stays cheap
 
     def conditions(self) -> list[Condition]:
         """The conditions that hold now. This asks no validator."""
         found = [OVERLOADED] if self._overload.is_on else []
+        found += self._loss.conditions() + self._write_failures()
         if not self._membership.allows():
             message = (
                 "this gateway is not voted in, so it cannot anchor, and casts ballots only where it is a registrar: "
@@ -82,6 +92,19 @@ class Concerns:
                 continue
             if id_ in with_ballots or self._membership.allows(election.definition.registrars):
                 yield election.stored
+
+    def _write_failures(self) -> list[Condition]:
+        if self._journal.storage is not Storage.JOURNAL and self._journal.last_error:
+            what = f"its journal ({self._journal.last_error})"
+        elif self._state.save_error:
+            what = f"its verified state ({self._state.save_error})"
+        else:
+            return []
+        message = (
+            f"this gateway cannot write {what}: free or replace that disk. Until then, a restart can make it forget "
+            "that an election has ended, and accept votes that no longer count"
+        )
+        return [Condition(Code.CANNOT_WRITE, message)]
 
     async def run(self) -> None:
         """Look for overdue gateways, and log the conditions, until cancelled."""

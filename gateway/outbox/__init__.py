@@ -11,7 +11,8 @@ A record passes these modules in order:
 - `outbox` holds the entries (`entry`) in memory, and applies the limits and quotas.
 - `journal` syncs the records that arrive together in one write, and falls back to the spool if the disk fails.
   `segments` manages its files, `format` their bytes, and `disk` the system calls.
-  `replay` reads them back at a start, and `check` verifies a folder offline.
+  `replay` reads them back at a start, and `check` verifies a folder offline. `repair` rebuilds a damaged one.
+  `marks` are two small files that say where the journal ended, and whether it has lost records.
 - `delivery` queues durable records, gives each kind its turn, and takes the `steps` that it returns.
   `linger` lets a batch fill, and `queries` asks the validators until they answer.
 - `sender` signs transactions, manages nonces, and resends each transaction until it is in a verified block.

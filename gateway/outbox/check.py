@@ -6,7 +6,8 @@ from pathlib import Path
 
 from chain.domain import Domain
 from gateway.outbox.disk import Disk
-from gateway.outbox.format import FRAME_OVERHEAD_BYTES, JournalCorrupt, scan
+from gateway.outbox.format import FRAME_OVERHEAD_BYTES, JournalCorrupt, JournalDamaged, scan
+from gateway.outbox.marks import read_end
 from gateway.outbox.replay import Replayed, replay_folder, segment_name, segment_numbers
 
 
@@ -21,7 +22,7 @@ class JournalCheck:
     domain: Domain | None = None
     segments: int = 0
     frames: int = 0
-    torn: list[str] = field(default_factory=list)  # names of segments that end with an unfinished write
+    torn: list[str] = field(default_factory=list)  # names of segments whose last bytes are no intact frame
     records: Counter[str] = field(default_factory=Counter)
     waiting: int = 0
     off_chain: list[Replayed] = field(default_factory=list)  # the records that wait, or were refused
@@ -31,7 +32,7 @@ class JournalCheck:
 def check_journal(folder: Path, domain: Domain | None = None) -> JournalCheck:
     """Check all segments of a folder. `domain` is the expected network; it defaults to the first segment's network.
 
-    Raises OSError, and JournalCorrupt if a segment is damaged anywhere but at its very end.
+    Raises OSError, and JournalCorrupt if a segment is damaged in a way that a torn write cannot explain.
     """
     disk = Disk()
     check = JournalCheck(folder)
@@ -50,6 +51,8 @@ def check_journal(folder: Path, domain: Domain | None = None) -> JournalCheck:
             check.torn.append(name)
         domain = domain or found.start.domain
     if domain is None:
+        if read_end(folder, disk) is not None:
+            raise JournalDamaged(f"{folder} had segments when the gateway stopped, and has none now")
         return check
     replay = replay_folder(folder, domain, disk)
     check.domain = domain

@@ -5,8 +5,8 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from gateway.outbox.format import MAGIC, check_segment_format
-from serving.disk.files import make_folder, sync_file, sync_folder
+from gateway.outbox.format import HEAD_BYTES, check_segment_format
+from serving.disk.files import make_folder, sync_file, sync_folder, write_atomically
 
 
 class Disk:
@@ -42,6 +42,10 @@ class Disk:
 
     def close(self, descriptor: int) -> None:
         os.close(descriptor)
+
+    def replace(self, path: Path, content: bytes) -> None:
+        """Write a whole small file durably. A crash leaves the old content or the new one."""
+        write_atomically(path, content, mode=0o600)
 
     def unlink(self, path: Path) -> None:
         path.unlink()
@@ -89,4 +93,4 @@ def check_journal_format(folder: Path) -> None:
         # Not `segment_numbers`, which creates a missing folder. An earlier release's `rules.journal` is no segment.
         for path in sorted(folder.glob("[0-9]*.journal")):
             with path.open("rb") as file:
-                check_segment_format(file.read(len(MAGIC)), str(path))
+                check_segment_format(file.read(HEAD_BYTES), str(path))

@@ -11,6 +11,9 @@ is only appended to, or deleted entirely.
 The `link` field of a START event identifies the last committed frame of the previous segment. Replay ignores anything
 after that frame. Such data was never acknowledged, because its sync failed or a crash interrupted the write.
 
+A bad frame at the end of a file looks like a write that a crash has interrupted. So when writing pauses or ends, one
+more frame is added, the `SEAL`. Damage to any frame with records is then followed by a valid frame, and is recognised.
+
 A record is opaque here: the name and version of its kind, its key, and its bytes. If the layout of an event changes,
 raise the number in `chain.formats`, so that an older journal is refused, not misread.
 """
@@ -24,6 +27,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from functools import lru_cache
 from itertools import starmap
+from typing import NamedTuple
 
 from chain.domain import Domain
 from chain.formats import FORMAT, UNNUMBERED, check_format
@@ -32,6 +36,7 @@ from light.checking.records import Location, Refusal
 MAGIC = b"PS%02d" % FORMAT
 FRAME_BODY_BYTES_MAX = 64 << 20
 FIRST_LINK = bytes(32)
+NO_SEQUENCE = (1 << 64) - 1  # no record ever has this number
 LET_IT_DRAIN = "Nothing was changed: let the program that wrote it deliver its records, and then move the folder away"
 
 _FRAME = struct.Struct(">4sII")
@@ -45,10 +50,22 @@ _REJECTED = struct.Struct(">QB")  # sequence, length of the refusal's name
 
 FRAME_OVERHEAD_BYTES = _FRAME.size + 32
 START_FRAME_BYTES = FRAME_OVERHEAD_BYTES + _EVENT.size + _START.size
+HEAD_BYTES = START_FRAME_BYTES + len(MAGIC)  # enough of a segment to tell whether its START frame is torn or damaged
 
 
 class JournalCorrupt(RuntimeError):
-    """The journal is damaged (beyond a torn last write), or belongs to another network. It is never repaired."""
+    """The journal cannot be used: it is damaged, is of another network, or holds an unknown kind of record."""
+
+
+class JournalDamaged(JournalCorrupt):
+    """Bytes of the journal are wrong or missing, and a torn last write cannot explain it. `finding` says which."""
+
+    def __init__(self, finding: str) -> None:
+        super().__init__(
+            f"{finding}. Accepted records may be lost. To keep the others, run `psephos journal repair` on the "
+            "gateway's folder (docs/guides/restore-gateway.md)"
+        )
+        self.finding = finding
 
 
 class EventType(IntEnum):
@@ -140,6 +157,18 @@ def encode_rejected(rejected: Rejected) -> bytes:
     return _event(EventType.REJECTED, _REJECTED.pack(rejected.sequence, len(name)) + name + words)
 
 
+# A seal changes nothing, since it rejects a record that does not exist. Release 1.4.0 would refuse a new type of event.
+SEAL = encode_rejected(Rejected(NO_SEQUENCE, Refusal("", "")))
+
+
+def encode_segment(start: Start, groups: Iterable[Iterable[bytes]]) -> tuple[bytes, bytes]:
+    """Encode a whole segment, with a frame for each group of events, and a seal. Returns its bytes and last link."""
+    frames = [frame([encode_start(start)], start.link, 0)]
+    for events in (*groups, [SEAL]):
+        frames.append(frame(events, frames[-1][1], start.salt))
+    return b"".join(data for data, _ in frames), frames[-1][1]
+
+
 def frame(events: Iterable[bytes], link: bytes, salt: int) -> tuple[bytes, bytes]:
     """Encode a frame. Returns the frame's bytes and its link, the next hash in the journal's hash chain.
 
@@ -167,15 +196,16 @@ class Scan:
 
 
 def check_segment_format(start: bytes, name: str) -> None:
-    """Raise FormatError if a segment's first four bytes name another format. Other errors are left to `scan`."""
-    if found := re.match(rb"PS(?:(\d\d)|J\d)", start):
+    """Raise FormatError if a segment's first HEAD_BYTES name another format. Other errors are left to `scan`."""
+    is_ours = start[START_FRAME_BYTES:HEAD_BYTES] == MAGIC  # then another number in the first frame is a flipped bit
+    if not is_ours and (found := re.match(rb"PS(?:(\d\d)|J\d)", start)):
         check_format(int(found[1] or UNNUMBERED), f"the journal segment {name}")
 
 
 def scan(data: bytes, name: str) -> Scan | None:
     """Split a segment into frames, and verify their hash chain. Returns None if the START frame is incomplete.
 
-    Invalid bytes at the end are ignored, because a crash can interrupt the last write. Raises JournalCorrupt if a valid
+    Invalid bytes at the end are ignored, because a crash can interrupt the last write. Raises JournalDamaged if a valid
     frame follows invalid bytes, which means that the segment is damaged in the middle. Raises FormatError.
     """
     check_segment_format(data, name)
@@ -184,7 +214,7 @@ def scan(data: bytes, name: str) -> Scan | None:
         # Later frames are written only after the START frame is synced. So if more data follows, the invalid START
         # frame is damage, not an interrupted write.
         if len(data) > START_FRAME_BYTES:
-            raise JournalCorrupt(f"journal segment {name} is damaged: its START frame is invalid; restore the file")
+            raise JournalDamaged(f"journal segment {name} is damaged: its START frame is invalid")
         return None
     start = next(decode_body(bytes(first[0]), 0, name), None)
     if not isinstance(start, Start):
@@ -197,9 +227,8 @@ def scan(data: bytes, name: str) -> Scan | None:
     later = offset
     while offset < len(data) and (later := data.find(MAGIC, later + 1)) >= 0:
         if _frame_at(data, later, start.salt) is not None:
-            raise JournalCorrupt(
-                f"journal segment {name} is damaged at byte {offset}: a valid frame follows at byte {later}; "
-                "restore the file, or move it away (its records are then lost)"
+            raise JournalDamaged(
+                f"journal segment {name} is damaged at byte {offset}: a valid frame follows at byte {later}"
             )
     link = start.link
     for position, (body, stored) in enumerate(frames):
@@ -208,9 +237,64 @@ def scan(data: bytes, name: str) -> Scan | None:
             continue
         # The checksum does not cover the link. If the last write was torn there, its body is whole, and is kept.
         if position < len(frames) - 1 or any(byte not in (0, right) for byte, right in zip(stored, link, strict=True)):
-            raise JournalCorrupt(f"journal segment {name} is broken: frame {position} does not follow the previous one")
+            raise JournalDamaged(f"journal segment {name} is broken: frame {position} does not follow the previous one")
         frames[position] = body, link
     return Scan(start, tuple(frames))
+
+
+class IntactFrame(NamedTuple):
+    """A frame with a correct checksum, from byte `offset` to before `end`.
+
+    `follows_link`: whether its `link` is the hash of its body and of the 32 bytes before it.
+    """
+
+    offset: int
+    end: int
+    body: bytes
+    link: bytes
+    follows_link: bool
+
+
+def intact_frames(data: bytes, salt: int | None) -> Iterator[IntactFrame]:
+    """Yield the intact frames after the START frame of a damaged segment. `salt` is None if that frame is damaged."""
+    salt = _recover_salt(data) if salt is None else salt
+    offset = START_FRAME_BYTES
+    while salt is not None and (offset := data.find(MAGIC, offset)) >= 0:
+        if (found := _frame_at(data, offset, salt)) is None:
+            offset += 1
+            continue
+        body, link = found
+        end = offset + FRAME_OVERHEAD_BYTES + len(body)
+        yield IntactFrame(offset, end, bytes(body), link, next_link(data[offset - 32 : offset], body) == link)
+        offset = end
+
+
+def _recover_salt(data: bytes) -> int | None:
+    """Compute a segment's salt from a frame that its link shows to be intact; None if there is none.
+
+    A voter can embed such a frame in a ballot. So only two offsets are tried, at which no ballot can be: that of the
+    second frame, and that of a seal at the end.
+    """
+    if (first := _frame_at(data, 0, 0)) is not None:  # only its link is damaged
+        return int(_START.unpack_from(first[0], _EVENT.size)[4])
+    for offset in (START_FRAME_BYTES, len(data) - FRAME_OVERHEAD_BYTES - len(SEAL)):
+        if START_FRAME_BYTES <= offset <= len(data) - FRAME_OVERHEAD_BYTES:
+            _, length, checksum = _FRAME.unpack_from(data, offset)
+            end = offset + _FRAME.size + length
+            body = data[offset + _FRAME.size : end]
+            if next_link(data[offset - 32 : offset], body) == data[end : end + 32]:
+                return _initial_crc(body, checksum)
+    return None
+
+
+def _initial_crc(body: bytes, checksum: int) -> int:
+    """The `salt` for which `zlib.crc32(body, salt) == checksum`: the shift register of CRC-32, run backwards."""
+    register = checksum ^ 0xFFFFFFFF
+    for byte in reversed(body):
+        for _ in range(8):
+            register = (register ^ 0xEDB88320) << 1 | 1 if register >> 31 else register << 1
+        register ^= byte
+    return register ^ 0xFFFFFFFF
 
 
 def _frame_at(data: bytes, offset: int, salt: int) -> tuple[memoryview, bytes] | None:

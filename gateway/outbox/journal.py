@@ -27,6 +27,7 @@ from gateway.outbox.format import (
     encode_settled,
 )
 from gateway.outbox.kind import Kind
+from gateway.outbox.marks import LossMark
 from gateway.outbox.replay import Replay, Replayed, Selection, segment_name
 from gateway.outbox.segments import Segments
 from light.following.loss_watch import ConfirmedBlocks
@@ -40,6 +41,7 @@ GROUP_BYTES_MAX = 8 << 20
 RECOVER_INTERVAL_S = 5.0
 RETRY_INTERVAL_S = 1.0
 SETTLE_AFTER_S = 0.1
+SEAL_AFTER_S = 1.0  # without a write
 
 Entries = Sequence[Entry[Any]]
 
@@ -80,8 +82,12 @@ class Journal:
         self._unsettled: dict[Entry[Any], None] = {}  # durable entries that are neither final nor refused, in order
         self._retry_at = 0.0
         self._retry_is_scheduled = False
+        self._seal_at = 0.0  # in loop time
+        self._seal_is_scheduled = False
         self._stopping = False
+        self._has_started = False
         self._failure_logged = False  # whether the failure of both folders has been logged
+        self.loss = main.loss
         self.writes = WriteTimer()
         self.storage = Storage.JOURNAL
         self.last_error: str | None = None
@@ -102,6 +108,18 @@ class Journal:
             self._selection.add_folder(segments.events())
         for segments in (self._main, self._spool):  # one selection for both, since a record may be in both
             segments.load(self._selection)
+            if torn_bytes := segments.replay.torn_bytes:
+                log.warning(
+                    "the last %d bytes in %s are no intact frame, and are ignored. That is normal after a crash or a "
+                    "failed write; otherwise check the disk",
+                    *(torn_bytes, segments.folder),
+                )
+        if self.loss.load() is None and not self._main.replay.sizes:
+            self.loss.mark = LossMark("new")
+
+    async def refresh_loss(self) -> bool:
+        """Bring `loss.mark` and its file into line: see `LossFile.refresh`. Returns False on a disk error."""
+        return await self._try(self.loss.refresh)
 
     def confirmed_histories(self) -> list[ConfirmedBlocks]:
         """The blocks in which the records of both folders were settled. Call this before `recover`."""
@@ -138,13 +156,18 @@ class Journal:
         """After each commit, its new entries are passed in order to `on_durable`, or to `on_lost` if it failed."""
         self._on_durable = on_durable
         self._on_lost = on_lost
-        self._flush()
+        self._has_started = True
+        self._commits.add()  # after a crash, this seals what was replayed
 
     async def stop(self) -> None:
         """Sync everything that waits, and stop."""
         self._stopping = True
         with contextlib.suppress(BatchFailed):  # `spawn` has reported the error
             await self._commits.add().result()
+            self._seal_at = 0.0
+            await self._commits.add().result()  # the seal
+        if self.storage is Storage.JOURNAL:
+            await self._try(self._main.note_end)
         self._thread.shutdown()
         self._main.close()
         self._spool.close()
@@ -188,6 +211,30 @@ class Journal:
         self._retry_is_scheduled = False
         self._flush()
 
+    @property
+    def _in_use(self) -> Segments:
+        return self._main if self.storage is Storage.JOURNAL else self._spool
+
+    @property
+    def _needs_seal(self) -> bool:
+        """A start that has refused the journal changes no file."""
+        return self._has_started and self.storage is not Storage.NONE and not self._in_use.is_sealed
+
+    def _schedule_seal(self) -> None:
+        """Start a commit when the seal is due. If more is written until then, that commit schedules it anew."""
+
+        def commit() -> None:
+            self._seal_is_scheduled = False
+            if not self._stopping:
+                self._commits.add()
+
+        self._seal_is_scheduled = True
+        call_later(self._seal_at - asyncio.get_running_loop().time(), commit)
+
+    def _seal(self) -> None:
+        if not self._in_use.is_sealed:
+            self._in_use.seal()
+
     async def _commit(self, accepted: Entries) -> str | None:
         """Write new entries together with the waiting changes, and sync. Returns the reason if that is impossible."""
         loop = asyncio.get_running_loop()
@@ -195,7 +242,12 @@ class Journal:
             await self._find_storage()
         changes, self._changes = self._changes, _Changes()
         if (accepted or changes) and self.storage is not Storage.NONE:
-            await self._write_somewhere(accepted, changes)
+            await self._write_somewhere(self._write, accepted, changes)
+            self._seal_at = loop.time() + SEAL_AFTER_S
+        elif self._needs_seal and loop.time() >= self._seal_at:
+            await self._write_somewhere(self._seal)
+        if self._needs_seal and not self._seal_is_scheduled:
+            self._schedule_seal()
         if self.storage is not Storage.JOURNAL and not self._retry_is_scheduled:
             self._retry_is_scheduled = True
             call_later(RECOVER_INTERVAL_S if self.storage is Storage.SPOOL else RETRY_INTERVAL_S, self._retry)
@@ -212,16 +264,16 @@ class Journal:
             self._on_durable(accepted)
         return None
 
-    async def _write_somewhere(self, accepted: Entries, changes: _Changes) -> None:
-        """Write a group to the storage in use, or else to the other one. If both fail, `storage` becomes NONE."""
-        if await self._try(self._write, accepted, changes):
+    async def _write_somewhere(self, write: Callable[..., None], *arguments: object) -> None:
+        """Write to the storage in use, or else to the other one. If both fail, `storage` becomes NONE."""
+        if await self._try(write, *arguments):
             return
         # After a failed sync, the file's contents are unknown, so rewrite all pending records. Try the spool first if
         # the journal failed, and vice versa.
         failed, self.storage = self.storage, Storage.NONE
         log.error("the %s failed (%s); saving the pending records to another file", failed.value, self.last_error)
         await self._find_storage(spool_first=failed is Storage.JOURNAL)
-        if self.storage is not Storage.NONE and not await self._try(self._write, accepted, changes):
+        if self.storage is not Storage.NONE and not await self._try(write, *arguments):
             self.storage = Storage.NONE
 
     def _fail(self, accepted: Entries, changes: _Changes) -> str:
@@ -266,6 +318,7 @@ class Journal:
         entries = list(self._unsettled)
         for chunk, events in _chunks(entries):
             segments.write(events, accepted=len(chunk), settled=())
+        segments.seal()  # with nothing pending, only this write shows whether the disk works
         # Renumber only now. If a write fails, the spool may stay in use, and there a new number names another record.
         for sequence, entry in enumerate(entries, first):
             entry.sequence = sequence
@@ -280,7 +333,7 @@ class Journal:
         self._spool.clear()
 
     def _write(self, accepted: Entries, changes: _Changes) -> None:
-        segments = self._main if self.storage is Storage.JOURNAL else self._spool
+        segments = self._in_use
         for entries, events in _chunks(changes.amended):
             _write_accepted(segments, entries, events, (), [entry.sequence for entry in entries])
         last: tuple[Entries, Sequence[bytes]] = ((), ())

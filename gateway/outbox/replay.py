@@ -23,22 +23,28 @@ from chain.domain import Domain
 from gateway.outbox.disk import Disk
 from gateway.outbox.format import (
     FIRST_LINK,
-    START_FRAME_BYTES,
+    FRAME_OVERHEAD_BYTES,
+    HEAD_BYTES,
+    SEAL,
     Accepted,
     Event,
     JournalCorrupt,
+    JournalDamaged,
     Rejected,
     Settled,
     Start,
     decode_body,
     scan,
 )
+from gateway.outbox.marks import End, read_end
 from light.checking.records import Location, Refusal
 from light.following.follower import JUMP_HEIGHTS
 from light.following.loss_watch import BlockId, ConfirmedBlocks
 
 RECENT_MAX = 50_000  # a gateway remembers this many records that are final or refused
 RECENT_BYTES_MAX = 128 << 20  # of those that a start reads back: more than a journal keeps if nothing is pending
+
+REPAIRED = "repaired"  # the subfolder of a repair that is not finished: see `gateway.outbox.repair`
 
 RecordKey = tuple[str, bytes]  # the name of a record's kind, and its key
 
@@ -93,7 +99,8 @@ class Replay:
 
     `settlings` has the history (see `EventStream`) and the block of each SETTLED event, by its number. `orphans` are
     the numbers of those that name a record of a deleted segment. `first` is the oldest ACCEPTED event that is kept.
-    `sizes` has the bytes of each segment's events.
+    `sizes` has the bytes of each segment's events. `is_sealed`: whether the last frame is a seal. `torn_bytes` follow
+    it, and are no intact frame.
 
     The replay of a `Selection` has only the selected records and their SETTLED events, and no orphans.
     """
@@ -106,6 +113,8 @@ class Replay:
     orphans: set[int] = field(default_factory=set)
     first: Accepted | None = None
     sizes: dict[int, int] = field(default_factory=dict)
+    is_sealed: bool = False
+    torn_bytes: int = 0
 
     def confirmed_histories(self, settlings: Iterable[int] | None = None) -> list[ConfirmedBlocks]:
         """The blocks of these SETTLED events, by history; by default, those from which the gateway would answer."""
@@ -150,42 +159,62 @@ class EventStream:
     def __iter__(self) -> Iterator[Event]:
         numbers = segment_numbers(self._folder, self._disk)
         self.replay.next_segment = max(numbers, default=-1) + 1
+        if REPAIRED in self._disk.names(self._folder):
+            raise JournalDamaged(f"a repair of {self._folder} was interrupted")
         starts = [start for start in map(self._read_start, numbers) if start is not None]
+        end = read_end(self._folder, self._disk)
+        if end is not None:
+            self._check_segments(end, numbers, starts)
         for position, start in enumerate(starts, 1):
-            yield from self._read_segment(start, starts[position].link if position < len(starts) else None)
+            yield from self._read_segment(start, starts[position].link if position < len(starts) else None, end)
+
+    def _check_segments(self, end: End, numbers: list[int], starts: list[Start]) -> None:
+        """Raise JournalDamaged if the first or last segment of the last clean stop is gone. Links show other gaps."""
+        kept = [start.segment for start in starts]
+        has_grown = bool(kept) and kept[-1] > end.newest  # old segments may then have been deleted
+        if not has_grown and (end.newest not in kept or numbers[0] > end.oldest):
+            raise JournalDamaged(
+                f"{self._folder} had the segments {end.oldest} to {end.newest} when the gateway stopped, "
+                "and one is missing or empty now"
+            )
 
     def _read_start(self, number: int) -> Start | None:
         """A segment's START event. None if that is incomplete: then no record was ever synced to the file."""
         path = self._folder / segment_name(number)
-        found = scan(self._disk.read(path, START_FRAME_BYTES + 1), path.name)  # one more byte tells torn from damaged
+        found = scan(self._disk.read(path, HEAD_BYTES), path.name)
         if found is None:
             return None
         start = found.start
         if start.domain != self._domain:
             raise JournalCorrupt(f"journal segment {path} belongs to another network: chain {start.domain.chain_id}")
         if start.segment != number:
-            raise JournalCorrupt(f"journal segment {path} says that it is number {start.segment}")
+            raise JournalDamaged(f"journal segment {path} says that it is number {start.segment}")
         return start
 
-    def _read_segment(self, start: Start, last_link: bytes | None) -> Iterator[Event]:
+    def _read_segment(self, start: Start, last_link: bytes | None, end: End | None) -> Iterator[Event]:
         """Yield one segment's events.
 
         `last_link` is the hash of this segment's last committed frame, as recorded at the start of the next segment.
         Later frames were never acknowledged, and are ignored. For the last segment, it is None.
         """
         name = segment_name(start.segment)
-        found = scan(self._disk.read(self._folder / name), name)
+        data = self._disk.read(self._folder / name)
+        found = scan(data, name)
         frames = () if found is None else found.frames
+        links = [start.link, *(link for _, link in frames)]
+        if end is not None and end.newest == start.segment and bytes.fromhex(end.link) not in links:
+            raise JournalDamaged(f"journal segment {name} is damaged: it lacks frames that it had at the last stop")
         if last_link is not None:
-            links = [start.link, *(link for _, link in frames)]
             if last_link not in links:
-                raise JournalCorrupt(f"journal segment {name} lacks the frame that the next segment links to")
+                raise JournalDamaged(f"journal segment {name} lacks the frame that the next segment links to")
             frames = frames[: links.index(last_link)]
         self.segment = start.segment
         replay = self.replay
         replay.next_sequence = start.first_sequence
         replay.link = frames[-1][1] if frames else start.link
         replay.sizes[start.segment] = sum(len(body) for body, _ in frames)
+        replay.is_sealed = bool(frames) and frames[-1][0] == SEAL
+        replay.torn_bytes = len(data) - replay.sizes[start.segment] - len(frames) * FRAME_OVERHEAD_BYTES
         highest: int | None = None
         for body, _ in frames:
             for event in decode_body(bytes(body), replay.next_sequence, name):

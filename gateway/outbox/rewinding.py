@@ -11,7 +11,7 @@ from pathlib import Path
 
 from chain.domain import Domain
 from gateway.outbox.disk import Disk
-from gateway.outbox.format import Accepted, Start, encode_start, frame
+from gateway.outbox.format import Accepted, Start, encode_segment
 from gateway.outbox.journal import newer_in_spool
 from gateway.outbox.replay import Replayed, segment_name
 from gateway.outbox.segments import Segments, copy_events
@@ -30,6 +30,8 @@ class StoppedJournal:
         self._main, self._spool = (Segments(path, domain, disk=Disk()).load() for path in (folder, spool))
         self._spooled = newer_in_spool(self._main.replay, self._spool.replay)
         self._records = list((self._main.replay.records | self._spooled).values())
+        self.records = [record.accepted for record in self._records]
+        self.loss = self._main.loss
         self.first = self._main.replay.first  # the oldest record that is kept
         self.has_deleted = bool(self.first.sequence if self.first else self._main.replay.next_sequence)
 
@@ -89,11 +91,8 @@ class StoppedJournal:
         replay = self._main.replay
         salt = secrets.randbits(32)
         start = Start(self._domain, replay.next_segment, replay.next_sequence, salt, replay.link)
-        frames = [frame([encode_start(start)], replay.link, 0)]
-        for events, _ in copy_events(records, replay.next_sequence):
-            frames.append(frame(events, frames[-1][1], salt))
-        content = b"".join(data for data, _ in frames)
+        content, link = encode_segment(start, (events for events, _ in copy_events(records, replay.next_sequence)))
         write_atomically(self._main.folder / segment_name(start.segment), content, mode=0o600)
         replay.next_segment += 1
         replay.next_sequence += len(records)
-        replay.link = frames[-1][1]
+        replay.link = link

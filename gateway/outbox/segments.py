@@ -1,5 +1,6 @@
 """Manages the journal's files (segments): appends and syncs events, and deletes old files."""
 
+import contextlib
 import secrets
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from pathlib import Path
@@ -8,6 +9,7 @@ from typing import Self
 from chain.domain import Domain
 from gateway.outbox.disk import Disk
 from gateway.outbox.format import (
+    SEAL,
     Accepted,
     JournalCorrupt,
     Rejected,
@@ -19,6 +21,7 @@ from gateway.outbox.format import (
     encode_start,
     frame,
 )
+from gateway.outbox.marks import END, End, LossFile, write_end
 from gateway.outbox.replay import (
     EventStream,
     RecordKey,
@@ -62,6 +65,9 @@ class Segments:
         self._segments_kept = segments_kept
         self._salt = salt
         self.may_delete: Callable[[], bool] = lambda: True
+        self.loss = LossFile(folder, disk)
+        self.is_sealed = False  # whether the last frame is a seal
+        self._sealed_at: tuple[int, bytes] | None = None  # this process's last seal: its segment, and the link before
         self.replay = Replay()
         self._segment = 0  # the number of the next file to be made
         self._link = self.replay.link
@@ -84,6 +90,7 @@ class Segments:
         self._link = self.replay.link
         self.next_sequence = self.replay.next_sequence
         self._sizes = self.replay.sizes
+        self.is_sealed = self.replay.is_sealed
         self._unsettled = dict.fromkeys(segment_numbers(self.folder, self._disk), 0)
         for replayed in self.replay.records.values():
             if replayed.pending:
@@ -149,7 +156,21 @@ class Segments:
                 self._unsettled[owner] -= 1
         self._delete_settled()
 
+    def seal(self) -> None:
+        """Append a seal, so that damage to the frame before it cannot pass for a torn write. Raises like `write`."""
+        link = self._link
+        self.write([SEAL], accepted=0, settled=())
+        self.is_sealed = True
+        self._sealed_at = self._segment - 1, link
+
+    def note_end(self) -> None:
+        """Record where the folder ends at a clean stop, unless this process has not sealed it. Raises OSError."""
+        if self.is_sealed and self._sealed_at is not None:
+            newest, link = self._sealed_at
+            write_end(self.folder, self._disk, End(min(self._unsettled), newest, link.hex()))
+
     def _append(self, events: Sequence[bytes]) -> None:
+        self.is_sealed = False
         if self._descriptor is None:
             self._begin_segment()
         if self._descriptor is None:
@@ -162,16 +183,24 @@ class Segments:
 
     def _begin_segment(self) -> None:
         """Create the next segment file. Its START event is synced before any other event is written."""
+        self.loss.save()  # first, since segments without a mark say that nothing is lost
         number = self._segment
+        path = self.folder / segment_name(number)
         salt = self._salt()
         # Increment before the sync: if the sync fails, the file still exists, and its number cannot be reused.
         self._segment += 1
-        self._descriptor = self._disk.create(self.folder / segment_name(number))
+        self._descriptor = self._disk.create(path)
         self._unsettled[number] = 0
         start = Start(self._domain, number, self.next_sequence, salt, self._link)
         data, link = frame([encode_start(start)], self._link, 0)
-        self._disk.write(self._descriptor, data)
-        self._disk.sync(self._descriptor)
+        try:
+            self._disk.write(self._descriptor, data)
+            self._disk.sync(self._descriptor)
+        except OSError:
+            with contextlib.suppress(OSError):  # a full disk is tried every second, and must not fill with empty files
+                self._disk.unlink(path)
+                del self._unsettled[number]
+            raise
         self._disk.sync_folder(self.folder)
         self._written = len(data)
         self._link = link
@@ -181,7 +210,8 @@ class Segments:
         """Close the current segment. A later write begins a new one."""
         if self._descriptor is not None:
             descriptor, self._descriptor = self._descriptor, None
-            self._sizes[self._segment - 1] = self._written
+            if self._segment - 1 in self._unsettled:
+                self._sizes[self._segment - 1] = self._written
             self._disk.close(descriptor)
 
     def _delete_settled(self) -> None:
@@ -221,6 +251,8 @@ class Segments:
         # Forget the pending records first. Then, if a deletion below fails, a later write can delete the
         # remaining segments.
         self.forget_unsettled(before=self.next_sequence)
+        if END in self._disk.names(self.folder):
+            self._disk.unlink(self.folder / END)
         for number in segment_numbers(self.folder, self._disk):
             self._delete(number)
         self._disk.sync_folder(self.folder)

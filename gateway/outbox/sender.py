@@ -266,6 +266,8 @@ class Sender:
         self._resync_at_next_block = False
         self._queues = {validator: SendQueue(resend_s) for validator in pool.validators}
         self._tasks: list[asyncio.Task[None]] = []
+        self.may_begin = asyncio.Event()  # if this is cleared before `start`, nothing is sent until it is set again
+        self.may_begin.set()
         self.capacity_freed = asyncio.Event()  # set when a transaction is no longer in flight
         self.exclusion: Refusal | None = None  # why a closed network takes no transaction of this account, if proven
         self.foreign_nonce = -1  # the highest nonce that surely went to a transaction which this process did not sign
@@ -347,6 +349,12 @@ class Sender:
             self._queues[first].put(sent)
             call_later(BROADCAST_DELAY_S, lambda: self._broadcast_lone(sent))
 
+    def offer(self, pending: PendingTransaction) -> None:
+        """Submit a transaction without records, if there is room and no equal one is in flight. Nobody hears of it."""
+        is_in_flight = any(sent.pending.data == pending.data for sent in self._in_flight.values())
+        if self.has_capacity and self.exclusion is None and not is_in_flight:
+            self.submit(pending)
+
     def _broadcast(self, sent: _Sent, but_to: Validator | None = None) -> None:
         for validator, queue in self._queues.items():
             if validator is not but_to:
@@ -423,6 +431,7 @@ class Sender:
 
     async def _resync_nonces(self) -> None:
         """On `_resync` or a stall, read the account's proven nonce, and re-sign transactions whose nonces are taken."""
+        await self.may_begin.wait()
         while True:
             await wait_at_most(STALLED_S, self._resync.wait())
             if not self._resync.is_set() and self.oldest_age_s() <= STALLED_S:

@@ -155,6 +155,7 @@ class VerifiedState:
         self._unsaved: dict[str, bytes] = {}  # the lines that the file still lacks
         self._lines_bytes = 0
         self._file_bytes = 0
+        self.save_error: str | None = None  # why the last write has failed, if it has
         self._saves: Batcher[None, OSError | None] = Batcher(self._save)
 
     def keep(self, election: ProvenElection) -> list[int]:
@@ -225,7 +226,9 @@ class VerifiedState:
             try:
                 await in_thread(self._write)
             except OSError as error:
+                self.save_error = error.strerror or str(error)
                 return error
+            self.save_error = None
             self._unsaved = {}
         return None
 
@@ -259,7 +262,7 @@ class VerifiedState:
 
     def _load(self, content: bytes) -> None:
         """Take over the content of a file. Raises ValueError, LookupError or TypeError, and then changes nothing."""
-        lines = _read_lines(content)
+        lines, bad_count = _read_lines(content)
         if _value(lines["network"]) != self._domain.genesis_hash.hex():
             raise ValueError("it belongs to another network")
         header, entries, rules = _value(lines["head"])
@@ -286,6 +289,10 @@ class VerifiedState:
         self._lines = lines
         self._lines_bytes = sum(map(len, lines.values()))
         self._file_bytes = len(content)
+        if bad_count:
+            log.warning("%s has %d torn or damaged lines; what they said will be read again", self._path, bad_count)
+            self.watch = None  # a line may have held the end of an election, which would then never be reported
+            self._file_bytes = 0  # so that the next save replaces the file
 
 
 def genesis_state(
@@ -318,9 +325,10 @@ def _value(line: bytes) -> Any:
     return json.loads(line)[2]
 
 
-def _read_lines(content: bytes) -> dict[str, bytes]:
-    """The lines that count, by name."""
+def _read_lines(content: bytes) -> tuple[dict[str, bytes], int]:
+    """The lines that count, by name, and the number of lines with a wrong checksum."""
     lines: dict[str, bytes] = {}
+    bad_count = 0
     for line in content.split(b"\n"):
         if line.startswith(b'["%08x","' % zlib.crc32(line[_CHECKED_FROM:])):
             end = line.index(b'"', _CHECKED_FROM + 1)
@@ -329,7 +337,9 @@ def _read_lines(content: bytes) -> dict[str, bytes]:
                 lines.pop(name, None)
             else:
                 lines[name] = line
-    return lines
+        elif line:
+            bad_count += 1
+    return lines, bad_count
 
 
 def _election_item(election: ProvenElection) -> dict[str, Any]:

@@ -2,7 +2,7 @@
 
 import shutil
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from enum import IntEnum
@@ -63,7 +63,8 @@ async def rewind_gateway(
             locks.callback(lock_folder(folder).release)
         journal = StoppedJournal(config.journal, config.spool, domain)
         forks = Forks(config.state.parent)
-        head = load_state(config.state, domain, genesis, overrides).head.header
+        known = load_state(config.state, domain, genesis, overrides)
+        head = known.head.header
         nodes = [ValidatorNode(validator.name, validator.rpc_url, validator.p2p_url) for validator in config.validators]
         async with Source(genesis, nodes, overrides).agreed() as chain:
             files = await newest_published(config.publications, chain)
@@ -85,6 +86,10 @@ async def rewind_gateway(
         report = _report(loss, records, missing)
         if apply:
             keep(report)
+            earlier = journal.loss.load()
+            # An earlier loss has left out the elections that were closed by then. They may be open again now.
+            if missing or (earlier is not None and (earlier.height or 0) > loss.shared_height):
+                journal.loss.add("rewind", {*known.elections, *known.ends, *elections_of(journal.records)})
             for cache in map(config.state.with_name, ("records", "verdicts")):
                 if cache.exists():
                     shutil.rmtree(cache)
@@ -115,6 +120,15 @@ async def _missing(
 
 def _called(record: Accepted, *functions: str) -> int | None:
     return election_of(CallKind.decode(record.data), *functions) if record.kind == CallKind.name else None
+
+
+def elections_of(records: Iterable[Accepted]) -> set[int]:
+    """The elections that these records create, or vote in."""
+    ids = (
+        BallotKind.decode(record.data).election if record.kind == BallotKind.name else _called(record, "create")
+        for record in records
+    )
+    return {id_ for id_ in ids if id_ is not None}
 
 
 def _is_delivered(record: Accepted) -> bool:

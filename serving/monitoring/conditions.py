@@ -41,6 +41,8 @@ class Code(StrEnum):
     VALIDATOR_NOT_LISTED = "validator-not-listed"
     VALIDATOR_LISTED_TWICE = "validator-listed-twice"
     DELIVERY_OVERDUE = "delivery-overdue"
+    JOURNAL_LOSS = "journal-loss"
+    CANNOT_WRITE = "cannot-write"
     LAGGING = "lagging"
     BLOCKS_MISSING = "blocks-missing"
     RECOVERY_POINTS_DIFFER = "recovery-points-differ"

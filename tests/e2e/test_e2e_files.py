@@ -109,4 +109,5 @@ def test_the_table_has_every_file_and_what_it_backs_up_is_enough(
     (tmp_path / "forgotten").rename(folders["gateway"] / "master.secret")
     cluster.up()
     vote(secret := Organiser(cluster, 5), "bob", 0)
+    assert "declared intact" in in_process(None, "journal", "declare-intact", str(folders["gateway"]), "--yes")
     assert secret.count() == [1, 0, 1]

@@ -22,6 +22,7 @@ import pytest
 from chain.election.state import ElectionState
 from gateway.elections.ballots import BallotKind
 from gateway.elections.endings import read_awaited
+from gateway.elections.known_loss import KnownLoss
 from gateway.outbox.membership import Membership
 from tests.support.fake_time import run_on_fake_time
 from tests.support.histories import oracle
@@ -86,6 +87,11 @@ def nobody_repeats_delivered(patch: pytest.MonkeyPatch) -> str:
     return oracle.ENDLESS
 
 
+def a_gateway_overlooks_its_loss(patch: pytest.MonkeyPatch) -> str:
+    patch.setattr(KnownLoss, "affects", lambda *_: False)
+    return oracle.HIDDEN
+
+
 def every_result_has_a_warning(patch: pytest.MonkeyPatch) -> str:
     _every_delivery_ends(patch, "timed-out")
     return "a timeout comes before the grace is over"
@@ -105,6 +111,7 @@ def votes_are_accepted_blindly(patch: pytest.MonkeyPatch) -> str:
         a_gateway_overlooks_its_removal,
         a_removal_rejects_pending_votes,
         nobody_repeats_delivered,
+        a_gateway_overlooks_its_loss,
         every_result_has_a_warning,
         votes_are_accepted_blindly,
     ],

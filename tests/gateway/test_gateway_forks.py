@@ -14,8 +14,9 @@ from chain.contracts.elections.storage import Flag
 from chain.contracts.proposals import NOBODY, ProposalKind
 from chain.genesis import genesis_document
 from chain.override import Override, override_document
-from gateway.outbox.disk import InUse
+from gateway.outbox.disk import Disk, InUse
 from gateway.outbox.format import Accepted
+from gateway.outbox.marks import LossFile, LossMark
 from gateway.outbox.rewinding import StoppedJournal
 from gateway.service import Gateway
 from light.checking.records import ELECTIONS_ABI, Ballot, election_call, placeholder_call
@@ -181,6 +182,25 @@ async def test_either_memory_is_matched_before_a_jump(network: Network, gone: st
         status = await api.get("/api/votes/transaction-status", election_id=1, transaction_id="lost")
         assert status.json()["status"] == "pending"
     assert ((await rewind(network)).missing is None) == (gone != "journal")
+    mark = LossFile(network.config("gateway").journal, Disk()).load()
+    assert mark == (LossMark("rewind", elections=(1,)) if gone == "journal" else None)
+
+
+async def test_a_rewind_that_lacks_records_gives_no_word_for_an_election_that_is_created_again(
+    network: Network,
+) -> None:
+    shared = await two_votes(network)
+    async with network.gateway() as (_, api):
+        await create(api, 2)
+        await vote(api, "ann", 2)
+    await network.lose_blocks(shared)
+    shutil.rmtree(network.config("gateway").journal)
+    await rewind(network)
+    async with network.gateway() as (gateway, api):
+        await until(lambda: not gateway.known_loss.affects(3), "the unfinished elections are listed")
+        await create(api, 2)
+        await until(lambda: "`timed-out`: 1, 2." in gateway.known_loss.conditions()[0].message, "it names both")
+        assert gateway.known_loss.affects(2)
 
 
 async def test_journal_of_two_histories_is_found_out(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -219,6 +239,10 @@ async def test_rewind_keeps_the_order_also_in_a_second_recovery(network: Network
         report = await rewind(network)
         assert turn or (report.loss.shared_height, report.elections, report.missing) == (shared, [2], None)
         assert not (await rewind(network)).loss.blocks
+        if turn:  # the first record is deleted by now, so the journal cannot show that it holds all lost ones
+            assert "declared intact" in in_process(
+                None, "journal", "declare-intact", str(network.folder / "gateway"), "--yes"
+            )
         async with network.gateway() as (gateway, api):
             await delivers(gateway)
             await until(lambda: "delivered" in calls(network, shared), "`delivered` is said anew", 30)

@@ -7,10 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from gateway.outbox.disk import Disk as JournalDisk
+from gateway.outbox.segments import Segments
 from tests.power.disk import Disk
 from tests.support.mailbox import mailbox
 from tests.support.organiser import Organiser, in_process
 from tests.support.processes import Cluster
+from tests.support.records import DOMAIN, ballot_event, make_ballot
 
 pytestmark = [pytest.mark.power, pytest.mark.timeout(900)]
 
@@ -59,6 +62,18 @@ def test_commands_that_need_no_network(run: Run) -> None:
     run(f"genesis --data-dir hosts/all --validator {validator}@host-1 --gateway {gateway}@host-2 --bootnode host-1")
     run("trustee init --folder trustees/ada --genesis new/data/genesis.json --bootnode http://host-1:30300")
     run("merkle build serials.txt --proofs proofs.jsonl")
+
+
+def test_commands_on_a_journal(run: Run) -> None:
+    segments = Segments(Path("gateway/journal"), DOMAIN, disk=JournalDisk()).load()
+    segments.write([ballot_event(make_ballot(1, content=b"intact"), 1)], accepted=1, settled=())
+    segments.seal()
+    segments.note_end()
+    segments.close()
+    (path,) = segments.folder.glob("*.journal")
+    path.write_bytes(path.read_bytes().replace(b"intact", b"broken"))
+    run("journal repair gateway")
+    run("journal declare-intact gateway --yes")
 
 
 def test_commands_on_a_network(run: Run, cluster: Cluster) -> None:

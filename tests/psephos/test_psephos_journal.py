@@ -36,7 +36,7 @@ def test_journal_verify_reports_intact_and_damaged_journals(tmp_path: Path, caps
     assert json.loads(capsys.readouterr().out)["journals"][0]["waiting"] == 15
     path.write_bytes(data[:-7])
     assert main(["journal", "verify", str(tmp_path / "journal")]) == 0
-    assert "never acknowledged" in capsys.readouterr().out
+    assert "a torn write, or damage" in capsys.readouterr().out
     middle = len(data) // 2
     path.write_bytes(data[:middle] + bytes([data[middle] ^ 1]) + data[middle + 1 :])
     assert main(["journal", "verify", str(tmp_path)]) == 1

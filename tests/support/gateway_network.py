@@ -21,6 +21,7 @@ from aiohttp import ClientSession, web
 
 from chain.contracts import members
 from chain.contracts.proposals import ProposalKind
+from chain.domain import Domain
 from chain.evm.settings import EvmSettings
 from chain.genesis import domain_of, genesis_document
 from chain.rules import NEWEST
@@ -31,6 +32,7 @@ from gateway.config import ElectionsConfig, GatewayConfig, ValidatorCallsConfig,
 from gateway.extensions.reference import documentation
 from gateway.outbox.disk import Disk
 from gateway.outbox.journal import open_journal
+from gateway.outbox.segments import Segments
 from gateway.server import make_app, make_server
 from gateway.service import Gateway
 from node.rpc.server import RpcServer
@@ -322,6 +324,8 @@ class Network:
     ) -> AsyncIterator[tuple[Gateway, Caller]]:
         """Run a gateway with its HTTP API until the context ends."""
         config, genesis = self.config(name, **settings), self.node.chain.genesis
+        if not config.journal.parent.exists() and self.node.chain.state().nonce(key.address):
+            _begin_journal(config, domain_of(genesis))
         journal = open_journal(config.journal, config.spool, domain_of(genesis), disk)
         gateway = Gateway(config, genesis, key, secret, journal)
         await gateway.start()
@@ -340,6 +344,13 @@ class Network:
     def revive_all(self) -> None:
         for proxy in self.proxies:
             proxy.alive = True
+
+
+def _begin_journal(config: GatewayConfig, domain: Domain) -> None:
+    """Give a gateway a journal before its first start. A test has used its key, which would look like a loss."""
+    segments = Segments(config.journal, domain, disk=Disk()).load()
+    segments.seal()
+    segments.close()
 
 
 async def until(condition: Callable[[], object], what: str, within_s: float = 10) -> None:

@@ -96,6 +96,10 @@ class FragileDisk(Disk):
     def close(self, descriptor: int) -> None:
         pass
 
+    def replace(self, path: Path, content: bytes) -> None:
+        self._step("replace", path)
+        self.files[path] = _File(content, b"", True)
+
     def unlink(self, path: Path) -> None:
         self._step("unlink", path)
         assert path in self.files, f"{path} was deleted already, and is still counted"

@@ -35,8 +35,16 @@ spec:
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: {matchLabels: {{ include "labels" "gateway" }}}
-      {{- if .rewind }}
+      {{- if or .repair .rewind }}
       initContainers:
+      {{- end }}
+      {{- if .repair }}
+        - name: repair
+          args: [journal, repair, /network/gateway]
+          {{- include "image" $ | nindent 10 }}
+          {{- include "gateway folder" . | nindent 10 }}
+      {{- end }}
+      {{- if .rewind }}
         - name: rewind
           # It fails, and is started again, until a quorum of validators answers.
           args: [rewind, /network/gateway, "--yes"]

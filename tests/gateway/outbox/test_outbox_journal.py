@@ -313,6 +313,7 @@ async def test_what_a_restart_has_read_survives_a_later_power_loss(writes_again:
     with pytest.raises(PowerLoss):  # here, it stands for kill -9: the system's cache keeps the data
         journal._write([ballot_entry(make_ballot(1))], module._Changes())
     disk.off_at = None
+    journal._has_started = False  # a killed process writes no seal
     await journal.stop()
     journal = journal_on(disk)
     assert [entry.is_durable for entry in journal.recover({BALLOTS.name: BALLOTS})] == [True, True]

@@ -31,6 +31,7 @@ STEPS = 60
 PAUSES_S = (0, 0, 0, 0, 0.03, 0.1, 0.3, 1, 2)  # after a step. Most are short, so that steps meet work in progress
 LONG_GRACE_S = 3_600  # the default, which no history waits for
 GRACES_S = (0, 4, SETTLE_S + 3, SETTLE_S + 3, LONG_GRACE_S, LONG_GRACE_S)
+LOSSY_SHARE = 0.3  # of the histories, so many lose journals. Their elections then wait out their graces
 UNTIMELY_SHARE = 0.15  # of the votes, so many do not care whether their election is open
 RANDOM_KEY_SHARE = 0.25  # of the elections
 LINK_DELAYS_S = (0, 0, 0.01, 0.08)
@@ -84,6 +85,7 @@ class Generator:
         self._trustees = Meeting(stage.network.node)
         self._votes: list[Vote] = []
         self._voters_counts = Counter[Election]()
+        self._is_lossy = chance.random() < LOSSY_SHARE
 
     async def take_steps(self) -> None:
         """Take STEPS steps. Half of them are chosen freely, and half among the follow-ups of the step before."""
@@ -131,6 +133,8 @@ class Generator:
             weights[fault] = self._chance.choice([0.1, 1, 3])
         for fault in (self.stop_or_kill, self.cut_off, self.vote_out):
             weights[fault] = self._chance.choice([0.5, 4, 7])
+        for fault in (self.lose_journal, self.damage_journal):
+            weights[fault] = 4 if self._is_lossy else 0.1
         return weights
 
     def _follow_ups(self) -> dict[Step, list[Step]]:
@@ -144,6 +148,8 @@ class Generator:
             self.sleep: [self.vote, self.vote_again],
             self.let_the_grace_pass: [self.vote_out, self.add_gateway],
             self.stop_or_kill: [self.close, self.restart],
+            self.lose_journal: [self.restart],
+            self.damage_journal: [self.restart],
             self.restart: [self.vote, self.retry],
             self.cut_off: [self.vote],
             self.lose_quorum: [self.vote],
@@ -231,7 +237,7 @@ class Generator:
             roll=chance.random() < 0.3,
             registrars=frozenset(registrar.name for registrar in registrars),
             opens_at=chance.choice([0, 0, int(time.time()) + 3]),
-            grace_s=chance.choice(GRACES_S),
+            grace_s=chance.choice([grace_s for grace_s in GRACES_S if grace_s < LONG_GRACE_S or not self._is_lossy]),
             key_holder=site.name if chance.random() < RANDOM_KEY_SHARE else None,
         )
         lasts_s = chance.choice([12, 25, 86_400, 86_400 if election.kinds == "secret" else 0])
@@ -332,6 +338,33 @@ class Generator:
 
     async def restart(self) -> None:
         await self._stage.start(self._site(lambda site: not site.is_up))
+
+    async def lose_journal(self) -> None:
+        """Only after the account's first transaction: SECURITY.md says that an earlier loss goes unnoticed."""
+        state = self._network.node.chain.state()
+        self._stage.lose_journal(
+            await self._stop_for_loss(lambda site: state.nonce(bytes.fromhex(site.address[2:])) > 0)
+        )
+
+    async def damage_journal(self) -> None:
+        site = await self._stop_for_loss(lambda _: True)
+        self._stage.damage_journal(site, self._choose(self._segments(site)), self._chance)
+
+    async def _stop_for_loss(self, fits: Callable[[Site], bool]) -> Site:
+        """Stop a gateway that has a journal. Often it has just accepted a vote that it could not deliver."""
+        if not self._is_lossy:
+            raise NotPossible
+        site = self._site(lambda site: fits(site) and bool(self._segments(site)))
+        if site.is_up:
+            is_open = self._history.now.is_open
+            for election in list(filter(is_open, self._history.elections))[: self._chance.randrange(3)]:
+                self._stage.connect(site, 0)
+                await self._send_votes(site, [self._new_vote(election)])
+            await self._stage.stop(site, kill=self._chance.random() < 0.5)
+        return site
+
+    def _segments(self, site: Site) -> list[Path]:
+        return sorted(self._network.config(site.name).journal.glob("*.journal"))
 
     async def cut_off(self) -> None:
         self._stage.connect(self._site(), self._chance.choice([0, 0, 0, 1, 2]))

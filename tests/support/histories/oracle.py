@@ -99,6 +99,8 @@ class Judge:
         if status == "confirmed":
             if not (self._is_logged(attempt.vote) or self._is_superseded(attempt)):
                 yield f"a confirmed vote does not count: {attempt}"
+        elif status == "unknown" and self._may_be_forgotten(attempt):
+            return  # `check_complete_result` sees whether the result hides that
         elif status != "rejected":
             yield f"an accepted vote has no outcome: {attempt}"
         elif attempt.response["status"] == "confirmed":
@@ -123,6 +125,22 @@ class Judge:
     def was_voted_out(self, attempt: Attempt) -> bool:
         """An election that names its registrars waits for them even then."""
         return not self.election.registrars and attempt.gateway not in self.at_the_end.members
+
+    def _may_be_forgotten(self, attempt: Attempt) -> bool:
+        """Whether the gateway's journal was lost after it had accepted a vote, which the chain did not have yet."""
+        losses = (loss for loss in self.history.journal_losses if loss.gateway == attempt.gateway)
+        is_in_log = attempt.response["status"] == "confirmed" and not self._is_superseded(attempt)
+        return not is_in_log and any(loss.at_s >= attempt.sent_s for loss in losses)
+
+    def _may_withhold(self, gateway: str) -> bool:
+        """Whether the election was unfinished between the loss of a gateway's journal and its return to the network."""
+        created_s = self.history.first(lambda now: self.election in now.states).since_s
+        return any(
+            loss.gateway == gateway
+            and loss.at_s <= self.at_the_end.since_s
+            and self.history.longest_s(lambda now: gateway in now.well, loss.at_s, created_s) < SETTLE_S
+            for loss in self.history.journal_losses
+        )
 
     def _is_logged(self, vote: Vote) -> bool:
         """Without `revote`, an equal vote of the same voter is as good as this one."""
@@ -184,9 +202,11 @@ class Judge:
         if self.results["delivery"] not in ([None] if self.is_cancelled else ["complete", "timed-out"]):
             yield f"`delivery` does not fit the state: {self.results}"
 
+        withholding = set(filter(self._may_withhold, self.history.names.values()))
+
         def waits_needlessly(now: Situation) -> bool:
             all_can_deliver = all(now.can_deliver(gateway, election) for gateway in now.registrars(election))
-            return now.is_delivering(election) and all_can_deliver
+            return now.is_delivering(election) and all_can_deliver and not now.registrars(election) & withholding
 
         if self.history.longest_s(waits_needlessly) >= SETTLE_S:
             yield f"{ENDLESS}: {election}"
@@ -201,7 +221,8 @@ class Judge:
         blamed = {self.history.names[address] for address in self.results["undelivered_gateways"]}
         registrars = self.history.now.registrars(self.election)
         for gateway in blamed:
-            if gateway not in registrars or self._time_to_deliver_s(gateway) >= SETTLE_S:
+            could_report = self._time_to_deliver_s(gateway) >= SETTLE_S and not self._may_withhold(gateway)
+            if gateway not in registrars or could_report:
                 yield f"a timeout blames the wrong gateway: {gateway} in {self.election}"
         for attempt in self.attempts:
             is_missing = attempt.last_status.get("code") == "election-not-open"

@@ -85,6 +85,13 @@ class CloseRequest(NamedTuple):
     sent_s: float
 
 
+class JournalLoss(NamedTuple):
+    """The journal of a stopped gateway was deleted, or was damaged and repaired."""
+
+    gateway: str
+    at_s: float
+
+
 class Sighting(NamedTuple):
     """The results that a gateway has shown during the history."""
 
@@ -146,6 +153,7 @@ class History:
     sightings: list[Sighting] = field(default_factory=list)
     close_requests: list[CloseRequest] = field(default_factory=list)
     has_wrong_clocks: bool = False  # whether a gateway's wall clock was ever set
+    journal_losses: list[JournalLoss] = field(default_factory=list)
     endings: dict[Election, dict[str, Ending]] = field(default_factory=dict)  # at each gateway
 
     @property

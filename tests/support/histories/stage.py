@@ -1,8 +1,11 @@
 """The network on which a history is played. It writes down, and prints, all that happens."""
 
 import math
+import random
+import shutil
 import time
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 
 import httpx
 
@@ -10,9 +13,11 @@ from chain.contracts import members
 from chain.contracts.elections import storage
 from chain.transaction import Transaction
 from gateway.config import ValidatorCallsConfig
+from gateway.outbox.format import FRAME_OVERHEAD_BYTES, scan
+from psephos.cli import main
 from tests.support.fake_time import EPOCH_S, sleep_all_hosts
-from tests.support.gateway_network import Network
-from tests.support.histories.record import Attempt, History, Json, Situation, Vote
+from tests.support.gateway_network import Network, gateway_files
+from tests.support.histories.record import Attempt, History, JournalLoss, Json, Situation, Vote
 from tests.support.two_gateways import Site
 
 _PRINTED = ("status", "code", "state", "level", "total", "delivery")
@@ -52,6 +57,23 @@ class Stage:
         site.is_up = False
         self.note_situation()
         await (site.kill() if kill else site.stop())
+
+    def lose_journal(self, site: Site) -> None:
+        say(site.name, "loses its journal")
+        shutil.rmtree(self.network.config(site.name).journal)
+        self.history.journal_losses.append(JournalLoss(site.name, time.time()))
+
+    def damage_journal(self, site: Site, segment: Path, chance: random.Random) -> None:
+        """Flip a bit, and repair the journal. A file's last frame is spared: after a kill, it would pass for torn."""
+        say(site.name, "has damage in", segment.name)
+        data = bytearray(segment.read_bytes())
+        found = scan(bytes(data), segment.name)
+        assert found is not None
+        data[chance.randrange(len(data) - len(found.frames[-1][0]) - FRAME_OVERHEAD_BYTES)] ^= 1 << chance.randrange(8)
+        segment.write_bytes(data)
+        options = [str(segment.parents[1]), "--genesis", str(gateway_files(self.network)["genesis"])]
+        assert [main(["journal", action, *options]) for action in ("verify", "repair")] == [1, 0]
+        self.history.journal_losses.append(JournalLoss(site.name, time.time()))
 
     def connect(self, site: Site, validators_count: int) -> None:
         say(site.name, "reaches", validators_count, "validators")

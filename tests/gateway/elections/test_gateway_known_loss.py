@@ -1,0 +1,201 @@
+"""A gateway that may have lost votes lets no result say `complete`. One that merely cannot write holds none up."""
+
+import asyncio
+import errno
+import functools
+import os
+import shutil
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gateway.outbox.disk import Disk
+from gateway.outbox.format import FRAME_OVERHEAD_BYTES, SEAL
+from light.reading.state import VerifiedState
+from psephos.cli import main
+from tests.support.fake_time import run_on_fake_time
+from tests.support.gateway_network import Network
+from tests.support.histories.generator import RARE_PROBES
+from tests.support.two_gateways import WITHIN_S, Site, two_sites
+
+pytestmark = pytest.mark.slow
+
+GRACE_S = 8
+Scene = Callable[[Network, Site, Site], Awaitable[None]]
+
+
+def play(folder: Path, scene: Scene) -> None:
+    """Run a scene on fake time. Election 1 is open, and the second gateway has delivered one vote."""
+
+    async def run() -> None:
+        async with two_sites(folder) as (network, first, second):
+            await start(first)
+            await start(second)
+            await create(first, 1)
+            await second.catch_up()
+            assert (await second.api.vote("delivered")).status_code == 200
+            await scene(network, first, second)
+
+    run_on_fake_time(run())
+
+
+def on_two_gateways(scene: Scene) -> Callable[[Path], None]:
+    return lambda tmp_path: play(tmp_path, scene)
+
+
+async def start(site: Site) -> None:
+    await site.start(rpc=RARE_PROBES)
+
+
+async def create(site: Site, id_: int) -> None:
+    election = {"election_id": id_, "title": "t", "options": ["a", "b"], "delivery_grace_s": GRACE_S}
+    assert (await site.api.post("/api/elections", election, Prefer="wait=30")).status_code == 201
+
+
+async def close(site: Site, id_: int) -> None:
+    assert (await site.api.post(f"/api/elections/{id_}/close", Prefer="wait=30")).status_code == 200
+
+
+async def outcome(site: Site, id_: int) -> tuple[str, int]:
+    """Wait until an election is closed. Returns its `delivery` and its total."""
+    async with asyncio.timeout(WITHIN_S):
+        while (results := (await site.api.get("/api/votes/results", election_id=id_)).json())["delivery"] is None:  # noqa: ASYNC110
+            await asyncio.sleep(1)
+    return results["delivery"], results["total"]
+
+
+async def conditions(site: Site) -> list[str]:
+    """The codes in `/ready`, once the gateway has had the time to look at the chain."""
+    await asyncio.sleep(3)
+    return [condition["code"] for condition in (await site.api.get("/ready")).json()["conditions"]]
+
+
+async def stop_with_pending_votes(site: Site, count: int) -> None:
+    site.reach(0)
+    for voter in range(count):
+        assert (await site.api.vote(voter, wait=0)).status_code == 202
+    await site.stop()
+    site.reach(3)
+
+
+async def make_anew(network: Network, site: Site) -> None:
+    await stop_with_pending_votes(site, 1)
+    shutil.rmtree(network.config(site.name).journal)
+
+
+@on_two_gateways
+async def test_a_flipped_bit_in_the_last_write_is_damage(network: Network, first: Site, second: Site) -> None:
+    await stop_with_pending_votes(second, 4)
+    folder = network.folder / second.name
+    segment = max((folder / "journal").glob("*.journal"))
+    data = bytearray(segment.read_bytes())
+    data[-2 * FRAME_OVERHEAD_BYTES - len(SEAL)] ^= 1
+    segment.write_bytes(data)
+    assert [main(["journal", action, str(folder)]) for action in ("verify", "repair", "verify")] == [1, 0, 0]
+    await start(second)
+    assert await conditions(second) == ["journal-loss"]
+    assert main(["journal", "repair", str(folder)]) == 1, "not while the gateway runs"
+    await close(first, 1)
+    assert await outcome(first, 1) == ("timed-out", 4)
+
+
+@on_two_gateways
+async def test_a_gateway_that_is_made_anew_lets_only_the_unfinished_elections_time_out(
+    network: Network, first: Site, second: Site
+) -> None:
+    await make_anew(network, second)
+    await start(second)
+    assert await conditions(second) == ["journal-loss"]
+    await create(first, 2)
+    await second.kill()
+    await start(second)
+    await close(first, 2)
+    assert await outcome(first, 2) == ("complete", 0)
+    assert await conditions(second) == ["journal-loss"]
+    await close(first, 1)
+    assert await outcome(first, 1) == ("timed-out", 1)
+    assert await conditions(second) == []
+
+
+@on_two_gateways
+async def test_a_new_journal_stays_new_until_a_quorum_answers(network: Network, first: Site, second: Site) -> None:
+    await make_anew(network, second)
+    second.reach(1)
+    for voter in ("ann", "bo"):
+        await start(second)
+        assert (await second.api.vote(voter, wait=3)).status_code == 202
+        await second.kill()
+    second.reach(3)
+    await start(second)
+    await close(first, 1)
+    assert await outcome(first, 1) == ("timed-out", 3)
+
+
+@pytest.mark.parametrize("claim", ["0x0", "0xffffff"])
+def test_a_false_height_neither_hides_a_loss_nor_stops_the_gateway(tmp_path: Path, claim: str) -> None:
+    async def scene(network: Network, first: Site, second: Site) -> None:
+        await make_anew(network, second)
+        network.config(second.name).state.unlink()
+        second.proxies[0].tamper = lambda method, told: claim if method == "eth_blockNumber" else told
+        second.proxies[1].delay_s = 0.3
+        second.reach(2)
+        await start(second)
+        assert (await second.api.vote("ann", wait=20)).status_code == 200
+        assert "journal-loss" in await conditions(second)
+
+    play(tmp_path, scene)
+
+
+@on_two_gateways
+async def test_an_operator_can_declare_that_nothing_was_lost(network: Network, first: Site, second: Site) -> None:
+    await make_anew(network, second)
+    await start(second)
+    await close(first, 1)
+    assert await conditions(second) == ["journal-loss"]
+    assert main(["journal", "declare-intact", str(network.folder / second.name), "--yes"]) == 0
+    assert await outcome(first, 1) == ("complete", 1)
+    await second.kill()
+    await start(second)
+    assert await conditions(second) == []
+
+
+@on_two_gateways
+async def test_kills_and_a_journal_without_marks_raise_no_alarm(network: Network, first: Site, second: Site) -> None:
+    await first.kill()
+    await start(first)
+    await stop_with_pending_votes(second, 2)
+    for path in network.config(second.name).journal.glob("[A-Z]*"):  # as release 1.4.0 leaves it
+        path.unlink()
+    await start(second)
+    assert await conditions(first) + await conditions(second) == []
+    await close(first, 1)
+    assert await outcome(first, 1) == ("complete", 3)
+
+
+def test_a_full_disk_with_nothing_pending_holds_up_no_election(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scene(network: Network, first: Site, second: Site) -> None:
+        def fail_in_second(original: Callable[..., None], is_second: Callable[..., bool]) -> Callable[..., None]:
+            @functools.wraps(original)
+            def write(*arguments: Any) -> None:
+                if is_second(*arguments):
+                    raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+                original(*arguments)
+
+            return write
+
+        await create(first, 2)
+        await asyncio.sleep(2)
+        disk, state = second.gateway.journal._main._disk, second.gateway._state
+        with monkeypatch.context() as full:
+            full.setattr(Disk, "write", fail_in_second(Disk.write, lambda one, *_: one is disk))
+            full.setattr(VerifiedState, "_write", fail_in_second(VerifiedState._write, lambda one: one is state))
+            for id_, total in ((1, 1), (2, 0)):
+                await close(first, id_)
+                assert await outcome(first, id_) == ("complete", total)
+            assert (await conditions(second), second.gateway.health.level()) == (["cannot-write"], 5)
+            assert len(list(network.config(second.name).journal.glob("*.journal"))) == 1
+        assert (await conditions(second), second.gateway.health.level()) == ([], 1)
+
+    play(tmp_path, scene)

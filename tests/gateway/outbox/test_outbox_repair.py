@@ -1,0 +1,215 @@
+"""Damage to a journal is never taken for a torn write, and a repair keeps all that is intact, and invents nothing."""
+
+import asyncio
+import os
+import shutil
+from collections.abc import Collection
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from gateway.outbox.disk import Disk
+from gateway.outbox.format import (
+    FRAME_OVERHEAD_BYTES,
+    SEAL,
+    START_FRAME_BYTES,
+    Accepted,
+    JournalDamaged,
+    Settled,
+    encode_settled,
+    scan,
+)
+from gateway.outbox.journal import SEAL_AFTER_S
+from gateway.outbox.marks import END, LOSS, LossFile
+from gateway.outbox.repair import repair_folder
+from gateway.outbox.replay import replay_folder, segment_name
+from gateway.outbox.segments import Segments
+from light.checking.records import Location
+from psephos.cli import main
+from tests.support.fake_time import run_on_fake_time
+from tests.support.records import (
+    BALLOTS,
+    DOMAIN,
+    JOURNAL,
+    FragileDisk,
+    ballot_entry,
+    ballot_event,
+    journal_on,
+    make_ballot,
+)
+
+SEAL_BYTES = FRAME_OVERHEAD_BYTES + len(SEAL)
+ALL = set(range(9))
+
+
+@pytest.fixture(autouse=True)
+def _without_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "fsync", lambda _: None)
+    monkeypatch.setattr(os, "fdatasync", lambda _: None, raising=False)
+
+
+def write_journal(folder: Path) -> None:
+    """Three runs of a gateway. Each frame has one ballot, and settles the one before the last, with its number."""
+    for run in range(3):
+        segments = Segments(folder, DOMAIN, disk=Disk()).load()
+        for number in range(3 * run, 3 * run + 3):
+            settled = [number - 2] if number >= 2 else []
+            ends = [encode_settled(Settled(Location(1, bytes(32), bytes(32)), "accepted", ((n, n),))) for n in settled]
+            segments.write([ballot_event(make_ballot(number), 1), *ends], accepted=1, settled=settled)
+        segments.seal()
+        segments.note_end()
+        segments.close()
+
+
+def kept(folder: Path) -> set[int]:
+    """The numbers of the ballots in a journal. An outcome must belong to its own ballot."""
+    numbers = set()
+    for record in replay_folder(folder, DOMAIN, Disk()).records.values():
+        number = int.from_bytes(BALLOTS.decode(record.accepted.data).nullifier, "big")
+        assert record.pending or record.index == number
+        numbers.add(number)
+    return numbers
+
+
+def repair(folder: Path) -> bool:
+    def mark_loss(_: Collection[Accepted]) -> None:
+        LossFile(folder, Disk()).add("repair", ())
+
+    return repair_folder(folder, DOMAIN, mark_loss) is not None
+
+
+def flip(path: Path, position: int, bit: int = 1) -> None:
+    data = bytearray(path.read_bytes())
+    data[position] ^= bit
+    path.write_bytes(data)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("segment", [0, 2])
+def test_any_flipped_bit_is_found_and_costs_only_its_frame(tmp_path: Path, segment: int) -> None:
+    write_journal(whole := tmp_path / "whole")
+    name = segment_name(segment)
+    found = scan((whole / name).read_bytes(), name)
+    assert found is not None
+    owners = [index for index, (body, _) in enumerate(found.frames) for _ in range(len(body) + FRAME_OVERHEAD_BYTES)]
+    for position in (2, 3, *range(0, len(owners) - SEAL_BYTES, 13)):
+        folder = shutil.copytree(whole, tmp_path / f"at {position}", dirs_exist_ok=True)
+        flip(folder / name, position)
+        damaged = (folder / name).read_bytes()
+        with pytest.raises(JournalDamaged, match="psephos journal repair"):
+            kept(folder)
+        assert repair(folder)
+        assert ALL - kept(folder) <= ({3 * segment + owners[position] - 1} if owners[position] else set()), position
+        assert (folder / f"{name}.damaged-1").read_bytes() == damaged
+        assert (folder / LOSS).exists()
+        assert not repair(folder)
+
+
+@pytest.mark.parametrize(
+    ("segment", "damage", "lost"),
+    [
+        (2, "zeroed end", {8}),
+        (2, "cut", {8}),
+        (2, "emptied", {6, 7, 8}),
+        (2, "deleted", {6, 7, 8}),
+        (1, "deleted", {3, 4, 5}),
+        (0, "deleted", {0, 1, 2}),
+        (1, "cut", {5}),
+        (1, "zeroed beginning", {3}),
+    ],
+)
+def test_larger_damage_after_a_clean_stop_is_found(tmp_path: Path, segment: int, damage: str, lost: set[int]) -> None:
+    write_journal(tmp_path)
+    path = tmp_path / segment_name(segment)
+    data = path.read_bytes()
+    size = SEAL_BYTES + 40
+    contents = {
+        "zeroed end": data[:-size] + bytes(size),
+        "cut": data[:-size],
+        "emptied": b"",
+        "zeroed beginning": bytes(START_FRAME_BYTES + 20) + data[START_FRAME_BYTES + 20 :],
+    }
+    path.unlink()
+    if damage in contents:
+        path.write_bytes(contents[damage])
+    assert main(["journal", "verify", str(tmp_path)]) == 1
+    assert repair(tmp_path)
+    assert kept(tmp_path) == ALL - lost
+
+
+def test_a_repair_that_is_killed_at_any_rename_never_lets_a_loss_pass(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_journal(whole := tmp_path / "whole")
+    flip(whole / segment_name(0), START_FRAME_BYTES + 30)
+    rename, left = os.rename, [0]
+
+    def rename_or_die(source: Path, target: Path) -> None:
+        left[0] -= 1
+        if left[0] == 0:
+            raise KeyboardInterrupt
+        rename(source, target)
+
+    monkeypatch.setattr(os, "rename", rename_or_die)
+    monkeypatch.setattr(os, "replace", rename_or_die)
+    for count in range(1, 10):  # a copy, three segments, the mark, the folder, and three moves
+        folder = shutil.copytree(whole, tmp_path / str(count))
+        left[0] = count
+        with pytest.raises(KeyboardInterrupt):
+            repair(folder)
+        with pytest.raises(JournalDamaged):
+            kept(folder)
+        assert repair(folder)
+        assert (kept(folder), (folder / LOSS).exists()) == (ALL - {0}, True)
+
+
+def test_a_damaged_spool_marks_the_journal_and_the_mark_can_be_lifted(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def run(*words: str) -> str:
+        assert main(["journal", *words, str(tmp_path)]) == 0
+        return capsys.readouterr().out
+
+    write_journal(tmp_path / "journal")
+    write_journal(tmp_path / "spool")
+    (tmp_path / "spool" / END).unlink()
+    assert "is repaired" not in run("repair")
+    assert "nothing to do" in run("declare-intact", "--yes")
+    flip(tmp_path / "spool" / segment_name(2), -SEAL_BYTES - 40)
+    assert "spool is repaired, and holds 8 records" in run("repair")
+    assert "Nothing was changed" in run("declare-intact")
+    assert "may have lost accepted votes" in run("verify")
+    flip(tmp_path / "journal" / LOSS, 20)
+    assert "is itself damaged" in run("verify")
+    run("declare-intact", "--yes")
+    assert "may have lost" not in run("verify")
+
+
+@pytest.mark.parametrize("then", ["idle", "stop", "kill and start"])
+def test_the_last_write_is_sealed(then: str) -> None:
+    async def write() -> FragileDisk:
+        disk = FragileDisk()
+        journal = journal_on(disk)
+        journal.start(lambda _: None, lambda _: None)
+        journal.accept(entry := ballot_entry(make_ballot(1, content=b"the last one")))
+        await entry.durable()
+        if then == "idle":
+            await asyncio.sleep(SEAL_AFTER_S + 0.1)
+        elif then == "stop":
+            await journal.stop()
+        copy = FragileDisk({path: replace(file) for path, file in disk.files.items()})
+        if then != "stop":
+            await journal.stop()
+        if then == "kill and start":
+            journal = journal_on(copy)
+            journal.start(lambda _: None, lambda _: None)
+            await journal.stop()
+        copy.files.pop(JOURNAL / END, None)
+        return copy
+
+    disk = run_on_fake_time(write())
+    file = disk.files[JOURNAL / segment_name(0)]
+    file.synced = file.synced.replace(b"the last one", b"the lost one")
+    with pytest.raises(JournalDamaged):
+        journal_on(disk)
