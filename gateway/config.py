@@ -257,6 +257,10 @@ class PagesConfig(Table):
         default="",
         description="public address of the pages, for printed links; by default the address that the caller used",
     )
+    local_url: Annotated[str, AfterValidator(_page_url)] = Field(
+        default="",
+        description="for the log, if `url` is not set: the pages' address on a container's host. Compose sets it",
+    )
     rpc_url: str = Field(
         default="",
         description="for a development network's front page: where developers reach JSON-RPC; by default the first "

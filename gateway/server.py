@@ -179,12 +179,21 @@ async def serve(config: GatewayConfig, mount: Mount) -> None:
         await _start_and_listen(gateway, server)
         running.push_async_callback(cancel_and_wait, spawn(collect_garbage_on_growth(), forever=True))
         await running.enter_async_context(metrics.running(config.metrics.bind, config.metrics.url_file))
-        log.info("%s serves http://%s, account 0x%s", config.name, config.bind, gateway.address.hex())
+        log.info("%s", ready_line(config, gateway.address))
         if not config.api_keys:
             log.warning("no api_keys are set: anyone who can reach %s has full access", config.bind)
         if gateway.gatekeeper.has_rate_limits:
             log.info("rate limits are set, so the fast lane is off and requests are served in a slower way")
         await gateway.stop_signal.over.wait()
+
+
+def ready_line(config: GatewayConfig, account: bytes) -> str:
+    """The line that a gateway logs once, when it has begun to serve."""
+    line = f"{config.name} is ready. It serves http://{config.bind}, with the account 0x{account.hex()}"
+    if not config.pages.enabled:
+        return line
+    url = config.pages.url or config.pages.local_url or f"http://{config.bind}"
+    return f"{line}. Front page: {url}/"
 
 
 async def _start_and_listen(gateway: Gateway, server: HttpServer) -> None:

@@ -123,8 +123,9 @@ def _show_addresses() -> None:
     gateways = [f"http://127.0.0.1:{port}" for port in os.environ.get("PSEPHOS_PUBLISHED_GATEWAY", "").split()]
     nodes = [f"http://127.0.0.1:{port}" for port in os.environ.get("PSEPHOS_PUBLISHED_RPC", "").split()]
     if gateways:
-        print("\nOnce `docker compose ps` says healthy:")
-        print(f"  votes and anchors   {'  '.join(gateways)}  (page: /docs)")
+        print("\nOnce the gateway logs that it is ready:")
+        print(f"  front page          {gateways[0]}/")
+        print(f"  votes and anchors   {'  '.join(gateways)}  (reference: /docs)")
         print(f"  JSON-RPC            {'  '.join(nodes)}")
         print(f"  genesis             {gateways[0]}/genesis.json")
         print(f'  funded accounts     from the public mnemonic "{MNEMONIC}"')

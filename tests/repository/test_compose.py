@@ -10,6 +10,8 @@ import pytest
 import yaml  # type: ignore[import-untyped]
 
 from cluster.network import COMMANDS, CONFIG_FILES, FILE, load
+from gateway.config import GatewayConfig, PagesConfig
+from gateway.server import ready_line
 from laboratory.folder import command_line
 from psephos.cli import main
 from psephos.helpers.variables import warnings_about
@@ -45,7 +47,7 @@ def test_init_service_creates_the_network_that_compose_expects(
     monkeypatch.setenv("PSEPHOS_PUBLISHED_RPC", "8001 8002")
     for _ in range(2):  # Compose runs this command at every `up`
         assert init(services, tmp_path) == 0
-        assert "http://127.0.0.1:8000  (page: /docs)" in capsys.readouterr().out
+        assert "front page          http://127.0.0.1:8000/\n" in capsys.readouterr().out
     network = load(tmp_path)
     assert network is not None
     assert {process.name for process in network} == (OURS.keys() & services.keys()) - ONE_OFF - {"mirror", "publisher"}
@@ -59,6 +61,20 @@ def test_init_service_creates_the_network_that_compose_expects(
     assert network.named("gateway").port == 8003
     assert init(SERVICES if services is THREE else THREE, tmp_path) == 1
     assert re.search(r"has \d validators and \d gateways?, but \d validators", capsys.readouterr().err)
+
+
+@pytest.mark.parametrize("name", ["gateway", "gateway-2"])
+def test_gateway_logs_the_front_page_at_its_published_port(name: str) -> None:
+    def by_default(text: str) -> str:
+        while "${" in text:
+            text = re.sub(r"\$\{\w+:-([^${}]*)\}", r"\1", text)
+        return text
+
+    service = SERVICES[name]
+    pages = PagesConfig(local_url=by_default(service["environment"]["PSEPHOS_GATEWAY_PAGES__LOCAL_URL"]))
+    config = GatewayConfig.model_construct(name=name, pages=pages)
+    published = by_default(service["ports"][0]).rpartition(":")[0]
+    assert ready_line(config, bytes(20)).endswith(f"Front page: http://{published}/")
 
 
 def test_the_shared_volume_keeps_no_secret_not_even_one_of_an_earlier_release(tmp_path: Path) -> None:
@@ -93,7 +109,8 @@ def test_a_lost_volume_gets_advice_that_fits(
 @pytest.mark.parametrize(("added", "sibling"), [("validator-4", "validator-3"), ("gateway-2", "gateway")])
 def test_the_services_of_four_are_like_their_siblings(added: str, sibling: str) -> None:
     for key in {*SERVICES[added], *SERVICES[sibling]} - {"command", "volumes", "ports", "networks"}:
-        assert SERVICES[added][key] == SERVICES[sibling][key], key
+        own = str(SERVICES[added][key]).replace("PSEPHOS_GATEWAY_PORT_2:-8006", "PSEPHOS_GATEWAY_PORT:-8000")
+        assert own == str(SERVICES[sibling][key]), key
 
 
 @pytest.mark.parametrize("name", sorted(OURS.keys() - ONE_OFF))
