@@ -31,6 +31,9 @@ def test_backends_are_served_and_none_of_the_portal_is_loaded(
     for path in ("/", "/check.html", "/web/lib/base.css", "/api/blocks", "/api/search"):
         assert http.get(url + path).status_code == 404
         assert path not in documented
-    imported = re.findall(r"\| +([\w.]+)$", (cluster.data_dir / "logs" / "gateway.log").read_text(), re.MULTILINE)
+    log = (cluster.data_dir / "logs" / "gateway.log").read_text()
+    assert log.count("gateway is ready") == 1
+    assert "Front page" not in log + http.get(f"{url}/docs").text
+    imported = re.findall(r"\| +([\w.]+)$", log, re.MULTILINE)
     assert "gateway.server" in imported
     assert not [name for name in imported if name.partition(".")[0] == "portal"]

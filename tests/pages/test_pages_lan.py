@@ -74,7 +74,7 @@ def test_pages_pass_the_accessibility_check(
 ) -> None:
     paths = ["/", "/network", "/blocks", f"/blocks/{vote['block_number']}", f"/tx/{vote['transaction_hash']}"]
     paths += ["/check", "/check.html", "/anchors", f"/anchors/{batch}", f"/p/{batch}#0..SN-1"]
-    paths += ["/elections", "/elections/1", "/anchors/new", "/nowhere"]
+    paths += ["/elections", "/elections/1", "/anchors/new", "/nowhere", "/docs"]
     for path in paths:
         page = open_page(site + path, viewport=PHONE, color_scheme="dark", bypass_csp=True)
         expect(page.get_by_text("Asking the gateway")).to_have_count(0)

@@ -13,51 +13,91 @@ Schema = Mapping[str, Any]
 _USUAL_URL = "http://127.0.0.1:8000"
 _PLAIN_URL = re.compile(r"https?://[\w.:/\[\]-]+", re.ASCII)  # a shell and HTML both read it as it is
 _DEFAULT = re.compile(r"(.*?);? ?(?:\(default: (`.*`)\))?$", re.DOTALL)  # the document has defaults in descriptions
+_FRONT_PAGE = '<a href="./">Front page</a> · '
+_NOUNS = {  # one, and several
+    "string": ("a string", "strings"),
+    "integer": ("an integer", "integers"),
+    "number": ("a number", "numbers"),
+    "boolean": ("a boolean", "booleans"),
+    "object": ("an object", "objects"),
+    "null": ("null", "nulls"),
+    "any": ("any JSON value", "JSON values"),
+}
 _STYLE = """
-body{font:16px/1.5 system-ui,sans-serif;
-max-width:60rem;margin:2rem auto;padding:0 1rem;color:#1c2733;background:#fff}
-h1{margin-bottom:0}h2{border-bottom:2px solid #d8dee6;margin-top:3rem}details{border:1px solid #d8dee6;
-border-radius:6px;
-margin:.6rem 0;padding:.3rem .8rem}summary{cursor:pointer;padding:.3rem 0}pre{background:#f3f5f8;padding:.8rem;
-overflow:auto;border-radius:4px;font-size:13px}code{font-family:ui-monospace,monospace}summary code{
-overflow-wrap:anywhere}table{border-collapse:collapse;display:block;
-overflow:auto}
-td,th{border:1px solid #d8dee6;padding:.2rem .6rem;text-align:left;font-size:14px}.m{display:inline-block;
-min-width:3.6rem;
-font-weight:700}.GET{color:#0b6b3a}.POST{color:#8a4b00}@media(prefers-color-scheme:dark){body{
-background:#11161c;color:#d8dee6}pre{background:#1b232c}details,td,th,h2{border-color:#33404d}.GET{color:#5fd39a}.POST{color:#f0b060}}
-a{color:inherit}td{vertical-align:top}td:last-child{min-width:14rem}
-.curl{white-space:pre-wrap;overflow-wrap:anywhere;user-select:all}
+:root { color-scheme: light dark; --ink: #1c2733; --page: #fff; --line: #d8dee6; --sunk: #f3f5f8;
+  --link: #1f5fd0; --get: #0b6b3a; --post: #8a4b00 }
+@media (prefers-color-scheme: dark) {
+  :root { --ink: #d8dee6; --page: #11161c; --line: #33404d; --sunk: #1b232c;
+    --link: #8ab4ff; --get: #5fd39a; --post: #f0b060 }
+}
+body { font: 16px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 1rem auto 3rem; padding: 0 1rem;
+  color: var(--ink); background: var(--page) }
+a { color: var(--link) }
+h1 { margin-bottom: 0; line-height: 1.25 }
+h2 { border-bottom: 2px solid var(--line); margin-top: 2.5rem }
+nav ul { list-style: none; padding: 0; columns: 9rem } nav li { padding: .2rem 0 }
+details { border: 1px solid var(--line); border-radius: 6px; margin: .5rem 0; padding: .2rem .8rem }
+summary { cursor: pointer; padding: .3rem 0 } summary > code:first-of-type { margin-right: .5rem;
+  font-weight: 600; overflow-wrap: anywhere }
+code { font-family: ui-monospace, monospace }
+pre { background: var(--sunk); padding: .8rem; overflow: auto; border-radius: 4px; font-size: 13px }
+.curl { white-space: pre-wrap; overflow-wrap: anywhere; user-select: all }
+table { border-collapse: collapse; display: block; overflow: auto; margin-bottom: .6rem }
+td, th { border: 1px solid var(--line); padding: .2rem .6rem; text-align: left; vertical-align: top; font-size: 14px }
+td:nth-child(2) { min-width: 7rem } td:last-child { min-width: 14rem }
+.m { display: inline-block; min-width: 3rem; font-weight: 700 } .GET { color: var(--get) } .POST { color: var(--post) }
+.types { display: grid; grid-template-columns: repeat(auto-fill, minmax(13rem, 1fr)); gap: 0 1rem }
+.types details:not([open]) { border: 0; margin: 0; padding: 0 } .types details[open] { grid-column: 1 / -1 }
+.types div { scroll-margin-top: 4rem }
 """
 
 
 def page(document: Mapping[str, Any]) -> str:
-    """The document as one HTML page, with inline style and no script."""
+    """The document as one HTML page, with inline style and no script. Calls and types are folded."""
     named = document["components"]["schemas"]
-    parts = [f"<h1>{escape(document['info']['title'])} {escape(document['info']['version'])}</h1>"]
-    parts.append(f"<p>{_marked(document['info']['description'])}</p>")
-    parts.append('<p>For programs: <a href="openapi.json">openapi.json</a>.</p>')
-    parts.append("<p>If this gateway asks for API keys, set the variable <code>KEY</code> before you run a line.</p>")
+    title = escape(document["info"]["title"])
+    chapters = [*(tag["name"] for tag in document["tags"]), "types"]
+    contents = "".join(f'<li><a href="#{escape(name)}">{escape(name.capitalize())}</a></li>' for name in chapters)
+    parts = [
+        f'<p>{_FRONT_PAGE}<a href="openapi.json">openapi.json</a>, for programs</p>',
+        f"<h1>{title} {escape(document['info']['version'])}</h1>",
+        f"<p>{_marked(document['info']['description'])}</p>",
+        "<p>Open a call to see its fields and a <code>curl</code> line. "
+        "If this gateway asks for API keys, set the variable <code>KEY</code> before you run a line.</p>",
+        f'<nav aria-labelledby="contents"><b id="contents">Contents</b><ul>{contents}</ul></nav>',
+    ]
     for tag in document["tags"]:
-        parts.append(f"<h2>{escape(tag['name'])}</h2><p>{_marked(tag['description'])}</p>")
+        parts.append(f"{_heading(tag['name'])}<p>{_marked(tag['description'])}</p>")
         for path, methods in document["paths"].items():
             for method, call in methods.items():
                 if tag["name"] in call["tags"]:
                     parts.append(_operation_html(method.upper(), path, call, named))
-    parts.append("<h2>types</h2>")
-    for name, schema in named.items():
-        if "properties" in schema:
-            parts.append(f'<h3 id="{escape(name)}">{escape(name)}</h3>{_fields(schema, named)}')
+    # The id lies inside the fold, so that a browser opens the fold when it follows a link.
+    types = "".join(
+        f'<details><summary>{escape(name)}</summary><div id="{escape(name)}">{_fields(schema, named)}</div></details>'
+        for name, schema in named.items()
+        if "properties" in schema
+    )
+    parts.append(f'{_heading("types")}<p>The JSON objects that the calls name.</p><div class="types">{types}</div>')
     body = "\n".join(parts)
     return (
         '<!doctype html><html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width">'
-        f"<title>{escape(document['info']['title'])}</title><style>{_STYLE}</style></head><body>{body}</body></html>"
+        f"<title>{title}</title><style>{_STYLE}</style></head><body><main>{body}</main></body></html>"
     )
+
+
+def without_front_page(html: str) -> str:
+    """The page for a gateway that serves no other pages."""
+    return html.replace(_FRONT_PAGE, "")
 
 
 def with_url(html: str, url: str) -> str:
     """The page, with its `curl` lines for the gateway at `url`."""
     return html.replace(_USUAL_URL, url.rstrip("/")) if _PLAIN_URL.fullmatch(url) else html
+
+
+def _heading(name: str) -> str:
+    return f'<h2 id="{escape(name)}">{escape(name.capitalize())}</h2>'
 
 
 def _operation_html(method: str, path: str, call: Schema, named: Schema) -> str:
@@ -148,25 +188,51 @@ def _description(field: Schema, named: Schema) -> str:
     return "; ".join(dict.fromkeys(filter(None, texts)))
 
 
-def _type(schema: Schema, named: Schema) -> str:
-    """A type in words, with links to the types that have fields."""
+def _alternatives(schema: Schema, named: Schema) -> list[Schema]:
+    """The types that a value may have, without unions and without names of types that have no fields."""
+    if (name := _name(schema)) and "properties" not in named[name]:
+        return _alternatives(named[name], named)
+    return [one for member in _members(schema) for one in _alternatives(member, named)] or [schema]
+
+
+def _type(schema: Schema, named: Schema, *, several: bool = False) -> str:
+    """A type in words, with links to the types that have fields.
+
+    For example, "null, or a list of integers". With `several`, it is in the plural: "lists of integers".
+    """
+    alternatives = _alternatives(schema, named)
+    phrases = [phrase for one in alternatives for phrase in _phrases(one, named, several=several)]
+    *first, last = dict.fromkeys(phrases)
+    if not first:
+        return last
+    if not any("items" in one or isinstance(one.get("additionalProperties"), Mapping) for one in alternatives):
+        return f"{', '.join(first)} or {last}"
+    # At the end, "or null" would seem to be about the items of a list.
+    if last == "null":
+        return f"null, or {', or '.join(first)}"
+    return ", or ".join([*first, last])
+
+
+def _phrases(schema: Schema, named: Schema, *, several: bool) -> list[str]:
+    """The words for a type that is no union. An enumeration has a phrase for each value."""
     if name := _name(schema):
-        has_fields = "properties" in named[name]
-        return f'<a href="#{escape(name)}">{escape(name)}</a>' if has_fields else _type(named[name], named)
-    if members := _members(schema):
-        return " or ".join(dict.fromkeys(_type(member, named) for member in members))
+        return [f'<a href="#{escape(name)}">{escape(name)}</a>']
     if "enum" in schema or "const" in schema:
-        return " or ".join(_code(json.dumps(value)) for value in schema.get("enum") or [schema["const"]])
-    for key, words in (("items", "list of"), ("additionalProperties", "object of")):
-        if isinstance(schema.get(key), Mapping):
-            inner = _type(schema[key], named)
-            return f"{words} ({inner})" if " or " in inner else f"{words} {inner}"
-    return escape(str(schema.get("type", "any")))
+        return [_code(json.dumps(value)) for value in schema.get("enum") or [schema["const"]]]
+    if isinstance(items := schema.get("items"), Mapping):
+        lists = "lists" if several else "a list"
+        if len(kinds := _alternatives(items, named)) > 1 and any("items" in kind for kind in kinds):
+            return [f"{lists} in which each item is either {_type(items, named)}"]
+        return [f"{lists} of {_type(items, named, several=True)}"]
+    if isinstance(values := schema.get("additionalProperties"), Mapping):
+        return [f"{'objects' if several else 'an object'} whose values are {_type(values, named, several=True)}"]
+    return [_NOUNS[schema.get("type", "any")][several]]
 
 
 def _table(heads: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
+    """A table that the keyboard can focus, and so scroll."""
     body = "".join(f"<tr><td>{'</td><td>'.join(row)}</td></tr>" for row in rows)
-    return f"<table><tr><th>{'</th><th>'.join(heads)}</th></tr>{body}</table>"
+    return f"<table tabindex=0><tr><th>{'</th><th>'.join(heads)}</th></tr>{body}</table>"
 
 
 def _code(value: object) -> str:
@@ -174,7 +240,7 @@ def _code(value: object) -> str:
 
 
 def _json(value: object) -> str:
-    return f"<pre>{escape(json.dumps(value, indent=2, ensure_ascii=False))}</pre>"
+    return f"<pre tabindex=0>{escape(json.dumps(value, indent=2, ensure_ascii=False))}</pre>"
 
 
 def _marked(value: str) -> str:

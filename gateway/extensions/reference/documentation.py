@@ -13,7 +13,7 @@ from pydantic.json_schema import GenerateJsonSchema
 from gateway.access import scopes_for
 from gateway.api.common import GATEWAY
 from gateway.api.operations import Admission, Operation, Parameter, Reply, adapter_of, example_of, operation
-from gateway.extensions.reference.docs_page import page, with_url
+from gateway.extensions.reference.docs_page import page, with_url, without_front_page
 from gateway.messages.problems import Problem
 from gateway.messages.responses import ProblemDocument
 from serving.version import VERSION
@@ -25,8 +25,8 @@ _Schemas = Mapping[Any, Mapping[str, Any]]
 _REFERENCE = "#/components/schemas/{model}"
 _TAGS = {
     "votes": "Ballots: cast one or many, get their status and the tally, and check the whole chain.",
-    "elections": "Elections: create, list, show, close or cancel them.",
     "anchors": "Anchors: submit and verify the Merkle roots of product batches.",
+    "elections": "Elections: create, list, show, close or cancel them.",
     "publications": "Proofs that hashes of this network's blocks are in a public chain.",
     "logs": "The RFC 6962 logs of ballots and anchors, and receipts that anyone can check offline.",
     "network": "The chain's public state and blocks. The gateway verifies each block before showing it.",
@@ -268,5 +268,8 @@ async def openapi_json(request: web.Request) -> web.Response:
 async def docs(request: web.Request) -> web.Response:
     """This API, as a web page. The page loads no other files."""
     _, html = await request.app[DOCUMENTATION].get()
-    html = with_url(html, request.app[GATEWAY].config.pages.url or f"{request.scheme}://{request.host}")
+    pages = request.app[GATEWAY].config.pages
+    html = with_url(html, pages.url or f"{request.scheme}://{request.host}")
+    if not pages.enabled:
+        html = without_front_page(html)
     return web.Response(text=html, content_type="text/html", headers={"Content-Security-Policy": _POLICY})

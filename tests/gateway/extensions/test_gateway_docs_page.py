@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from gateway.extensions.reference.docs_page import page, with_url
+from gateway.extensions.reference.docs_page import page, with_url, without_front_page
 from gateway.extensions.reference.documentation import openapi
 from gateway.messages.requests import ElectionBody
 from tests.support.gateway_network import OPERATIONS, Network, key_for
@@ -34,9 +34,23 @@ def test_every_field_is_shown_with_its_type_default_and_description() -> None:
         assert description.partition("(default: `")[0].strip() in text
     (creation,) = (one for one in text.split("<details>") if "POST</span> `/api/elections` " in one)
     assert all(f"<td>`{name}`|" in creation.partition("<b>200")[0] for name in ElectionBody.model_fields)
-    assert "`revote`|boolean|`false`|whether a voter's last ballot counts, instead of the first<" in creation
+    assert "`revote`|a boolean|`false`|whether a voter's last ballot counts, instead of the first<" in creation
     assert set(re.findall(r'href="#(\w+)"', shown)) <= set(re.findall(r'id="(\w+)"', shown))
     assert with_url(shown, "http://a';reboot;'") == shown
+
+
+def test_votes_and_anchors_come_first_and_types_are_folded_and_in_plain_words() -> None:
+    shown = page(openapi(OPERATIONS, body_bytes_max=1))
+    chapters = re.findall(r'<h2 id="(\w+)"', shown)
+    assert chapters[:2] == ["votes", "anchors"]
+    assert re.findall(r'<li><a href="#(\w+)"', shown) == chapters
+    assert "<table" not in re.sub(r"<details>.*?</details>", "", shown, flags=re.DOTALL)
+    answers = (
+        "a list in which each item is either a list of integers or strings, or an object whose values are integers"
+    )
+    assert f"<td>null, or {answers}</td>" in shown
+    assert "Front page" in shown
+    assert "Front page" not in without_front_page(shown)
 
 
 @pytest.mark.slow
