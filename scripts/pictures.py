@@ -26,7 +26,7 @@ FOLDER = Path(__file__).resolve().parent.parent / "docs" / "pictures"
 BYTES_MAX = 60_000
 QUALITIES = (80, 70, 60)  # the first one that keeps a picture within BYTES_MAX is used
 WITHIN_MS = 60_000
-WIDE = (960, 730)
+WIDE = (1000, 900)  # wide enough for the validators and the plots side by side
 SHEET = (720, 500)
 PHONE = (360, 640)
 BOARD = "Who shall sit on the board?"
@@ -242,8 +242,10 @@ def main() -> None:
                 expect(page.get_by_text("psephos start validator-2")).to_be_visible()
                 cast(client, 12)
                 expect(page.locator(".took").first).to_be_visible()
+                expect(page.get_by_role("img", name="validator-2 was away")).to_be_visible()
+                expect(page.locator("#plots .round-change").first).to_be_visible()
                 save_screenshot(page, "network")
-                page.get_by_role("link", name="See the round change").click()
+                page.get_by_role("link", name="See the latest round change").click()
                 diagram = page.get_by_role("img", name="Space-time diagram")
                 page.set_viewport_size({"width": 1060, "height": int(diagram.get_attribute("height") or 0) + 60})
                 page.locator("#consensus").evaluate("section => section.scrollIntoView()")

@@ -168,6 +168,7 @@ class Validator:
     node: ValidatorNode
     status: ValidatorStatus = ValidatorStatus.UNREACHABLE
     height: int = -1
+    peer_count: int = 0  # the nodes that it is connected to, as it claims
     address: bytes = b""  # as it claims, like its recovery points
     recoveries: frozenset[RecoveryPoint] = frozenset()
     block_time_s: float = 0.0
@@ -716,6 +717,7 @@ class Pool:
         peers = {hex_bytes(field_of(peer, "address")): peer for peer in as_list(field_of(status, "peers"))}
         validator.recoveries = _recoveries(status)
         validator.address = address
+        validator.peer_count = len(peers)
         validator.block_time_s = min(hex_int(status.get("blockTimeMs", "0x0")), BLOCK_TIME_S_MAX * 1000) / 1000
         members = [peer for peer_address, peer in peers.items() if peer_address in self._members]
         validator.delays = read_delays(status, members)

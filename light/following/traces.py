@@ -285,7 +285,10 @@ def _explain_anomalies(trace: MergedTrace) -> list[str]:
     if len({event.block_hash for event in trace.finals.values()}) > 1:
         lines.append("The traces name different final blocks: if they are true, the chain has forked.")
     if silent := trace.names.keys() - trace.lanes.keys():
-        lines.append(f"There is no trace from {trace.listed(silent)}: not reached, behind, or restarted.")
+        lines.append(
+            f"There is no trace from {trace.listed(silent)}. "
+            "A validator gives none if it does not answer, has not come to this height, or was restarted since."
+        )
     if shifts := [f"{trace.names[address]} by {ms:+,} ms" for address, ms in trace.shifts_ms.items() if ms]:
         lines.append(f"Messages seemed to arrive before they were sent, so clocks were moved: {', '.join(shifts)}.")
     return lines

@@ -15,6 +15,7 @@ from light.checking.proofs import FinalBlock
 from light.following.pool import Validator
 from merkle.patricia import EMPTY_ROOT
 from portal.explorer import responses
+from portal.explorer.dashboard import Dashboard
 from serving.admission.fairness import FairSlots
 from serving.process.tasks import spawn
 
@@ -34,10 +35,15 @@ _UNKNOWN: responses.NetworkValidator = {
 
 
 class _Seen(NamedTuple):
-    """The latest data that a viewer has been sent: the height of the last block, and the network's state as JSON."""
+    """The latest data that a viewer has been sent: the height of the last block, and the network's state as JSON.
 
-    height: int
-    network: bytes
+    `sample_count` rises each second. So each viewer gets a message that often, and can tell a quiet chain from a frozen
+    gateway.
+    """
+
+    height: int = -1
+    network: bytes = b""
+    sample_count: int = 0
 
 
 def seals_view(gateway: Gateway, header: Header, certificate: Certificate) -> responses.BlockSeals:
@@ -113,8 +119,9 @@ class _CachedBlock:
 class Live:
     """Keeps recent verified blocks. Every BEAT_S seconds, it sends each viewer any new blocks and state changes."""
 
-    def __init__(self, gateway: Gateway) -> None:
+    def __init__(self, gateway: Gateway, dashboard: Dashboard) -> None:
         self._gateway = gateway
+        self._dashboard = dashboard
         self._blocks: deque[_CachedBlock] = deque(maxlen=BLOCKS_KEPT)
         self._network = b""
         self._beat = asyncio.Event()
@@ -122,14 +129,14 @@ class Live:
         self.viewer_slots = FairSlots(VIEWERS_MAX)  # limits how many viewers are connected
         self._viewers = 0
         # The last message that `_message` built, as (viewer's old state, message, viewer's new state).
-        self._last = (_Seen(-1, b""), b"", _Seen(-1, b""))
+        self._last = (_Seen(), b"", _Seen())
         gateway.follower.watchers.append(self.note)
 
     def note(self, block: FinalBlock) -> None:
         """Add a verified block, which all viewers get with the next update."""
         self._blocks.append(_CachedBlock(block.header, block.certificate))
 
-    async def follow(self, tell: Callable[[bytes], Awaitable[None]]) -> None:
+    async def follow(self, tell: Callable[[bytes], Awaitable[None]], *, with_dashboard: bool) -> None:
         """Send a viewer the recent blocks and the network's state, and then every update.
 
         Runs until the task is cancelled or `tell` raises an error. Raises TimeoutError if `tell` takes too long.
@@ -139,12 +146,17 @@ class Live:
             if self._beating is None:
                 self._refresh()
                 self._beating = spawn(self._run())
-            seen = _Seen(-1, b"")
+            seen = _Seen()
             while True:
                 beat = self._beat
-                message, seen = self._message(seen)
-                async with asyncio.timeout(READ_WITHIN_S):
-                    await tell(message)
+                sent_count = seen.sample_count
+                news, seen = self._message(seen)
+                messages = [news]
+                if with_dashboard and sent_count < seen.sample_count:
+                    messages.append(self._dashboard.message(sent_count))
+                for message in messages:
+                    async with asyncio.timeout(READ_WITHIN_S):
+                        await tell(message)
                 await beat.wait()
         finally:
             self._viewers -= 1
@@ -155,7 +167,8 @@ class Live:
         return self._newest() != self._last[2]
 
     def _newest(self) -> _Seen:
-        return _Seen(self._blocks[-1].header.number if self._blocks else -1, self._network)
+        height = self._blocks[-1].header.number if self._blocks else -1
+        return _Seen(height, self._network, self._dashboard.sample_count)
 
     async def _run(self) -> None:
         try:

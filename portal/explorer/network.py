@@ -2,18 +2,21 @@
 
 import asyncio
 import contextlib
+from collections.abc import AsyncIterator
+from functools import partial
 
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from gateway.api.common import GATEWAY, GUARD, Json, has_scope, respond
 from gateway.api.csrf import refuse_cross_origin
-from gateway.api.operations import Admission, Reply, operation
-from gateway.messages.problems import Problem
+from gateway.api.operations import Admission, Parameter, Reply, operation
+from gateway.messages.problems import Problem, not_valid
 from portal.explorer import responses
+from portal.explorer.dashboard import Dashboard
 from portal.explorer.live import Live, network_view
 from serving.admission.fairness import CLIENT
 from serving.http.fast_requests import bytes_after_upgrade
-from serving.process.tasks import cancel_and_wait
+from serving.process.tasks import cancel_and_wait, spawn
 
 LIVE: web.AppKey[Live] = web.AppKey("live", Live)
 SOCKETS: web.AppKey[set[web.WebSocketResponse]] = web.AppKey("sockets", set)
@@ -21,6 +24,7 @@ SOCKETS: web.AppKey[set[web.WebSocketResponse]] = web.AppKey("sockets", set)
 HEARTBEAT_S = 30.0  # interval of WebSocket pings, which detect viewers that left without closing the connection
 CLOSING_S = 2.0
 SENT_BYTES_MAX = 1_024  # size limit for messages from a viewer; the gateway ignores their content
+_DASHBOARD = Parameter("dashboard", {"type": "boolean"}, False, "whether to send `dashboard`, too")
 _UPGRADED = Reply(responses.LiveMessage, "The connection is now a WebSocket. Each message follows this schema.")
 
 
@@ -37,13 +41,20 @@ async def network(request: web.Request) -> Json[responses.NetworkResponse]:
     return respond(shown)
 
 
-@operation("GET /api/live", "read", "network", {101: _UPGRADED}, problems=(426, 503), admission=Admission.READ)
+@operation(
+    "GET /api/live", "read", "network", {101: _UPGRADED}, _DASHBOARD, problems=(426, 503), admission=Admission.READ
+)
 async def live(request: web.Request) -> web.StreamResponse:
     """Stream the network's changes over a WebSocket.
 
-    Each message has `network` (as in /api/network), `blocks` (newest last), or both. The first message has all recent
-    blocks. The gateway sends at most two messages per second, and ignores messages from the viewer.
+    Messages have `network` (as in /api/network) if it has changed, and the new `blocks` (newest last). The first has
+    all recent blocks. One or two come each second, even if nothing is new, so silence means that the gateway is out of
+    reach. With `dashboard=true`, one more comes each second; the first of these has the last five minutes. The gateway
+    ignores messages from the viewer.
     """
+    dashboard = request.query.get("dashboard", "false")
+    if dashboard.lower() not in ("true", "false"):
+        raise not_valid("dashboard", dashboard, "true or false")
     socket = web.WebSocketResponse(
         heartbeat=HEARTBEAT_S, timeout=CLOSING_S, compress=False, max_msg_size=SENT_BYTES_MAX
     )
@@ -58,15 +69,16 @@ async def live(request: web.Request) -> web.StreamResponse:
     try:
         request.app[GUARD].mark_websocket(request, bytes_after_upgrade(request))
         await socket.prepare(request)
-        await _serve(socket, request.app)
+        await _serve(socket, request.app, with_dashboard=dashboard.lower() == "true")
     finally:
         slots.give_back(client)
     return socket
 
 
-async def _serve(socket: web.WebSocketResponse, app: web.Application) -> None:
+async def _serve(socket: web.WebSocketResponse, app: web.Application, *, with_dashboard: bool) -> None:
     """Send changes to one viewer until it disconnects or stops reading."""
-    following = asyncio.create_task(app[LIVE].follow(lambda message: socket.send_frame(message, WSMsgType.TEXT)))
+    tell = partial(socket.send_frame, opcode=WSMsgType.TEXT)
+    following = asyncio.create_task(app[LIVE].follow(tell, with_dashboard=with_dashboard))
     following.add_done_callback(lambda _: app[SOCKETS].discard(socket))
     app[SOCKETS].add(socket)
     reading = asyncio.create_task(_read(socket))
@@ -94,6 +106,14 @@ async def _end(app: web.Application) -> None:
 
 def setup(app: web.Application) -> None:
     """Set up the live updates that viewers receive over WebSocket."""
-    app[LIVE] = Live(app[GATEWAY])
+    dashboard = Dashboard(app[GATEWAY])
+
+    async def sampling(_: web.Application) -> AsyncIterator[None]:
+        task = spawn(dashboard.run(), forever=True)
+        yield
+        await cancel_and_wait(task)
+
+    app.cleanup_ctx.append(sampling)
+    app[LIVE] = Live(app[GATEWAY], dashboard)
     app[SOCKETS] = set()
     app.on_shutdown.append(_end)

@@ -293,11 +293,53 @@ class SearchResult(Response):
     note: NotRequired[Annotated[str, Field(description="if a hash is not found: how to find a Merkle root")]]
 
 
+class Sample(Response):
+    """What a gateway has measured of its own records since the previous sample, which is usually a second old."""
+
+    time: Annotated[float, Field(description="seconds since 1970", examples=[1_796_000_000.5])]
+    final_per_s: Annotated[float, Field(description="records that became final, per second", examples=[40.0])]
+    waiting: Annotated[int, Field(description="records that are not final yet", examples=[2])]
+    until_final_ms: Annotated[
+        int | None,
+        Field(
+            description="the mean time from acceptance to finality, where all records of a transaction count as its "
+            "oldest; null if none became final",
+            examples=[35],
+        ),
+    ]
+    round_changes: Annotated[int, Field(description="failed rounds of the newly verified blocks", examples=[0])]
+    away: Annotated[
+        list[str],
+        Field(description="names of the validators that do not answer, or cannot take part", examples=[[]]),
+    ]
+
+
+class LastProbe(Response):
+    """What a validator last told this gateway. Nothing proves it."""
+
+    name: Annotated[str, Field(examples=["validator-1"])]
+    height: Annotated[int | None, Field(description="null if it has never answered", examples=[1207])]
+    peers: Annotated[
+        int | None, Field(description="the nodes that it is connected to; null while it does not answer", examples=[2])
+    ]
+    heard_at: Annotated[
+        int | None, Field(description="seconds since 1970; null if it has never answered", examples=[1_796_000_000])
+    ]
+
+
+class DashboardUpdate(Response):
+    """The new samples, oldest first, and the validators at the time of the newest."""
+
+    samples: list[Sample]
+    validators: list[LastProbe]
+
+
 class LiveMessage(Response):
-    """A WebSocket message with the changes in the network since the previous message."""
+    """A WebSocket message with the changes in the network since the previous message. It is empty if there are none."""
 
     network: NotRequired[NetworkResponse | None]
     blocks: NotRequired[list[BlockSeals] | None]
+    dashboard: NotRequired[DashboardUpdate | None]
 
 
 class SvgElement(Response):

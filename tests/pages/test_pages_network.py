@@ -1,11 +1,13 @@
-"""The page that shows the network's state, while validators are killed."""
+"""The page that shows the network's state while validators are killed, and live pages that get no news."""
 
+import re
+import uuid
 from itertools import pairwise
 
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.support.browser import OpenPage
+from tests.support.browser import AXE, OpenPage, axe_findings
 from tests.support.overflow import WIDTHS
 from tests.support.processes import Cluster
 
@@ -58,12 +60,107 @@ def test_network_page_shows_stopped_validators_and_how_to_start_them(network: Cl
     expect(start[2]).to_have_count(0)
 
 
-def test_network_page_reports_an_unreachable_gateway(network: Cluster, open_page: OpenPage) -> None:
-    page = open_page(f"{network.gateway_url}/network")
-    expect(page.get_by_role("status")).to_contain_text("All 3 validators take part")
+def cast(network: Cluster, count: int) -> None:
+    """Make `count` blocks, each with one ballot."""
+    for _ in range(count):
+        vote = {"voter_id": str(uuid.uuid4()), "election_id": 1, "choice": 0}
+        network.http.post(f"{network.gateway_url}/api/votes/submit", json=vote, headers={"prefer": "wait=20"})
+
+
+def check_accessible(page: Page) -> None:
+    """Check both colour schemes, if `make test-clients` has installed axe-core."""
+    if AXE.exists():
+        for scheme in ("dark", "light"):
+            page.emulate_media(color_scheme=scheme)
+            assert axe_findings(page) == []
+
+
+def test_dashboard_shows_a_killed_validator_and_its_return(network: Cluster, open_page: OpenPage) -> None:
+    page = open_page(f"{network.gateway_url}/network", bypass_csp=True)
+    cells = page.get_by_role("row", name="validator-2").get_by_role("cell")
+    newest_move = page.get_by_role("list", name="left or returned").get_by_role("listitem").first
+    final = page.get_by_role("img", name="Records made final each second")
+    expect(cells).to_have_text([re.compile("takes part"), re.compile(r"^[\d,]+$"), "2", re.compile(r"\d:\d\d")])
+    shades_before = final.locator(".round-change").count()
+    try:
+        network.verb("kill", "validator-2")
+        expect(newest_move).to_contain_text("validator-2 left")
+        expect(cells).to_have_text([re.compile("away"), re.compile(r"^[\d,]+$"), "\N{EN DASH}", re.compile(r"\d:\d\d")])
+        expect(page.get_by_role("row", name="validator-1").get_by_role("cell").nth(2)).to_have_text("1")
+        expect(page.get_by_role("img", name="validator-2 was away")).to_be_visible()
+        cast(network, 4)
+        expect(final.locator(".round-change").nth(shades_before)).to_be_visible()
+        expect(final.locator(".left").last).to_be_attached()
+        for title in ("Records made final each second", "Time until a record is final"):
+            expect(page.get_by_role("img", name=re.compile(f"{title}: from .* to (?!0$)"))).to_be_visible()
+        expect(page.get_by_role("link", name="latest round change")).to_be_visible()
+        check_accessible(page)
+    finally:
+        network.verb("start", "validator-2")
+    expect(newest_move).to_contain_text("validator-2 returned")
+    page.reload()  # the gateway keeps the history, not the page
+    expect(newest_move).to_contain_text("validator-2 returned")
+    expect(final.locator(".returned").last).to_be_attached()
+    cast(network, 130)  # validators keep traces only of their last heights
+    expect(page.get_by_role("link", name="latest round change")).to_have_count(0)
+
+
+def test_live_pages_say_that_a_frozen_gateway_sends_no_news(network: Cluster, open_page: OpenPage) -> None:
+    paths = ("/network", "/", "/elections/1")
+    pages = [open_page(network.gateway_url + path, bypass_csp=True) for path in paths]
+    notices = [page.get_by_role("alert").filter(has_text=re.compile(r"No news since \d")) for page in pages]
+    good_news = [page.get_by_text("All 3 validators take part") for page in pages[:2]]
+    for locator in good_news:
+        expect(locator).to_be_visible()
+    try:
+        network.verb("pause", "gateway")
+        for notice in notices:
+            expect(notice).to_be_in_viewport()
+        for locator in (*good_news, pages[0].get_by_text("takes part")):
+            expect(locator).to_have_count(0)
+        check_accessible(pages[0])
+    finally:
+        network.verb("resume", "gateway")
+    for notice in notices:
+        expect(notice).to_have_count(0)
+    for locator in good_news:
+        expect(locator).to_be_visible()
+
+
+def test_a_page_that_polls_says_that_it_has_no_news(network: Cluster, open_page: OpenPage) -> None:
+    batch = str(uuid.uuid4())
+    stopped = ("validator-2", "validator-3")
+    try:
+        for name in stopped:
+            network.verb("kill", name)
+        anchor = {"batch_id": batch, "merkle_root": "ab" * 32, "product_count": 3}
+        network.http.post(f"{network.gateway_url}/v1/anchor", json=anchor).raise_for_status()
+        page = open_page(f"{network.gateway_url}/anchors/{batch}")
+        expect(page.locator("#facts")).to_be_visible()
+        network.verb("pause", "gateway")
+        try:
+            expect(page.get_by_text("No news since")).to_be_visible()
+        finally:
+            network.verb("resume", "gateway")
+        expect(page.get_by_text("No news since")).to_have_count(0)
+    finally:
+        for name in stopped:
+            network.verb("start", name)
+    expect(open_page(f"{network.gateway_url}/network").get_by_role("status")).to_contain_text("All 3 validators")
+
+
+def test_a_quiet_chain_is_news_and_a_killed_gateway_is_not(network: Cluster, open_page: OpenPage) -> None:
+    page = open_page(f"{network.gateway_url}/check")  # a page without a WebSocket
+    frames: list[object] = []
+    page.on("websocket", lambda socket: socket.on("framereceived", lambda frame: frames.append(frame)))
+    with page.expect_websocket() as opened:
+        page.goto(f"{network.gateway_url}/blocks")
+    while frames.count("{}") < 12:  # for longer than the page bears silence
+        opened.value.wait_for_event("framereceived")  # raises if the page has given the connection up
+    expect(page.get_by_text("No news since")).to_have_count(0)
     try:
         network.verb("kill", "gateway")
-        expect(page.get_by_role("status")).to_contain_text("This gateway does not answer")
+        expect(page.get_by_text("No news since")).to_be_visible()
     finally:
         network.verb("start", "gateway")
-    expect(page.get_by_role("status")).to_contain_text("All 3 validators take part")
+    expect(page.get_by_text("No news since")).to_have_count(0)

@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import aiohttp
@@ -11,15 +11,16 @@ import pytest
 
 from gateway.api.operations import adapter_of
 from gateway.config import PagesConfig
-from portal.explorer import live
+from portal.explorer import dashboard, live
 from portal.explorer.responses import LiveMessage
 from serving.admission.fairness import FairSlots
-from tests.support.gateway_network import Caller, Network
+from tests.support.gateway_network import Caller, Network, until
 
 
 @contextlib.asynccontextmanager
-async def viewer(api: Caller, **headers: str) -> AsyncIterator[aiohttp.ClientWebSocketResponse]:
-    async with aiohttp.ClientSession() as session, session.ws_connect(f"{api.url}/api/live", headers=headers) as socket:
+async def viewer(api: Caller, query: str = "", **headers: str) -> AsyncIterator[aiohttp.ClientWebSocketResponse]:
+    url = f"{api.url}/api/live{query}"
+    async with aiohttp.ClientSession() as session, session.ws_connect(url, headers=headers) as socket:
         yield socket
 
 
@@ -67,6 +68,54 @@ async def test_live_block_names_the_scheduled_proposer_and_the_sealers(network: 
         assert block["turn"] == validators[header.number % len(validators)]
         assert set(block["sealed"]) <= set(validators)
         assert len(block["sealed"]) >= 2
+
+
+@pytest.fixture
+def quick_samples(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(dashboard, "SAMPLE_INTERVAL_S", 0.01)
+    monkeypatch.setattr(live, "BEAT_S", 0.01)
+
+
+@pytest.mark.usefixtures("quick_samples")
+async def test_viewers_of_a_quiet_chain_get_empty_messages(network: Network) -> None:
+    async with network.gateway() as (_, api), viewer(api) as socket:
+        while message := await next_message(socket):
+            assert "dashboard" not in message
+        assert (await api.get("/api/live", dashboard="perhaps")).status_code == 422
+
+
+@pytest.mark.usefixtures("quick_samples")
+async def test_dashboard_tells_of_waiting_and_final_records_and_of_absent_validators(network: Network) -> None:
+    async with network.gateway() as (gateway, api), viewer(api, "?dashboard=true") as socket:
+
+        async def update_with(is_wanted: Callable[[dict[str, Any]], object]) -> dict[str, Any]:
+            """The next update that has such a sample."""
+            async with asyncio.timeout(20):
+                while True:
+                    update: dict[str, Any] = (await next_message(socket)).get("dashboard", {"samples": []})
+                    if any(map(is_wanted, update["samples"])):
+                        return update
+
+        names = [one.node.node_id for one in gateway.pool.validators]
+        await until(lambda: gateway.health.level() == 1, "all validators answer")
+        network.kill_all()
+        await api.vote("ann", wait=0)
+        update = await update_with(lambda sample: sample["away"] == names and sample["waiting"])
+        assert all(one["peers"] is None and one["heard_at"] for one in update["validators"])
+        network.revive_all()
+        await update_with(lambda sample: sample["final_per_s"] and sample["until_final_ms"])
+        update = await update_with(lambda sample: not (sample["away"] or sample["waiting"] or sample["final_per_s"]))
+        assert update["samples"][-1]["until_final_ms"] is None
+        assert [one["peers"] for one in update["validators"]] == [len(names) - 1] * len(names)
+
+
+async def test_dashboard_keeps_a_bounded_history_and_sends_each_sample_once(network: Network) -> None:
+    async with network.gateway() as (gateway, _api):
+        history = dashboard.Dashboard(gateway)
+        for _ in range(dashboard.SAMPLES_KEPT + 50):
+            history.take_sample()
+        for sent_count, expected in ((0, dashboard.SAMPLES_KEPT), (history.sample_count - 2, 2)):
+            assert len(orjson.loads(history.message(sent_count))["dashboard"]["samples"]) == expected
 
 
 async def test_live_feed_refuses_foreign_origins_except_the_public_address(network: Network) -> None:

@@ -80,7 +80,7 @@ async def test_callers_share_drawings_and_their_number_is_limited(
         await until(lambda: running.follower.head.header.number == 4 and running.health.level() == 1, "all are known")
         for response in await asyncio.gather(*(api.get("/api/traces/4") for _ in range(10))):
             assert response.json()["diagram"][0]["tag"] == "svg"
-            assert "no trace from validator-2:" in response.json()["says"][-1]
+            assert "no trace from validator-2." in response.json()["says"][-1]
         assert (await api.get("/api/traces/1")).json()["diagram"] == []
         assert calls.count("poa_getTrace") == 1
         codes = [(await api.get(f"/api/traces/{one}")).status_code for one in ("pending", 3, 0, 6, "x")]

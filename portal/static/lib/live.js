@@ -1,57 +1,120 @@
-// Follows the network by WebSocket while the page is visible.
+// Follows the network, by WebSocket or by polling, and says so when the page gets no news.
+
+import { Refusal } from './api.js'
+import { byId, h, moment } from './dom.js'
 
 const AGAIN_MS = 1000
-const AGAIN_MS_MAX = 15000
+const AGAIN_MS_MAX = 8000
+// The gateway sends a message each second, even if nothing has changed. So silence means that it is frozen or cut off.
+const SILENT_S = 10
+const SILENT_S_MAX = 40 // each new connection gets twice as long, since its first message is the largest
 const THROTTLE_MS = 4000 // minimum time between reloads, so that many open pages do not overload the gateway
 
 /** @typedef {import('./api.js').Got<'/api/transactions/hash'>['block']} LiveBlock */
+/** @typedef {import('responses').DashboardUpdate} DashboardUpdate */
+
+let heardAtMs = Date.now() // at first, the page itself is the latest news
+
+/** Say above the page's content that it is old, and take its colours away. */
+function showNoNews() {
+  if (document.getElementById('no-news')) return
+  const title = h('strong', {}, 'No news since ', moment(heardAtMs / 1000), '.')
+  const text = h('p', {}, 'The gateway sends no updates, so this page may be out of date. It tries again by itself.')
+  byId('main').prepend(h('div', { id: 'no-news', class: 'notice bad screen', role: 'alert', lang: 'en' }, title, text))
+}
+
+function noteNews() {
+  heardAtMs = Date.now()
+  document.getElementById('no-news')?.remove()
+}
 
 /**
- * Subscribe to live updates, with these handlers:
- * - `blocks` receives new final blocks. The first call gets the last 120.
- * - `network` receives the response of /api/network whenever it changes.
- * - `away` is called while the gateway is unreachable.
- * @param {{ blocks?: (news: LiveBlock[]) => void, network?: (network: import('./api.js').Network) => void, away?: () =>
- * void }} handlers
+ * Await one request of a page that polls. If it fails or is late, mark the page as out of date until one is answered.
+ * @template T @param {Promise<T>} request
+ * @param {() => void} [late] called if the request is late. It still goes on, since the link may only be slow
  */
-export function follow({ blocks, network, away }) {
+export async function polled(request, late) {
+  const timer = setTimeout(() => {
+    showNoNews()
+    late?.()
+  }, 1000 * SILENT_S)
+  try {
+    const response = await request
+    noteNews()
+    return response
+  } catch (error) {
+    if (error instanceof Refusal && error.isPassing) showNoNews()
+    else noteNews()
+    throw error
+  } finally {
+    clearTimeout(timer)
+  }
+}
+
+/**
+ * Subscribe to live updates for as long as the page is visible, with these handlers:
+ * - `blocks` receives new final blocks.
+ * - `network` receives the response of /api/network whenever it changes.
+ * - `dashboard` receives the gateway's new samples, and what it has last heard from each validator.
+ * - `away` is called when the news stop. The page has then been marked as out of date.
+ *
+ * Each new connection begins with the network's state, the last 120 blocks and the last five minutes of samples.
+ * @param {{ blocks?: (news: LiveBlock[]) => void, network?: (network: import('./api.js').Network) => void,
+ *   dashboard?: (update: DashboardUpdate) => void, away?: () => void }} handlers
+ */
+export function follow({ blocks, network, dashboard, away }) {
+  const url = `${location.origin.replace('http', 'ws')}/api/live${dashboard ? '?dashboard=true' : ''}`
   /** @type {WebSocket | null} */
   let socket = null
-  let pause = AGAIN_MS
-  let last = -1
+  let pauseMs = AGAIN_MS
+  let silentS = 0 // counted in ticks, so that a page that was busy does not blame the gateway
+  let patienceS = SILENT_S
 
-  function open() {
-    const mine = new WebSocket(`${location.protocol === 'https:' ? 'wss:' : 'ws:'}//${location.host}/api/live`)
-    socket = mine
-    mine.addEventListener('message', ({ data }) => {
-      pause = AGAIN_MS
-      /** @type {{ network?: import('./api.js').Network, blocks?: LiveBlock[] }} */
-      const message = JSON.parse(data)
-      if (message.network) network?.(message.network)
-      const news = (message.blocks ?? []).filter((one) => one.height > last)
-      if (!news.length) return
-      last = news[news.length - 1].height
-      blocks?.(news)
-    })
-    mine.addEventListener('close', () => {
-      if (socket !== mine) return
-      socket = null
-      away?.()
-      setTimeout(turn, pause)
-      pause = Math.min(2 * pause, AGAIN_MS_MAX)
-    })
+  /** @param {MessageEvent} event */
+  function onMessage({ data }) {
+    noteNews()
+    silentS = 0
+    patienceS = SILENT_S
+    pauseMs = AGAIN_MS
+    /** @type {import('responses').LiveMessage} */
+    const message = JSON.parse(data)
+    if (message.network) network?.(message.network)
+    if (message.blocks) blocks?.(message.blocks)
+    if (message.dashboard) dashboard?.(message.dashboard)
   }
 
-  function turn() {
-    if (document.hidden) {
-      const old = socket
-      socket = null
-      old?.close()
-    } else if (!socket) open()
+  function disconnect() {
+    socket?.removeEventListener('message', onMessage)
+    socket?.removeEventListener('close', onLost)
+    socket?.close()
+    socket = null
   }
 
-  document.addEventListener('visibilitychange', turn)
-  turn()
+  function onLost() {
+    disconnect()
+    showNoNews()
+    away?.()
+    setTimeout(connectIfVisible, pauseMs)
+    pauseMs = Math.min(2 * pauseMs, AGAIN_MS_MAX)
+  }
+
+  function connectIfVisible() {
+    if (document.hidden) return disconnect()
+    if (socket) return
+    silentS = 0
+    socket = new WebSocket(url)
+    socket.addEventListener('message', onMessage)
+    socket.addEventListener('close', onLost)
+  }
+
+  setInterval(() => {
+    silentS += 1
+    if (!socket || silentS < patienceS) return
+    patienceS = Math.min(2 * patienceS, SILENT_S_MAX)
+    onLost()
+  }, 1000)
+  document.addEventListener('visibilitychange', connectIfVisible)
+  connectIfVisible()
 }
 
 /** Throttles a function that loads something: it runs at once, and then at most every four seconds.

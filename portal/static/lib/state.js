@@ -125,11 +125,11 @@ export function showState(network, commands = false) {
   show('state', ...notice.childNodes).className = `notice ${tone}`
 }
 
-/** Say that the gateway does not answer. */
+/** Withdraw the verdict, since the gateway sends no news. */
 export function showUnreachable() {
   show(
     'state',
-    h('strong', {}, 'This gateway does not answer.'),
-    h('p', {}, 'This page goes on trying. What the gateway has confirmed is safe with the validators.'),
-  ).className = 'notice bad'
+    h('strong', {}, 'The network’s state is not known.'),
+    h('p', {}, 'What the gateway has confirmed is safe with the validators.'),
+  ).className = 'notice'
 }

@@ -4,6 +4,7 @@ import { Refusal, ask, useApiKey } from '../lib/api.js'
 import { treeOf } from '../lib/batch.js'
 import { byId, counted, h, link, moment, pairs, say, copyable, show, tell } from '../lib/dom.js'
 import { showLabels } from '../lib/labels.js'
+import { polled } from '../lib/live.js'
 import { addressLink } from '../lib/names.js'
 import { listsIn } from '../lib/products.js'
 
@@ -110,7 +111,7 @@ async function load() {
 async function watch() {
   clearTimeout(timer)
   try {
-    await load()
+    await polled(load())
   } catch (error) {
     anchor = null
     tell('warn', /** @type {Error} */ (error).message, link('/anchors', 'All anchors'))

@@ -63,4 +63,4 @@ onPress('older', () => {
   return load(cursor ?? '').catch(showError)
 })
 renew()
-follow({ network: renew, away: () => say('notice', 'This gateway does not answer. This page goes on trying.') })
+follow({ network: renew })

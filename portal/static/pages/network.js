@@ -1,13 +1,15 @@
-// The operators' page: problems, commands that solve them, and what each validator did in the last blocks.
+// The operators' page: problems, commands that solve them, the last five minutes, and what each validator did.
 
-import { byId, copyable, count, fact, h, link, moment, s, show } from '../lib/dom.js'
+import { byId, copyable, count, fact, h, moment, s, show } from '../lib/dom.js'
 import { follow } from '../lib/live.js'
 import { addressLink } from '../lib/names.js'
+import { plots, runsOf, WINDOW_S } from '../lib/plots.js'
 import { showUnreachable, showState } from '../lib/state.js'
 import { showTrace } from '../lib/trace.js'
 
 const CELL = 14 // the width of one block in a validator's row of recent blocks, in pixels
-const BLOCKS_MAX = 120
+const PLOT_WIDTH_MIN = 200 // pixels
+const BLOCKS_MAX = 120 // fewer than the 256 heights of which validators keep traces
 const STANDS_AFTER_MS = 2000 // if records have waited for so long without a block, the chain is stalled
 const LOOK_EVERY_MS = 1000
 let movedAt = 0 // when the last block came, or records began to wait
@@ -15,6 +17,11 @@ let movedAt = 0 // when the last block came, or records began to wait
 let blocks = []
 /** @type {import('../lib/api.js').Network | null} */
 let network = null
+/** @type {import('../lib/plots.js').Sample[]} */
+let samples = []
+/** @type {import('responses').LastProbe[]} */
+let probes = []
+let hasNews = false
 
 const WORDS = {
   proposed: 'proposed',
@@ -54,44 +61,94 @@ function strip(address, shown) {
 
 /** @param {import('../lib/api.js').Validator} one */
 function statusTag(one) {
-  if (one.status === 'unreachable')
-    return h('span', { class: 'tag bad' }, 'away', one.silent_since && [' since ', moment(one.silent_since)])
+  if (!hasNews) return h('span', { class: 'tag' }, 'not known')
+  if (one.status === 'unreachable') return h('span', { class: 'tag bad' }, 'away')
   if (one.status === 'unknown') return h('span', { class: 'tag' }, 'not asked by this gateway')
   if (one.why) return h('span', { class: 'tag warn' }, one.why)
   if (!one.decides) return h('span', { class: 'tag' }, 'observes')
   return h('span', { class: 'tag good' }, one.status === 'degraded' ? 'takes part, slowly' : 'takes part')
 }
 
+/** @param {import('../lib/api.js').Validator} one */
+const nameOf = (one) => h('strong', {}, one.address ? addressLink(one.address, one.name) : one.name)
+
+/** Replace an element's content, and keep the keyboard's focus on the link that had it.
+ * @param {string} id @param {HTMLElement[]} rows */
+function showRows(id, rows) {
+  const links = () => [...byId(id).querySelectorAll('a')]
+  const focused = links().findIndex((one) => one.matches(':focus'))
+  show(id, rows)
+  links()[focused]?.focus({ preventScroll: true })
+}
+
+/** @param {import('../lib/api.js').Validator} one */
+function probeRow(one) {
+  const probe = probes.find(({ name }) => name === one.name)
+  const figures = [probe?.height, probe?.peers].map((value) => (value == null ? '–' : count(value)))
+  const heard = probe?.heard_at ? moment(probe.heard_at) : '–'
+  const look = { class: one.status === 'unreachable' ? 'number bad' : 'number' }
+  const cells = [...figures, heard].map((value) => h('td', look, value))
+  return h('tr', {}, h('td', {}, nameOf(one), statusTag(one)), cells)
+}
+
+/** The latest block with a round change, if a validator still has its trace. A restart deletes a validator's traces,
+ * so one of them must have been seen without a break since that block. */
+function tracedRoundChange() {
+  const newest = blocks.at(-1)?.height ?? 0
+  const block = blocks.findLast((one) => one.round && one.height > newest - BLOCKS_MAX)
+  const watched = runsOf(samples).at(-1)
+  if (!hasNews || !block || !watched || block.time < watched[0].time) return null
+  const absent = new Set(watched.flatMap((sample) => (sample.time >= block.time ? sample.away : [])))
+  return probes.some(({ name }) => !absent.has(name)) ? block : null
+}
+
 function draw() {
   if (!network) return
-  const room = Math.max(Math.floor(byId('validators').clientWidth / CELL), 10)
-  const shown = blocks.slice(-Math.min(room, BLOCKS_MAX))
-  show(
-    'validators',
-    network.validators.map((one) =>
-      h(
-        'li',
-        {},
-        h('strong', {}, one.address ? addressLink(one.address, one.name) : one.name),
-        statusTag(one),
-        one.address && one.decides && strip(one.address, shown),
-      ),
-    ),
-  )
-  const last = blocks.at(-1)
-  const late = shown.filter((one) => one.round).length
+  showRows('probes', network.validators.map(probeRow))
+  const roundChanges = samples.reduce((sum, sample) => sum + sample.round_changes, 0)
   show(
     'facts',
-    fact('last final block', count(Math.max(network.height, last?.height ?? 0))),
+    fact('last final block', count(Math.max(network.height, blocks.at(-1)?.height ?? 0))),
     fact('validators needed', `${network.quorum} of ${network.deciding}`),
-    fact('records waiting', count(network.waiting)),
-    fact('turns missed above', count(late)),
+    fact('round changes in the last five minutes', count(roundChanges)),
   )
+  const room = Math.max(Math.floor(byId('validators').clientWidth / CELL), 10)
+  const shown = blocks.slice(-room)
+  showRows(
+    'validators',
+    network.validators.flatMap((one) =>
+      one.address && one.decides ? [h('li', {}, nameOf(one), strip(one.address, shown))] : [],
+    ),
+  )
+  const changed = tracedRoundChange()
+  byId('changed').hidden = !changed
+  if (changed) byId('diagram').setAttribute('href', `/blocks/${changed.height}`)
+}
+
+function drawPlots() {
+  if (!samples.length) return
+  const { figures, moves } = plots(samples, Math.max(byId('plots').clientWidth, PLOT_WIDTH_MIN))
+  show('plots', figures)
+  show('moves', moves).hidden = !moves.length
+}
+
+/** @param {import('../lib/live.js').DashboardUpdate} update */
+function onDashboard(update) {
+  // Earlier samples stay, so that the plots outlast a restart of the gateway.
+  const earlier = samples.filter((sample) => sample.time < update.samples[0].time)
+  const all = [...earlier, ...update.samples]
+  samples = all.filter((sample) => sample.time > all[all.length - 1].time - WINDOW_S)
+  probes = update.validators
+  draw()
+  drawPlots()
 }
 
 /** @param {import('../lib/api.js').Network} news */
 function onNetwork(news) {
-  if (!network) {
+  hasNews = true
+  if (network?.genesis_hash !== news.genesis_hash) {
+    blocks = []
+    samples = []
     show(
       'identity',
       h('dt', {}, 'Chain'),
@@ -112,7 +169,7 @@ function onNetwork(news) {
 }
 
 function isStalled() {
-  if (!network || ['lagging', 'undelivered', 'too_large'].includes(network.cause ?? '')) return false
+  if (!hasNews || !network || ['lagging', 'undelivered', 'too_large'].includes(network.cause ?? '')) return false
   return network.level === 3 || (network.waiting > 0 && performance.now() - movedAt > STANDS_AFTER_MS)
 }
 
@@ -126,12 +183,20 @@ async function watchStanding() {
 watchStanding()
 follow({
   network: onNetwork,
-  away: showUnreachable,
+  dashboard: onDashboard,
   blocks(news) {
-    blocks = [...blocks, ...news].slice(-BLOCKS_MAX)
-    const changed = news.filter((one) => one.round).at(-1)?.height
-    if (changed) show('changed', link(`/blocks/${changed}`, `See the round change of block ${changed}`))
+    blocks = [...blocks.filter((one) => one.height < news[0].height), ...news].slice(-BLOCKS_MAX)
+    draw()
+  },
+  away() {
+    hasNews = false
+    showUnreachable()
+    byId('slow').hidden = true
+    byId('standing').hidden = true
     draw()
   },
 })
-addEventListener('resize', draw)
+addEventListener('resize', () => {
+  draw()
+  drawPlots()
+})

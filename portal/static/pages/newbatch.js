@@ -4,6 +4,7 @@ import { Refusal, ask, pause, useApiKey } from '../lib/api.js'
 import { batchIdOf, treeOf } from '../lib/batch.js'
 import { byId, count, counted, h, link, moment, show, tell } from '../lib/dom.js'
 import { showLabels } from '../lib/labels.js'
+import { polled } from '../lib/live.js'
 import { addressLink } from '../lib/names.js'
 import { guessColumn, guessDelimiter, productsOf, rowsOf, textOf, westernTextOf } from '../lib/products.js'
 import { SAFE } from '../lib/tree.js'
@@ -115,7 +116,7 @@ async function anchored(batch, { root, products }) {
           body: { batch_id: batch, merkle_root: root, product_count: products.length, algorithm: SAFE },
         })
       isSent = true
-      const found = await ask(`/v1/anchor/${batch}`)
+      const found = await polled(ask(`/v1/anchor/${batch}`))
       if (found.merkle_root !== root || found.product_count !== products.length)
         throw new Refusal('', 409, 'anchor-exists', {})
       if (found.status === 'completed') return found

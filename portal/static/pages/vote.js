@@ -21,6 +21,7 @@ import {
   show,
   tell,
 } from '../lib/dom.js'
+import { polled } from '../lib/live.js'
 import { awaitsKey, paperOf, pathOf } from '../lib/paper.js'
 import { qr } from '../lib/qr.js'
 import { answerLines, questionBox } from '../lib/questions.js'
@@ -63,9 +64,10 @@ function startAnew() {
 /** Poll the election until voting has begun. Meanwhile, tell the voter why voting is not possible.
  * @param {boolean} hasCode */
 async function begun(hasCode) {
+  const tellNoAnswer = () => tell('warn', said('no_answer'), hasCode && said('cannot_tell'), said('keep_open'))
   for (;;) {
     try {
-      const paper = await paperOf(id),
+      const paper = await polled(paperOf(id), tellNoAnswer),
         { election } = paper,
         { title, texts } = paper.definition
       text = reader(texts)
@@ -86,7 +88,7 @@ async function begun(hasCode) {
         say('title', 'There is no such election')
         return tell('bad', 'This address leads nowhere.', 'Compare it with the one on your slip of paper.')
       }
-      tell('warn', said('no_answer'), hasCode && said('cannot_tell'), said('keep_open'))
+      tellNoAnswer()
     }
     await pause(AGAIN_MS)
   }
