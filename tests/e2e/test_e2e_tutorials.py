@@ -1,0 +1,49 @@
+"""The tutorials can be pasted in any order into one terminal, and print what they show."""
+
+import re
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.support.processes import Cluster, until
+from tests.support.tutorials import TUTORIALS, Step, Terminal, is_as_shown, steps_of
+
+WORDS_MAX = 900
+WITHIN_S = 60
+
+
+def follow(terminal: Terminal, step: Step) -> None:
+    """Paste a step. Like a reader, repeat a request while its record is not final, but never a command of ours."""
+    deadline_s = time.monotonic() + (0 if re.search(r"psephos [a-z]+ ", step.commands) else WITHIN_S)
+    while not is_as_shown(step.shown, printed := terminal.paste(step.commands)):
+        assert time.monotonic() < deadline_s, f"{step.commands}\nprinted:\n{printed}\nbut the page shows:\n{step.shown}"
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("order", [TUTORIALS, TUTORIALS[::-1]], ids=["forwards", "backwards"])
+def test_all_tutorials_run_on_one_network(cluster: Cluster, order: list[Path]) -> None:
+    cluster.up()
+    terminal = Terminal(cluster)
+    for tutorial in order:
+        until(lambda: cluster.http.get(f"{cluster.gateway_url}/ready").json()["level"] == 1, WITHIN_S, "level 1")
+        for step in steps_of(tutorial):
+            if "pip install" not in step.commands:
+                follow(terminal, step)
+
+
+@pytest.mark.parametrize("tutorial", TUTORIALS, ids=lambda path: path.stem)
+def test_a_tutorial_is_short_shows_each_output_and_ends_with_one_link(tutorial: Path) -> None:
+    text = tutorial.read_text()
+    assert len(text.split()) <= WORDS_MAX
+    assert text.count("```") == 4 * len(steps_of(tutorial)), "each block of commands is followed by its output"
+    assert re.fullmatch(r"\*\*Next:\*\* \[[^]]+\]\([^)]+\)", text.splitlines()[-1])
+    assert set(tutorial.parent.glob("*.md")) == set(TUTORIALS)
+
+
+def test_only_hashes_addresses_heights_and_times_may_differ() -> None:
+    shown = '"hash": "0x70fd3e6b…", "block_number": 12, "count": 2, after 3.0 s\n…\nconfirmed\n'
+    printed = f'"hash": "0x{"ab" * 32}", "block_number": 7, "count": 2, after 11.5 s\nmore\nconfirmed\n'
+    assert is_as_shown(shown, printed)
+    assert not is_as_shown(shown, printed.replace('"count": 2', '"count": 3'))
+    assert not is_as_shown(shown, printed.replace("confirmed", "pending"))
