@@ -1,7 +1,7 @@
 """Takes the screenshots in docs/pictures. Needs a running local network in --data-dir (`make up`).
 
 The script holds a club's meeting, casts ballots and anchors a batch of products.
-It also kills validator-2 to show an outage, and restarts it.
+It also kills validator-2 to show an outage, restarts it, and plays the plan `dead-proposer`.
 Like `make test-pages`, it needs chromium.
 """
 
@@ -204,6 +204,14 @@ def hold_ranking(browser: Browser, client: httpx.Client, url: str) -> None:
         save_screenshot(page, "ranked-result")
 
 
+def play_plan(browser: Browser, data_dir: Path) -> None:
+    """Take the README's picture of a report of `psephos chaos`."""
+    command = [sys.executable, "-m", "psephos", "chaos", "--plan", "dead-proposer", "--data-dir", str(data_dir)]
+    subprocess.run(command, check=True)  # nosec B603 # no shell
+    with open_page(browser, (data_dir / "chaos" / "report.html").resolve().as_uri(), WIDE) as page:
+        save_screenshot(page, "chaos-report")
+
+
 def main() -> None:
     """Take all pictures."""
     parser = argparse.ArgumentParser(description=__doc__)
@@ -253,6 +261,7 @@ def main() -> None:
             finally:
                 table.set_link_faults(network, [])
                 psephos("start")
+        play_plan(browser, data_dir)
 
 
 if __name__ == "__main__":
