@@ -14,6 +14,7 @@ from gateway.elections.endings import Awaited
 from gateway.elections.registry import Elections
 from gateway.messages.timestamps import format_time
 from serving.monitoring.conditions import Code, Condition
+from serving.text.plural import counted
 
 NAMED_MAX = 16  # of gateways or elections, only the most urgent are named: organisers can create any number of both
 
@@ -85,8 +86,9 @@ def describe_pending(records_count: int, ballots: Mapping[int, int], elections: 
             when = f"{format_time(deadline)}, which is {known.stored.delivery_grace_s} s after its end"
         else:
             when = f"{known.stored.delivery_grace_s} s after it is closed"
-        parts.append((deadline, f"The deadline for {count} ballots of election {id_} is {when}."))
-    sentences = [f"stopping with {records_count} pending records: start this gateway again with its journal."]
+        parts.append((deadline, f"The deadline for {counted(count, 'ballot')} of election {id_} is {when}."))
+    pending = counted(records_count, "pending record")
+    sentences = [f"stopping with {pending}: start this gateway again with its journal."]
     sentences += [sentence for _, sentence in heapq.nsmallest(NAMED_MAX, parts)]
     if len(parts) > NAMED_MAX:
         sentences.append("`psephos journal verify` lists the other elections.")

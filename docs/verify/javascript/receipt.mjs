@@ -161,7 +161,7 @@ async function checkLog({ log, state }, block, say) {
   const base = anchors ? 0n : structAt(log.election, 1)
   const [size, root] = await readSlots(state, block, anchors ? ANCHORS : ELECTIONS, [base, base + 1n])
   must(size === BigInt(log.size) && root === BigInt(log.root), "the log's size or root is not proven")
-  say(`the log of ${anchors ? 'anchors' : `election ${log.election}`} has ${log.size} entries, root ${log.root}`)
+  say(`the log of ${anchors ? 'anchors' : `election ${log.election}`} has size ${log.size}, root ${log.root}`)
 }
 
 // Compute the root from a leaf's inclusion proof (RFC 9162, 2.1.3.2). `join` hashes two nodes into their parent.
@@ -294,7 +294,7 @@ function checkProduct({ algorithm, leaf, leaf_hash, index, tree_size: size, proo
   must(!repeats || (index < size && proof.length === levels), 'the proof has the wrong length')
   const found = climb(index, repeats ? 2 ** levels : size, `0x${leaf_hash}`, proof.map((part) => `0x${part}`), join)
   must(found === `0x${root}`, 'the proof does not lead to the root of the batch')
-  say(`the product is leaf ${index} of a batch of ${size} leaves, ${algorithm}${algorithm === 'rfc6962-sha256' ? '' : ' (unsafe)'}`)
+  say(`the product is leaf ${index} of a batch of ${size}, ${algorithm}${algorithm === 'rfc6962-sha256' ? '' : ' (unsafe)'}`)
 }
 
 async function check(document, trusted, say) {

@@ -281,7 +281,7 @@ def check_product(proof: dict[str, Any], say: Say) -> None:
         size = 1 << levels
     must(climb(index, size, leaf_hash, proof["proof"], join) == raw(proof["root"]), "the proof leads to another root")
     unsafe = "" if name == SAFE else " (unsafe)"
-    say(f"the product is leaf {index} of a batch of {proof['tree_size']} leaves, {name}{unsafe}")
+    say(f"the product is leaf {index} of a batch of {proof['tree_size']}, {name}{unsafe}")
 
 
 def leaf(receipt: dict[str, Any]) -> bytes:
@@ -400,7 +400,7 @@ def check_receipt(receipt: dict[str, Any], genesis: bytes, checkpoint: str | Non
     check_log(receipt, block)
     log = receipt["log"]
     subject = f"election {log['election']}" if "election" in log else "anchors"
-    say(f"the log of {subject} has {log['size']} entries, root {log['root']}")
+    say(f"the log of {subject} has size {log['size']}, root {log['root']}")
     if receipt["format"] == "psephos-log-head":
         return
     root = climb(log["index"], log["size"], raw(log["leafHash"]), log["inclusionProof"], TREES[SAFE][1])

@@ -59,11 +59,11 @@ function stateOf(network) {
   }
   if (network.cause === 'no_quorum') {
     const present = deciding.filter((one) => one.status !== 'unreachable' && one.status !== 'unknown').length
-    const here = `${present} of ${network.deciding} validators ${isOrAre(present)} here`
+    const here = `${present} of ${counted(network.deciding, 'validator')} ${isOrAre(present)} here`
     return {
       tone: 'bad',
       away: silent,
-      title: `The network waits. ${here}, and ${network.quorum} are needed.`,
+      title: `The network waits. ${here}, and ${network.quorum} ${isOrAre(network.quorum)} needed.`,
       text: `Nothing is lost. ${kept} counted as soon as there are enough again.`,
     }
   }
@@ -87,7 +87,7 @@ function stateOf(network) {
   return {
     tone: 'good',
     away,
-    title: `All ${network.deciding} validators take part.`,
+    title: network.deciding === 1 ? 'The only validator takes part.' : `All ${network.deciding} validators take part.`,
     text: network.delays.length
       ? 'A link or a disk is slow, so records may take longer.'
       : 'Records are final within a second.',
