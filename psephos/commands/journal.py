@@ -22,6 +22,7 @@ from psephos.helpers.holdings import Holdings, read_holdings
 from psephos.helpers.output import Document, add_json, result
 from psephos.helpers.rewinding import elections_of
 from serving.settings import ConfigError, load_genesis, load_settings
+from serving.text.plural import counted
 from serving.text.shell import shell_word
 
 EXAMPLES = (
@@ -168,7 +169,8 @@ def _check(options: argparse.Namespace, document: Document) -> None:
 
 
 def _show_journal(report: JournalCheck) -> Document:
-    print(f"✓ {report.folder}: {report.segments} segments, {report.frames} frames, {report.waiting} records wait")
+    waiting = counted(report.waiting, "record waits", "records wait")
+    print(f"✓ {report.folder}: {counted(report.segments, 'segment')}, {counted(report.frames, 'frame')}, {waiting}")
     for kind, count in sorted(report.records.items()):
         print(f"    {count:>9} {kind}")
     ballots = Counter(
@@ -178,7 +180,10 @@ def _show_journal(report: JournalCheck) -> Document:
     )
     by_election = []
     for (election, refusal), count in sorted(ballots.items()):
-        print(f"    election {election}: {count} ballots {f'were rejected ({refusal})' if refusal else 'wait'}")
+        if refusal:
+            print(f"    election {election}: {counted(count, 'ballot was', 'ballots were')} rejected ({refusal})")
+        else:
+            print(f"    election {election}: {counted(count, 'ballot waits', 'ballots wait')}")
         by_election.append({"election_id": str(election), "count": count, "refusal": refusal or None})
     for name in report.torn:
         print(f"    {name} ends in bytes that are no intact frame, and are ignored: a torn write, or damage")
