@@ -137,7 +137,8 @@ def test_no_sheet_or_command_gives_a_verdict_that_sealed_ballots_could_change(
     saved = downloaded(sheet, "Save the result (CSV)", "button").read_text()
     told = in_process(network, "election", "results", str(one.id))
     verified = in_process(None, "election", "verify", str(downloaded(sheet, "Download the record", "link")))
-    for text in (sheet.locator("#sheet").inner_text(), saved, told, verified):
+    shown = sheet.locator("#sheet").inner_text().replace("The option with the most votes wins.", "")  # only the rule
+    for text in (shown, saved, told, verified):
         assert reason in text
         assert not re.search(r"(?i)\b(elected|winner|wins|passed|failed)\b", text), text
 
