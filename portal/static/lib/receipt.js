@@ -172,7 +172,8 @@ function beleniosElection(definition, key) {
   }
 }
 
-/** Restore Belenios' JSON of a packed secret ballot (docs/reference/protocol.md). The validators have checked its proofs.
+/** Restore Belenios' JSON of a packed secret ballot (docs/reference/protocol.md).
+ * The validators have checked its proofs.
  * @param {any} definition @param {string} key @param {string} packed */
 function beleniosText(definition, key, packed) {
   const election = beleniosElection(definition, key),
@@ -383,5 +384,6 @@ export function* steps(document, genesisHash, recoveries) {
   must(same(leafHash(leafOf(document)), bytesOf(log.leafHash)), 'the record is not the one in the list')
   if (log.of === 'ballots') yield* ballotSteps(document, block)
   else
-    yield `It anchors a batch of ${counted(Number(document.record.leafCount), 'product')} with the root ${document.record.merkleRoot}.`
+    yield `It anchors a batch of ${counted(Number(document.record.leafCount), 'product')} ` +
+      `with the root ${document.record.merkleRoot}.`
 }

@@ -9,7 +9,8 @@ import { leafHash, node } from './tree.js'
 /** @typedef {{ voter: string, castAt: number, kind: number, marks: Uint8Array }} Cast - A ballot in the log.
  *   `voter` is written as a credential. `marks` begins with the ballot's marks, if it is open. */
 
-const [VOTER_AT, CAST_AT, KIND_AT, CONTENT_AT] = [74, 138, 144, 149] // offsets in a leaf (docs/reference/receipt-format.md)
+// Offsets in a leaf (docs/reference/receipt-format.md).
+const [VOTER_AT, CAST_AT, KIND_AT, CONTENT_AT] = [74, 138, 144, 149]
 const [OPEN, SEALED, SIGNED] = [0, 1, 3]
 const SIGNED_MARKS_AT = 64
 const MARKS_MAX = 256

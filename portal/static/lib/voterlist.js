@@ -57,7 +57,8 @@ function* typedLines(text, skipped) {
   }
 }
 
-/** The voters of a file or a paste (docs/guides/voter-list.md), and what may be a mistake. Throws an Error that names the line.
+/** The voters of a file or a paste (docs/guides/voter-list.md), and what may be a mistake.
+ * Throws an Error that names the line.
  * @param {string} text @returns {{ voters: Voter[], warnings: string[] }} */
 export function readVoters(text) {
   const [head] = csvLines(text),
