@@ -294,7 +294,7 @@ class SearchResult(Response):
 
 
 class Sample(Response):
-    """What a gateway has measured of its own records since the previous sample, which is usually a second old."""
+    """The figures of a gateway's own records since the previous sample, which is usually a second old."""
 
     time: Annotated[float, Field(description="seconds since 1970", examples=[1_796_000_000.5])]
     final_per_s: Annotated[float, Field(description="records that became final, per second", examples=[40.0])]
@@ -315,7 +315,7 @@ class Sample(Response):
 
 
 class LastProbe(Response):
-    """What a validator last told this gateway. Nothing proves it."""
+    """A validator's last response to a probe of this gateway. Nothing proves it."""
 
     name: Annotated[str, Field(examples=["validator-1"])]
     height: Annotated[int | None, Field(description="null if it has never answered", examples=[1207])]

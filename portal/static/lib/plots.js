@@ -15,6 +15,7 @@ const LEFT = 48 // room for the scale
 const RIGHT = 4
 const LANE = 20
 const SPAN_WIDTH_MIN = 3
+const SCALE_MIN = 5 // so that one waiting record does not look like a peak
 const MOVES_LISTED = 6
 
 const duration = (/** @type {number} */ ms) => (ms < 1000 ? `${count(ms)} ms` : `${count(Math.round(ms / 100) / 10)} s`)
@@ -83,7 +84,7 @@ function backdrop(axis, samples, moves) {
 function figure(axis, samples, moves, { title, read, format }) {
   const values = samples.map(read).filter((value) => value !== null)
   const highest = Math.max(0, ...values)
-  const top = roundUp(highest)
+  const top = roundUp(Math.max(highest, SCALE_MIN))
   const y = (/** @type {number} */ value) => HEIGHT - TOP - (value / top) * (HEIGHT - 2 * TOP)
   const point = (/** @type {Sample} */ sample) => `${axis.x(sample.time)} ${y(read(sample) ?? 0).toFixed(1)}`
   // "h0" makes a dot of a run that has only one sample.
