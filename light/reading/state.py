@@ -263,6 +263,8 @@ class VerifiedState:
     def _load(self, content: bytes) -> None:
         """Take over the content of a file. Raises ValueError, LookupError or TypeError, and then changes nothing."""
         lines, bad_count = _read_lines(content)
+        if bad_count:  # a line may have held the end of an election, which would then never be reported
+            lines.pop("watch", None)
         if _value(lines["network"]) != self._domain.genesis_hash.hex():
             raise ValueError("it belongs to another network")
         header, entries, rules = _value(lines["head"])
@@ -291,7 +293,6 @@ class VerifiedState:
         self._file_bytes = len(content)
         if bad_count:
             log.warning("%s has %d torn or damaged lines; what they said will be read again", self._path, bad_count)
-            self.watch = None  # a line may have held the end of an election, which would then never be reported
             self._file_bytes = 0  # so that the next save replaces the file
 
 

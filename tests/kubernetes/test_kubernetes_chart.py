@@ -252,6 +252,13 @@ def test_gateways_are_rewound_only_on_request_and_on_their_own_volume(network: P
         assert rewind[field] == gateway[field]
 
 
+@pytest.mark.slow
+def test_a_journal_is_repaired_on_request_and_before_a_rewind(network: Path) -> None:
+    pod = pod_of(render(network, "gateway.repair=true", "gateway.rewind=true")["StatefulSet", "gateway"])["spec"]
+    repair, rewind = pod["initContainers"]
+    assert repair == rewind | {"name": "repair", "args": ["journal", "repair", rewind["args"][1]]}
+
+
 def test_a_recovery_point_restarts_every_pod(network: Path, tmp_path: Path) -> None:
     recovered = shutil.copytree(network, tmp_path / "network")
     assert main(["recovery", str(recovered / "genesis.json"), "--height=1", "--timestamp=1", "--yes"]) == 0

@@ -13,7 +13,7 @@ from chain.genesis import Genesis, domain_of
 from light.checking.validator_sets import ValidatorSets
 from light.reading import state as state_module
 from light.reading.definitions import ProvenTally
-from light.reading.state import VerifiedState, load_state
+from light.reading.state import VerifiedState, Watch, load_state
 
 GENESIS = Genesis(
     chain_id=7770, timestamp=1_700_000_000, validators=(b"\x01" * 20,), gateways=(b"\x02" * 20,), alloc={}
@@ -111,6 +111,20 @@ async def test_only_changes_are_written_and_the_file_stays_bounded(
         assert path.stat().st_size < 2.1 * len(whole)
     assert state_in(tmp_path).tallies == state.tallies
     assert (len(state.tallies), state.tallies[7], state.tallies[9]) == (39, tally(119, 3), tally(1, 1))
+
+
+async def test_after_a_damaged_line_the_ends_of_all_elections_are_read_again(tmp_path: Path) -> None:
+    state, path = state_in(tmp_path), tmp_path / "verified.json"
+    state.ends[7] = 1234
+    state.watch = Watch(0, 0, 1)
+    await state.save()
+    assert state_in(tmp_path).watch == state.watch
+    path.write_bytes(path.read_bytes().replace(b'"end 7",1234', b'"end 7",1235'))
+    again = state_in(tmp_path)
+    assert (again.watch, 7 in again.ends) == (None, False)
+    again.watch = state.watch
+    await again.save()
+    assert state_in(tmp_path).watch == state.watch, "only once"
 
 
 async def test_a_write_that_was_cut_short_loses_nothing_that_came_before_or_after(tmp_path: Path) -> None:

@@ -7,6 +7,7 @@ import pytest
 
 from chain.contracts.elections import storage
 from gateway.elections import endings
+from gateway.elections.upkeep import Upkeep
 from gateway.service import Gateway
 from light.checking.records import CallRecord
 from tests.support.gateway_meetings import MEETING, answer, change, create, final_results, results
@@ -58,12 +59,12 @@ async def test_gateway_reports_for_an_election_that_it_was_never_asked_about(net
 async def test_promise_outlives_a_crash_an_outage_and_a_wrong_clock(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def nothing(_: Gateway) -> None:
+    async def nothing(_: Upkeep) -> None:
         """As in a crash, the state is saved neither periodically nor at the end."""
 
     async with network.gateway() as (_, api):
         await create(api, registrars=BOTH)
-    monkeypatch.setattr(Gateway, "_save", nothing)
+    monkeypatch.setattr(Upkeep, "save", nothing)
     async with network.gateway() as (gateway, api):
         await change(api, "close")
         await until(lambda: has_delivered(network, gateway), "it has said so")

@@ -476,7 +476,11 @@ async def _ask_gateway(stage: Stage, site: Site) -> None:
     for attempt in stage.history.attempts:
         if attempt.gateway == site.name and attempt.is_accepted:
             ids = {"election_id": attempt.vote.election.id, "record_id": attempt.response["record_id"]}
-            attempt.last_status = await _get(site, "/api/votes/transaction-status", **ids)
+            response = await site.api.get("/api/votes/transaction-status", **ids)
+            # Once a random key is erased, that is what a gateway says of a vote that it cannot find.
+            is_unknown = response.status_code == 409 and response.json()["code"] == "key-mismatch"
+            assert response.status_code == 200 or is_unknown, response.text
+            attempt.last_status = {"status": "unknown"} if is_unknown else response.json()
     for election in stage.history.elections:
         results = await _get(site, "/api/votes/results", election_id=election.id)
         say(site.name, "ends", election, brief(results))
