@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from gateway.outbox.disk import Disk as JournalDisk
+from gateway.outbox.disk import lock_folder
 from gateway.outbox.segments import Segments
 from tests.power.disk import Disk
 from tests.support.mailbox import mailbox
@@ -65,6 +66,8 @@ def test_commands_that_need_no_network(run: Run) -> None:
 
 
 def test_commands_on_a_journal(run: Run) -> None:
+    for name in ("journal", "spool"):
+        lock_folder(Path("gateway", name)).release()
     segments = Segments(Path("gateway/journal"), DOMAIN, disk=JournalDisk()).load()
     segments.write([ballot_event(make_ballot(1, content=b"intact"), 1)], accepted=1, settled=())
     segments.seal()
