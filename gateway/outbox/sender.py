@@ -499,8 +499,8 @@ class Sender:
                 due = await self._still_needed(validator, due)
                 calls = [("eth_sendRawTransaction", (sent.text,)) for sent in due]
                 responses = await self._pool.batch(validator, calls)
-            except RequestTooLarge:
-                self._note_too_large(validator, due)
+            except RequestTooLarge as failure:
+                self._note_too_large(validator, due, failure)
                 await asyncio.sleep(BUSY_PAUSE_S)
                 continue
             except Exception as failure:
@@ -515,7 +515,7 @@ class Sender:
             if len(due) > 1:
                 await asyncio.sleep(LINGER_S if len(self._in_flight) < BUSY_COUNT else LINGER_BUSY_S)
 
-    def _note_too_large(self, validator: Validator, due: Sequence[_Sent]) -> None:
+    def _note_too_large(self, validator: Validator, due: Sequence[_Sent], failure: RequestTooLarge) -> None:
         """Halve the requests to a validator that has refused one for its size, as a proxy before it may.
 
         A transaction that is too large even alone is sent again after its back-off, since an operator can raise the
@@ -523,7 +523,6 @@ class Sender:
         """
         queue = self._queues[validator]
         now = asyncio.get_running_loop().time()
-        size = sum(len(sent.transaction.raw) for sent in due)
         waiting = [sent for sent in due if self._in_flight.get(sent.transaction.nonce) is sent]
         if len(due) == 1:
             outlook = "It had one transaction, which waits: raise the limit, or lower `batch.bytes_max` and restart"
@@ -533,11 +532,10 @@ class Sender:
         else:
             outlook = "Smaller requests follow"
             is_news = not queue.is_limited(now)
-            queue.limit_size(size // 2, now)
+            queue.limit_size(sum(len(sent.transaction.raw) for sent in due) // 2, now)
             queue.put_back(waiting)
         if is_news:
-            name = validator.node.node_id
-            log.warning("%s, or a proxy before it, refuses %d bytes as too large (413). %s", name, 2 * size, outlook)
+            log.warning("%s, or a proxy before it, %s. %s", validator.node.node_id, failure, outlook)
 
     async def _still_needed(self, validator: Validator, due: list[_Sent]) -> list[_Sent]:
         """Leave out large repeats of what the validator has, in its mempool or in a block. Raises RpcFailure."""

@@ -230,7 +230,7 @@ class RpcClient:
             self._invalidate_connections(url)
             raise RpcFailure(_without_address(describe(error), url)) from None
         if status == 413 and len(body) >= UPLOAD_BYTES_MIN:  # a server that refuses even a small call is out of order
-            raise RequestTooLarge(f"refused a request of {len(body)} bytes as too large", status)
+            raise RequestTooLarge(f"refused a request of {len(body)} bytes as too large (status 413)", status)
         if status != 200:
             raise RpcFailure(f"returned status {status}", status)
         if len(content) > self._response_bytes_max // 4 and not _is_plain(content):

@@ -44,7 +44,7 @@ async def test_requests_shrink_until_they_fit_and_grow_again(tmp_path: Path, cap
         await pile_up(site, "early")
         await site.catch_up()
         assert network.node.chain.ballots_count == 101
-        assert "or a proxy before it, refuses" in caplog.text
+        assert "or a proxy before it, refused a request of" in caplog.text
         assert "returned status 413" not in caplog.text, "no validator was taken for unhealthy"
 
         for proxy in site.proxies:
