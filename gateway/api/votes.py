@@ -206,7 +206,9 @@ async def batch(request: web.Request) -> Json[responses.VoteBatch]:
     for result in results:
         summary[result["status"]] += 1
     if summary["not_taken"] == len(results):
-        raise Problem(503, results[0]["code"], results[0]["reason"], level=gateway.health.level())
+        # `not-durable` comes first, since the other codes would tell the caller that no vote can have been kept.
+        shown = next((result for result in results if result["code"] == "not-durable"), results[0])
+        raise Problem(503, shown["code"], shown["reason"], level=gateway.health.level())
     return respond({"results": results, "summary": summary, **gateway.health.level_fields()})
 
 

@@ -135,3 +135,16 @@ async def test_internal_error_details_appear_only_in_the_log(
         assert "TypeError" in caplog.text
         for word in ("TypeError", "Traceback", ".py", "NoneType"):
             assert word not in response.text
+
+
+@pytest.mark.slow
+async def test_a_batch_of_which_no_vote_is_taken_says_that_one_may_have_been_kept(network: Network) -> None:
+    disk = HeldDisk()
+    async with network.gateway(disk=disk, rates={"voter_per_minute": 0.01, "voter_burst": 1}) as (_, api):
+        assert (await api.vote("ann", wait=20)).status_code == 200
+        disk.released.set()
+        disk.holds = True
+        votes = [{"voter_id": voter, "election_id": 1, "choice": 0} for voter in ("ann", "bob")]
+        response = await api.post("/api/votes/batch", {"votes": votes})
+        disk.holds = False
+        assert (response.status_code, response.json()["code"]) == (503, "not-durable")
