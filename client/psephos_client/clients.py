@@ -348,9 +348,10 @@ class Client(_Base):
         wait = _Wait(step, self._clock)
         turn = threading.Event()
         try:
-            connections.enter(step.gateway, turn)
+            connections.enter(step.gateway, turn, is_long_poll=step.request.is_long_poll)
             if not turn.is_set():
-                turn.wait(wait.limit_s)
+                if not connections.serves_this_thread(step.gateway):  # else the call pauses, and tries again
+                    turn.wait(wait.limit_s)
                 if unsent := wait.end(has_slot=turn.is_set()):
                     return unsent
             return wait.excuse(self._exchange(connections, step))
@@ -483,7 +484,7 @@ class AsyncClient(_Base):
         wait = _Wait(step, self._clock)
         turn = asyncio.Event()
         try:
-            connections.enter(step.gateway, turn)
+            connections.enter(step.gateway, turn, is_long_poll=step.request.is_long_poll)
             if not turn.is_set():
                 await _within(wait.limit_s, turn.wait())
                 if unsent := wait.end(has_slot=turn.is_set()):

@@ -28,9 +28,18 @@ class _OfGateway(Generic[Connection]):
     """The attempts and the idle connections of one gateway."""
 
     def __init__(self) -> None:
-        self.waiting = OrderedDict[Turn, None]()
-        self.active = set[Turn]()
+        # These three have the id of each attempt's thread.
+        self.waiting = OrderedDict[Turn, int]()
+        self.waiting_polls = OrderedDict[Turn, int]()
+        self.active: dict[Turn, int] = {}
+        self.active_polls = set[Turn]()  # a subset of `active`
         self.idle = deque[tuple[float, Connection]]()  # each with the time at which it expires, oldest first
+
+    def forget(self, turn: Turn) -> None:
+        self.waiting.pop(turn, None)
+        self.waiting_polls.pop(turn, None)
+        self.active.pop(turn, None)
+        self.active_polls.discard(turn)
 
 
 class Connections(Generic[Connection]):
@@ -38,6 +47,9 @@ class Connections(Generic[Connection]):
 
     Each gateway has an equal share of the slots, so one that hangs cannot take those of the others. Attempts get slots
     in the order of their arrival. With a `threading.Semaphore`, a busy thread could keep the waiting ones out for ever.
+
+    Long polls have a queue of their own, and get at most half of the slots. Otherwise many calls that wait for a result
+    would hold up all votes, and also the call that closes their election.
     """
 
     def __init__(self, gateways: Sequence[Gateway], clock: Callable[[], float]) -> None:
@@ -46,17 +58,26 @@ class Connections(Generic[Connection]):
         self._clock = clock
         self._lock = threading.RLock()  # a signal's handler may close the client while its thread holds this
 
-    def enter(self, gateway: Gateway, turn: Turn) -> None:
+    def enter(self, gateway: Gateway, turn: Turn, *, is_long_poll: bool = False) -> None:
         """Ask for a slot. `turn` is set at once if one is free, and otherwise later."""
         with self._lock:
-            self._of[gateway].waiting[turn] = None
-            self._admit(self._of[gateway])
+            own = self._of[gateway]
+            queue = own.waiting_polls if is_long_poll else own.waiting
+            queue[turn] = threading.get_ident()
+            self._admit(own)
+
+    def serves_this_thread(self, gateway: Gateway) -> bool:
+        """Whether an attempt of the calling thread has a slot.
+
+        Greenlets have the same thread if gevent has not patched `threading`. Then one that waits would stop the others.
+        """
+        with self._lock:
+            return threading.get_ident() in self._of[gateway].active.values()
 
     def leave(self, gateway: Gateway, turn: Turn) -> list[Connection]:
         """Free the slot, or stop waiting for one. Returns the connections to close: expired and surplus ones."""
         with self._lock:
-            self._of[gateway].waiting.pop(turn, None)
-            self._of[gateway].active.discard(turn)
+            self._of[gateway].forget(turn)
             self._admit(self._of[gateway])
             now_s = self._clock()
             needless = []
@@ -67,9 +88,15 @@ class Connections(Generic[Connection]):
             return needless
 
     def _admit(self, own: _OfGateway[Connection]) -> None:
-        while own.waiting and len(own.active) < self._slots:
-            turn, _ = own.waiting.popitem(last=False)
-            own.active.add(turn)
+        while len(own.active) < self._slots:
+            if own.waiting_polls and len(own.active_polls) < self._slots / 2:
+                turn, thread = own.waiting_polls.popitem(last=False)
+                own.active_polls.add(turn)
+            elif own.waiting:
+                turn, thread = own.waiting.popitem(last=False)
+            else:
+                return
+            own.active[turn] = thread
             turn.set()
 
     def borrow(self, gateway: Gateway) -> Connection | None:

@@ -77,8 +77,13 @@ def vote_ids(election_id: object, transaction_id: object) -> dict[str, str]:
 
 
 def may_have_kept(error: GatewayResponse) -> bool:
-    """Whether a gateway may have the record despite this error. A proxy may have forwarded it, whatever it says."""
-    return error.is_foreign or (error.status >= 500 and error.document["code"] not in _KEPT_NOTHING)
+    """Whether a gateway may have the record despite this error. A proxy may have forwarded it, whatever it says.
+
+    If a gateway of release 1.4.0 takes no vote of a batch, it names only the first vote's code. Another vote's code may
+    have been `not-durable` if the level shows a failing disk.
+    """
+    is_sure = error.document["code"] in _KEPT_NOTHING and error.document.get("level") not in (4, 5)
+    return error.is_foreign or (error.status >= 500 and not is_sure)
 
 
 @dataclass(eq=False, repr=False)

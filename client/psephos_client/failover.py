@@ -78,12 +78,11 @@ def _send_batch(
     """Make one attempt, and let `sizes` learn from its time."""
     wait_s = POLL_WAIT_S if all(vote.acknowledged_by is gateway for vote in batch) else GATEWAY_WAIT_S
     request = batch_request([vote.request.body for vote in batch], wait_s, sizes.expected_s(batch))
-    began_s = call.pool.clock()
     result = yield from call.attempt(gateway, request, next((vote.setback for vote in batch if vote.setback), None))
     if isinstance(result, GatewayResponse) and result.status < 300:
         outcomes = zip(batch, result.document["results"], strict=True)
         taken = [vote for vote, outcome in outcomes if outcome["status"] not in ("rejected", "not_taken")]
-        sizes.note_response(taken, call.pool.clock() - began_s)
+        sizes.note_response(taken, result.took_s)
     elif result.was_sent if isinstance(result, NoResponse) else result.is_foreign:  # a proxy may time out, too
         sizes.note_no_response(batch)
     return result

@@ -137,6 +137,11 @@ class Request(NamedTuple):
     work_s: float = 0.0
     takes_file: bool = False
 
+    @property
+    def is_long_poll(self) -> bool:
+        """Whether it asks the gateway for more than the usual wait, and so may hold a connection for long."""
+        return self.wait_s > GATEWAY_WAIT_S
+
 
 class Setback(NamedTuple):
     """Why an attempt has not ended its call. This is logged, so `what` never quotes a request or a problem's detail."""
@@ -198,6 +203,7 @@ class GatewayResponse(NamedTuple):
     status: int
     document: dict[str, Any]
     retry_after_s: float = 0.0
+    took_s: float = 0.0  # without the wait for a free connection
 
     @property
     def is_foreign(self) -> bool:
@@ -294,7 +300,7 @@ class Call:
             gateway.ability = Ability.CANNOT_DELIVER if result.status == 503 else Ability.DELIVERS
         elif gateway.failures == failures:  # attempts that fail together count once
             gateway.note_failure(now_s, took_s)
-        return response
+        return response._replace(took_s=took_s) if isinstance(response, GatewayResponse) else response
 
     def check_ability(self, gateway: Gateway) -> Steps[None]:
         """Ask a gateway for its level, unless it has told that lately."""

@@ -71,18 +71,20 @@ def _send(call: Call, gateway: Gateway, pace: Pace, votes: Sequence[bytes]) -> S
     """Make one attempt with the votes of a group, and return a result for each."""
     if len(votes) == 1:
         return [SendAlone(may_be_kept=False)]
-    began_s = call.pool.clock()
     result = yield from call.attempt(gateway, batch_request(votes, GATEWAY_WAIT_S, pace.expected_s(len(votes))))
     if isinstance(result, NoResponse):
         if result.was_sent:
             pace.note_no_response(len(votes))
+        return [result] * len(votes)
+    if result.is_foreign and result.status >= 500:  # a proxy has got no response
+        pace.note_no_response(len(votes))
         return [result] * len(votes)
     if result.status >= 300:
         # A busy server must not get more requests. Any other error may be due to one vote, or to the route.
         own = result if result.retry_after_s else SendAlone(may_have_kept(result))
         return [own] * len(votes)
     results: list[SharedResult] = [_as_if_alone(outcome, result.document) for outcome in result.document["results"]]
-    pace.note_response(sum(isinstance(one, GatewayResponse) for one in results), call.pool.clock() - began_s)
+    pace.note_response(sum(isinstance(one, GatewayResponse) for one in results), result.took_s)
     return results
 
 

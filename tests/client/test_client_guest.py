@@ -42,7 +42,7 @@ class Server:
         assert request.transport is not None
         self.peers.add(request.transport.get_extra_info("peername"))
         body = json.loads(await request.read() or "{}")
-        if request.url.name == "held":
+        if "held" in request.path_qs:
             self.held_count += 1
             await self.release.wait()
         await asyncio.sleep(self.delay_s)
@@ -104,6 +104,24 @@ async def test_more_votes_at_once_than_files_pass_and_leave_few_connections(prog
     assert len(server.peers) <= CONNECTIONS_MAX
 
 
+GREENLETS_OF_ONE_THREAD = """
+from gevent import monkey; monkey.patch_all(thread=False)
+import gevent, sys, threading
+from psephos_client import Client, connections
+connections.CONNECTIONS_MAX = 2
+threading.Event.wait = lambda *_: sys.exit("a greenlet has stopped all the others")
+client = Client(sys.argv[1], timeout_s=600)
+jobs = [gevent.spawn(client.submit_choice, "v", number, 0, "t") for number in range(8)]
+print(sum(job.get()["status"] == "confirmed" for job in jobs))
+"""
+
+
+@pytest.mark.slow
+async def test_greenlets_take_turns_also_if_threading_is_not_patched() -> None:
+    async with serve() as server:
+        assert await run_python(GREENLETS_OF_ONE_THREAD, server.url) == ("8\n", "")
+
+
 def test_attempts_get_slots_in_the_order_of_their_arrival() -> None:
     gateway = Gateway("a")
     pool = Connections[str]([gateway], lambda: 0)
@@ -114,6 +132,32 @@ def test_attempts_get_slots_in_the_order_of_their_arrival() -> None:
     pool.leave(gateway, turns[0])
     pool.enter(gateway, again := threading.Event())
     assert [turn.is_set() for turn in (*turns[-4:], again)] == [True, False, True, False, False]
+
+
+def test_long_polls_get_half_of_the_slots_however_many_others_wait() -> None:
+    gateway = Gateway("a")
+    pool = Connections[str]([gateway], lambda: 0)
+    others = [threading.Event() for _ in range(2 * CONNECTIONS_MAX)]
+    polls = [threading.Event() for _ in range(CONNECTIONS_MAX)]
+    for turn in (*others, *polls):
+        pool.enter(gateway, turn, is_long_poll=turn in polls)
+    pool.leave(gateway, polls[0])  # it waits no longer
+    for turn in (*others[:CONNECTIONS_MAX], polls[1]):
+        pool.leave(gateway, turn)
+    assert [number for number, turn in enumerate(polls) if turn.is_set()] == list(range(1, CONNECTIONS_MAX // 2 + 2))
+
+
+@on_fake_time
+async def test_calls_that_wait_for_a_result_hold_up_no_vote(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connections, "CONNECTIONS_MAX", 4)
+    async with serve() as server, AsyncClient(server.url) as client:
+        waiting = [asyncio.create_task(client.get_election_results("held", final=True)) for _ in range(8)]
+        await asyncio.sleep(1)
+        await client.submit_choice("v", 1, 0, "t", timeout_s=1)
+        assert server.held_count == 2
+        for call in waiting:
+            call.cancel()
+        await asyncio.wait(waiting)
 
 
 @on_fake_time

@@ -272,6 +272,47 @@ async def test_a_vote_that_a_shared_request_may_have_left_is_not_called_refused(
     assert list(map(type, ends)) == [raised] * 2
 
 
+@pytest.mark.parametrize(("level", "raised"), [(3, Refused), (4, OutcomeUnknown), (5, OutcomeUnknown)])
+@on_fake_time
+async def test_the_first_votes_code_does_not_speak_for_a_batch_if_the_disk_fails(
+    level: int, raised: type[PsephosError]
+) -> None:
+    async def take_none_and_refuse(ids: list[str]) -> web.Response:
+        if len(ids) == 1:
+            return error(422, "not-valid")
+        return web.json_response({"status": 503, "code": "journal-full", "detail": "No.", "level": level}, status=503)
+
+    async with serving(take_none_and_refuse) as (client, _):
+        ends = await asyncio.gather(start(client, "a"), start(client, "b"), return_exceptions=True)
+    assert list(map(type, ends)) == [raised] * 2
+
+    world = World(a=[problem(503, "journal-full", level=level), problem(401, "no-api-key")])
+    with pytest.raises(raised):
+        world.run(calls.submit_votes, [{"election_id": 42, "transaction_id": name} for name in "ab"])
+
+
+@on_fake_time
+async def test_shared_votes_fail_over_at_once_if_a_proxy_gets_no_response() -> None:
+    async def time_out(_: list[str]) -> web.Response:
+        return web.Response(status=504)
+
+    async with serving(time_out) as (first, requests), serving() as (second, _):
+        async with AsyncClient([one._pool.gateways[0].url for one in (first, second)]) as client:
+            await asyncio.gather(start(client, "a"), start(client, "b"))
+        assert client._pool.paces["1"].votes < SHARED_VOTES_FIRST
+    assert requests == [["a", "b"]]
+
+
+@on_fake_time
+async def test_the_wait_for_a_connection_does_not_shrink_the_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("psephos_client.connections.CONNECTIONS_MAX", 1)
+    async with serving(lambda _: asyncio.sleep(0.2)) as (client, requests):
+        await asyncio.gather(*(start(client, number) for number in range(20 * SHARED_VOTES_FIRST)))
+        requests.clear()
+        await asyncio.gather(*(start(client, number) for number in range(SHARED_VOTES_MAX)))
+    assert list(map(len, requests)) == [SHARED_VOTES_MAX]
+
+
 @on_fake_time
 async def test_only_one_vote_finds_out_whether_a_gateway_is_back() -> None:
     async with serving() as (client, requests):
