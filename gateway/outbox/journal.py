@@ -222,9 +222,12 @@ class Journal:
 
     def _schedule_seal(self) -> None:
         """Start a commit when the seal is due. If more is written until then, that commit schedules it anew."""
+        due_at = self._seal_at
 
         def commit() -> None:
             self._seal_is_scheduled = False
+            if self._seal_at == due_at:  # do not ask the clock: a timer may fire a moment early
+                self._seal_at = 0.0
             if not self._stopping:
                 self._commits.add()
 
