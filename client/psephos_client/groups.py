@@ -16,6 +16,7 @@ from psephos_client.pool import NoResponse, SendAlone, Share, SharedResult, Step
 Done = TypeVar("Done")
 Results = list[SharedResult]
 
+YIELD_S = 1e-6  # after `time.sleep(0)`, Python 3.10 takes the GIL back before another thread has woken up
 _TIMED_OUT = NoResponse("TimeoutError", was_sent=True)
 
 
@@ -70,7 +71,7 @@ class ThreadGroups:
             group, position = self._join(step, own)
             if group is own:
                 for _ in group.while_growing():
-                    time.sleep(0)
+                    time.sleep(YIELD_S)
                 self._close(group)
                 group.results = run(group.send())
             elif not group.done.wait(step.left_s):

@@ -329,7 +329,10 @@ class Interrupted(BaseException):
 
 
 def in_threads(count: int, work: Callable[[int], Any], monkeypatch: pytest.MonkeyPatch) -> list[Any]:
-    """Each thread's result or error. The first that yields does so until all have joined its group."""
+    """Each thread's result or error. The first that yields does so until all have joined its group.
+
+    A sleep of 0 s yields to nobody, as is usual in Python 3.10.
+    """
     all_joined = threading.Event()
     join = groups._Group.join
 
@@ -340,7 +343,7 @@ def in_threads(count: int, work: Callable[[int], Any], monkeypatch: pytest.Monke
         return position
 
     monkeypatch.setattr(groups._Group, "join", watch)
-    monkeypatch.setattr(time, "sleep", lambda _: all_joined.wait(30))
+    monkeypatch.setattr(time, "sleep", lambda seconds: seconds and all_joined.wait(30))
     with ThreadPoolExecutor(count) as threads:
         ends = [threads.submit(work, number) for number in range(count)]
     return [end.exception() or end.result() for end in ends]
