@@ -3,7 +3,7 @@
 #   PYTHON=/path/to/python3.11    the interpreter
 #   ARGS="--validators 4"         arguments for the command, such as `psephos up`
 #   TESTS="tests/merkle -k log"   arguments for pytest
-.PHONY: bench-targets bench-peers help up down status check test test-all test-upgrade test-wheels test-clients test-pages test-evm test-netns test-power test-kubernetes test-long sim search mutants fuzz docs docs-serve sbom compose clean environment environment-dev
+.PHONY: bench-targets bench-peers help up down status check test test-all test-upgrade test-wheels test-clients test-pages test-evm test-netns test-power test-kubernetes test-long sim search mutants fuzz reference docs docs-serve sbom compose clean environment environment-dev
 .DEFAULT_GOAL := help
 # With this variable, which many images set, each process would compile our code anew at each start.
 unexport PYTHONDONTWRITEBYTECODE
@@ -30,6 +30,7 @@ help:
 	@echo "make fuzz     fuzz framing, codecs and JSON-RPC, guided by coverage, and run the property tests, from a new seed (ARGS='--seconds 600')"
 	@echo "make bench-targets  run each benchmark of bench/targets.md five times (80 minutes, on a quiet machine)"
 	@echo "make bench-peers    send the same transactions to psephos and to anvil (needs Node.js 20)"
+	@echo "make reference  write the generated pages of docs/reference"
 	@echo "make docs     build the documentation site in build/docs/site; a broken link fails"
 	@echo "make docs-serve     build it, and show it at http://127.0.0.1:8800"
 	@echo "make sbom     list the dependencies with their hashes in dist/psephos.cdx.json (CycloneDX)"
@@ -115,6 +116,9 @@ bench-targets: environment-dev
 
 bench-peers: environment-dev
 	.venv/bin/python -m bench.peers $(ARGS)
+
+reference: environment-dev
+	.venv/bin/python -m tests.support.reference
 
 # The site's tools have an environment of their own, so that `make up` and `make test` do not install them.
 build/docs/venv/installed: requirements-docs.lock | environment

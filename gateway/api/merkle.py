@@ -8,7 +8,7 @@ from aiohttp import web
 from pydantic import Field, model_validator
 
 from gateway.api.common import GATEWAY, Json, read_raw, respond
-from gateway.api.operations import Admission, operation
+from gateway.api.operations import Admission, Reply, operation
 from gateway.messages.bodies import Body
 from gateway.messages.problems import Problem
 from gateway.messages.requests import (
@@ -23,7 +23,7 @@ from gateway.messages.requests import (
     parse_batch_id,
     show_batch_id,
 )
-from gateway.messages.responses import ROOT, AnchorPlace, BuiltTree, ProofVerdict, TreeAlgorithm, TreeStep
+from gateway.messages.responses import AnchorPlace, BuiltTree, ProofVerdict, TreeAlgorithm, TreeStep
 from gateway.outbox.entry import Entry
 from gateway.service import Gateway
 from light.checking.identifiers import parse_hash
@@ -46,7 +46,18 @@ INDEX_UNCHECKED = "'index' was not checked: give 'tree_size', too"
 Result = TypeVar("Result")
 _STEPS = Field(max_length=trees.STEPS_MAX)  # on a union, pydantic would check this only after all the items
 _BATCH = {"leaves": ["product-1", "product-2"], "algorithm": "rfc6962-sha256"}
-_LONE = {"product_id": "product-1", "index": 0, "tree_size": 1, "proof": [], "root": ROOT}
+_TREE = trees.algorithm(trees.RFC6962)
+_LEAVES = [_TREE.leaf_hash(leaf_of(product)) for product in _BATCH["leaves"]]
+_FIRST, _SECOND = (digest.hex() for digest in _LEAVES)
+_ROOT = trees.root(_TREE, _LEAVES).hex()
+_PROOFS = [[{"hash": _SECOND, "position": "right"}], [{"hash": _FIRST, "position": "left"}]]
+_PROOF = {"product_id": "product-1", "index": 0, "tree_size": 2, "proof": _PROOFS[0], "root": _ROOT}
+_BUILT = Reply(
+    BuiltTree,
+    "The root, and a proof for each leaf.",
+    {"merkle_root": _ROOT, "product_count": 2, "leaf_hashes": [_FIRST, _SECOND], "proofs": _PROOFS},
+)
+_VERDICT = Reply(ProofVerdict, "Whether the proof holds.", {"root": _ROOT, "leaf_hash": _FIRST, "computed_root": _ROOT})
 
 
 class BuildBody(Body):
@@ -146,7 +157,7 @@ async def _run_in_thread(request: web.Request, work: Callable[[], Result]) -> Re
 
 
 @operation(
-    "POST /v1/merkle/build", "anchor", "anchors", BuiltTree, body=BuildBody, example=_BATCH, admission=Admission.READ
+    "POST /v1/merkle/build", "anchor", "anchors", _BUILT, body=BuildBody, example=_BATCH, admission=Admission.READ
 )
 async def build(request: web.Request) -> Json[BuiltTree]:
     """Build the Merkle root and the proofs of a small batch."""
@@ -183,10 +194,10 @@ def _hashes_of_batch(body: BuildBody, how: trees.Algorithm) -> list[bytes]:
     "POST /v1/verify/proof",
     "read",
     "anchors",
-    ProofVerdict,
+    _VERDICT,
     problems=(503,),
     body=ProofBody,
-    example=_LONE,
+    example=_PROOF,
     admission=Admission.READ,
 )
 async def verify_proof(request: web.Request) -> Json[ProofVerdict]:

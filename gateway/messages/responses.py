@@ -752,7 +752,7 @@ class AnchorResponse(Response):
         Field(description="the gateway account that sent the anchor; null until it is final", examples=[ADDRESS]),
     ]
     job_id: Uuid
-    algorithm: Annotated[str, Field(examples=["sha256-sorted-pairs"])]
+    algorithm: Annotated[str, Field(examples=["rfc6962-sha256"])]
     callback: Annotated[CallbackResponse | None, Field(description="null if this gateway knows of none")]
     refused: Annotated[RefusedAnchor | None, Field(description="null if this gateway knows of none", examples=[None])]
 

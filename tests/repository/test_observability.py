@@ -8,7 +8,7 @@ import yaml  # type: ignore[import-untyped]
 
 from serving.monitoring.conditions import Code
 from tests.support.documents import section
-from tests.support.metrics_document import EVERY, PATH, between, render
+from tests.support.metrics_document import EVERY, PATH, page
 from tests.support.promql import FOLDER, GIVEN, alerts, base_of, expressions, names_in, panels
 
 TARGET_LABELS = {"job", "instance", "le"}
@@ -81,7 +81,7 @@ def test_documented_conditions_are_exactly_those_of_the_code() -> None:
 
 
 def test_documented_metrics_table_matches_the_code() -> None:
-    assert between(PATH.read_text()) == render(), "run python -m tests.support.metrics_document"
+    assert PATH.read_text() == page(), "run: make reference"
 
 
 @pytest.mark.parametrize("metric", EVERY.values(), ids=lambda metric: metric.name)

@@ -1,10 +1,8 @@
 """The table of metrics in docs/reference/metrics.md, made from the metrics' definitions.
 
-`python -m tests.support.metrics_document` writes the table, and a test checks that it is up to date.
+`make reference` writes the table, and a test checks that it is up to date.
 """
 
-import re
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -15,7 +13,7 @@ from node.monitoring.metrics import METRICS as NODE
 from serving.monitoring.metrics import COMMON, FORK_DETECTED, Metric
 
 PATH = Path(__file__).resolve().parents[2] / "docs/reference/metrics.md"
-BEGIN, END = "<!-- metrics: written by tests/support/metrics_document.py -->\n", "<!-- end of metrics -->\n"
+BEGIN, END = "<!-- metrics: written by `make reference` -->\n", "<!-- end of metrics -->\n"
 GROUPS: tuple[tuple[str, Sequence[Metric]], ...] = (
     ("every process", COMMON),
     ("a node, a gateway, `psephos publish` and `mirror`", [FORK_DETECTED]),
@@ -39,14 +37,8 @@ def render() -> str:
     return "\n".join(lines) + "\n"
 
 
-def between(text: str) -> str:
-    """The table that the document contains now."""
-    found = re.search(re.escape(BEGIN) + "(.*?)" + re.escape(END), text, re.DOTALL)
-    assert found is not None, f"{PATH} has no place for the table"
-    return found[1]
-
-
-if __name__ == "__main__":
-    document = PATH.read_text()
-    PATH.write_text(document.replace(BEGIN + between(document) + END, BEGIN + render() + END))
-    sys.stdout.write(f"{PATH} written\n")
+def page() -> str:
+    """The whole page: its hand-written text, around the table as it should be."""
+    before, _, rest = PATH.read_text().partition(BEGIN)
+    assert END in rest, f"{PATH} has no place for the table"
+    return before + BEGIN + render() + END + rest.partition(END)[2]

@@ -33,8 +33,13 @@ _CREATED = {
     201: Reply(responses.ElectionChanged, "The election was created in a final block."),
     202: _WAITS,
 }
-_CHANGED = {200: Reply(responses.ElectionChanged, "The change (by this or an earlier call) is final."), 202: _WAITS}
 _EXAMPLE = {"election_id": 1, "title": "Board 2026", "options": ["Ada", "Grace"], "kinds": "both"}
+
+
+def _changed(**example: object) -> dict[int, Reply]:
+    """The responses to a change. `example` has the fields that show this change in the documentation."""
+    final = Reply(responses.ElectionChanged, "The change (by this or an earlier call) is final.", example)
+    return {200: final, 202: _WAITS}
 
 
 def _caller(request: web.Request) -> ApiKeyConfig | None:
@@ -92,7 +97,7 @@ async def listing(request: web.Request) -> Json[responses.ElectionPage]:
     "POST /api/elections/{election_id}/roll",
     "organise",
     "elections",
-    _CHANGED,
+    _changed(roll_changes=1),
     ELECTION_PARAMETER,
     problems=(404, 409, 503),
     body=RollBody,
@@ -114,7 +119,7 @@ async def roll(request: web.Request) -> Json[responses.ElectionChanged]:
     "POST /api/elections/{election_id}/extend",
     "manage",
     "elections",
-    _CHANGED,
+    _changed(extensions=1),
     ELECTION_PARAMETER,
     problems=(404, 409, 503),
     body=ExtendBody,
@@ -134,7 +139,7 @@ async def extend(request: web.Request) -> Json[responses.ElectionChanged]:
     "POST /api/elections/{election_id}/close",
     "manage",
     "elections",
-    _CHANGED,
+    _changed(state="delivering", takes_ballots=False, closed_by_hand=True),
     ELECTION_PARAMETER,
     problems=(404, 409, 503),
     waits=True,
@@ -149,7 +154,7 @@ async def close(request: web.Request) -> Json[responses.ElectionChanged]:
     "POST /api/elections/{election_id}/cancel",
     "manage",
     "elections",
-    _CHANGED,
+    _changed(state="cancelled", takes_ballots=False),
     ELECTION_PARAMETER,
     problems=(404, 409, 503),
     waits=True,

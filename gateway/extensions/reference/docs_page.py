@@ -2,27 +2,14 @@
 
 import json
 import re
-import shlex
 from collections.abc import Iterable, Mapping
 from html import escape
 from typing import Any
-from urllib.parse import quote, urlencode
 
-Schema = Mapping[str, Any]
+from gateway.extensions.reference.wording import USUAL_URL, Schema, curl_words, objects_in, rows_of, type_in_words
 
-_USUAL_URL = "http://127.0.0.1:8000"
 _PLAIN_URL = re.compile(r"https?://[\w.:/\[\]-]+", re.ASCII)  # a shell and HTML both read it as it is
-_DEFAULT = re.compile(r"(.*?);? ?(?:\(default: (`.*`)\))?$", re.DOTALL)  # the document has defaults in descriptions
 _FRONT_PAGE = '<a href="./">Front page</a> · '
-_NOUNS = {  # one, and several
-    "string": ("a string", "strings"),
-    "integer": ("an integer", "integers"),
-    "number": ("a number", "numbers"),
-    "boolean": ("a boolean", "booleans"),
-    "object": ("an object", "objects"),
-    "null": ("null", "nulls"),
-    "any": ("any JSON value", "JSON values"),
-}
 _STYLE = """
 :root { color-scheme: light dark; --ink: #1c2733; --page: #fff; --line: #d8dee6; --sunk: #f3f5f8;
   --link: #1f5fd0; --get: #0b6b3a; --post: #8a4b00 }
@@ -93,7 +80,7 @@ def without_front_page(html: str) -> str:
 
 def with_url(html: str, url: str) -> str:
     """The page, with its `curl` lines for the gateway at `url`."""
-    return html.replace(_USUAL_URL, url.rstrip("/")) if _PLAIN_URL.fullmatch(url) else html
+    return html.replace(USUAL_URL, url.rstrip("/")) if _PLAIN_URL.fullmatch(url) else html
 
 
 def _heading(name: str) -> str:
@@ -103,13 +90,14 @@ def _heading(name: str) -> str:
 def _operation_html(method: str, path: str, call: Schema, named: Schema) -> str:
     parts = [f"<p>{_marked(call['description'])}</p>"]
     if "101" not in call["responses"]:  # curl does not speak WebSocket
-        parts.append(f'<pre class="curl">{escape(_curl(method, path, call))}</pre>')
+        command = " ".join(curl_words(method, path, call))
+        parts.append(f'<pre class="curl">{escape(command)}</pre>')
     if parameters := call.get("parameters"):
         rows = (
             (
                 _code(parameter["name"]),
                 escape(parameter["in"]) + ", required" * parameter["required"],
-                _type(parameter["schema"], named),
+                _linked(type_in_words(parameter["schema"], named)),
                 _code(parameter["example"]),
                 _marked(parameter["description"]),
             )
@@ -123,9 +111,8 @@ def _operation_html(method: str, path: str, call: Schema, named: Schema) -> str:
     for status, reply in call["responses"].items():
         for media_type, content in reply["content"].items():
             schema = content["schema"]
-            parts.append(
-                f"<p><b>{status}</b> {_marked(reply['description'])} {_code(media_type)}: {_type(schema, named)}</p>"
-            )
+            kind = _linked(type_in_words(schema, named))
+            parts.append(f"<p><b>{status}</b> {_marked(reply['description'])} {_code(media_type)}: {kind}</p>")
             if "problem" not in media_type and schema not in shown:
                 shown.append(schema)
                 parts.append(_fields(schema, named))
@@ -134,99 +121,22 @@ def _operation_html(method: str, path: str, call: Schema, named: Schema) -> str:
     return f"<details><summary>{head}</summary>{''.join(parts)}</details>"
 
 
-def _curl(method: str, path: str, call: Schema) -> str:
-    """A command with the examples of the body and of the parameters that the call needs."""
-    # A ballot can be named in several ways, so none of them is required.
-    needed = [
-        parameter
-        for parameter in call.get("parameters", ())
-        if parameter["required"] or parameter["name"] == "transaction_id"
-    ]
-    path = path.format_map({parameter["name"]: quote(str(parameter["example"])) for parameter in needed})
-    query = urlencode({parameter["name"]: parameter["example"] for parameter in needed if parameter["in"] == "query"})
-    words = ["curl", f"'{_USUAL_URL}{path}{'?' * bool(query)}{query}'"]
-    if "security" in call:
-        words.append('-H "Authorization: Bearer $KEY"')
-    if "requestBody" in call:
-        example = json.dumps(call["requestBody"]["content"]["application/json"]["example"], ensure_ascii=False)
-        words.append(f"-H 'Content-Type: application/json' -d {shlex.quote(example)}")
-    elif method != "GET":
-        words.append(f"-X {method}")
-    return " ".join(words)
-
-
-def _name(schema: Schema) -> str:
-    """The name that a schema refers to; "" if it is no reference."""
-    return str(schema.get("$ref", "").rpartition("/")[2])
-
-
-def _members(schema: Schema) -> list[Schema]:
-    return [*schema.get("anyOf", ()), *schema.get("oneOf", ())]
-
-
 def _fields(schema: Schema, named: Schema) -> str:
     """A table of an object's fields; for a union, one for each member."""
-    schema = named.get(_name(schema), schema)
-    rows = []
-    for name, field in schema.get("properties", {}).items():
-        text, default = _DEFAULT.findall(_description(field, named))[0]
-        missing = "required" if name in schema.get("required", ()) else _marked(default) or "optional"
-        rows.append((_code(name), _type(field, named), missing, _marked(text)))
-    if not rows:
-        return "".join(_fields(member, named) for member in _members(schema))
-    return f"<p>{_marked(schema.get('description', ''))}</p>" + _table(
-        ("field", "type", "default", "description"), rows
-    )
+    parts = []
+    for member in objects_in(schema, named):
+        rows = (
+            (_code(row.name), _linked(row.type), _marked(row.default), _marked(row.description))
+            for row in rows_of(member, named)
+        )
+        parts.append(f"<p>{_marked(member.get('description', ''))}</p>")
+        parts.append(_table(("field", "type", "default", "description"), rows))
+    return "".join(parts)
 
 
-def _description(field: Schema, named: Schema) -> str:
-    """A field's description, after those of its possible types. A type that has fields has its own table."""
-    types = [schema for schema in (*_members(field), field.get("items"), named.get(_name(field))) if schema]
-    texts = [_description(member, named) for member in types if "properties" not in member] + [
-        field.get("description", "")
-    ]
-    return "; ".join(dict.fromkeys(filter(None, texts)))
-
-
-def _alternatives(schema: Schema, named: Schema) -> list[Schema]:
-    """The types that a value may have, without unions and without names of types that have no fields."""
-    if (name := _name(schema)) and "properties" not in named[name]:
-        return _alternatives(named[name], named)
-    return [one for member in _members(schema) for one in _alternatives(member, named)] or [schema]
-
-
-def _type(schema: Schema, named: Schema, *, several: bool = False) -> str:
-    """A type in words, with links to the types that have fields.
-
-    For example, "null, or a list of integers". With `several`, it is in the plural: "lists of integers".
-    """
-    alternatives = _alternatives(schema, named)
-    phrases = [phrase for one in alternatives for phrase in _phrases(one, named, several=several)]
-    *first, last = dict.fromkeys(phrases)
-    if not first:
-        return last
-    if not any("items" in one or isinstance(one.get("additionalProperties"), Mapping) for one in alternatives):
-        return f"{', '.join(first)} or {last}"
-    # At the end, "or null" would seem to be about the items of a list.
-    if last == "null":
-        return f"null, or {', or '.join(first)}"
-    return ", or ".join([*first, last])
-
-
-def _phrases(schema: Schema, named: Schema, *, several: bool) -> list[str]:
-    """The words for a type that is no union. An enumeration has a phrase for each value."""
-    if name := _name(schema):
-        return [f'<a href="#{escape(name)}">{escape(name)}</a>']
-    if "enum" in schema or "const" in schema:
-        return [_code(json.dumps(value)) for value in schema.get("enum") or [schema["const"]]]
-    if isinstance(items := schema.get("items"), Mapping):
-        lists = "lists" if several else "a list"
-        if len(kinds := _alternatives(items, named)) > 1 and any("items" in kind for kind in kinds):
-            return [f"{lists} in which each item is either {_type(items, named)}"]
-        return [f"{lists} of {_type(items, named, several=True)}"]
-    if isinstance(values := schema.get("additionalProperties"), Mapping):
-        return [f"{'objects' if several else 'an object'} whose values are {_type(values, named, several=True)}"]
-    return [_NOUNS[schema.get("type", "any")][several]]
+def _linked(words: str) -> str:
+    """A type in words as HTML, with links to the types that it names."""
+    return re.sub(r"\[(\w+)\]", r'<a href="#\1">\1</a>', _marked(words))
 
 
 def _table(heads: Iterable[str], rows: Iterable[Iterable[str]]) -> str:

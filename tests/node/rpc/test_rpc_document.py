@@ -4,4 +4,4 @@ from tests.support.rpc_document import PATH, render
 
 
 async def test_rpc_document_matches_the_method_registry() -> None:
-    assert PATH.read_text() == await render(), "run: python -m tests.support.rpc_document"
+    assert PATH.read_text() == await render(), "run: make reference"
