@@ -16,21 +16,22 @@ pytestmark = pytest.mark.slow
 
 SEALED = base64.b64encode(bytes(range(250)) * 8).decode()
 LIMIT_BYTES = 100_000
+SMALL_BATCHES = BatchConfig(ballots_max=10)
 
 
-async def start(site: Site) -> None:
-    await site.start(batch=BatchConfig(ballots_max=10), rpc=ValidatorCallsConfig(probe_interval_ms=2_000))
+async def start(site: Site, batch: BatchConfig = SMALL_BATCHES) -> None:
+    await site.start(batch=batch, rpc=ValidatorCallsConfig(probe_interval_ms=2_000))
     election = {"election_id": 1, "title": "Board", "options": ["Ada", "Bo"]}
     assert (await site.api.post("/api/elections", election, Prefer="wait=20")).status_code == 201
     assert (await site.api.vote("first", wait=20)).status_code == 200
 
 
-async def pile_up(site: Site, name: str) -> None:
-    """Let 100 votes wait during an outage, and end the outage. They make ten transactions of 41 kB in JSON-RPC."""
+async def pile_up(site: Site, name: str, count: int = 100) -> None:
+    """Let votes wait during an outage, and end the outage. Ten votes take 41 kB in JSON-RPC."""
     await site.cut_off()
-    votes = [{"election_id": 1, "voter_id": f"{name}-{number}", "encrypted_vote": SEALED} for number in range(100)]
+    votes = [{"election_id": 1, "voter_id": f"{name}-{number}", "encrypted_vote": SEALED} for number in range(count)]
     response = await site.api.post("/api/votes/batch", {"votes": votes}, Prefer="wait=0")
-    assert response.json()["summary"]["pending"] == 100
+    assert response.json()["summary"]["pending"] == count
     await asyncio.sleep(1)
     site.reach(3)
 
@@ -53,6 +54,22 @@ async def test_requests_shrink_until_they_fit_and_grow_again(tmp_path: Path, cap
         await pile_up(site, "late")
         await site.catch_up()
         assert max(proxy.largest_bytes for proxy in site.proxies) > LIMIT_BYTES
+
+
+# aiohttp warns of each body over 1 MiB. Only pytest makes that an error, which would keep the request from being sent.
+@pytest.mark.filterwarnings("ignore:Sending a large body:ResourceWarning")
+@on_fake_time
+async def test_the_default_batches_pass_a_limit_of_one_mebibyte(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with two_sites(tmp_path) as (network, site, _):
+        await start(site, BatchConfig())
+        for proxy in site.proxies:
+            proxy.body_bytes_max = 1 << 20
+        await pile_up(site, "voter", 800)
+        await site.catch_up()
+        assert network.node.chain.ballots_count == 801
+        assert "Smaller requests follow" in caplog.text
 
 
 @on_fake_time
