@@ -12,17 +12,23 @@ timer may release it: after an outage, the head is old, and a Byzantine proposer
 Example: the head is dated 12:00:00, and all clocks are set back to 11:00. A `close` is requested for 12:00:03, which no
 block will reach for an hour. Ten seconds later, the validators' pending blocks still say 12:00:00, so it is sent.
 
+Meanwhile, each gateway's time runs on from 12:00:00, and falls back whenever it reads the validators' clocks. So a
+pending ballot from before the request may be dated 12:00:08. For its sake, such a `close` asks for the latest end that
+the contract grants, here 12:00:15. That covers every ballot that a block could take at this time.
+
 An idle chain makes few blocks, so empty transfers are sent meanwhile. The `close` itself gets a nonce only when it is
 sent, and so delays no ballot. Since the second is part of the record, it survives restarts and rewinds.
 """
 
 import hashlib
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
 from chain.block import Header
 from chain.contracts.elections.storage import Flag, read_election
+from chain.election.definition import TIME_MAX
 from chain.rules import Rules
 from gateway.elections.creations import SHRUNK_BYTES, Creations, document_of
 from gateway.outbox.entry import FOREVER_S, Entry
@@ -110,7 +116,14 @@ class CallKind(Kind[CallRecord]):
                 return empty_transfer(self._address, entries)
             if not self._rules().close_ahead_s_max:  # version 1 has no `closeAt`, but by now `close` does the same
                 call = election_call("close", id_)
+            elif self._has_doubtful_time(call):
+                call = election_call("closeAt", id_, TIME_MAX)
         return PendingTransaction(call.to, call.data, call_gas(call.data), entries)
+
+    def _has_doubtful_time(self, close: CallRecord) -> bool:
+        """Whether a `closeAt` is released before its second, or the wall clock is far behind the chain."""
+        head_s = self._chain.head.timestamp
+        return head_s < _requested_second(close) or time.time() + CLOCK_SKEW_S_MAX <= head_s
 
     def _is_held(self, close: Entry[CallRecord]) -> bool:
         """Whether a `closeAt` must still wait for a newer block. See the module's docstring.
@@ -120,7 +133,7 @@ class CallKind(Kind[CallRecord]):
         head.
         """
         if close not in self._holds:
-            self._holds[close] = _Hold(int.from_bytes(close.record.data[36:68], "big"), since_boot_s())
+            self._holds[close] = _Hold(_requested_second(close.record), since_boot_s())
         hold = self._holds[close]
         hold.until = min(hold.until, self._chain.pending_timestamp(hold.requested_s + CLOCK_SKEW_S_MAX))
         return self._chain.head.timestamp < hold.until
@@ -148,6 +161,11 @@ class CallKind(Kind[CallRecord]):
         if entry in self._recovered and await self.queries.ask(is_done):
             return [Settle([entry], Location(header.number, header.hash, bytes(32)), "repeated")]
         return self.on_refused(entry, refusal)
+
+
+def _requested_second(close: CallRecord) -> int:
+    """The Unix time in a call of `closeAt`."""
+    return int.from_bytes(close.data[36:68], "big")
 
 
 async def _queue_after(close: Entry[CallRecord], later: Entry[CallRecord]) -> list[Step]:

@@ -135,6 +135,34 @@ async def test_a_close_is_sent_soon_after_all_clocks_were_set_back(
         assert (await answer(other.api, "cy", ADA, "t3")).status_code == 409
 
 
+@pytest.mark.parametrize(("rules", "asked_after_s", "too_late"), [(2, 0, 0), (2, 2, 0), (1, 2, 1)])
+@on_fake_time
+async def test_a_close_keeps_a_pending_ballot_that_is_dated_after_it_because_the_clocks_were_set_back(
+    tmp_path: Path, rules: int, asked_after_s: int, too_late: int
+) -> None:
+    """Version 1 of the rules cannot put the end after its block. There, the loss must at least raise the alert."""
+    async with two_sites(tmp_path, rules=rules) as (network, site, slow):
+        await site.start(rpc=RPC)
+        await slow.start(rpc=RPC)
+        await create(site.api, closes_at=0, revote=True)
+        assert (await answer(slow.api, "ann", ADA, "t1")).status_code == 200
+        set_all_clocks(-3_600)
+        await asyncio.sleep(5)
+        stands_at = network.node.chain.head.timestamp
+        for proxy in slow.proxies:
+            proxy.drops_transactions = True
+        await until(lambda: slow.gateway.follower.now_s() > stands_at + 8, "its time has run ahead of the chain", 15)
+        assert (await answer(slow.api, "bob", ADA, "t2", wait=0)).status_code == 202
+        asked_at = stands_at + asked_after_s
+        await until(lambda: int(site.gateway.follower.now_s()) == asked_at, "its time has fallen back", 15)
+        assert (await change(site.api, "close", wait=RELEASED_WITHIN_S)).status_code == 200
+        for proxy in slow.proxies:
+            proxy.drops_transactions = False
+        await slow.catch_up()
+        assert slow.gateway.ballots.rejected["too-late"] == too_late
+        await results(site.api, state="closed", delivery="complete", total=2 - too_late)
+
+
 def tell_pending_timestamp(proxy: ValidatorProxy, timestamp: int) -> None:
     told = {"timestamp": hex(timestamp)}
     proxy.tamper = lambda method, block: block | told if method == "eth_getBlockByNumber" else block
