@@ -460,6 +460,11 @@ class OptionTally(Response):
     percentage: Annotated[float | None, Field(examples=[75.0])]
 
 
+_ADA = {"option": 0, "name": "Ada", "count": 3, "percentage": 75.0}
+_GRACE = {"option": 1, "name": "Grace", "count": 1, "percentage": 25.0}
+OptionTallies = Annotated[list[OptionTally], Field(examples=[[_ADA, _GRACE]])]
+
+
 class StvRound(Response):
     """A stage of an STV count. The first has the first preferences; each later one transfers the votes of one option.
 
@@ -511,7 +516,7 @@ class QuestionTally(MethodFields):
     """The result of one question. Percentages are of the weight that is not blank."""
 
     title: Annotated[str, Field(examples=["Board 2026"])]
-    results: list[OptionTally]
+    results: OptionTallies
     blank_count: Annotated[int | None, Field(description="the blank weight; null until counted", examples=[0])]
     winners: Annotated[list[str], Field(description="the options that are certain to win", examples=[["Ada"]])]
     tied: Annotated[list[str], Field(description="the options that tie for the remaining seats", examples=[[]])]
@@ -554,7 +559,7 @@ class Results(Response):
     election_id: ElectionIdOut
     title: Annotated[str, Field(examples=["Board 2026"])]
     state: Annotated[ElectionStateName, Field(examples=["open"])]
-    results: list[OptionTally]
+    results: OptionTallies
     open_count: Annotated[int, Field(examples=[4])]
     sealed_count: Annotated[int, Field(examples=[0])]
     sealed: Annotated[

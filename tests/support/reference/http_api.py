@@ -25,8 +25,9 @@ LATER_END = 1_830_297_600  # the gateway's own example follows the clock, which 
 def render() -> str:
     document = openapi(OPERATIONS, body_bytes_max=LimitsConfig().body_bytes_max)
     named = document["components"]["schemas"]
-    extension = document["paths"]["/api/elections/{election_id}/extend"]["post"]["requestBody"]
-    extension["content"]["application/json"]["example"]["closes_at"] = LATER_END
+    extension = document["paths"]["/api/elections/{election_id}/extend"]["post"]
+    for message in (extension["requestBody"], extension["responses"]["200"]):
+        message["content"]["application/json"]["example"]["closes_at"] = LATER_END
     parts = [INTRODUCTION]
     for tag in document["tags"]:
         calls = [

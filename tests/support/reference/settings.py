@@ -3,7 +3,7 @@
 import inspect
 import json
 from collections.abc import Iterator
-from typing import Any, get_args
+from typing import Any, TypeGuard, get_args
 
 from pydantic import BaseModel
 from pydantic.fields import FieldInfo
@@ -55,7 +55,6 @@ def _tables(process: str, model: type[BaseModel], path: str, prefix: str | None)
             inner.append(f"### {process}: `[{path}{name}]`")
             inner.append(f"[JSON-RPC](json-rpc.md#limits) lists them. Their variables begin with `{variable}__`.")
         elif _is_table(kind := field.annotation):
-            assert kind is not None
             inner.append(f"### {process}: `[{path}{name}]`")
             inner += _tables(process, kind, f"{path}{name}.", f"{variable}__")
         elif entries := list(filter(_is_table, get_args(kind))):
@@ -69,7 +68,7 @@ def _tables(process: str, model: type[BaseModel], path: str, prefix: str | None)
     yield from inner
 
 
-def _is_table(kind: Any) -> bool:
+def _is_table(kind: Any) -> TypeGuard[type[BaseModel]]:
     return inspect.isclass(kind) and issubclass(kind, BaseModel)
 
 
