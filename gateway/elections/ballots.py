@@ -16,7 +16,7 @@ from chain.rules import NEWEST, rules
 from chain.transaction import TRANSACTION_BYTES_MAX
 from gateway.config import BatchConfig
 from gateway.elections.contents import KIND_CHOICE, completed
-from gateway.elections.creations import ID_TAKEN
+from gateway.elections.creations import DIGEST_BYTES, ID_TAKEN, is_orphan
 from gateway.elections.registry import Elections
 from gateway.elections.secret_pace import SecretPace
 from gateway.messages.problems import refused
@@ -63,7 +63,7 @@ _Voter = tuple[int, bytes]  # an election and a nullifier
 class BallotKind(Kind[Ballot]):
     """A ballot's key is its voter and its `cast_at`, so a voter can have several. Its group is its election.
 
-    An entry's note lists its former record ids.
+    An entry's note lists its former record ids. Until it has any, it may hold a digest: see `creations`.
     """
 
     name = "ballot"
@@ -151,7 +151,7 @@ class BallotKind(Kind[Ballot]):
         if named.refusal is not None or entry.refusal is None:
             self.by_record_id[ballot.record_id] = entry
         self._last_received_ms = entry.received_at_ms
-        if entry.note:
+        if len(entry.note) > DIGEST_BYTES:
             for at in range(0, len(entry.note), 32):
                 self.alias(entry.note[at : at + 32], entry)
 
@@ -220,7 +220,7 @@ class BallotKind(Kind[Ballot]):
                 return []
             self._lookups.add(first.election)
             return [Later([partial(self._look_up_election, first.election)])]
-        if first.kind in self._sendable(election, queue[0]) and not self._elections.creations.is_orphan(queue[0]):
+        if first.kind in self._sendable(election, queue[0]) and not is_orphan(queue[0], election.definition):
             is_allowed = self._membership.allows(election.definition.registrars)
             return [] if is_allowed else [self._hold_or_end(election, self.queues.pop(queue.group))]
         return [step for entry in self.queues.pop(queue.group) for step in self._complete(election, entry)]
@@ -269,8 +269,7 @@ class BallotKind(Kind[Ballot]):
 
     def _complete(self, election: ProvenElection, entry: Entry[Ballot]) -> list[Step]:
         """Fit a ballot to its election, which may have been unknown when it was accepted; or reject it."""
-        if self._elections.creations.is_orphan(entry):
-            self._elections.creations.forget_orphan(entry)
+        if is_orphan(entry, election.definition):
             return [Reject([entry], ID_TAKEN)]
         kinds = self._sendable(election, entry)
         kind = entry.record.kind
@@ -312,11 +311,12 @@ class BallotKind(Kind[Ballot]):
             while ballots_max > 1 and gas(self._elections.rules, ballots_max, ballots_max * record_bytes) > GAS_MAX:
                 ballots_max = ballots_max * 7 // 8
         self._missing.discard(first.election)
-        is_orphan = self._elections.creations.is_orphan
         while queue and len(entries) < ballots_max:
             ballot = queue[0].record
             size += RECORD_HEAD_BYTES + len(ballot.content)
-            if entries and (size > self._bytes_max or (kinds and ballot.kind not in kinds) or is_orphan(queue[0])):
+            if entries and (size > self._bytes_max or (kinds and ballot.kind not in kinds)):
+                break
+            if entries and election is not None and is_orphan(queue[0], election.definition):
                 break
             entries.append(queue.popleft())
         self._linger.sent(len(entries))
@@ -482,7 +482,8 @@ class BallotKind(Kind[Ballot]):
             del self.by_record_id[own.record_id]
         self.by_record_id.setdefault(recorded.record_id, entry)
         self.alias(own.record_id, entry)
-        return [Amend(entry, recorded, entry.note + own.record_id), settle]
+        former_ids = entry.note if len(entry.note) > DIGEST_BYTES else b""
+        return [Amend(entry, recorded, former_ids + own.record_id), settle]
 
     def _note_time(self, recorded: Ballot) -> None:
         """Make sure that the voter's next ballot is later than one that was seen on the chain."""

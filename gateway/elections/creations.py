@@ -4,19 +4,24 @@ A gateway accepts a vote only if it knows the election's definition. Usually it 
 has journaled the call `create` itself, the definition is in that call, and votes can be accepted during an outage.
 
 Such a call can lose to another gateway's call with the same id. If that is the same election, nothing is lost. If it
-has other questions, the marks of the ballots would count for other options there, so these ballots are rejected.
+has other questions, the marks of the ballots would count for other options there, so these ballots are rejected. To
+tell that even after a restart, each such ballot is journaled with the `digest_of` the definition that it was made for.
 """
 
-from collections.abc import Callable, Iterable
+import hashlib
+import json
+from collections.abc import Callable
+from functools import lru_cache
 
 from chain.contracts.elections.storage import parse_paper
 from chain.election.content import Paper
-from chain.election.definition import Definition
+from chain.election.definition import Definition, question_document
 from chain.rules import NEWEST
 from gateway.outbox.entry import Entry
 from light.checking.records import ELECTIONS_ABI, Ballot, CallRecord, Refusal
 
 SHRUNK_BYTES = 36  # what `CallKind.shrink` keeps of a call's data: the function and the election
+DIGEST_BYTES = 16  # shorter than a record id, which is the other thing that a ballot's note can hold
 ID_TAKEN = Refusal("ElectionExists", "another election has taken the id of the one that this ballot was made for")
 
 
@@ -30,7 +35,6 @@ class Creations:
         self.on_final: Callable[[int], None] = lambda _: None
         self._calls: dict[int, Entry[CallRecord]] = {}
         self._papers: dict[int, Paper] = {}  # of the calls that a vote has asked for
-        self._orphans: set[Entry[Ballot]] = set()
 
     def add(self, id_: int, call: Entry[CallRecord]) -> None:
         """Note a call that is new, or was read from the journal. Of two calls with one id, the first will succeed."""
@@ -42,8 +46,12 @@ class Creations:
     def drop(self, id_: int, call: Entry[CallRecord]) -> None:
         """Forget a call, because the outbox has."""
         if self._calls.get(id_) is call:
-            del self._calls[id_]
-            self._papers.pop(id_, None)
+            self.forget(id_)
+
+    def forget(self, id_: int) -> None:
+        """Forget the call for an election, if there is one. Call this when the election has been read."""
+        self._calls.pop(id_, None)
+        self._papers.pop(id_, None)
 
     def is_pending(self, id_: int) -> bool:
         """Whether the chain has not decided on this gateway's creation of an election yet."""
@@ -57,23 +65,6 @@ class Creations:
         if id_ not in self._papers and len(call.record.data) > SHRUNK_BYTES:
             self._papers[id_] = paper_in(call.record)
         return self._papers.get(id_)
-
-    def note_read(self, id_: int, found: Definition, pending: Iterable[Entry[Ballot]]) -> None:
-        """Take the definition that the chain has. `pending` has the ballots that were made from `paper`, if any."""
-        call = self._calls.get(id_)
-        if call is None:
-            return
-        if call.location is None and len(call.record.data) > SHRUNK_BYTES and not fits(call.record, found):
-            self._orphans.update(pending)
-        self.drop(id_, call)
-
-    def is_orphan(self, ballot: Entry[Ballot]) -> bool:
-        """Whether a ballot was made for this gateway's own election, and a different one has taken the id."""
-        return ballot in self._orphans
-
-    def forget_orphan(self, ballot: Entry[Ballot]) -> None:
-        """Call this when an orphan is rejected."""
-        self._orphans.discard(ballot)
 
 
 def document_of(create: CallRecord) -> bytes:
@@ -89,5 +80,17 @@ def paper_in(create: CallRecord) -> Paper:
 
 def fits(create: CallRecord, found: Definition) -> bool:
     """Whether ballots for the election of a `create` mean the same in the one that was `found` in its place."""
-    own = paper_in(create).definition
-    return (own.title, own.questions, own.key_check) == (found.title, found.questions, found.key_check)
+    return digest_of(paper_in(create).definition) == digest_of(found)
+
+
+@lru_cache(maxsize=16)
+def digest_of(definition: Definition) -> bytes:
+    """A hash of what gives a ballot its meaning: the title, the questions and the key. Journals store it."""
+    questions = [question_document(question) for question in definition.questions]
+    text = json.dumps([definition.title, questions, definition.key_check.hex()], sort_keys=True)
+    return hashlib.sha256(text.encode()).digest()[:DIGEST_BYTES]
+
+
+def is_orphan(ballot: Entry[Ballot], found: Definition) -> bool:
+    """Whether a ballot was made for this gateway's own election, and the different one `found` has taken the id."""
+    return len(ballot.note) == DIGEST_BYTES and ballot.note != digest_of(found)

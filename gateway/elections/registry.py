@@ -21,7 +21,7 @@ from chain.rules import NEWEST, Rules, rules
 from chain.secret.trustees import InvalidDecryption
 from gateway.config import ElectionsConfig
 from gateway.elections.boards import Boards
-from gateway.elections.contents import KIND_CHOICE, PackedChecks, PlainContents
+from gateway.elections.contents import PackedChecks, PlainContents
 from gateway.elections.creations import Creations
 from gateway.elections.demos import demo_elections
 from gateway.elections.keys import ElectionKeys
@@ -342,7 +342,7 @@ class Elections:
                 return known
             raise
         if election is not None:
-            self._end_creation(election)
+            self.creations.forget(id_)
             for forgotten in self._state.keep(election):
                 for kept in (self._read_at, self._heights, self._plain, self._errors):
                     kept.pop(forgotten, None)
@@ -350,16 +350,6 @@ class Elections:
             self._heights[id_] = height
             await self._erase_mismatched_key(election)
         return election
-
-    def _end_creation(self, election: ProvenElection) -> None:
-        """Let an election that was just read take the place of this gateway's own definition of it."""
-        ballots = self._outbox.kind(Ballot).pending() if self.known(election.id) is None else ()
-        with_marks = (
-            entry
-            for entry in ballots
-            if entry.record.election == election.id and entry.record.kind != KIND_CHOICE and not entry.is_rewound
-        )
-        self.creations.note_read(election.id, election.definition, with_marks)
 
     async def random_key(self, id_: int) -> ElectionKey:
         """Create and store a random key for a new election, or return the existing random key.

@@ -82,14 +82,16 @@ class Outbox:
             self.delivery.resume(waiting, prepare)
         self._journal.start(self._on_durable, self._on_lost)
 
-    def add(self, record: R) -> Entry[R]:
+    def add(self, record: R, note: bytes = b"") -> Entry[R]:
         """Start to store and deliver a record. Await the entry's `durable` or `final` before acknowledging it.
 
         If a record with the same key is pending, this returns that record's entry instead. An entry that is final or
         refused is replaced. Raises Unavailable if too many records are pending, or if the gateway is stopping.
+        The `note` is journaled with the record.
         """
         kind = self._kinds[type(record)]
         entry = Entry(kind, record, time.time_ns() // 1_000_000, CALLER.get())
+        entry.note = note
         known = kind.entries.get(entry.key)
         if known is not None:
             if known.pending:

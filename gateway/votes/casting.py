@@ -53,6 +53,7 @@ from chain.election.definition import Definition
 from chain.election.state import ElectionState
 from gateway.elections.ballots import REPEATS
 from gateway.elections.contents import Admit, Content, signed_content, weight_of
+from gateway.elections.creations import digest_of
 from gateway.elections.nullifier import ElectionKey
 from gateway.elections.registry import READ_S, state_name, state_now
 from gateway.elections.voter_limits import require_room
@@ -206,7 +207,18 @@ async def _check_membership(gateway: Gateway, election: ProvenElection) -> None:
 class _BallotBox:
     """Makes and stores the ballots that one request casts in one election."""
 
-    __slots__ = ("_admit", "_election", "_gateway", "_id", "_is_first", "_key", "_plain", "_voters", "is_signed")
+    __slots__ = (
+        "_admit",
+        "_election",
+        "_gateway",
+        "_id",
+        "_is_first",
+        "_key",
+        "_note",
+        "_plain",
+        "_voters",
+        "is_signed",
+    )
 
     def __init__(
         self, gateway: Gateway, id_: int, election: ProvenElection | None, admit: Admit, *, is_first: bool = False
@@ -222,6 +234,7 @@ class _BallotBox:
         self._key = elections.key(id_)
         self._plain = elections.plain_contents(self._key, election)
         self._voters = None
+        self._note = b""
         self.is_signed = False
         if election is not None:
             _check_election(gateway, election)
@@ -230,6 +243,7 @@ class _BallotBox:
                 self._voters = elections.known_voters(election, whole=not election.definition.has_codes)
         elif (own := elections.paper(id_)) is not None:
             _check_own_definition(gateway, self._key, own.definition)
+            self._note = digest_of(own.definition)
 
     def plain(self, vote: VoteRequest) -> Content:
         """The content of a vote in an election that is not `is_signed`. Raises Problem."""
@@ -296,7 +310,7 @@ class _BallotBox:
         if not gateway.membership.is_gateway:  # the id may be that of a rejected ballot, so this is no retry
             _require_right_to_cast(gateway, definition)
         gateway.upkeep.touched.add(self._id)
-        return Cast(gateway.outbox.add(ballot), transaction_id, is_retry=False, is_first=self._is_first)
+        return Cast(gateway.outbox.add(ballot, self._note), transaction_id, is_retry=False, is_first=self._is_first)
 
 
 def _require_caught_up(gateway: Gateway) -> None:

@@ -123,6 +123,29 @@ def test_a_ballot_never_counts_in_another_election_that_took_the_id(tmp_path: Pa
     play(tmp_path, story)
 
 
+def test_a_restart_lets_no_ballot_count_in_another_election_that_took_the_id(tmp_path: Path) -> None:
+    """The gateway is stopped after it has read the other election, and before it has rejected the ballot."""
+
+    async def story(_: Network, first: Site, second: Site) -> None:
+        await first.cut_off()
+        await create(first, wait_s=0)
+        accepted = (await first.api.vote("ann", "Ada", wait=0)).json()
+        await create(second, options=["Grace", "Ada"])
+        await first.gateway.outbox.delivery.stop()
+        first.reach(3)
+        async with asyncio.timeout(WITHIN_S):
+            while (await first.api.get("/api/elections/1")).status_code != 200:  # noqa: ASYNC110
+                await asyncio.sleep(1)
+        assert told(await first.api.vote("bob", "Ada", wait=0)) == (202, "pending")
+        await first.stop()
+        await first.start()
+        assert await counts(first) == [0, 1]
+        status = await first.api.get("/api/votes/transaction-status", election_id=1, record_id=accepted["record_id"])
+        assert told(status) == (200, "election-exists")
+
+    play(tmp_path, story)
+
+
 def test_a_ballot_that_was_accepted_blindly_is_still_recognised_and_delivered(tmp_path: Path) -> None:
     """With `auto_create`, a gateway writes the journal that releases before 2.0 wrote in any outage."""
 
