@@ -68,12 +68,13 @@ class KnownLoss:
         mark = self._mark
         if mark is None or not mark.is_open:
             return []
-        named = ", ".join(map(str, mark.unfinished[:NAMED_MAX])) or "all"
+        named = ", ".join(map(str, mark.unfinished[:NAMED_MAX]))
         more = f" and {len(mark.unfinished) - NAMED_MAX} more" if len(mark.unfinished) > NAMED_MAX else ""
+        which = f"these unfinished elections ({named}{more})" if named else "the elections that are unfinished now"
         message = (
-            f"this gateway may have lost accepted votes: {CAUSES[mark.cause]}. So these unfinished elections will wait "
-            f"out their grace, and say `timed-out`: {named}{more}. Let the backends send their unconfirmed votes "
-            "again. Only if you know that no vote is missing, run `psephos journal declare-intact FOLDER --yes`"
+            f"this gateway may have lost accepted votes: {CAUSES[mark.cause]}. So {which} will wait out their grace, "
+            "and say `timed-out`. Let the backends send their unconfirmed votes again. Only if you know that no vote "
+            "is missing, run `psephos journal declare-intact FOLDER --yes`"
         )
         return [Condition(Code.JOURNAL_LOSS, message)]
 

@@ -114,8 +114,9 @@ class Journal:
                     "failed write; otherwise check the disk",
                     *(torn_bytes, segments.folder),
                 )
-        if self.loss.load() is None and not self._main.replay.sizes:
-            self.loss.mark = LossMark("new")
+        mark = self.loss.load()
+        if not self._main.replay.sizes:  # the mark of an earlier loss does not list the elections that began later
+            self.loss.mark = LossMark("new") if mark is None else LossMark(mark.cause, elections=mark.elections)
 
     async def refresh_loss(self) -> bool:
         """Bring `loss.mark` and its file into line: see `LossFile.refresh`. Returns False on a disk error."""

@@ -199,7 +199,7 @@ async def test_a_rewind_that_lacks_records_gives_no_word_for_an_election_that_is
     async with network.gateway() as (gateway, api):
         await until(lambda: not gateway.known_loss.affects(3), "the unfinished elections are listed")
         await create(api, 2)
-        await until(lambda: "`timed-out`: 1, 2." in gateway.known_loss.conditions()[0].message, "it names both")
+        await until(lambda: "elections (1, 2)" in gateway.known_loss.conditions()[0].message, "it names both")
         assert gateway.known_loss.affects(2)
 
 

@@ -120,6 +120,20 @@ async def test_a_gateway_that_is_made_anew_lets_only_the_unfinished_elections_ti
 
 
 @on_two_gateways
+async def test_the_mark_of_an_earlier_loss_hides_no_later_one(network: Network, first: Site, second: Site) -> None:
+    await make_anew(network, second)
+    await start(second)
+    assert await conditions(second) == ["journal-loss"]
+    await create(first, 2)
+    await second.kill()
+    for segment in network.config(second.name).journal.glob("*.journal"):
+        segment.unlink()
+    await start(second)
+    await close(first, 2)
+    assert await outcome(first, 2) == ("timed-out", 0)
+
+
+@on_two_gateways
 async def test_a_new_journal_stays_new_until_a_quorum_answers(network: Network, first: Site, second: Site) -> None:
     await make_anew(network, second)
     second.reach(1)
