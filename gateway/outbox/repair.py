@@ -46,7 +46,7 @@ _UNFINISHED = "repairing"
 
 @dataclass(slots=True)
 class Repair:
-    """What was wrong with a folder, the copies of its damaged segments, and how many records it has kept."""
+    """The error that a folder had, the copies of its damaged segments, and how many records it has kept."""
 
     error: str
     copies: list[Path] = field(default_factory=list)

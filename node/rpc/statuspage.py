@@ -43,8 +43,8 @@ def _describe_state(status: Mapping[str, Any], validators: Mapping[str, Any]) ->
             f"The network waits: this node can reach only {len(here)} of {len(deciding)} validators, but {needed} are "
             "needed. Nothing is lost. Check that the other validators are running and that their ports are reachable."
         )
-    validators = counted(len(deciding), "validator")
-    return "good", f"This node is running. From here, {len(here)} of {validators} can be reached."
+    everybody = counted(len(deciding), "validator")
+    return "good", f"This node is running. From here, {len(here)} of {everybody} can be reached."
 
 
 def status_page(status: Mapping[str, Any], validators: Mapping[str, Any]) -> str:

@@ -189,7 +189,7 @@ def test_each_difference_between_the_roll_and_the_table_is_named() -> None:
     entries = [{"credential": str(number) * 64, "weight": weight} for number, weight in listed]
     found, other = run(*({"job": "differences", "table": one, "entries": entries} for one in (table, "code,link\n1,2")))
     assert found["made"] == [
-        "Somebody else has added the voter 777777777777…, with the weight 1.",
+        f"Somebody else has added the voter {'7' * 64}, with the weight 1.",
         "Somebody else has added the voter 888888888888…, who is void now.",
         "The void slip 3 (Lee, Ann) can still vote.",
         "Somebody else has voided slip 4 (Lee, Ann).",

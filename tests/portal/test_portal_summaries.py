@@ -33,5 +33,5 @@ async def test_changes_of_roll_and_end_and_deferred_ballots_are_described() -> N
         "A change to a roll was repeated, without effect",
         "The roll of “General meeting” had 1 change, and was frozen",
         "The end of “General meeting” was moved later",
-        "1 ballot in “General meeting”; 1 more were refused; 1 more were deferred",
+        "1 ballot in “General meeting”; 1 more was refused; 1 more was deferred",
     ]

@@ -57,7 +57,7 @@ def test_guard_show_prints_the_state_and_changes_nothing(folder: Path, capsys: p
     before = (folder / "guard").read_bytes()
     assert main(["guard", "show", str(folder / "node.toml")]) == 0
     told = capsys.readouterr().out
-    for part in ("height 7, round 2", "PREPARE", "ab" * 32, "the last 8 bytes are an incomplete record"):
+    for part in ("height 7, round 2", "PREPARE", "ab" * 32, "the last 8 bytes are no intact record"):
         assert part in told
     assert main(["guard", "show", str(folder), "--json"]) == 0
     shown = json.loads(capsys.readouterr().out)
@@ -153,5 +153,6 @@ def test_listing_members_without_a_reachable_node_says_why_it_fails(
 def test_quorum_and_fault_tolerance_are_described_for_each_set_size(
     count: int, quorum: int, crashed: int, byzantine: int
 ) -> None:
-    expected = f"{count} validators, quorum {quorum}: tolerates {crashed} crashed and {byzantine} Byzantine"
+    validators = "1 validator" if count == 1 else f"{count} validators"
+    expected = f"{validators}, quorum {quorum}: tolerates {crashed} crashed and {byzantine} Byzantine"
     assert describe_fault_tolerance(count) == expected

@@ -115,7 +115,8 @@ def test_an_empty_cell_gets_a_warning(capsys: pytest.CaptureFixture[str], tmp_pa
 WITHOUT_JSON = """up, down, logs, start, kill, pause, resume, election create, election encrypt, merkle prove, init,
     genesis, keys new, keys import, keys export, api-key, node, gateway, bootnode, trustee init, trustee backup,
     validators propose, gateways propose, trustees propose, trustees renew, backup, restore, export, mirror,
-    guard resume, override make, override sign, sim, completion, partition, heal, election mail"""
+    guard resume, override make, override sign, sim, completion, partition, heal, election mail,
+    journal repair, journal declare-intact"""
 
 
 def test_every_command_that_lists_or_verifies_has_json() -> None:

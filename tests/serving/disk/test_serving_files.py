@@ -68,6 +68,7 @@ def test_no_other_module_makes_a_file_or_a_folder_that_must_last() -> None:
     assert modules_with(calls) <= {
         "serving/disk/files.py",
         "node/storage/guardfile.py",  # locks its new file between the sync and the rename
+        "gateway/outbox/repair.py",  # moves files from one folder to another, and syncs both
         *("node/service.py", "serving/monitoring/metrics.py"),  # the URL of a listener, at each start
         *("gateway/extensions/evidence/record_files.py", "node/p2p/tls.py"),  # a cache; a file in memory
         "laboratory/bench/machine.py",  # psutil's counter `write_bytes`
