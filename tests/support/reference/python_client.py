@@ -54,6 +54,7 @@ def _signature(name: str, function: Any) -> str:
     (definition,) = ast.parse(textwrap.dedent(inspect.getsource(function))).body
     assert isinstance(definition, ast.FunctionDef | ast.AsyncFunctionDef)
     assert definition.returns is not None
+    definition.args.posonlyargs = [argument for argument in definition.args.posonlyargs if argument.arg != "pool"]
     definition.args.args = [argument for argument in definition.args.args if argument.arg not in ("self", "pool")]
     arguments = re.split(r", (?=\*|\w+:)", re.sub(r"(?<=\S)=", " = ", ast.unparse(definition.args)))
     result = re.sub(r"^Steps\[(.*)\]$", r"\1", ast.unparse(definition.returns))
