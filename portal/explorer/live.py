@@ -161,20 +161,22 @@ class Live:
         finally:
             self._viewers -= 1
 
-    def _refresh(self) -> bool:
-        """Read the network's state again. Returns whether anything is new since the last message."""
+    def _refresh(self) -> None:
+        """Read the network's state again."""
         self._network = orjson.dumps(network_view(self._gateway))
-        return self._newest() != self._last[2]
 
     def _newest(self) -> _Seen:
         height = self._blocks[-1].header.number if self._blocks else -1
         return _Seen(height, self._network, self._dashboard.sample_count)
 
     async def _run(self) -> None:
+        announced = _Seen()  # to all viewers; one that has just connected may know more
         try:
             while self._viewers:
                 await asyncio.sleep(BEAT_S)
-                if self._refresh():
+                self._refresh()
+                if self._newest() != announced:
+                    announced = self._newest()
                     beat, self._beat = self._beat, asyncio.Event()
                     beat.set()
         finally:

@@ -14,6 +14,7 @@ from gateway.config import PagesConfig
 from portal.explorer import dashboard, live
 from portal.explorer.responses import LiveMessage
 from serving.admission.fairness import FairSlots
+from serving.process.tasks import cancel_and_wait
 from tests.support.gateway_network import Caller, Network, until
 
 
@@ -107,6 +108,24 @@ async def test_dashboard_tells_of_waiting_and_final_records_and_of_absent_valida
         update = await update_with(lambda sample: not (sample["away"] or sample["waiting"] or sample["final_per_s"]))
         assert update["samples"][-1]["until_final_ms"] is None
         assert [one["peers"] for one in update["validators"]] == [len(names) - 1] * len(names)
+
+
+async def test_a_new_viewer_takes_no_news_from_the_others(network: Network) -> None:
+    async with network.gateway() as (gateway, _api):
+        await until(lambda: all(one.probed for one in gateway.pool.validators), "the network's state is settled")
+        history = dashboard.Dashboard(gateway)
+        feed = live.Live(gateway, history)
+        old: asyncio.Queue[bytes] = asyncio.Queue()
+        new: asyncio.Queue[bytes] = asyncio.Queue()
+        viewers = [asyncio.create_task(feed.follow(old.put, with_dashboard=False))]
+        try:
+            async with asyncio.timeout(20):
+                for _ in range(4):
+                    await old.get()
+                    history.take_sample()
+                    viewers.append(asyncio.create_task(feed.follow(new.put, with_dashboard=False)))
+        finally:
+            await cancel_and_wait(*viewers)
 
 
 async def test_dashboard_keeps_a_bounded_history_and_sends_each_sample_once(network: Network) -> None:
