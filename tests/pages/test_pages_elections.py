@@ -391,6 +391,32 @@ def test_vote_needs_no_api_key_and_survives_a_gateway_restart(
     expect(voter.get_by_text(COUNTED)).to_be_visible()
 
 
+def test_a_frozen_gateway_is_told_in_the_voters_language(network: Cluster, open_page: OpenPage) -> None:
+    create_by_http(network, 9_090, title="Tee?", options=["ja", "nein"], texts={"lang": "de"})
+    german = our_texts("de")
+    voter = open_page(f"{network.gateway_url}/v/9090#{CODE}", viewport=PHONE)
+    notice = voter.get_by_role("alert").filter(has_text=re.compile(german["no_news"].format(time=r"[\d:]+")))
+    voter.get_by_role("radio", name="ja").check()
+    voter.get_by_role("button", name=german["review"]).click()
+    network.verb("pause", "gateway")
+    try:
+        voter.get_by_role("button", name=german["cast"]).click()
+        expect(notice).to_be_in_viewport()
+        expect(voter.get_by_text(german["keep_open"])).to_be_visible()
+    finally:
+        network.verb("resume", "gateway")
+    expect(voter.get_by_text(german["counted"])).to_be_visible()
+    expect(notice).to_have_count(0)
+
+
+def test_front_page_shows_that_an_election_has_closed(network: Cluster, open_page: OpenPage) -> None:
+    api = create_by_http(network, 9_091, title="Cake?", options=["yes", "no"])
+    row = open_page(network.gateway_url).locator("#elections li").filter(has_text="Cake?")
+    expect(row).to_contain_text("open")
+    network.http.post(f"{api}/close", json={}, headers=WAIT).raise_for_status()
+    expect(row).to_contain_text("closed")
+
+
 def test_ballot_cast_without_a_quorum_is_counted_later(network: Cluster, open_page: OpenPage) -> None:
     links = create(open_page(f"{network.gateway_url}/elections/new"), "Tea?", ["yes", "no"], 1, secret=True)
     voter = open_page(links[0], viewport=PHONE)

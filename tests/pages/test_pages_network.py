@@ -127,6 +127,22 @@ def test_live_pages_say_that_a_frozen_gateway_sends_no_news(network: Cluster, op
         expect(locator).to_be_visible()
 
 
+def test_a_result_says_that_its_gateway_has_lost_the_validators(network: Cluster, open_page: OpenPage) -> None:
+    cast(network, 1)
+    page = open_page(f"{network.gateway_url}/elections/1")
+    warning = page.get_by_text("from before this gateway lost the network")
+    expect(page.get_by_text("Result so far.")).to_be_visible()
+    names = [f"validator-{number}" for number in (1, 2, 3)]
+    try:
+        for name in names:
+            network.verb("kill", name)
+        expect(warning).to_be_visible()
+    finally:
+        for name in names:
+            network.verb("start", name)
+    expect(page.get_by_text("Result so far.")).to_be_visible()
+
+
 def test_a_page_that_polls_says_that_it_has_no_news(network: Cluster, open_page: OpenPage) -> None:
     batch = str(uuid.uuid4())
     stopped = ("validator-2", "validator-3")

@@ -12,8 +12,6 @@
 /** @typedef {Got<'/v1/anchor/id'>} Anchor */
 
 const KEY = 'psephos-api-key'
-const WAIT_S = 10
-const AGAIN_MS = 2000
 
 /** The gateway refused a request, or did not answer. `code` and `status` are those of the problem document. */
 export class Refusal extends Error {
@@ -81,29 +79,3 @@ export async function ask(path, { body, wait } = {}) {
 
 /** @param {number} ms */
 export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms))
-
-/**
- * Repeat an idempotent POST until its result is final, and return the response. Throws Refusal if it is refused.
- * @param {string} path @param {object} body
- * @param {(error: Refusal | null) => void} waits - A callback that runs before each retry. It receives the error,
- *   or null if the gateway has stored the request and the result is still pending.
- * @returns {Promise<any>}
- */
-export async function settle(path, body, waits) {
-  for (let mayBeKept = false; ; ) {
-    try {
-      const response = await ask(path, { body, wait: WAIT_S })
-      if (response.status !== 'pending') return response
-      mayBeKept = true
-      waits(null)
-    } catch (error) {
-      if (!(error instanceof Refusal)) throw error
-      // Behind a load balancer, another gateway may hold the first copy of a ballot until the election is closed.
-      const mayBeHeld = mayBeKept && path.endsWith('/ballot') && error.problem?.state === 'delivering'
-      if (error.isPassing) waits(error)
-      else if (!mayBeHeld) throw error
-      if (!error.isOverloaded) mayBeKept = true
-    }
-    await pause(AGAIN_MS * (0.5 + Math.random())) // so that those who were refused together do not return together
-  }
-}

@@ -1,8 +1,9 @@
 // Gives a visitor a voter's code for a demonstration. It makes only calls that the visitor may make anyway.
 
-import { Refusal, ask, settle } from './api.js'
+import { Refusal, ask } from './api.js'
 import { publicCredentials } from './ballot.js'
 import { newCode } from './codes.js'
+import { settle } from './live.js'
 import { pathOf } from './paper.js'
 
 const FIRST_ID = 1001

@@ -1,6 +1,6 @@
 // Follows the network, by WebSocket or by polling, and says so when the page gets no news.
 
-import { Refusal } from './api.js'
+import { Refusal, ask, pause } from './api.js'
 import { byId, h, moment } from './dom.js'
 
 const AGAIN_MS = 1000
@@ -8,6 +8,9 @@ const AGAIN_MS_MAX = 8000
 // The gateway sends a message each second, even if nothing has changed. So silence means that it is frozen or cut off.
 const SILENT_S = 10
 const SILENT_S_MAX = 40 // each new connection gets twice as long, since its first message is the largest
+const WAIT_S = 10 // how long the gateway may hold a POST back until its result is final
+const LATE_S = WAIT_S + 4
+const RETRY_MS = 2000
 const THROTTLE_MS = 4000 // minimum time between reloads, so that many open pages do not overload the gateway
 
 /** @typedef {import('./api.js').Got<'/api/transactions/hash'>['block']} LiveBlock */
@@ -15,12 +18,22 @@ const THROTTLE_MS = 4000 // minimum time between reloads, so that many open page
 
 let heardAtMs = Date.now() // at first, the page itself is the latest news
 
+/** @type {(since: Date) => HTMLElement[]} */
+let noNewsWords = (since) => [
+  h('strong', {}, 'No news since ', moment(since.getTime() / 1000), '.'),
+  h('p', {}, 'The gateway sends no updates, so this page may be out of date. It tries again by itself.'),
+]
+
+/** Replace the words of the notice, as on a page that is not in English. @param {typeof noNewsWords} words */
+export function useNoNewsWords(words) {
+  noNewsWords = words
+}
+
 /** Say above the page's content that it is old, and take its colours away. */
 function showNoNews() {
   if (document.getElementById('no-news')) return
-  const title = h('strong', {}, 'No news since ', moment(heardAtMs / 1000), '.')
-  const text = h('p', {}, 'The gateway sends no updates, so this page may be out of date. It tries again by itself.')
-  byId('main').prepend(h('div', { id: 'no-news', class: 'notice bad screen', role: 'alert', lang: 'en' }, title, text))
+  const words = noNewsWords(new Date(heardAtMs))
+  byId('main').prepend(h('div', { id: 'no-news', class: 'notice bad screen', role: 'alert' }, words))
 }
 
 function noteNews() {
@@ -29,25 +42,56 @@ function noteNews() {
 }
 
 /**
- * Await one request of a page that polls. If it fails or is late, mark the page as out of date until one is answered.
+ * Await one request of a page that polls. If its response is lost or late, mark the page as out of date until one comes.
  * @template T @param {Promise<T>} request
- * @param {() => void} [late] called if the request is late. It still goes on, since the link may only be slow
+ * @param {{ late?: () => void, withinS?: number }} [options] `late` is called if the response takes longer than
+ *   `withinS` seconds. The request still goes on, since the link may only be slow
  */
-export async function polled(request, late) {
+export async function polled(request, { late, withinS = SILENT_S } = {}) {
   const timer = setTimeout(() => {
     showNoNews()
     late?.()
-  }, 1000 * SILENT_S)
+  }, 1000 * withinS)
   try {
     const response = await request
     noteNews()
     return response
   } catch (error) {
-    if (error instanceof Refusal && error.isPassing) showNoNews()
+    if (error instanceof Refusal && !error.status) showNoNews()
     else noteNews()
     throw error
   } finally {
     clearTimeout(timer)
+  }
+}
+
+/** POST a request, and let the gateway wait for its final result. Throws Refusal.
+ * @param {string} path @param {object} body @returns {Promise<any>} */
+export const posted = (path, body) => polled(ask(path, { body, wait: WAIT_S }), { withinS: LATE_S })
+
+/**
+ * Repeat an idempotent POST until its result is final, and return the response. Throws Refusal if it is refused.
+ * @param {string} path @param {object} body
+ * @param {(error: Refusal | null) => void} waits - A callback that runs before each retry. It receives the error,
+ *   or null if the gateway has stored the request and the result is still pending.
+ * @returns {Promise<any>}
+ */
+export async function settle(path, body, waits) {
+  for (let mayBeKept = false; ; ) {
+    try {
+      const response = await posted(path, body)
+      if (response.status !== 'pending') return response
+      mayBeKept = true
+      waits(null)
+    } catch (error) {
+      if (!(error instanceof Refusal)) throw error
+      // Behind a load balancer, another gateway may hold the first copy of a ballot until the election is closed.
+      const mayBeHeld = mayBeKept && path.endsWith('/ballot') && error.problem?.state === 'delivering'
+      if (error.isPassing) waits(error)
+      else if (!mayBeHeld) throw error
+      if (!error.isOverloaded) mayBeKept = true
+    }
+    await pause(RETRY_MS * (0.5 + Math.random())) // so that those who were refused together do not return together
   }
 }
 

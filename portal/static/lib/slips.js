@@ -1,9 +1,10 @@
 // Makes voters' codes in the organiser's browser, lists them on the roll, and shows them as slips of paper.
 
-import { Refusal, ask, pause, settle } from './api.js'
+import { Refusal, ask, pause } from './api.js'
 import { publicCredentials } from './ballot.js'
 import { newCode } from './codes.js'
 import { askBeforeLeaving, button, byId, count, counted, fullDate, h, save, show, tell } from './dom.js'
+import { settle } from './live.js'
 import { pathOf } from './paper.js'
 import { forPhones } from './advice.js'
 import { qr } from './qr.js'

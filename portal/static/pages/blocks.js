@@ -91,4 +91,4 @@ async function newer() {
 const showError = (/** @type {Error} */ error) => say('notice', error.message)
 onPress('older', () => older().catch(showError))
 await newer().catch(showError)
-follow({ blocks: throttle(() => newer().catch(showError)) })
+follow({ network: throttle(() => newer().catch(showError)) })

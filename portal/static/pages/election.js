@@ -496,5 +496,6 @@ async function load() {
 addEventListener('beforeprint', () => byId('details').setAttribute('open', '')) // the minutes need all facts
 const again = throttle(load)
 again()
-// Reload on new blocks. All open pages then ask at the same time, so the gateway reads the chain only once.
-follow({ blocks: again })
+// Reload when the network's state changes: with each block, but also when the gateway loses the validators.
+// All open pages then ask at the same time, so the gateway reads the chain only once.
+follow({ network: again })

@@ -88,7 +88,9 @@ const fill = (id, load) =>
   load().catch((error) => {
     show(id, h('li', { class: 'bad' }, error.message))
   })
-const newRecords = throttle(() => fill('latest', latest))
+const newRecords = throttle(async () => {
+  await Promise.all([fill('latest', latest), fill('elections', elections)])
+})
 
 onPress('try', tryVoting)
 ask('/api/network').then(
@@ -99,7 +101,6 @@ ask('/api/network').then(
   () => {},
 ) // #state says if the gateway is away
 newRecords()
-fill('elections', elections)
 follow({
   network: showState,
   away: showUnreachable,

@@ -376,4 +376,4 @@ byId('file').onchange = async () => {
 
 const again = throttle(load)
 again()
-follow({ blocks: again })
+follow({ network: again })

@@ -3,7 +3,7 @@
 // The ballot is signed or encrypted in the browser. The code stays in this script's memory: the next voter may use this
 // device.
 
-import { Refusal, ask, pause, settle } from '../lib/api.js'
+import { Refusal, ask, pause } from '../lib/api.js'
 import { makeBallot, publicCredentials, readElection, signBallot } from '../lib/ballot.js'
 import { readCode } from '../lib/codes.js'
 import {
@@ -21,7 +21,7 @@ import {
   show,
   tell,
 } from '../lib/dom.js'
-import { polled } from '../lib/live.js'
+import { polled, posted, settle, useNoNewsWords } from '../lib/live.js'
 import { awaitsKey, paperOf, pathOf } from '../lib/paper.js'
 import { qr } from '../lib/qr.js'
 import { answerLines, questionBox } from '../lib/questions.js'
@@ -67,7 +67,7 @@ async function begun(hasCode) {
   const tellNoAnswer = () => tell('warn', said('no_answer'), hasCode && said('cannot_tell'), said('keep_open'))
   for (;;) {
     try {
-      const paper = await polled(paperOf(id), tellNoAnswer),
+      const paper = await polled(paperOf(id), { late: tellNoAnswer }),
         { election } = paper,
         { title, texts } = paper.definition
       text = reader(texts)
@@ -243,9 +243,7 @@ async function showCounted({ body, tracker }, found) {
   const keep = button(
     text('keep'),
     async () => {
-      const { receipt } = /** @type {any} */ (
-        await ask(`${path}/ballot`, { body: { ...body, receipt: true }, wait: WAIT_S }).catch(() => ({}))
-      )
+      const { receipt } = await posted(`${path}/ballot`, { ...body, receipt: true }).catch(() => ({}))
       if (!receipt) return tell('warn', said('no_receipt'))
       if (receipt.record?.tracker !== tracker) return tell('bad', said('other_ballot'))
       save(`receipt-${id}-${found.ballot_index + 1}.json`, JSON.stringify(receipt, null, 1), 'application/json')
@@ -268,7 +266,7 @@ async function showCounted({ body, tracker }, found) {
     s('circle', { cx: 12, cy: 12, r: 12 }),
     s('path', { d: 'M6.5 12.5l3.8 3.8 7.2-8' }),
   )
-  const network = await ask('/api/network').catch(() => null)
+  const network = await optional(ask('/api/network'))
   byId('notice').hidden = true
   show(
     'counted',
@@ -323,7 +321,7 @@ function keepBallot(name, ballot) {
  */
 async function cast(ballot, name) {
   byId('form').hidden = true
-  tell('', said('sending'))
+  tell('', said('sending'), said('keep_open'))
   keepBallot(name, ballot)
   askBeforeLeaving(true)
   /** @type {'busy' | 'not_sent' | 'kept' | undefined} */
@@ -397,5 +395,6 @@ async function main() {
   await cast(await ballotOf(paper, code, await answersFrom(paper, weight)), name)
 }
 
+useNoNewsWords((since) => [h('strong', {}, said('no_news', { time: since.toLocaleTimeString(text.lang) }))])
 addEventListener('hashchange', () => location.hash && startAnew()) // a second link to this page loads nothing by itself
 main()
