@@ -91,7 +91,7 @@ def test_secret_election_works_from_creation_to_tally(network: Cluster, open_pag
     shown = open_page(page_of(links[0]))
     expect(shown.get_by_text("6 %")).to_be_visible()
     expect(shown.get_by_text("they are counted only after the end")).to_be_visible()
-    expect(shown.locator("#bars strong")).to_have_count(0)
+    expect(shown.locator(".bars li")).to_have_text(["Ada", "Grace", "Emmy"])  # without counts
     organiser.goto(page_of(links[0], "/manage"))
     confirm(organiser, "End voting now")
     expect(shown.get_by_role("listitem").filter(has_text="Grace")).to_contain_text("2 (66.67 %)", timeout=60_000)
