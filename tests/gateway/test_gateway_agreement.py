@@ -31,7 +31,7 @@ from light.checking.records import Ballot
 from light.reading.contents import read_anchored, read_cast
 from light.reading.definitions import ProvenElection
 from psephos_client import OutcomeUnknown, Refused, calls
-from psephos_client.pool import Gateway, NoResponse, Pool, Response, Send
+from psephos_client.pool import Gateway, NoResponse, Pool, Response, Send, SendAlone, Share
 from tests.support.gateway_network import OPERATIONS, Network, until
 from tests.support.meeting import Meeting
 from tests.support.two_gateways import WITHIN_S, Site, two_sites
@@ -238,10 +238,13 @@ class Backend:
             name = chance.choice([name, record.transaction_id or name])
             self.votes.append(record := record._replace(choice=chance.randrange(2), transaction_id=name))
             steps = calls.submit_choice(pool, record.voter_id, record.election_id, record.choice, name, wait=wait)
-        result = None
+        result: object = None
         try:
             while True:
                 step = steps.send(result)
+                if isinstance(step, Share):  # this client has only one caller
+                    result = SendAlone(may_be_kept=False)
+                    continue
                 result = await self._attempt(sites[step.gateway], step, record) if isinstance(step, Send) else None
                 now_s += 1 if isinstance(step, Send) else step.seconds
         except (StopIteration, OutcomeUnknown, Refused) as end:
