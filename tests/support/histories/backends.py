@@ -44,8 +44,13 @@ class Proxy:
         self.votes: dict[str, Vote] = {}  # those that may come, by transaction id
         self.own_status: int | None = None  # if set, it replaces the gateway's responses
         self.kills_gateway = False  # whether the gateway dies right after its next response to a vote
+        self._last_request = asyncio.Lock()  # concurrent callers must not kill the gateway twice
 
     async def handle(self, request: web.BaseRequest) -> web.Response:
+        async with self._last_request if self.kills_gateway else contextlib.nullcontext():
+            return await self._forward(request)
+
+    async def _forward(self, request: web.BaseRequest) -> web.Response:
         if not self.site.is_up:
             return web.Response(status=self.own_status or 502, text="No upstream")
         headers = {name: value for name, value in request.headers.items() if name == "Prefer"}

@@ -16,10 +16,10 @@ calls at `/docs`, and for programs at `/openapi.json`. To begin, read [Calling t
 HTTP](../guides/http.md).
 
 The requests go to the gateway of `make up`, which ignores `$KEY`. For a gateway with [API
-keys](../guides/api-keys.md), set `KEY` to yours. The ids and hashes are made up. [Errors](errors.md) lists what can
-go wrong, and [Requests](requests.md) how ids are written.
+keys](../guides/api-keys.md), set `KEY` to yours. The ids, hashes and times are made up. [Errors](errors.md) lists
+what can go wrong, and [Requests](requests.md) how ids are written.
 """
-LATER_END = 1_830_297_600  # the gateway's own example follows the clock, which a committed page cannot
+EXAMPLE_END = 1_750_000_000  # the gateway's own example follows the clock, which a committed page cannot
 
 
 def render() -> str:
@@ -27,7 +27,7 @@ def render() -> str:
     named = document["components"]["schemas"]
     extension = document["paths"]["/api/elections/{election_id}/extend"]["post"]
     for message in (extension["requestBody"], extension["responses"]["200"]):
-        message["content"]["application/json"]["example"]["closes_at"] = LATER_END
+        message["content"]["application/json"]["example"]["closes_at"] = EXAMPLE_END
     parts = [INTRODUCTION]
     for tag in document["tags"]:
         calls = [
