@@ -172,6 +172,7 @@ def hold_meeting(browser: Browser, client: httpx.Client, url: str) -> None:
         page.get_by_text("Times, rules and fingerprint").click()  # as real printing does
         page.emulate_media(media="print")
         page.set_viewport_size({"width": SHEET[0], "height": 720})
+        page.evaluate("scrollTo(0, 0)")
         save_screenshot(page, "meeting-result")
 
 
