@@ -152,7 +152,6 @@ class Endings:
             total, _ = await self._chain.election_ids(lambda _: ())
             state.watch = Watch(height, total, total)
             self._listed_at = -1
-        state.watch = state.watch._replace(height=await self._read_closings(state.watch.height, height))
         if self._listed_at != height:
             _, first, end = state.watch
             total, ids = await self._chain.election_ids(lambda total: range(end, min(end + AT_ONCE, total)))
@@ -160,6 +159,8 @@ class Endings:
             await self._read_ends(ids + (await self._chain.election_ids(lambda _: older))[1] if older else ids)
             state.watch = state.watch._replace(first=first - len(older), end=end + len(ids))
             self._listed_at = height if state.watch[1:] == (0, total) else -1
+        # The closings come last: a closed election is due at once, although its stored end may be seconds ahead.
+        state.watch = state.watch._replace(height=await self._read_closings(state.watch.height, height))
 
     async def _read_closings(self, seen: int, last: int) -> int:
         """Find the elections that were closed or cancelled after block `seen`. Returns the last height seen now."""
