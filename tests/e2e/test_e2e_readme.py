@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.essential]
 
 # The commands in ELSEWHERE are tested by test_e2e_up.py and tests/laboratory/bench/test_bench_run.py instead.
 # The network in docker-compose.yml is checked by scripts/compose-check.sh.
-BENCH = ".venv/bin/psephos bench votes --clients 2048"
+BENCH = ".venv/bin/psephos bench votes --mode batch"
 ELSEWHERE = {"make up", "docker compose up", "make test", BENCH}
 
 
@@ -84,7 +84,7 @@ def run_python_examples(cluster: Cluster) -> None:
 def test_readme_still_has_the_commands_that_other_tests_cover() -> None:
     assert set(commands()) >= ELSEWHERE
     assert command("up")[-1] == "up"
-    assert build_parser().parse_args(BENCH.split()[1:]).clients == 2048
+    assert build_parser().parse_args(BENCH.split()[1:]).mode == "batch"
 
 
 def test_each_kind_of_user_finds_a_first_command_on_two_screens() -> None:
