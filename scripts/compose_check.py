@@ -389,7 +389,8 @@ def prepare(folder: Path) -> None:
     Path("publish.toml").chmod(0o644)
     Path(".env").write_text(f"PSEPHOS_EVM=1\nPSEPHOS_MIRROR_URL=sqlite:////network/mirror/{MIRROR_MARK}.db\n")
     for name in [name for name in os.environ if name.startswith(("PSEPHOS_", "COMPOSE_"))]:
-        del os.environ[name]
+        if name != "PSEPHOS_COMMAND":  # it names this checkout's command, and is no setting
+            del os.environ[name]
     os.environ["COMPOSE_PROJECT_NAME"] = compose_guide.PROJECT
     first_port = free_ports(compose_guide.SECOND_PORTS + len(PORTS))
     os.environ.update({f"PSEPHOS_{name}": str(port) for port, name in enumerate(PORTS, first_port)})
