@@ -42,8 +42,8 @@ def test_a_tutorial_is_short_shows_each_output_and_ends_with_one_link(tutorial: 
 
 
 def test_only_hashes_addresses_heights_and_times_may_differ() -> None:
-    shown = '"hash": "0x70fd3e6b…", "block_number": 12, "count": 2, after 3.0 s\n…\nconfirmed\n'
-    printed = f'"hash": "0x{"ab" * 32}", "block_number": 7, "count": 2, after 11.5 s\nmore\nconfirmed\n'
+    shown = '"hash": "0x70fd3e6b…", "block_number": 12, "count": 2, after 3.0 s.\n…\nconfirmed\n'
+    printed = f'"hash": "0x{"ab" * 32}", "block_number": 7, "count": 2, after 11.5 s.\nmore\nconfirmed\n'
     assert is_as_shown(shown, printed)
     assert not is_as_shown(shown, printed.replace('"count": 2', '"count": 3'))
     assert not is_as_shown(shown, printed.replace("confirmed", "pending"))

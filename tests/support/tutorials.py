@@ -1,6 +1,5 @@
 """Reads the steps of a tutorial, pastes them into a shell, and compares what they print with what the page shows."""
 
-import doctest
 import re
 import shlex
 import sys
@@ -45,8 +44,8 @@ def is_as_shown(shown: str, printed: str) -> bool:
     for pattern in _VARIABLE:
         shown = re.sub(pattern, r"\1#", shown)
         printed = re.sub(pattern, r"\1#", printed)
-    wanted = re.sub(r"\s*…\s*", "...", shown)
-    return doctest.OutputChecker().check_output(wanted, printed, doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE)
+    parts = (re.escape(" ".join(part.split())) for part in shown.split("…"))
+    return re.fullmatch(".*".join(parts), " ".join(printed.split())) is not None
 
 
 class Terminal:
