@@ -190,7 +190,7 @@ def test_each_difference_between_the_roll_and_the_table_is_named() -> None:
     found, other = run(*({"job": "differences", "table": one, "entries": entries} for one in (table, "code,link\n1,2")))
     assert found["made"] == [
         f"Somebody else has added the voter {'7' * 64}, with the weight 1.",
-        "Somebody else has added the voter 888888888888…, who is void now.",
+        f"Somebody else has added the voter {'8' * 64}, who is void now.",
         "The void slip 3 (Lee, Ann) can still vote.",
         "Somebody else has voided slip 4 (Lee, Ann).",
         "The roll gives slip 5 (Lee, Ann) the weight 9, not 2.",
