@@ -20,7 +20,7 @@ _CODE_OR_LINK = re.compile(r"(?ms)^ *```.*?^ *```|`[^`\n]*`|\]\((?!\w+:)(?P<path
 
 
 def place_of(path: Path, root: Path) -> Path:
-    """Where a file or folder of the repository `root` lies in the site's source, as a relative path."""
+    """The place of a file or folder of the repository `root` in the site's source, as a relative path."""
     docs = root / "docs"
     place = path.relative_to(docs) if path.is_relative_to(docs) else "repository" / path.relative_to(root)
     if path.is_dir():

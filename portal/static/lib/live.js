@@ -42,7 +42,8 @@ function noteNews() {
 }
 
 /**
- * Await one request of a page that polls. If its response is lost or late, mark the page as out of date until one comes.
+ * Await one request of a page that polls. If its response is lost or late, mark the page
+ * as out of date until one comes.
  * @template T @param {Promise<T>} request
  * @param {{ late?: () => void, withinS?: number }} [options] `late` is called if the response takes longer than
  *   `withinS` seconds. The request still goes on, since the link may only be slow

@@ -80,7 +80,7 @@ async def test_the_newer_vote_wins_after_a_gateways_clock_was_set_during_an_outa
 
 
 async def time_left_s(site: Site, deadline: int) -> list[int]:
-    """What the condition and the alert's metric say about a gateway's own delivery. It must name the `deadline`."""
+    """The words of the condition and of the metric on a gateway's own delivery. It must name the `deadline`."""
     conditions = (await site.api.get("/ready")).json()["conditions"]
     messages = " ".join(condition["message"] for condition in conditions if condition["code"] == "delivery-overdue")
     told = re.findall(rf"election 1 has ended.* within (\d+) s, by {re.escape(format_time(deadline))}", messages)

@@ -3,7 +3,7 @@
 import asyncio
 
 from tests.support import metrics_document, rpc_document
-from tests.support.reference import FOLDER, PAGES
+from tests.support.reference.pages import FOLDER, PAGES
 
 for name, render in PAGES.items():
     (FOLDER / name).write_text(render(), encoding="utf-8")
