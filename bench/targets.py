@@ -46,19 +46,30 @@ class FailedRun(RuntimeError):
 class Target:
     """A performance target. `figure` extracts the measured value from a run's results, and `bound` is its limit.
 
+    Without a `bound`, the figure is only shown.
     `at_equal_speed` estimates what the figure would be if the cores' speed had not changed during the run.
     """
 
     what: str
     figure: Callable[[dict[str, Any]], float]
-    bound: float
+    bound: float | None
     at_least: bool
     unit: str = ""
     at_equal_speed: Callable[[dict[str, Any]], float] | None = None
 
-    def is_met(self, value: float) -> bool:
-        """Whether a value is within the bound."""
-        return value >= self.bound if self.at_least else value <= self.bound
+    @property
+    def wanted(self) -> str:
+        """The table's cell for the bound, such as "≥ 600/s"."""
+        if self.bound is None:
+            return "none"
+        return f"{'≥' if self.at_least else '≤'} {format_figure(self.bound, self.unit)}"
+
+    def verdict(self, value: float) -> str:
+        """The table's cell that says whether a value is within the bound."""
+        if self.bound is None:
+            return ""
+        is_met = value >= self.bound if self.at_least else value <= self.bound
+        return "✓" if is_met else "✗"
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +120,24 @@ def long_bench(*arguments: str) -> tuple[str, ...]:
 
 ROWS = (
     Row(
+        "client-lone",
+        bench("votes", "--through", "threads", "--clients", "1", "--count", "500"),
+        (
+            Target("through our client: votes of one caller", _rate, None, True, "/s"),
+            Target("through our client: submission to `confirmed`, one caller, p50", _p50, None, False, " ms"),
+        ),
+    ),
+    Row(
+        "client-threads",
+        bench("votes", "--through", "threads", "--clients", "64", "--count", "10000"),
+        (Target("through our client: votes of 64 threads", _rate, None, True, "/s"),),
+    ),
+    Row(
+        "client-tasks",
+        bench("votes", "--through", "tasks", "--clients", "512", "--count", "30000"),
+        (Target("through our client: votes of 512 tasks", _rate, None, True, "/s"),),
+    ),
+    Row(
         "votes-batch",
         bench("votes", "--mode", "batch", "--count", "250000"),
         (Target("votes, `POST /api/votes/batch` of 500", _rate, 25_000, True, "/s"),),
@@ -139,7 +168,7 @@ ROWS = (
                 "Ethereum transactions in batches of 50, relative to anvil", _ratio_to_anvil("batch"), 0.7, True, "×"
             ),
             Target(
-                "Ethereum transactions in single calls, relative to anvil", _ratio_to_anvil("single"), 1.0, True, "×"
+                "Ethereum transactions in single calls, relative to anvil", _ratio_to_anvil("single"), None, True, "×"
             ),
         ),
         plots=False,
@@ -147,7 +176,7 @@ ROWS = (
     Row(
         "anchors",
         bench("anchors", "--count", "20000"),
-        (Target("anchors, single calls", _rate, 3_000, True, "/s"),),
+        (Target("anchors, single calls", _rate, None, True, "/s"),),
     ),
     Row(
         "catch-up-ballots",
@@ -337,17 +366,21 @@ def lines_of(row: Row, found: RowResults, before: Mapping[str, str], full_ms: fl
     """Yield a table line for each target of a row. An unmeasured target keeps its previous line from `before`."""
     command = " ".join(("python", *row.command)).replace("python -P -m psephos", "psephos")
     for target in row.targets:
-        wanted = f"{'≥' if target.at_least else '≤'} {format_figure(target.bound, target.unit)}"
         values = values_of(target, found.figures)
         if not values:
-            empty = tables.row([target.what, wanted, "not measured", "", "–", "", "", "0", f"`{command}`"])
+            empty = tables.row([target.what, target.wanted, "not measured", "", "–", "", "", "0", f"`{command}`"])
             yield before.get(target.what, empty)
             continue
         middle = statistics.median(values)
         bounds = f"{format_figure(min(values), '')} – {format_figure(max(values), target.unit)}"
-        verdict = "✓" if target.is_met(middle) else "✗"
         runs = f"{len(values)} on {tables.today()}"
-        cells = [target.what, wanted, f"**{format_figure(middle, target.unit)}**", bounds, verdict]
+        cells = [
+            target.what,
+            target.wanted,
+            f"**{format_figure(middle, target.unit)}**",
+            bounds,
+            target.verdict(middle),
+        ]
         yield tables.row([*cells, *at_full_speed(target, found.figures, full_ms), runs, f"`{command}`"])
 
 

@@ -32,6 +32,12 @@ def test_target_table_compares_each_median_with_its_bound() -> None:
     assert [line for line in lines if "as it was" in line or "replaced" in line] == ["| as it was |"]
 
 
+def test_a_figure_without_a_target_is_shown_but_not_judged() -> None:
+    (row,) = [row for row in targets.ROWS if row.name == "anchors"]
+    (line,) = targets.lines_of(row, targets.RowResults([{"per_second": 1_800}]), {}, 0.0)
+    assert [cell.strip() for cell in line.split("|")][2:6] == ["none", "**1,800/s**", "1,800 – 1,800/s", ""]
+
+
 def test_target_table_estimates_rates_at_full_core_speed() -> None:
     rate = targets.Target("x", lambda figures: figures["rate"], 1.0, True, "/s")
     row = targets.Row("one", ("--count", "1000"), (rate, replace(rate, what="y", unit=" ms")))
