@@ -2,11 +2,12 @@
 # Builds the image from a clone as Windows and a strict umask make it, and runs compose_check.py.
 #   compose-check.sh [ENGINE]   ENGINE: a script that manages a Docker engine, with the actions up, base, seal and down
 #   compose-check.sh ENGINE arm64   builds the image for arm64, which ENGINE emulates, and only casts a vote
+#   compose-check.sh ENGINE upgrade   also builds the last release, and only checks that its volumes start, and go back
 # Without that script, it uses this machine's Docker. If there is no engine (`ENGINE up` exits with code 3), the test is
 # skipped. REQUIRE_COMPOSE=1 makes it fail instead.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-engine=${1:-} processor=${2:-}
+engine=${1:-} mode=${2:-}
 [ -x "$engine" ] || engine=true
 
 not_run() {
@@ -27,11 +28,18 @@ clone=$work/psephos
     git diff --quiet HEAD || git diff --binary HEAD | git -C "$clone" apply # what is not committed yet
 )
 base=$(sed -n 's/^ARG BASE_IMAGE=//p' Dockerfile)
-"$engine" base "${base//[^0-9.]/}" "$processor"
-if [ "$processor" = arm64 ]; then
+"$engine" base "${base//[^0-9.]/}" "${mode#upgrade}"
+if [ "$mode" = upgrade ]; then
+    last=$(.venv/bin/python -c 'from tests.support.releases import LAST_COMMIT; print(LAST_COMMIT)')
+    git cat-file -e "$last" || not_run "git finds no commit $last here: run 'git fetch --unshallow'"
+    mkdir "$work/last"
+    git archive "$last" | tar -x -C "$work/last"
+    sed -i 's/image: psephos$/&:last/' "$work/last/docker-compose.yml"
+    (cd "$work/last" && PSEPHOS_BASE_IMAGE=$base docker compose build)
+elif [ "$mode" = arm64 ]; then
     base=arm64v8/$base
     sed -i 's/image: psephos$/&:arm64/' "$clone/docker-compose.yml" # this machine's own image keeps its name
 fi
 (cd "$clone" && PSEPHOS_BASE_IMAGE=$base docker compose build)
 "$engine" seal
-.venv/bin/python scripts/compose_check.py "$clone" "$processor"
+.venv/bin/python scripts/compose_check.py "$clone" "$mode"

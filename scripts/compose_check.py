@@ -23,7 +23,9 @@ from chain.errors import CommandError
 from cluster.compose import ComposeProject, docker
 from cluster.ports import free_ports
 from scripts import compose_guide
+from serving.version import VERSION
 from tests.support.processes import command
+from tests.support.releases import LAST_RELEASE
 from tests.support.witness import witness
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -382,6 +384,38 @@ def check_other_projects(_: Project) -> None:
     follow_guide("A CI job", backend)
 
 
+def replace_release(project: Project, folder: Path, version: str) -> None:
+    """Start the volumes with the release in `folder`, while a vote is pending. It must count, without any alarm."""
+    project.kill_all(list(VALIDATORS))
+    ballot = {"voter_id": str(uuid.uuid4()), "election_id": ELECTION, "choice": 0}
+    response = HTTP.post(f"{project.urls['gateway']}/api/votes/submit", json=ballot, headers={"prefer": "wait=0"})
+    assert response.json()["status"] == "pending", response.text
+    project.votes += 1
+    os.chdir(folder)
+    compose(*PROFILES, *UP)
+    for service in (*SERVICES, *EXTRAS):
+        assert project.shell(service, "psephos --version") == f"psephos {version}", service
+    until(lambda: project.get("/ready")["journal_depth"] == 0, "the pending vote is delivered")
+    project.vote((*VALIDATORS, "observer"))
+    until(lambda: project.get("/ready?max_level=1")["concerns"] == [], "the gateway has no concern")
+
+
+def check_upgrade(project: Project) -> None:
+    """The last release's volumes start with this one, go back, and are upgraded again; no vote is lost."""
+    last = Path.cwd()
+    this = last.with_name("psephos")
+    assert project.shell("gateway", "psephos --version") == f"psephos {LAST_RELEASE}"
+    until(lambda: project.get(f"/api/elections/{ELECTION}")["state"] == "open", "the demonstration is open")
+    project.vote()
+    replace_release(project, this, VERSION)
+    replace_release(project, last, LAST_RELEASE)
+    replace_release(project, this, VERSION)
+    HTTP.post(f"{project.urls['gateway']}/api/elections/{ELECTION}/close").raise_for_status()
+    path = f"/api/votes/results?election_id={ELECTION}"
+    until(lambda: project.get(path)["delivery"] == "complete", "the election is complete")
+    assert project.get(path)["total"] == project.votes
+
+
 def prepare(folder: Path) -> None:
     """Work in a clone of the checkout, with a name, ports and settings that disturb nothing of the user's."""
     os.chdir(folder)
@@ -420,11 +454,14 @@ def run_checks(checks: list[Callable[[Project], None]], *profiles: str) -> None:
         remove_projects()
 
 
-def main(clone: Path, processor: str) -> None:
-    """Run all checks in `clone`. An emulated `processor` is too slow for more than a vote."""
+def main(clone: Path, mode: str) -> None:
+    """Run all checks in `clone`, or those of a `mode` of compose-check.sh: "arm64" or "upgrade"."""
     prepare(clone)
-    if processor == "arm64":
+    if mode == "arm64":  # an emulated processor is too slow for more than a vote
         run_checks([check_arm64])
+    elif mode == "upgrade":
+        prepare(clone.with_name("last"))
+        run_checks([check_upgrade], *PROFILES)
     else:
         checks: list[Callable[[Project], None]] = [check_like_make_up, check_hardening, check_secrets, check_profiles]
         checks += [check_monitoring_files, check_crash, check_pause, check_by_hand, check_down_and_up, check_tools]
