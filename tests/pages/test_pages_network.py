@@ -165,6 +165,24 @@ def test_a_page_that_polls_says_that_it_has_no_news(network: Cluster, open_page:
     expect(open_page(f"{network.gateway_url}/network").get_by_role("status")).to_contain_text("All 3 validators")
 
 
+def test_a_gateway_that_freezes_between_two_posts_is_told_within_15_s(network: Cluster, open_page: OpenPage) -> None:
+    """The worst case, on the page's own clock: the last response is `pending`, and the longest pause follows it."""
+    page = open_page(f"{network.gateway_url}/check")
+    page.clock.install(time=0)
+    page.clock.pause_at(3_600)
+    page.evaluate("""async () => {
+      const { settle } = await import('/web/lib/live.js')
+      const responses = [Response.json({ status: 'pending' })]
+      window.fetch = async () => responses.pop() ?? new Promise(() => {})
+      Math.random = () => 1
+      await new Promise((waits) => settle('/api/elections/1/ballot', {}, waits))
+    }""")
+    page.clock.run_for(10_000)
+    expect(page.get_by_text("No news since")).to_have_count(0)
+    page.clock.run_for(5_000)
+    expect(page.get_by_text("No news since")).to_be_visible()
+
+
 def test_a_quiet_chain_is_news_and_a_killed_gateway_is_not(network: Cluster, open_page: OpenPage) -> None:
     page = open_page(f"{network.gateway_url}/check")  # a page without a WebSocket
     frames: list[object] = []

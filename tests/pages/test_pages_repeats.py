@@ -65,7 +65,7 @@ def test_equal_elections_that_wait_together_stay_apart_and_a_reload_adds_none(
         for name in ("validator-2", "validator-3"):
             network.verb("kill", name)
         for form in forms:
-            with form.expect_request(lambda request: request.headers.get("prefer") == "wait=10"):
+            with form.expect_request(lambda request: request.headers.get("prefer") == "wait=6"):
                 submit(form, "Together?", ["yes", "no"], 1, secret=False)
         forms[0].reload()
         expect(forms[0].get_by_text("Your draft is back")).to_be_visible()

@@ -8,8 +8,7 @@ const AGAIN_MS_MAX = 8000
 // The gateway sends a message each second, even if nothing has changed. So silence means that it is frozen or cut off.
 const SILENT_S = 10
 const SILENT_S_MAX = 40 // each new connection gets twice as long, since its first message is the largest
-const WAIT_S = 10 // how long the gateway may hold a POST back until its result is final
-const LATE_S = WAIT_S + 4
+const WAIT_S = 6 // how long the gateway may hold a POST back. The rest of SILENT_S is left for a slow link
 const RETRY_MS = 2000
 const THROTTLE_MS = 4000 // minimum time between reloads, so that many open pages do not overload the gateway
 
@@ -45,14 +44,14 @@ function noteNews() {
  * Await one request of a page that polls. If its response is lost or late, mark the page
  * as out of date until one comes.
  * @template T @param {Promise<T>} request
- * @param {{ late?: () => void, withinS?: number }} [options] `late` is called if the response takes longer than
- *   `withinS` seconds. The request still goes on, since the link may only be slow
+ * @param {{ late?: () => void }} [options] `late` is called if the response takes longer than SILENT_S.
+ *   The request still goes on, since the link may only be slow
  */
-export async function polled(request, { late, withinS = SILENT_S } = {}) {
+export async function polled(request, { late } = {}) {
   const timer = setTimeout(() => {
     showNoNews()
     late?.()
-  }, 1000 * withinS)
+  }, 1000 * SILENT_S)
   try {
     const response = await request
     noteNews()
@@ -68,7 +67,7 @@ export async function polled(request, { late, withinS = SILENT_S } = {}) {
 
 /** POST a request, and let the gateway wait for its final result. Throws Refusal.
  * @param {string} path @param {object} body @returns {Promise<any>} */
-export const posted = (path, body) => polled(ask(path, { body, wait: WAIT_S }), { withinS: LATE_S })
+export const posted = (path, body) => polled(ask(path, { body, wait: WAIT_S }))
 
 /**
  * Repeat an idempotent POST until its result is final, and return the response. Throws Refusal if it is refused.
