@@ -11,6 +11,7 @@ from rich.console import Console
 from chain.finality import tolerance
 from laboratory.history import ACKNOWLEDGED
 from laboratory.record import Period, RunRecord
+from serving.text.plural import counted
 
 ReportDocument = dict[str, Any]
 
@@ -146,7 +147,7 @@ def _skipped(record: RunRecord) -> list[str]:
             sentences[f"`{one.fault.kind}` of second {one.fault.at_s:g} was skipped{whom}: {one.reason}"] += 1
     notes = [f"{sentence} ({count} times)." if count > 1 else f"{sentence}." for sentence, count in sentences.items()]
     if unreached := sum(one.asked_at_s is None for one in record.skipped):
-        notes.append(f"The run ended before the time of {unreached} of its {len(record.plan.faults)} faults.")
+        notes.append(f"The run ended before the time of {counted(unreached, 'fault')}.")
     return notes
 
 

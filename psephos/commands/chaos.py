@@ -45,6 +45,7 @@ from serving.disk.keyfiles import load_key
 from serving.experiments.link_faults import LINK_KINDS
 from serving.process.interrupts import ECHO_S, end_at_next_signal
 from serving.process.outputs import drop_refused_output
+from serving.text.plural import counted
 
 DURATION_S = 120.0
 EVERY_S = 4.0
@@ -234,7 +235,7 @@ def _check(plan: Plan, network: NetworkLayout) -> None:
 
 def _run_faults(chaos: Chaos, options: argparse.Namespace, plan: Plan) -> None:
     """Cause the plan's faults under load."""
-    chaos.print_progress(f"chaos: seed {plan.seed}, {plan.duration_s:g} s, {len(plan.faults)} faults")
+    chaos.print_progress(f"chaos: seed {plan.seed}, {plan.duration_s:g} s, {counted(len(plan.faults), 'fault')}")
     work = chaos.run(
         lambda injector, _: injector.play(plan), plan, clients=options.clients or CLIENTS, revote=options.revote
     )

@@ -103,7 +103,7 @@ def _play(plan: Plan, out: Path, console: Console, source: str | None = None) ->
         console.print("looking for the smallest plan that still fails …")
         smallest, _ = shrink(plan)
         write_atomically(out / folder.SHRUNK, dump_plan(smallest))
-        console.print(f"{out / folder.SHRUNK} has it, with {len(smallest.faults)} of {len(plan.faults)} faults")
+        console.print(f"{out / folder.SHRUNK} has it, with {counted(len(smallest.faults), 'fault')}")
     return document
 
 

@@ -182,6 +182,7 @@ def test_an_interrupted_run_leaves_its_evidence_and_a_command_that_plays_it_agai
     report, history = read_run(Path("my run"))
     assert (report["verdict"], set(report["promises"].values())) == ("interrupted", {"not checked"})
     assert (report["faults"], round(report["duration_s"], 1)) == ({"pause": 1}, 1.5)
+    assert "The run ended before the time of 1 fault." in report["notes"]
     assert [(line["fault"], line["event"]) for line in history if "fault" in line] == [
         ("pause", "begin"),
         ("kill", "skipped"),
