@@ -137,7 +137,12 @@ class Project(ComposeProject):
 
 def check_like_make_up(project: Project) -> None:
     """It has the elections, accounts, contracts and warning of `psephos up --evm`, and serves other containers."""
-    assert [one["title"] for one in project.get("/api/elections")["elections"]] == ["Demo", "Secret demo"]
+
+    def titles() -> list[str]:
+        return [one["title"] for one in project.get("/api/elections")["elections"]]
+
+    # If the validators are slow to start, the gateway gets ready without them, and creates its elections afterwards.
+    until(lambda: titles() == ["Demo", "Secret demo"], "the demonstration elections exist")
     account = project.call("validator-2", "eth_accounts")[0]
     sent = project.call("validator-2", "eth_sendTransaction", {"from": account, "data": "0x60016000f3"})
     until(lambda: bool(project.call("validator-2", "eth_getTransactionReceipt", sent)["contractAddress"]), "a contract")
