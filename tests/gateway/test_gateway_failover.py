@@ -1,7 +1,6 @@
 """A backend turns to a second gateway, and hears the truth. `test_gateway_agreement.py` looks for further examples."""
 
 import time
-from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -9,23 +8,14 @@ from typing import Any
 import pytest
 
 from gateway.config import AnchorsConfig
-from tests.support.gateway_network import Caller, Network, until
+from tests.support.gateway_network import Caller, until
 from tests.support.meeting import Meeting
-from tests.support.two_gateways import WITHIN_S, Site, two_sites
+from tests.support.two_gateways import WITHIN_S, Pair, two_sites
 
 pytestmark = pytest.mark.slow
 
 BATCH = "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11"
 ROOT_A, ROOT_B = "aa" * 32, "bb" * 32
-Pair = tuple[Network, Site, Site]
-
-
-@pytest.fixture
-async def pair(tmp_path: Path) -> AsyncIterator[Pair]:
-    async with two_sites(tmp_path) as (network, first, second):
-        await first.start()
-        await second.start()
-        yield network, first, second
 
 
 async def post_anchor(api: Caller, root: str) -> tuple[int, dict[str, Any]]:

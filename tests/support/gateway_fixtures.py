@@ -17,6 +17,7 @@ from gateway.elections import registry
 from gateway.votes import casting
 from tests.support.gateway_network import Network
 from tests.support.peers import DOMAIN
+from tests.support.two_gateways import Pair, two_sites
 
 
 @pytest.fixture
@@ -27,6 +28,15 @@ async def network(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterat
         await one.start()
         yield one
         await one.stop()
+
+
+@pytest.fixture
+async def pair(tmp_path: Path) -> AsyncIterator[Pair]:
+    """A network, and two gateways that run in front of it."""
+    async with two_sites(tmp_path) as (network, first, second):
+        await first.start()
+        await second.start()
+        yield network, first, second
 
 
 @pytest.fixture

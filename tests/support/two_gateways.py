@@ -118,6 +118,9 @@ async def three_sites(
         yield network, sites
 
 
+Pair = tuple[Network, Site, Site]
+
+
 @contextlib.asynccontextmanager
 async def two_sites(
     folder: Path, *, rules: int = NEWEST, closed: bool = False

@@ -4,7 +4,6 @@ import asyncio
 import json
 import re
 import time
-from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -18,21 +17,12 @@ from serving.disk.keyfiles import store_key
 from tests.support.gateway_network import Network, until
 from tests.support.lone_node import ALICE, VALIDATOR_KEYS
 from tests.support.organiser import in_process
-from tests.support.two_gateways import WITHIN_S, Site, metrics, two_sites
+from tests.support.two_gateways import WITHIN_S, Pair, Site, metrics
 
 pytestmark = pytest.mark.slow
 
 GRACE_S = 3600
 WARNING = "votes may be missing"
-Pair = tuple[Network, Site, Site]
-
-
-@pytest.fixture
-async def pair(tmp_path: Path) -> AsyncIterator[Pair]:
-    async with two_sites(tmp_path) as (network, first, second):
-        await first.start()
-        await second.start()
-        yield network, first, second
 
 
 async def create(site: Site, **fields: Any) -> None:
