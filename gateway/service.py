@@ -114,7 +114,9 @@ class Gateway:
         )
         self.membership = Membership(self.pool, self.follower, self.chain, state, self.sender)
         self.outbox = Outbox(journal, self.sender, self.chain, config.limits)
-        calls = self.outbox.register(CallKind(self.chain, lambda: self.elections.rules, self.address))
+        calls = self.outbox.register(
+            CallKind(self.chain, lambda: self.elections.rules, state.elections.find, self.address)
+        )
         self.callbacks = Callbacks(config.callbacks, lambda: not self.pool.verdict.may_confirm())
         self.publications = Publications(config.publications, self.domain)
         self.anchors = AnchorService(

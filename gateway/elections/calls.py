@@ -16,6 +16,9 @@ Meanwhile, each gateway's time runs on from 12:00:00, and falls back whenever it
 pending ballot from before the request may be dated 12:00:08. For its sake, such a `close` asks for the latest end that
 the contract grants, here 12:00:15. That covers every ballot that a block could take at this time.
 
+Version 1 of the rules grants no end after the block. So there, the `close` of an election with `revote` waits until the
+clocks have reached 12:00:03 again. Without `revote`, a `close` makes no ballot too late, whatever its date.
+
 An idle chain makes few blocks, so empty transfers are sent meanwhile. The `close` itself gets a nonce only when it is
 sent, and so delays no ballot. Since the second is part of the record, it survives restarts and rewinds.
 """
@@ -38,7 +41,7 @@ from gateway.outbox.sender import Included, PendingTransaction, empty_transfer
 from gateway.outbox.steps import Enqueue, Later, Settle, Step
 from light.checking.records import ELECTIONS_ABI, CallRecord, Location, Refusal, call_gas, election_call
 from light.following.follower import CLOCK_SKEW_S_MAX
-from light.reading.definitions import ProvenSlots
+from light.reading.definitions import ProvenElection, ProvenSlots
 from light.reading.reads import ChainReader
 from serving.process.clock import since_boot_s
 
@@ -60,11 +63,21 @@ class CallKind(Kind[CallRecord]):
     record_type = CallRecord
     is_barrier = True
 
-    def __init__(self, chain: ChainReader, rules: Callable[[], Rules], address: bytes) -> None:
-        """`rules` returns the newest rules that are known to be in force. `address` is this gateway's account."""
+    def __init__(
+        self,
+        chain: ChainReader,
+        rules: Callable[[], Rules],
+        known: Callable[[int], ProvenElection | None],
+        address: bytes,
+    ) -> None:
+        """`rules` returns the newest rules that are known to be in force. `address` is this gateway's account.
+
+        `known` returns the election with an id as it was last read, or None.
+        """
         super().__init__()
         self._chain = chain
         self._rules = rules
+        self._known = known
         self._address = address
         self.creations = Creations()
         self._closing: dict[int | None, Entry[CallRecord]] = {}  # by election: the `close` that is held or in flight
@@ -130,13 +143,27 @@ class CallKind(Kind[CallRecord]):
 
         A gateway's clock may be CLOCK_SKEW_S_MAX ahead of the validators'. So only what they say that much later covers
         all ballots from before the request. It is remembered: on a slow link, their newest word is always ahead of the
-        head.
+        head. A `close` that needs its second waits for the latest one at which it can have been requested.
         """
         if close not in self._holds:
             self._holds[close] = _Hold(_requested_second(close.record), since_boot_s())
         hold = self._holds[close]
-        hold.until = min(hold.until, self._chain.pending_timestamp(hold.requested_s + CLOCK_SKEW_S_MAX))
+        if self._needs_its_second(close.record):
+            latest = self._chain.pending_timestamp(hold.requested_s) + CLOCK_SKEW_S_MAX
+        else:
+            latest = self._chain.pending_timestamp(hold.requested_s + CLOCK_SKEW_S_MAX)
+        hold.until = min(hold.until, latest)
         return self._chain.head.timestamp < hold.until
+
+    def _needs_its_second(self, close: CallRecord) -> bool:
+        """Whether an earlier block could make pending ballots too late: with `revote`, under version 1 of the rules.
+
+        An election keeps the rules under which it was created.
+        """
+        id_ = election_of(close, "closeAt")
+        if id_ is None or (election := self._known(id_)) is None:
+            return not self._rules().close_ahead_s_max
+        return Flag.REVOTE in election.stored.flags and not election.stored.rules.close_ahead_s_max
 
     def settle(self, included: Included) -> list[Step]:
         (entry,) = included.pending.entries

@@ -83,13 +83,14 @@ async def test_a_rewound_close_is_held_again(tmp_path: Path) -> None:
             await assert_held_until(network, asked_at)
 
 
+@pytest.mark.parametrize("rules", [1, 2])
 @on_fake_time
 async def test_a_close_by_a_clock_that_is_far_ahead_is_not_held_for_long(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rules: int
 ) -> None:
-    async with two_sites(tmp_path) as (_, site, _):
+    async with two_sites(tmp_path, rules=rules) as (_, site, _):
         await site.start(rpc=RPC)
-        await create(site.api, closes_at=0)
+        await create(site.api, closes_at=0, revote=True)
         monkeypatch.setattr(site.gateway.follower, "now_s", lambda: time.time() + 86_400)
         assert (await change(site.api, "close", wait=RELEASED_WITHIN_S)).status_code == 200
 
@@ -119,7 +120,7 @@ async def test_a_close_is_sent_soon_after_all_clocks_were_set_back(
     async with two_sites(tmp_path, rules=rules) as (network, site, other):
         await site.start(rpc=RPC)
         await other.start(rpc=RPC)
-        await create(site.api, closes_at=0, revote=True)
+        await create(site.api, closes_at=0, revote=rules > 1)
         assert (await answer(site.api, "ann", ADA, "t1")).status_code == 200
         set_all_clocks(-back_s)
         await asyncio.sleep(5)
@@ -135,18 +136,18 @@ async def test_a_close_is_sent_soon_after_all_clocks_were_set_back(
         assert (await answer(other.api, "cy", ADA, "t3")).status_code == 409
 
 
-@pytest.mark.parametrize(("rules", "asked_after_s", "too_late"), [(2, 0, 0), (2, 2, 0), (1, 2, 1)])
+@pytest.mark.parametrize(("rules", "asked_after_s", "is_held"), [(2, 0, False), (2, 2, False), (1, 2, True)])
 @on_fake_time
 async def test_a_close_keeps_a_pending_ballot_that_is_dated_after_it_because_the_clocks_were_set_back(
-    tmp_path: Path, rules: int, asked_after_s: int, too_late: int
+    tmp_path: Path, rules: int, asked_after_s: int, is_held: bool
 ) -> None:
-    """Version 1 of the rules cannot put the end after its block. There, the loss must at least raise the alert."""
+    """Version 1 of the rules cannot put the end after its block. There, the close waits for its second."""
     async with two_sites(tmp_path, rules=rules) as (network, site, slow):
         await site.start(rpc=RPC)
         await slow.start(rpc=RPC)
         await create(site.api, closes_at=0, revote=True)
         assert (await answer(slow.api, "ann", ADA, "t1")).status_code == 200
-        set_all_clocks(-3_600)
+        set_all_clocks(-90)
         await asyncio.sleep(5)
         stands_at = network.node.chain.head.timestamp
         for proxy in slow.proxies:
@@ -155,12 +156,12 @@ async def test_a_close_keeps_a_pending_ballot_that_is_dated_after_it_because_the
         assert (await answer(slow.api, "bob", ADA, "t2", wait=0)).status_code == 202
         asked_at = stands_at + asked_after_s
         await until(lambda: int(site.gateway.follower.now_s()) == asked_at, "its time has fallen back", 15)
-        assert (await change(site.api, "close", wait=RELEASED_WITHIN_S)).status_code == 200
+        assert (await change(site.api, "close", wait=RELEASED_WITHIN_S)).status_code == (202 if is_held else 200)
         for proxy in slow.proxies:
             proxy.drops_transactions = False
-        await slow.catch_up()
-        assert slow.gateway.ballots.rejected["too-late"] == too_late
-        await results(site.api, state="closed", delivery="complete", total=2 - too_late)
+        await until(lambda: closes_at(network) and not slow.gateway.outbox.pending_count, "both are final", 90)
+        assert not slow.gateway.ballots.rejected["too-late"]
+        await results(site.api, state="closed", delivery="complete", total=2)
 
 
 def tell_pending_timestamp(proxy: ValidatorProxy, timestamp: int) -> None:

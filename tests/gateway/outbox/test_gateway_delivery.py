@@ -51,7 +51,7 @@ async def make_outbox(
     chain = chain or RevertingChain(b"")
     member: Any = SimpleNamespace(allows=lambda *_: True)
     outbox = idle_outbox(chain=chain)
-    outbox.register(CallKind(chain, lambda: rules(NEWEST), bytes(20)))
+    outbox.register(CallKind(chain, lambda: rules(NEWEST), lambda _: None, bytes(20)))
     outbox.register(AnchorKind(chain, member, AnchorsConfig(), lambda _: None))
     config = BatchConfig(gather_ms=gather_ms, ballots_max=ballots_max)
     ballots = outbox.register(BallotKind(chain, elections, member, config))

@@ -66,7 +66,7 @@ def test_events_survive_encoding(accepted: list[tuple[str, int, bytes, int, byte
     st.builds(CallRecord, st.binary(min_size=20, max_size=20), st.binary(max_size=100)),
 )
 def test_records_survive_encoding(ballot: Ballot, anchor: Anchor, call: CallRecord) -> None:
-    anchors, calls = AnchorKind(NOTHING, NOTHING, NOTHING, NOTHING), CallKind(NOTHING, NOTHING, NOTHING)
+    anchors, calls = AnchorKind(NOTHING, NOTHING, NOTHING, NOTHING), CallKind(NOTHING, NOTHING, NOTHING, NOTHING)
     assert BALLOTS.decode(BALLOTS.encode(ballot)) == ballot
     assert anchors.decode(anchors.encode(anchor)) == anchor
     assert calls.decode(calls.encode(call)) == call
