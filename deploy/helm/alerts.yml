@@ -148,8 +148,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            an election waits for gateway {{ $labels.gateway }}: bring it back with its journal, or restore the quorum,
-            within {{ $value | humanizeDuration }}. Removing it gives up its votes, and the result still says complete
+            an election waits for gateway {{ $labels.gateway }}, for {{ $value | humanizeDuration }} more. If it is down, start it
+            with its journal; if it runs, see its conditions. Removing it gives up its votes, and the result still says complete
       # A gateway that comes back too late rejects its votes before it is first scraped, so `increase` alone would miss them.
       - alert: PsephosVotesMissedTheEnd
         expr: >-

@@ -41,9 +41,10 @@ class OverdueGateway(NamedTuple):
             )
         else:
             message = (
-                f"election {self.election} waits for gateway {self.address}: bring it back with its journal {in_time}, "
-                "or the result will say that votes may be missing. Removing the gateway gives up its votes, and the "
-                "result still says `complete`"
+                f"election {self.election} waits for gateway {self.address}: unless it delivers {in_time}, the result "
+                "will say that votes may be missing. If it is down, start it with its journal. If it runs, see its "
+                "`/ready`: with `journal-loss`, it lets the election time out on purpose. Removing the gateway gives "
+                "up its votes, and the result still says `complete`"
             )
         return Condition(Code.DELIVERY_OVERDUE, message, f"from {self.address}")
 

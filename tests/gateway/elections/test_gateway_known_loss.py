@@ -16,7 +16,7 @@ from gateway.outbox.format import FRAME_OVERHEAD_BYTES, SEAL
 from light.reading.state import VerifiedState
 from psephos.cli import main
 from tests.support.fake_time import run_on_fake_time
-from tests.support.gateway_network import Network
+from tests.support.gateway_network import Network, until
 from tests.support.histories.generator import RARE_PROBES
 from tests.support.two_gateways import WITHIN_S, Site, two_sites
 
@@ -117,6 +117,17 @@ async def test_a_gateway_that_is_made_anew_lets_only_the_unfinished_elections_ti
     await close(first, 1)
     assert await outcome(first, 1) == ("timed-out", 1)
     assert await conditions(second) == []
+
+
+@on_two_gateways
+async def test_the_other_gateway_names_a_loss_as_a_reason_to_wait(network: Network, first: Site, second: Site) -> None:
+    await make_anew(network, second)
+    await start(second)
+    await close(first, 1)
+    await until(lambda: first.gateway.concerns.overdue_gateways, "the wait is noticed", WITHIN_S)
+    (condition,) = (await first.api.get("/ready")).json()["conditions"]
+    assert second.address in condition["message"]
+    assert "with `journal-loss`, it lets the election time out on purpose" in condition["message"]
 
 
 @on_two_gateways
