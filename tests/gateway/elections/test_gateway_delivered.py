@@ -1,18 +1,23 @@
 """A gateway tells the chain when it has delivered an election's ballots, and keeps that promise."""
 
+import asyncio
 import time
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from chain.contracts.elections import storage
+from chain.election.definition import TIME_MAX
 from gateway.elections import endings
 from gateway.elections.upkeep import Upkeep
 from gateway.service import Gateway
-from light.checking.records import CallRecord
+from light.checking.records import CallRecord, election_call
+from tests.support.fake_time import on_fake_time
 from tests.support.gateway_meetings import MEETING, answer, change, create, final_results, results
 from tests.support.gateway_network import Network, until
 from tests.support.lone_node import BOB, GATEWAY_KEY
+from tests.support.two_gateways import two_sites
 
 BOTH = ["0x" + key.address.hex() for key in (GATEWAY_KEY, BOB)]
 ADA = [[0], []]
@@ -142,3 +147,20 @@ async def test_open_elections_cost_nothing_for_each_block_or_at_a_restart(
         await catch_up(gateway)
         await until(lambda: set(gateway._state.ends) == set(range(3, 31, 2)), "it waits for the others only")
     assert set(read) == {1}, "only the one that has ended"
+
+
+@pytest.mark.slow
+@on_fake_time
+async def test_a_gateway_that_sees_creation_and_close_together_does_not_wait_for_the_stored_end(tmp_path: Path) -> None:
+    async with two_sites(tmp_path) as (network, site, other):
+        await site.start()
+        await other.start()
+        await asyncio.sleep(2)
+        await other.cut_off()
+        await create(site.api, closes_at=0)
+        await site.stop()
+        close = election_call("closeAt", 1, TIME_MAX)  # the end is 15 s after its block
+        network.node.include(network.node.sign(GATEWAY_KEY, close.to, close.data))
+        other.reach(3)
+        await until(lambda: has_delivered(network, other.gateway), "it has said so", 30)
+        assert time.time() < storage.require_election(network.node.chain.state(), 1).closes_at
