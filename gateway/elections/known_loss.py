@@ -114,6 +114,7 @@ class KnownLoss:
             await self._reach_current_head()
             if mark.cause == "new":
                 if not await self._has_had_journal():
+                    await self._journal.note_first()
                     await self._update(None)
                     self._sender.may_begin.set()
                     return

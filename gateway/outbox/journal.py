@@ -115,12 +115,17 @@ class Journal:
                     *(torn_bytes, segments.folder),
                 )
         mark = self.loss.load()
-        if not self._main.replay.sizes:  # the mark of an earlier loss does not list the elections that began later
+        if not self._main.replay.sizes and not self._main.is_unused():
+            # The mark of an earlier loss does not list the elections that began later.
             self.loss.mark = LossMark("new") if mark is None else LossMark(mark.cause, elections=mark.elections)
 
     async def refresh_loss(self) -> bool:
         """Bring `loss.mark` and its file into line: see `LossFile.refresh`. Returns False on a disk error."""
         return await self._try(self.loss.refresh)
+
+    async def note_first(self) -> None:
+        """Remember that the account has had no other journal, also if the disk is too full for a first segment."""
+        await self._try(self._main.note_unused)
 
     def confirmed_histories(self) -> list[ConfirmedBlocks]:
         """The blocks in which the records of both folders were settled. Call this before `recover`."""

@@ -1,9 +1,11 @@
-"""Two small files beside a journal's segments, for what the segments cannot say about themselves.
+"""Three small files beside a journal's segments, for what the segments cannot say about themselves.
 
 - `END` is written at each clean stop. Without it, a journal that was cut short would look like a shorter one.
 - `LOSS` exists if the journal may lack accepted records. `gateway.elections.known_loss` acts on it.
+- `UNUSED` exists while a journal that is proven to be its account's first has never had a segment. Its gateway may
+  send transactions meanwhile, which must not look like those of a lost journal. It is empty, to fit on a full disk.
 
-Each is a CRC-32 in hex, followed by a JSON object, and is replaced as a whole. Release 1.4.0 ignores both.
+The first two are a CRC-32 in hex, followed by a JSON object, and are replaced as a whole. Release 1.4.0 ignores all.
 """
 
 import json
@@ -17,6 +19,7 @@ from gateway.outbox.disk import Disk
 
 END = "END"
 LOSS = "LOSS"
+UNUSED = "UNUSED"
 
 Cause = Literal["new", "replaced", "repair", "rewind", "unknown"]
 

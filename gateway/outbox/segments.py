@@ -21,7 +21,7 @@ from gateway.outbox.format import (
     encode_start,
     frame,
 )
-from gateway.outbox.marks import END, End, LossFile, write_end
+from gateway.outbox.marks import END, UNUSED, End, LossFile, write_end
 from gateway.outbox.replay import (
     EventStream,
     RecordKey,
@@ -169,6 +169,16 @@ class Segments:
             newest, link = self._sealed_at
             write_end(self.folder, self._disk, End(min(self._unsettled), newest, link.hex()))
 
+    def is_unused(self) -> bool:
+        """Whether the folder has the mark `UNUSED`, and so has lost no segment. Raises OSError."""
+        return UNUSED in self._disk.names(self.folder)
+
+    def note_unused(self) -> None:
+        """Leave the mark `UNUSED`, unless the folder has had a segment. Raises OSError."""
+        if not self._unsettled and not self.is_unused():
+            self._disk.close(self._disk.create(self.folder / UNUSED))
+            self._disk.sync_folder(self.folder)
+
     def _append(self, events: Sequence[bytes]) -> None:
         self.is_sealed = False
         if self._descriptor is None:
@@ -201,6 +211,8 @@ class Segments:
                 self._disk.unlink(path)
                 del self._unsettled[number]
             raise
+        if self.is_unused():
+            self._disk.unlink(self.folder / UNUSED)
         self._disk.sync_folder(self.folder)
         self._written = len(data)
         self._link = link

@@ -13,6 +13,7 @@ import pytest
 
 from gateway.outbox.disk import Disk
 from gateway.outbox.format import FRAME_OVERHEAD_BYTES, SEAL
+from gateway.outbox.marks import END
 from light.reading.state import VerifiedState
 from psephos.cli import main
 from tests.support.fake_time import run_on_fake_time
@@ -224,3 +225,37 @@ def test_a_full_disk_with_nothing_pending_holds_up_no_election(tmp_path: Path, m
         assert (await conditions(second), second.gateway.health.level()) == ([], 1)
 
     play(tmp_path, scene)
+
+
+def test_a_disk_that_was_full_from_the_first_start_is_no_loss_and_hides_none(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*_: object) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    async def run() -> None:
+        async with two_sites(tmp_path) as (network, first, second):
+            await start(first)
+            await create(first, 1)
+            await create(first, 2)
+            await close(first, 1)
+            await asyncio.sleep(2)
+            await first.catch_up()
+            await first.stop()
+            with monkeypatch.context() as full:
+                full.setattr(Disk, "write", refuse)
+                full.setattr(Disk, "replace", refuse)
+                await start(second)
+                assert await outcome(second, 1) == ("complete", 0)
+                await second.stop()
+            await start(second)
+            assert await conditions(second) == []
+
+            await second.stop()
+            journal = network.config(second.name).journal
+            for path in (journal / END, *journal.glob("*.journal")):
+                path.unlink()
+            await start(second)
+            assert await conditions(second) == ["journal-loss"]
+
+    run_on_fake_time(run())
