@@ -17,6 +17,7 @@ from gateway.elections.calls import CallKind, election_of
 from gateway.messages.requests import show_batch_id
 from gateway.outbox.disk import lock_folder
 from gateway.outbox.format import Accepted
+from gateway.outbox.marks import LossMark
 from gateway.outbox.rewinding import StoppedJournal
 from light.following.agreed import AgreedChain, Loss
 from light.following.overrides import load_overrides
@@ -86,9 +87,7 @@ async def rewind_gateway(
         report = _report(loss, records, missing)
         if apply:
             keep(report)
-            earlier = journal.loss.load()
-            # An earlier loss has left out the elections that were closed by then. They may be open again now.
-            if missing or (earlier is not None and (earlier.height or 0) > loss.shared_height):
+            if missing or _may_omit_elections(journal.loss.load(), loss):
                 journal.loss.add("rewind", {*known.elections, *known.ends, *elections_of(journal.records)})
             for cache in map(config.state.with_name, ("records", "verdicts")):
                 if cache.exists():
@@ -103,6 +102,17 @@ async def rewind_gateway(
             await state.save()
             forks.accept(*loss.forks)
     return report
+
+
+def _may_omit_elections(earlier: LossMark | None, loss: Loss) -> bool:
+    """Whether the mark of an earlier loss may lack elections that are open again, or are created again, after a rewind.
+
+    A mark that was completed in a lost block omits those that were closed by then. One that is not completed yet, as
+    just after a repair, would get only those that the chain has at the next start.
+    """
+    if earlier is None or earlier.cause == "new":
+        return False
+    return earlier.height is None or earlier.height > loss.shared_height
 
 
 async def _missing(

@@ -22,6 +22,7 @@ from gateway.service import Gateway
 from light.checking.records import ELECTIONS_ABI, Ballot, election_call, placeholder_call
 from light.following.pool import NoValidator
 from light.reading.state import VerifiedState
+from psephos.cli import main
 from psephos.helpers import rewinding
 from psephos.helpers.rewinding import RewindResult, rewind_gateway
 from serving.monitoring.forks import Forks
@@ -201,6 +202,22 @@ async def test_a_rewind_that_lacks_records_gives_no_word_for_an_election_that_is
         await create(api, 2)
         await until(lambda: "elections (1, 2)" in gateway.known_loss.conditions()[0].message, "it names both")
         assert gateway.known_loss.affects(2)
+
+
+async def test_a_repair_before_a_rewind_gives_no_word_for_an_election_that_is_created_again(network: Network) -> None:
+    shared = await two_votes(network)
+    async with network.gateway() as (_, api):
+        await create(api, 2)
+    async with network.gateway() as (_, api):
+        await vote(api, "ann", 2)
+    await network.lose_blocks(shared)
+    folder = network.config("gateway").journal
+    max(folder.glob("*.journal")).unlink()  # with Ann's ballot
+    assert main(["journal", "repair", str(folder.parent)]) == 0
+    assert (await rewind(network)).missing is None
+    mark = LossFile(folder, Disk()).load()
+    assert mark is not None
+    assert 2 in mark.elections
 
 
 async def test_journal_of_two_histories_is_found_out(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
