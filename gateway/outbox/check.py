@@ -52,7 +52,7 @@ def check_journal(folder: Path, domain: Domain | None = None) -> JournalCheck:
         domain = domain or found.start.domain
     if domain is None:
         if read_end(folder, disk) is not None:
-            raise JournalDamaged(f"{folder} had segments when the gateway stopped, and has none now")
+            raise JournalDamaged(f"{folder} had segments, and has none now")
         return check
     replay = replay_folder(folder, domain, disk)
     check.domain = domain

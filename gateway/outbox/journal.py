@@ -71,6 +71,7 @@ class Journal:
 
     def __init__(self, main: Segments, spool: Segments, locks: Sequence[FileLock] = ()) -> None:
         self._main = main
+        self._main.keeps_end = True
         self._spool = spool
         self._locks = locks
         self._on_durable: Callable[[Entries], None] = lambda entries: None

@@ -1,6 +1,7 @@
 """Three small files beside a journal's segments, for what the segments cannot say about themselves.
 
-- `END` is written at each clean stop. Without it, a journal that was cut short would look like a shorter one.
+- `END` is written at each clean stop, and whenever a segment is begun or deleted. Without it, a journal that has lost
+  its first or last part would look like a shorter one.
 - `LOSS` exists if the journal may lack accepted records. `gateway.elections.known_loss` acts on it.
 - `UNUSED` exists while a journal that is proven to be its account's first has never had a segment. Its gateway may
   send transactions meanwhile, which must not look like those of a lost journal. It is empty, to fit on a full disk.
@@ -25,7 +26,7 @@ Cause = Literal["new", "replaced", "repair", "rewind", "unknown"]
 
 
 class End(NamedTuple):
-    """A journal at its last clean stop: the numbers of its segments, and the link (hex) that its last seal follows."""
+    """A journal at one moment: the numbers of its segments, and the link (hex) that its last frame follows."""
 
     oldest: int
     newest: int

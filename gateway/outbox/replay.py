@@ -157,25 +157,24 @@ class EventStream:
         self.history = -1
 
     def __iter__(self) -> Iterator[Event]:
+        end = read_end(self._folder, self._disk)  # first, since a running gateway may add a segment meanwhile
         numbers = segment_numbers(self._folder, self._disk)
         self.replay.next_segment = max(numbers, default=-1) + 1
         if REPAIRED in self._disk.names(self._folder):
             raise JournalDamaged(f"a repair of {self._folder} was interrupted")
         starts = [start for start in map(self._read_start, numbers) if start is not None]
-        end = read_end(self._folder, self._disk)
         if end is not None:
-            self._check_segments(end, numbers, starts)
+            self._check_segments(end, starts)
         for position, start in enumerate(starts, 1):
             yield from self._read_segment(start, starts[position].link if position < len(starts) else None, end)
 
-    def _check_segments(self, end: End, numbers: list[int], starts: list[Start]) -> None:
-        """Raise JournalDamaged if the first or last segment of the last clean stop is gone. Links show other gaps."""
+    def _check_segments(self, end: End, starts: list[Start]) -> None:
+        """Raise JournalDamaged if the first or last segment that `END` names is gone. Links show other gaps."""
         kept = [start.segment for start in starts]
         has_grown = bool(kept) and kept[-1] > end.newest  # old segments may then have been deleted
-        if not has_grown and (end.newest not in kept or numbers[0] > end.oldest):
+        if not has_grown and (end.newest not in kept or kept[0] > end.oldest):
             raise JournalDamaged(
-                f"{self._folder} had the segments {end.oldest} to {end.newest} when the gateway stopped, "
-                "and one is missing or empty now"
+                f"{self._folder} had the segments {end.oldest} to {end.newest}, and one is missing or empty now"
             )
 
     def _read_start(self, number: int) -> Start | None:
@@ -203,7 +202,7 @@ class EventStream:
         frames = () if found is None else found.frames
         links = [start.link, *(link for _, link in frames)]
         if end is not None and end.newest == start.segment and bytes.fromhex(end.link) not in links:
-            raise JournalDamaged(f"journal segment {name} is damaged: it lacks frames that it had at the last stop")
+            raise JournalDamaged(f"journal segment {name} is damaged: it lacks frames that it once had")
         if last_link is not None:
             if last_link not in links:
                 raise JournalDamaged(f"journal segment {name} lacks the frame that the next segment links to")

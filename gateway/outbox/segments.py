@@ -67,7 +67,9 @@ class Segments:
         self.may_delete: Callable[[], bool] = lambda: True
         self.loss = LossFile(folder, disk)
         self.is_sealed = False  # whether the last frame is a seal
-        self._sealed_at: tuple[int, bytes] | None = None  # this process's last seal: its segment, and the link before
+        # Whether `END` is kept current. Not so for a spool, which release 1.4.0 would empty without deleting `END`.
+        self.keeps_end = False
+        self._end: End | None = None  # as of this process's last write
         self.replay = Replay()
         self._segment = 0  # the number of the next file to be made
         self._link = self.replay.link
@@ -143,6 +145,7 @@ class Segments:
         """
         if self._descriptor is not None and self._written >= self._segment_bytes:
             self.close()
+        link = self._link
         try:
             self._append(events)
         except OSError:
@@ -155,19 +158,27 @@ class Segments:
             if owner is not None:
                 self._unsettled[owner] -= 1
         self._delete_settled()
+        self._move_end(link)
+
+    def _move_end(self, link: bytes) -> None:
+        """Note a write that followed `link`. If it has changed which segments there are, `END` says so at once."""
+        newest = self._segment - 1
+        oldest = next((number for number, size in self._sizes.items() if size), newest)  # an empty one has no START
+        has_same_segments = self._end is not None and (self._end.oldest, self._end.newest) == (oldest, newest)
+        self._end = End(oldest, newest, link.hex())
+        if self.keeps_end and not has_same_segments:
+            with contextlib.suppress(OSError):  # the group is durable, and an outdated `END` raises no alarm
+                self.note_end()
 
     def seal(self) -> None:
         """Append a seal, so that damage to the frame before it cannot pass for a torn write. Raises like `write`."""
-        link = self._link
         self.write([SEAL], accepted=0, settled=())
         self.is_sealed = True
-        self._sealed_at = self._segment - 1, link
 
     def note_end(self) -> None:
-        """Record where the folder ends at a clean stop, unless this process has not sealed it. Raises OSError."""
-        if self.is_sealed and self._sealed_at is not None:
-            newest, link = self._sealed_at
-            write_end(self.folder, self._disk, End(min(self._unsettled), newest, link.hex()))
+        """Record where the folder ends, unless this process has written nothing to it. Raises OSError."""
+        if self._end is not None:
+            write_end(self.folder, self._disk, self._end)
 
     def is_unused(self) -> bool:
         """Whether the folder has the mark `UNUSED`, and so has lost no segment. Raises OSError."""
@@ -201,6 +212,7 @@ class Segments:
         self._segment += 1
         self._descriptor = self._disk.create(path)
         self._unsettled[number] = 0
+        self._written = 0
         start = Start(self._domain, number, self.next_sequence, salt, self._link)
         data, link = frame([encode_start(start)], self._link, 0)
         try:
@@ -242,8 +254,10 @@ class Segments:
         """Delete the oldest segment.
 
         Earlier deletions are synced first. Otherwise a crash could leave a gap in the segment numbers, which would look
-        like damage.
+        like damage. So would an `END` that still names the segment.
         """
+        if END in self._disk.names(self.folder):
+            self._disk.unlink(self.folder / END)
         self._disk.sync_folder(self.folder)
         self._disk.unlink(self.folder / segment_name(number))
         self._unsettled.pop(number, None)
@@ -263,8 +277,6 @@ class Segments:
         # Forget the pending records first. Then, if a deletion below fails, a later write can delete the
         # remaining segments.
         self.forget_unsettled(before=self.next_sequence)
-        if END in self._disk.names(self.folder):
-            self._disk.unlink(self.folder / END)
         for number in segment_numbers(self.folder, self._disk):
             self._delete(number)
         self._disk.sync_folder(self.folder)

@@ -13,7 +13,7 @@ import pytest
 
 from gateway.outbox.disk import Disk
 from gateway.outbox.format import FRAME_OVERHEAD_BYTES, SEAL
-from gateway.outbox.marks import END
+from gateway.outbox.marks import END, LOSS
 from light.reading.state import VerifiedState
 from psephos.cli import main
 from tests.support.fake_time import run_on_fake_time
@@ -138,8 +138,9 @@ async def test_the_mark_of_an_earlier_loss_hides_no_later_one(network: Network, 
     assert await conditions(second) == ["journal-loss"]
     await create(first, 2)
     await second.kill()
-    for segment in network.config(second.name).journal.glob("*.journal"):
-        segment.unlink()
+    for path in network.config(second.name).journal.iterdir():
+        if path.name != LOSS:
+            path.unlink()
     await start(second)
     await close(first, 2)
     assert await outcome(first, 2) == ("timed-out", 0)

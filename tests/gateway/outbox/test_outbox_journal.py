@@ -246,7 +246,7 @@ async def test_rewrite_deletes_no_segment_before_its_records_are_copied(
 ) -> None:
     """If the power fails partway through a rewrite, the old segments hold the only copy of the remaining records."""
     monkeypatch.setattr(module, "GROUP_BYTES_MAX", 1)  # so each record gets its own group and segment
-    for step in range(1, 60):
+    for step in range(1, 80):
         disk = FragileDisk()
         journal = open_on(disk, [], segment_bytes=1)
         for number in range(8):
@@ -257,7 +257,7 @@ async def test_rewrite_deletes_no_segment_before_its_records_are_copied(
         found = recovered(disk.after_power_loss(random.Random(step)))
         assert {n for n, entry in found.items() if entry.pending} == set(range(8)), step
         disk.off_at = None
-        if step == 59:  # in the last run, the rewrite finishes before the power fails
+        if step == 79:  # in the last run, the rewrite finishes before the power fails
             await accept(journal, [8])
             assert len(disk.names(JOURNAL)) < 16, "the next write deletes the old copies of rewritten records"
         await journal.stop()

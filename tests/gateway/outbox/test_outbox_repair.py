@@ -3,7 +3,7 @@
 import asyncio
 import os
 import shutil
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from pathlib import Path
 
@@ -115,6 +115,7 @@ def test_any_flipped_bit_is_found_and_costs_only_its_frame(tmp_path: Path, segme
         (2, "deleted", {6, 7, 8}),
         (1, "deleted", {3, 4, 5}),
         (0, "deleted", {0, 1, 2}),
+        (0, "emptied", {0, 1, 2}),
         (1, "cut", {5}),
         (1, "zeroed beginning", {3}),
     ],
@@ -136,6 +137,36 @@ def test_larger_damage_after_a_clean_stop_is_found(tmp_path: Path, segment: int,
     assert main(["journal", "verify", str(tmp_path)]) == 1
     assert repair(tmp_path)
     assert kept(tmp_path) == ALL - lost
+
+
+@pytest.mark.parametrize("damage", ["deleted", "emptied"])
+@pytest.mark.parametrize("which", [min, max])
+def test_a_lost_first_or_last_segment_is_found_after_a_kill(which: Callable[..., Path], damage: str) -> None:
+    async def write() -> FragileDisk:
+        disk = FragileDisk()
+        journal = journal_on(disk, segment_bytes=1)  # so each write begins a segment
+        journal.start(lambda _: None, lambda _: None)
+        entries = [ballot_entry(make_ballot(number)) for number in range(3)]
+        for entry in entries:
+            journal.accept(entry)
+            await entry.durable()
+        entries[0].location = Location(1, bytes(32), bytes(32))
+        journal.settle(entries[:1])
+        journal.accept(last := ballot_entry(make_ballot(3)))
+        await last.durable()
+        killed = FragileDisk({path: replace(file) for path, file in disk.files.items()})
+        await journal.stop()
+        return killed
+
+    disk = run_on_fake_time(write())
+    assert JOURNAL / segment_name(0) not in disk.files
+    journal_on(disk)  # a segment that the journal itself has deleted is not missed
+    segment = which(path for path in disk.files if path.suffix == ".journal")
+    disk.files[segment].synced = b""
+    if damage == "deleted":
+        del disk.files[segment]
+    with pytest.raises(JournalDamaged, match="missing or empty"):
+        journal_on(disk)
 
 
 def test_a_repair_that_is_killed_at_any_rename_never_lets_a_loss_pass(
