@@ -177,9 +177,9 @@ async def test_either_memory_is_matched_before_a_jump(network: Network, gone: st
         gateway.follower.jump_heights, head = 2, gateway.follower.head
         network.revive_all()
         await becomes(gateway, "forked")
-        # Without verified.json, the election is unknown, and so is the choice that the first ballot's marks stand for.
+        # The election is known from verified.json, or else from its creation in the journal.
         again = [(await api.vote("lost", one, transaction_id="lost", wait=0)).status_code for one in (0, 1)]
-        assert (again, gateway.follower.head) == ([202, 409] if gone == "journal" else [503, 503], head)
+        assert (again, gateway.follower.head) == ([202, 409], head)
         status = await api.get("/api/votes/transaction-status", election_id=1, transaction_id="lost")
         assert status.json()["status"] == "pending"
     assert ((await rewind(network)).missing is None) == (gone != "journal")

@@ -212,8 +212,7 @@ def test_a_changed_byte_in_a_closed_segment_is_refused_unless_it_looks_like_a_to
                 if wrong == 0 and position >= len(sound) - len(whole.link):
                     assert replay_folder(tmp_path, DOMAIN, Disk()) == whole
                     continue
-                is_format_number = position in (2, 3) and wrong != 0
-                with pytest.raises(FormatError if is_format_number else JournalCorrupt):
+                with pytest.raises(JournalCorrupt):
                     replay_folder(tmp_path, DOMAIN, Disk())
         path.write_bytes(sound)
 
