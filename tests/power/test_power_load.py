@@ -181,7 +181,7 @@ def test_cuts_at_random_while_pruning_and_during_a_count(site: Site) -> None:
 @pytest.mark.parametrize(
     ("paths", "script", "error"),
     [
-        (JOURNAL, Site.cut_gateway_in_outage, "acknowledged"),
+        (JOURNAL + r"|/\.?END", Site.cut_gateway_in_outage, "acknowledged"),  # an intact END would stop the start
         (GUARD, Site.cut_one_validator, "lost or out of date"),
         (LEVELDB, Site.cut_one_validator, "has lost block"),
     ],
