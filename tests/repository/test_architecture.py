@@ -254,10 +254,13 @@ def test_services_know_no_status_code() -> None:
 def test_documents_name_code_that_exists() -> None:
     """Code that a document cites as `package/file.py` or `package/file.py:function` must exist.
 
-    The paths are relative to the project's root.
+    The paths are relative to the project's root. The changelog's tables list removed names in their first column.
     """
     for document in (*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), *ROOT.glob("docs/*/*.md"), *ROOT.glob("bench/*.md")):
-        for name, function in re.findall(r"`([\w/]+/\w+\.py)(?::(\w+))?`", document.read_text()):
+        text = document.read_text()
+        if document.name == "CHANGELOG.md":
+            text = re.sub(r"(?m)^\|[^|]*", "", text)
+        for name, function in re.findall(r"`([\w/]+/\w+\.py)(?::(\w+))?`", text):
             assert (ROOT / name).is_file(), f"{shown(document)} names {name}"
             names = {found.name for found in functions(parsed(ROOT / name))} | {""}
             assert function in names, f"{shown(document)} names {function} in {name}"

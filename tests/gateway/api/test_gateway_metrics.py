@@ -93,10 +93,11 @@ async def test_request_id_is_forwarded_to_the_validators(
         monkeypatch.setattr(module, "read_request_id", noted)
     async with network.gateway() as (_, caller):
         await caller.vote("anybody")
-        response = await caller.get("/api/votes/results", election_id=1, headers={"X-Request-Id": "mine-1"})
+        # Not the vote's election: the gateway reads that by itself, and a caller would share that reading.
+        response = await caller.get("/api/votes/results", election_id=78, headers={"X-Request-Id": "mine-1"})
         assert response.headers["X-Request-Id"] == "mine-1"
         assert "mine-1" in asked, f"no validator was asked under the caller's id: {set(asked)}"
-        response = await caller.get("/api/votes/results", election_id=1, headers={"X-Request-Id": "not allowed"})
+        response = await caller.get("/api/votes/results", election_id=79, headers={"X-Request-Id": "not allowed"})
         assert response.headers["X-Request-Id"] not in ("", "not allowed")
         assert "not allowed" not in asked
         own = [given for given in asked if given and given != "mine-1"]
