@@ -26,6 +26,12 @@ async def create(site: Site, **fields: object) -> None:
     assert (await site.api.post("/api/elections", body, Prefer="wait=20")).status_code == 201
 
 
+async def anchor_becomes(site: Site, batch_id: object, status: str) -> None:
+    async with asyncio.timeout(20):
+        while (await site.api.get(f"/v1/anchor/{batch_id}")).json()["status"] != status:  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
+
+
 async def no_agreement(*_: object) -> None:
     """`revert_data` at a gateway that reaches one of four validators. That is enough to send, and to follow blocks."""
     raise NoValidator("too few validators agree on why a call fails")
@@ -69,7 +75,7 @@ async def test_a_new_vote_is_not_taken_for_a_retry_while_its_election_is_unread(
 
 
 @on_fake_time
-async def test_a_removal_holds_records_although_no_validator_explains_their_failure(
+async def test_a_removal_loses_no_record_although_no_validator_explains_their_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with two_sites(tmp_path) as (network, site, _):
@@ -83,10 +89,12 @@ async def test_a_removal_holds_records_although_no_validator_explains_their_fail
         await until(lambda: site.gateway.sender.in_flight_count == 2, "both are signed")
         network.vote_on_gateway(site.address, False)
         site.reach(3)
-        await until(lambda: site.gateway.outbox.delivery.held_groups == 2, "both are held", 20)
+        await until(lambda: site.gateway.outbox.delivery.held_groups == 1, "the vote is held", 20)
+        await anchor_becomes(site, anchor["batch_id"], "failed")
         network.vote_on_gateway(site.address, True)
         await site.catch_up()
         await results(site.api, total=1)
+        await anchor_becomes(site, anchor["batch_id"], "completed")
 
 
 @on_fake_time
