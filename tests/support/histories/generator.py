@@ -31,6 +31,7 @@ STEPS = 60
 PAUSES_S = (0, 0, 0, 0, 0.03, 0.1, 0.3, 1, 2)  # after a step. Most are short, so that steps meet work in progress
 LONG_GRACE_S = 3_600  # the default, which no history waits for
 GRACES_S = (0, 4, SETTLE_S + 3, SETTLE_S + 3, LONG_GRACE_S, LONG_GRACE_S)
+CLOSE_AHEAD_S = 15  # the grace begins this much later if the clock of the gateway that closes is far behind
 LOSSY_SHARE = 0.3  # of the histories, so many lose journals. Their elections then wait out their graces
 UNTIMELY_SHARE = 0.15  # of the votes, so many do not care whether their election is open
 RANDOM_KEY_SHARE = 0.25  # of the elections
@@ -443,7 +444,7 @@ class Generator:
     async def _close_all(self) -> None:
         """Wait only for a while: it is for the oracle to report an election that does not end."""
         history = self._history
-        for _ in range(2 * SETTLE_S):
+        for _ in range(2 * SETTLE_S + CLOSE_AHEAD_S):
             await asyncio.sleep(1)
             if all(map(history.now.is_over, history.elections)):
                 return
