@@ -134,4 +134,7 @@ async def test_everybody_counts_alike(
         "entries": [{"credential": point_text(meeting.key_of(at)), "weight": one} for at, one in enumerate(weights)],
     }
     assert run(job)[0]["made"]["questions"] == checked
-    assert any(one["winners"] for one in checked) == (end == "close")
+    has_winners = any(one["winners"] for one in checked)
+    is_withheld = any((one["note"] or "").startswith("No verdict: sealed") for one in checked)
+    assert (has_winners or is_withheld) == (end == "close")
+    assert credentials == "derived" or not is_withheld  # with codes, no ballot is sealed
