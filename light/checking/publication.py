@@ -17,6 +17,7 @@ from light.checking.receipt_check import Step
 from light.checking.strictjson import Fields, loads
 from merkle import patricia, rlp
 from merkle.keccak import keccak256
+from serving.text.plural import counted
 
 FORMAT = "psephos-publication"
 DOCUMENT_BYTES_MAX = 1 << 20
@@ -147,7 +148,7 @@ class Published:
             raise InvalidReceipt("the publication", f"it is dated {hours} the Psephos block; the limit is 48 hours")
         yield Step(
             f"Account {data(self.sender)} wrote the Psephos block's hash into block {self.block_number} of {name}, "
-            f"{max(late_s, 0) // 60} minutes after the Psephos block was created.",
+            f"{counted(max(late_s, 0) // 60, 'minute')} after the Psephos block was created.",
             (("our block", data(self.named.block_hash)), ("public transaction", data(self.transaction_hash))),
         )
         where = f"{explorer}{self.block_number}" if explorer else f"ask any node of {name}"
