@@ -7,7 +7,7 @@ from typing import Any
 
 from light.checking.identifiers import JSON_SAFE_MAX
 
-_DIGITS = re.compile(r"(?:[0-9a-f]{2})*", re.ASCII)
+_DIGITS = re.compile(r"(?:[0-9a-f]{2})*+", re.ASCII)  # possessive, or matching keeps dozens of bytes for each pair
 _QUANTITY = re.compile(r"0x(?:0|[1-9a-f][0-9a-f]{0,63})", re.ASCII)
 _DECIMAL = re.compile(r"0|[1-9][0-9]{0,77}", re.ASCII)
 _NESTING = re.compile(rb'"(?:[^"\\]++|\\.)*+"?|[\[\]{}]', re.DOTALL)  # also matches strings, to skip brackets in them
