@@ -201,7 +201,7 @@ async def test_a_gateway_that_is_voted_out_refuses_no_record_that_it_holds(tmp_p
             network.vote_on_gateway(first.address, False)
             first.reach(3)
             await asyncio.sleep(10)
-            assert (await client.anchor(batch, ROOT, 1))["status"] == "pending"
+            assert (await client.anchor(batch, ROOT, 1))["status"] == "failed"  # until it is voted in again
             with pytest.raises(Refused, match="not-gateway"):
                 await client.anchor(uuid.uuid4(), ROOT, 1)
             assert (await client.submit_choice("v", 1, "Ada", "A"))["status"] == "pending"

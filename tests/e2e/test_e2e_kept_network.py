@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.kept_network import CHOOSE, ENDLESS, PENDING_BATCH, UNCOUNTED, done
+from tests.support.kept_network import CHOOSE, ENDLESS, OPEN, PENDING_BATCH, UNCOUNTED, done
 from tests.support.organiser import COUNTED_S, Organiser, in_process
 from tests.support.processes import ROOT, Cluster, until
 
@@ -16,11 +16,20 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(420)]
 
 @pytest.fixture(params=["1.0.0", "1.1.0"])
 def facts(tmp_path: Path, request: pytest.FixtureRequest) -> Any:
-    """Unpacks the archive, so that its network is that of the fixture `cluster`. Returns the responses that it gave."""
+    """Unpacks the archive, so that its network is that of the fixture `cluster`. Returns the expected responses."""
     with tarfile.open(ROOT / "tests" / "data" / f"release-{request.param}" / "network.tar.xz") as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python before 3.11.4 has no filters
         archive.extractall(tmp_path)
-    return json.loads((tmp_path / "facts.json").read_text())
+    found = json.loads((tmp_path / "facts.json").read_text())
+    withhold_verdict(found["results"][str(OPEN)]["questions"][0])
+    return found
+
+
+def withhold_verdict(question: dict[str, Any]) -> None:
+    """Apply the only intended difference. Before 2.0.0, one open ballot beside one sealed ballot elected its option."""
+    assert question["winners"] == ["elm"]
+    note = "No verdict: sealed ballots with a weight of 1 are not counted, and could change the outcome."
+    question |= {"winners": [], "unfilled": None, "note": note}
 
 
 def like(found: Any, kept: Any) -> Any:

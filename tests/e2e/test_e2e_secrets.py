@@ -20,7 +20,7 @@ def secrets_of(folder: Path) -> dict[Path, str]:
 
 def test_no_secret_leaves_its_file(running: Cluster) -> None:
     secrets = secrets_of(running.data_dir)
-    assert len(secrets) == 7
+    assert len(secrets) == 6  # the keys of three validators, and the gateway's key and two secrets
     ballot = {"voter_id": VOTER, "election_id": 6021, "choice": 1, "transaction_id": TRANSACTION}
     response = running.http.post(f"{running.gateway_url}/api/votes/submit", json=ballot)
     assert response.status_code in (200, 202)
