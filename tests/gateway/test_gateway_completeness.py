@@ -79,7 +79,7 @@ def a_gateway_overlooks_its_removal(patch: pytest.MonkeyPatch) -> str:
 
 def a_removal_rejects_pending_votes(patch: pytest.MonkeyPatch) -> str:
     patch.setattr(BallotKind, "_excludes_this_gateway", lambda *_: True)
-    return "a vote is missing without a warning"
+    return oracle.UNLISTED
 
 
 def nobody_repeats_delivered(patch: pytest.MonkeyPatch) -> str:

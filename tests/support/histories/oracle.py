@@ -30,6 +30,7 @@ CORRECTED_CLOCKS_S = 2.5
 
 HIDDEN = "a result says `complete`, but lacks a vote that was accepted in time"
 ENDLESS = "an election does not end, although all its gateways are well"
+UNLISTED = "a vote is rejected for a reason that is not listed"
 SHARED_FIELDS = ("state", "total", "results", "verified", "delivery", "undelivered_gateways")
 
 
@@ -106,7 +107,7 @@ class Judge:
         elif attempt.response["status"] == "confirmed":
             yield f"a confirmed vote is rejected later: {attempt}"
         elif (is_true := REASONS.get(attempt.last_status["code"])) is None:
-            yield f"a vote is rejected for a reason that is not listed: {attempt}"
+            yield f"{UNLISTED}: {attempt}"
         elif not is_true(self, attempt):
             yield f"a vote is missing without a warning or a true reason: {attempt}"
 
