@@ -20,6 +20,9 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=500, help="how many (default: 500)")
     parser.add_argument("--from", type=int, default=0, dest="first", help="the first one (default: 0)")
     options = parser.parse_args()
+    if sys.version_info >= (3, 14):
+        sys.stdout.write("test-evm: NOT RUN: the specification needs coincurve, and so Python 3.13 or older\n")
+        return 0
     tests = [generate_case(seed) for seed in range(options.first, options.first + options.seeds)]
     lines = "".join(json.dumps(test) + "\n" for test in tests)
     command = [str(install(FOLDER / "requirements.txt", "specification")), str(FOLDER / "specified.py")]

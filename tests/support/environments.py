@@ -14,6 +14,6 @@ def install(requirements: Path, name: str) -> Path:
     if not stamp.is_file() or stamp.read_bytes() != requirements.read_bytes():
         subprocess.run([sys.executable, "-m", "venv", "--clear", BUILD / name], check=True)
         pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--only-binary=:all:"]
-        subprocess.run([python, *pip, "--require-hashes", "-r", requirements], check=True)
+        subprocess.run([python, *pip, "--require-hashes", "--no-deps", "-r", requirements], check=True)
         shutil.copyfile(requirements, stamp)
     return python
