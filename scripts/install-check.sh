@@ -69,9 +69,9 @@ make_up() {
 package_up() {
     python=$clone/.venv/bin/python
     "$root/.venv/bin/python" -m venv --without-pip "$clone/.venv"
-    # With -r, the dependencies count as direct ones.
+    # With -r, the dependencies count as direct ones. Only versions with a wheel count: older ones predate this Python.
     "$root/.venv/bin/uv" pip install --system-certs --python "$python" --resolution "$1" \
-        --all-extras -r "$clone/pyproject.toml" "$clone"
+        --only-binary=:all: --no-binary=psephos --all-extras -r "$clone/pyproject.toml" "$clone"
     # shellcheck disable=SC2046  # several options
     "$psephos" up --detach --data-dir "$data" $(ports) > "$work/up.log" 2>&1 || { cat "$work/up.log"; exit 1; }
 }
