@@ -118,7 +118,7 @@ bench-peers: environment-dev
 	.venv/bin/python -m bench.peers $(ARGS)
 
 reference: environment-dev
-	.venv/bin/python -m tests.support.reference
+	.venv/bin/python -m scripts.reference
 
 # The site's tools have an environment of their own, so that `make up` and `make test` do not install them.
 build/docs/venv/installed: requirements-docs.lock | environment

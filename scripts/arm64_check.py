@@ -9,7 +9,7 @@ from cluster.network import Process, require
 from cluster.processes import ProcessTable
 from gateway.elections.demos import SECRET_ELECTION
 from scripts.compose_check import hold_secret_election, verify_record
-from tests.support.processes import Cluster, until
+from tests.support.cluster.processes import Cluster, until
 
 BALLOTS = 40
 WITHIN_S = 600  # emulation is slow

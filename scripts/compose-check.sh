@@ -30,7 +30,7 @@ clone=$work/psephos
 base=$(sed -n 's/^ARG BASE_IMAGE=//p' Dockerfile)
 "$engine" base "${base//[^0-9.]/}" "${mode#upgrade}"
 if [ "$mode" = upgrade ]; then
-    last=$(.venv/bin/python -c 'from tests.support.releases import LAST_COMMIT; print(LAST_COMMIT)')
+    last=$(.venv/bin/python -c 'from tests.support.cluster.releases import LAST_COMMIT; print(LAST_COMMIT)')
     git cat-file -e "$last" || not_run "git finds no commit $last here: run 'git fetch --unshallow'"
     mkdir "$work/last"
     git archive "$last" | tar -x -C "$work/last"

@@ -24,9 +24,9 @@ from cluster.compose import ComposeProject, docker
 from cluster.ports import free_ports
 from scripts import compose_guide
 from serving.version import VERSION
-from tests.support.processes import command
-from tests.support.releases import LAST_RELEASE
-from tests.support.witness import witness
+from tests.support.cluster.processes import command
+from tests.support.cluster.releases import LAST_RELEASE
+from tests.support.docs.witness import witness
 
 ROOT = Path(__file__).resolve().parent.parent
 VALIDATORS = ("validator-1", "validator-2", "validator-3")

@@ -11,10 +11,10 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 from hypothesis.internal.constants_ast import Constants
 
-import tests.support.processes  # noqa: F401  # it sets PSEPHOS_COMMAND, which no test may get by luck of order
-from tests.support.next_rules import NEXT, knowing_rules
+import tests.support.cluster.processes  # noqa: F401  # it sets PSEPHOS_COMMAND, which no test may get by luck of order
+from tests.support.chain.next_rules import NEXT, knowing_rules
 
-pytest_plugins = ["tests.support.leaks", "tests.support.tiers", "tests.support.witness"]
+pytest_plugins = ["tests.support.harness.leaks", "tests.support.harness.tiers", "tests.support.docs.witness"]
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -15,7 +15,7 @@ Begin reading at `api.py`, which lists the groups and decides which listener ser
 
 To add a method, write it in a group with the decorator `definitions.rpc`. That one declaration gives the parsing, the
 response of `rpc.discover` and the entry in docs/reference/json-rpc.md
-(`python -m tests.support.rpc_document` writes that page).
+(`python -m scripts.reference.json_rpc` writes that page).
 A parameter that a method cannot honour is refused by name, never ignored.
 
 Methods run on the event loop that consensus needs too, and any untrusted client may call them. So every list has a

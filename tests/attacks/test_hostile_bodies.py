@@ -42,9 +42,9 @@ from serving.admission.fairness import Budget
 from serving.http.bodies import ANY_RATIO_BYTES
 from serving.http.server import HttpServer
 from serving.monitoring.metrics import COMMON, MetricsServer, Page
-from tests.support.gateway_network import OPERATIONS, Network
-from tests.support.lone_node import SECRET, LoneNode, make_token
-from tests.support.rpc_requests import call, served
+from tests.support.gateway.network import OPERATIONS, Network
+from tests.support.node.lone_node import SECRET, LoneNode, make_token
+from tests.support.node.rpc_requests import call, served
 
 CPU_FACTOR, MEMORY_FACTOR = 15, 5  # how many times more than an honest byte a hostile byte may cost
 TRIES = 4  # a busy machine can only add CPU time, so the cheapest try counts

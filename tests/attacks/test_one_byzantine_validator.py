@@ -27,7 +27,7 @@ from gateway.votes.views import vote_status
 from light.following.publication_files import published_blocks
 from psephos.helpers.rewinding import rewind_gateway
 from serving.process.tasks import cancel_and_wait, spawn
-from tests.support.lost_records import (
+from tests.support.readers.lost_records import (
     ANCHOR,
     BOUND_S,
     Case,
@@ -38,8 +38,8 @@ from tests.support.lost_records import (
     vote,
     watched,
 )
-from tests.support.publishing import KEY
-from tests.support.two_histories import INVENTED, LIES, Conduct, TwoHistories, play, soon
+from tests.support.readers.publishing import KEY
+from tests.support.readers.two_histories import INVENTED, LIES, Conduct, TwoHistories, play, soon
 
 pytestmark = pytest.mark.slow
 

@@ -26,7 +26,7 @@ from light.source import TIMEOUT_S, Source
 from portal.explorer.live import network_view
 from psephos.helpers.rewinding import rewind_gateway
 from serving.process.tasks import cancel_and_wait, spawn
-from tests.support.lost_records import (
+from tests.support.readers.lost_records import (
     BOUND_S,
     Case,
     assert_confirmed,
@@ -36,8 +36,8 @@ from tests.support.lost_records import (
     vote,
     watched,
 )
-from tests.support.publishing import KEY
-from tests.support.two_histories import INVENTED, Conduct, TwoHistories, play, soon
+from tests.support.readers.publishing import KEY
+from tests.support.readers.two_histories import INVENTED, Conduct, TwoHistories, play, soon
 
 pytestmark = pytest.mark.slow
 

@@ -31,16 +31,27 @@ from chain.secret.packed import encrypt_and_pack, shape_of, unpack_ballot
 from chain.signing import SigningKey
 from gateway.config import LimitsConfig
 from psephos.commands.election import encrypt as encryption
-from tests.support.belenios import events_of
-from tests.support.boards import ORDER, Ranking
-from tests.support.chain import GATEWAY, KEYS, TRUSTEES, create_election
-from tests.support.gateway_fixtures import *  # noqa: F403  # pytest finds fixtures by their names in this module
-from tests.support.gateway_meetings import MEETING, answer, change, create
-from tests.support.gateway_network import Network, key_for, until
-from tests.support.lone_node import ALICE, VALIDATOR_KEYS, LoneNode
-from tests.support.meeting import BLANK, BOARD, MOTION, NO, YES, Meeting, entries_of, run_helper, verify, with_entry
-from tests.support.ranked import SCHULZE
-from tests.support.secret_chain import TRUSTED, SecretChain
+from tests.support.chain.belenios import events_of
+from tests.support.chain.boards import ORDER, Ranking
+from tests.support.chain.meeting import (
+    BLANK,
+    BOARD,
+    MOTION,
+    NO,
+    YES,
+    Meeting,
+    entries_of,
+    run_helper,
+    verify,
+    with_entry,
+)
+from tests.support.chain.memory_chain import GATEWAY, KEYS, TRUSTEES, create_election
+from tests.support.chain.ranked import SCHULZE
+from tests.support.chain.secret_chain import TRUSTED, SecretChain
+from tests.support.gateway.fixtures import *  # noqa: F403  # pytest finds fixtures by their names in this module
+from tests.support.gateway.meetings import MEETING, answer, change, create
+from tests.support.gateway.network import Network, key_for, until
+from tests.support.node.lone_node import ALICE, VALIDATOR_KEYS, LoneNode
 
 DOCUMENT = Path(__file__).parents[2] / "docs/concepts/secrecy.md"
 PLAYED = {  # this one needs a browser: `test_a_link_tells_in_our_words_what_became_of_its_code` in tests/pages

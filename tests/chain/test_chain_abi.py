@@ -13,8 +13,8 @@ from chain.contracts import registry
 from chain.contracts.contract import Abi, NativeContract
 from chain.contracts.layout import read_addresses, read_bytes, write_addresses, write_bytes
 from chain.receipt import EventLog
-from tests.support.chain import ABIS, ANCHORS, ELECTIONS, GATEWAY, Chain, create_election, pack, word
-from tests.support.elections import document, one_of
+from tests.support.chain.elections import document, one_of
+from tests.support.chain.memory_chain import ABIS, ANCHORS, ELECTIONS, GATEWAY, Chain, create_election, pack, word
 
 
 @pytest.mark.parametrize("address", registry.contracts_of(1))

@@ -13,7 +13,7 @@ from chain.errors import InvalidBlock, InvalidTransaction
 from chain.genesis import GenesisError, build_genesis, genesis_document, parse_genesis
 from chain.signing import SigningKey
 from node.mempool.pool import Mempool, MempoolLimits
-from tests.support.chain import (
+from tests.support.chain.memory_chain import (
     GATEWAY,
     GENESIS,
     KEYS,

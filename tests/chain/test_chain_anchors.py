@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from chain.contracts import anchors, flatlog
 from merkle import log
-from tests.support.chain import ABIS, ANCHORS, GATEWAY, NON_MEMBER, OTHER_GATEWAY, VALIDATORS, Chain, word
+from tests.support.chain.memory_chain import ABIS, ANCHORS, GATEWAY, NON_MEMBER, OTHER_GATEWAY, VALIDATORS, Chain, word
 
 
 def leaf(chain: Chain, batch: int, root: int, count: int, algorithm: bytes) -> bytes:

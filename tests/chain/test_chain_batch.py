@@ -18,8 +18,8 @@ from chain.secret.edwards import COEFFICIENT_BYTES, P, Products, verify_zero_sum
 from chain.secret.group import ORDER
 from chain.secret.packed import check_packed, encrypt_and_pack, shape_of, unpack_ballot
 from chain.secret.points import POINTS_MIN
-from tests.support.ballots import draws, election
-from tests.support.elections import one_of
+from tests.support.chain.ballots import draws, election
+from tests.support.chain.elections import one_of
 
 TORSION = bytes.fromhex("26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc05")  # a point of order 8
 HALF = (P - 1).to_bytes(32, "little")  # the point of order 2: its double is the identity

@@ -13,9 +13,9 @@ from chain.errors import InvalidTransaction
 from chain.secret import group
 from chain.secret.board import upload_bytes
 from chain.secret.packed import encrypt_and_pack
-from tests.support.chain import ELECTIONS, GATEWAY, KEYS, NON_MEMBER, pack, word
-from tests.support.elections import question
-from tests.support.secret_chain import TRUSTED, SecretChain
+from tests.support.chain.elections import question
+from tests.support.chain.memory_chain import ELECTIONS, GATEWAY, KEYS, NON_MEMBER, pack, word
+from tests.support.chain.secret_chain import TRUSTED, SecretChain
 
 RANK = question("a", "b", "c", type="rank", method="stv")
 CHOOSE = question("yes", "no")

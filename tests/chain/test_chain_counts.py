@@ -25,9 +25,9 @@ from chain.rules import rules_of
 from chain.secret import group
 from chain.secret.packed import encrypt_and_pack
 from chain.transaction import intrinsic_gas_of, usable_gas
-from tests.support.chain import ELECTIONS, GATEWAY, START, word
-from tests.support.elections import at_every_limit, document, question, questions
-from tests.support.secret_chain import HOUR, TRUSTED, SecretChain
+from tests.support.chain.elections import at_every_limit, document, question, questions
+from tests.support.chain.memory_chain import ELECTIONS, GATEWAY, START, word
+from tests.support.chain.secret_chain import HOUR, TRUSTED, SecretChain
 
 KINDS = ("open", "signed", "secret")
 NOW_MS = 1000 * START

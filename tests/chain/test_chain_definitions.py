@@ -23,7 +23,7 @@ from chain.election.signed import check_signed, sign_ballot
 from chain.secret import group
 from chain.secret.ballot import InvalidBallot, derive_credential
 from merkle.log import leaf_hash
-from tests.support.elections import at_every_limit, definition, document, question, questions
+from tests.support.chain.elections import at_every_limit, definition, document, question, questions
 
 DOMAIN = Domain(1, bytes(32))
 WRITTEN = document(DOMAIN, 1)

@@ -17,7 +17,8 @@ from chain.election.definition import TIME_MAX
 from chain.election.state import ElectionState
 from chain.signing import SigningKey
 from merkle import log
-from tests.support.chain import (
+from tests.support.chain.elections import document, one_of, question
+from tests.support.chain.memory_chain import (
     ELECTIONS,
     GATEWAY,
     GENESIS,
@@ -33,7 +34,6 @@ from tests.support.chain import (
     pack,
     word,
 )
-from tests.support.elections import document, one_of, question
 
 Record = tuple[bytes, bytes, int, bytes]
 NO_BALLOT = (0, bytes(32), bytes(32), 0, 0, b"", 0)

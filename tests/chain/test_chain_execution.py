@@ -19,7 +19,8 @@ from chain.receipt import TransactionReceipt, logs_bloom
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from merkle.keccak import keccak256
-from tests.support.chain import (
+from tests.support.chain.elections import document, one_of
+from tests.support.chain.memory_chain import (
     ABIS,
     ANCHORS,
     ELECTIONS,
@@ -38,7 +39,6 @@ from tests.support.chain import (
     pack,
     word,
 )
-from tests.support.elections import document, one_of
 
 ANCHOR_CALL = ABIS[ANCHORS].encode_call("anchor", word(1), word(2), 3, "")
 

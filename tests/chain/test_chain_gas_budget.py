@@ -19,8 +19,8 @@ from chain.execution import build_block
 from chain.secret import edwards
 from chain.state import StateValues
 from chain.transaction import intrinsic_gas_of
-from tests.support.chain import ABIS, ANCHORS, ELECTIONS, GATEWAY, NON_MEMBER, word
-from tests.support.costly_calls import GAS, SCHEDULED, SMALL, CostlyChain, NativeCall, records_of
+from tests.chain.costly_calls import GAS, SCHEDULED, SMALL, CostlyChain, NativeCall, records_of
+from tests.support.chain.memory_chain import ABIS, ANCHORS, ELECTIONS, GATEWAY, NON_MEMBER, word
 
 FACTOR = 5  # how much more than an honest call any call may cost for a unit of gas
 ATTEMPTS = 5

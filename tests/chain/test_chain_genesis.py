@@ -12,7 +12,7 @@ from chain.domain import RecoveryPoint
 from chain.genesis import Genesis, GenesisError, build_genesis, domain_of, genesis_document, parse_genesis
 from chain.state import State
 from merkle.keccak import keccak256
-from tests.support.chain import ANCHORS, GENESIS, KEYS, POOR, RICH, VALIDATORS
+from tests.support.chain.memory_chain import ANCHORS, GENESIS, KEYS, POOR, RICH, VALIDATORS
 
 addresses = st.binary(min_size=19, max_size=19).map(lambda data: b"\1" + data)
 address_sets = st.sets(addresses, max_size=5).map(lambda items: tuple(sorted(items)))

@@ -16,8 +16,8 @@ from chain.election import methods
 from chain.election.definition import Definition
 from chain.election.question import InvalidAnswer, Question
 from chain.election.result import Rows, Sums, result_of
-from tests.support.elections import question
-from tests.support.ranked import SCHULZE, STAR, STV, kubernetes, needs_real_ballots
+from tests.support.chain.elections import question
+from tests.support.chain.ranked import SCHULZE, STAR, STV, kubernetes, needs_real_ballots
 
 
 def counted(asked: Question, weights: dict[bytes, int], undecoded: int = 0) -> dict[str, Any]:

@@ -7,7 +7,7 @@ from chain.contracts.elections.records import Outcome
 from chain.contracts.elections.storage import ABI as ELECTIONS_ABI
 from chain.errors import LedgerError
 from chain.stored import block_key
-from tests.support.chain import ELECTIONS, GATEWAY, Chain, create_election, pack, word
+from tests.support.chain.memory_chain import ELECTIONS, GATEWAY, Chain, create_election, pack, word
 
 Record = tuple[bytes, bytes, int, bytes]
 

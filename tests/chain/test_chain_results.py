@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from chain.domain import Domain
 from chain.election.question import InvalidAnswer, Question, allows, answers_of, marks_of
 from chain.election.result import QuestionResult, Sums, result_of
-from tests.support.elections import definition, question, questions
+from tests.support.chain.elections import definition, question, questions
 
 DOMAIN = Domain(1, bytes(32))
 

@@ -8,8 +8,18 @@ import pytest
 from chain.contracts.elections.records import Outcome, read_cast_event
 from chain.contracts.elections.roll import WEIGHT_MAX, pack_entries
 from chain.secret import group
-from tests.support.chain import ABIS, ELECTIONS, GATEWAY, OTHER_GATEWAY, START, Chain, create_election, pack, word
-from tests.support.elections import one_of
+from tests.support.chain.elections import one_of
+from tests.support.chain.memory_chain import (
+    ABIS,
+    ELECTIONS,
+    GATEWAY,
+    OTHER_GATEWAY,
+    START,
+    Chain,
+    create_election,
+    pack,
+    word,
+)
 
 
 def entries(*pairs: tuple[int, int]) -> bytes:

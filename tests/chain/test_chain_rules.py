@@ -18,7 +18,8 @@ from chain.execution import NeedsNewerRules, build_block
 from chain.genesis import GenesisError, genesis_document, parse_genesis
 from chain.outcome import Executed
 from chain.signing import SigningKey
-from tests.support.chain import (
+from tests.support.chain.elections import document, one_of, question
+from tests.support.chain.memory_chain import (
     ABIS,
     ELECTIONS,
     GATEWAY,
@@ -32,8 +33,7 @@ from tests.support.chain import (
     pack,
     word,
 )
-from tests.support.elections import document, one_of, question
-from tests.support.next_rules import NEXT, NEXT_CONTRACT, NEXT_RULES, NOW, knowing_rules
+from tests.support.chain.next_rules import NEXT, NEXT_CONTRACT, NEXT_RULES, NOW, knowing_rules
 
 pytestmark = pytest.mark.usefixtures("next_rules")
 

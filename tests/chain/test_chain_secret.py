@@ -40,7 +40,7 @@ from chain.secret.trustees import (
     read_trustees,
     share_key,
 )
-from tests.support.ballots import SECRETS, draws, election, encrypt_ballot
+from tests.support.chain.ballots import SECRETS, draws, election, encrypt_ballot
 
 
 def test_a_packed_ballot_of_five_options_has_1696_bytes() -> None:

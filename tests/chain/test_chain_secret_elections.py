@@ -13,7 +13,7 @@ from chain.errors import InvalidBlock
 from chain.secret import ceremony, group
 from chain.secret.packed import check_and_pack
 from chain.secret.trustees import read_trustees
-from tests.support.chain import (
+from tests.support.chain.memory_chain import (
     ELECTIONS,
     GATEWAY,
     KEYS,
@@ -24,7 +24,7 @@ from tests.support.chain import (
     pack,
     word,
 )
-from tests.support.secret_chain import BALLOTS, HOUR, TRUSTED, SecretChain
+from tests.support.chain.secret_chain import BALLOTS, HOUR, TRUSTED, SecretChain
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from chain.secret.board import Count
 from chain.secret.group import GENERATOR, IDENTITY, ORDER, multiply_base
 from chain.secret.packed import check_and_pack, check_packed, encrypt_and_pack, packed_text, shape_of, unpack_ballot
 from chain.secret.trustees import TrusteeGroup, decryption_prefix
-from tests.support.ballots import SECRETS, draws
+from tests.support.chain.ballots import SECRETS, draws
 
 OPTIONS = tuple(map(Option, "abc"))
 RANK, CHOOSE = Question("Rank", OPTIONS, type="rank"), Question("Choose", OPTIONS[:2], blank=True)

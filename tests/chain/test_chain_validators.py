@@ -15,7 +15,7 @@ from chain.errors import InvalidBlock
 from chain.execution import build_block
 from chain.genesis import validators_hash
 from chain.signing import SigningKey
-from tests.support.chain import GENESIS, KEYS, NON_MEMBER, VALIDATORS_CONTRACT, Chain, apply_block
+from tests.support.chain.memory_chain import GENESIS, KEYS, NON_MEMBER, VALIDATORS_CONTRACT, Chain, apply_block
 
 CONTRACT = VALIDATORS_CONTRACT
 ABI = validators.ABI

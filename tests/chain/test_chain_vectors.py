@@ -10,7 +10,7 @@ from chain.secret.ballot import ballot_text, derive_credential, read_ballot, rea
 from chain.secret.codes import read_code
 from chain.secret.group import multiply_base, point_text
 from chain.secret.packed import check_and_pack, check_packed, encrypt_and_pack
-from tests.support.ballots import encrypt_ballot
+from tests.support.chain.ballots import encrypt_ballot
 
 VECTORS = json.loads((Path(__file__).parent.parent / "data" / "ballot-vectors.json").read_text(encoding="utf-8"))
 

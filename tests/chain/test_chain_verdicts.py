@@ -12,7 +12,7 @@ from chain.election.definition import Definition
 from chain.election.question import Option, Question
 from chain.election.result import QuestionResult, Sums, result_of
 from chain.election.verdicts import shown_result
-from tests.support.processes import ROOT
+from tests.support.cluster.processes import ROOT
 
 
 def asking(version: int = 2, **rule: Any) -> Definition:

@@ -11,7 +11,8 @@ from chain.election.definition import TIME_MAX
 from chain.election.state import ElectionState
 from chain.rules import rules, rules_of
 from gateway.messages.requests import AHEAD_MAX_S
-from tests.support.chain import (
+from tests.support.chain.elections import document, one_of
+from tests.support.chain.memory_chain import (
     ELECTIONS,
     GATEWAY,
     KEYS,
@@ -22,8 +23,7 @@ from tests.support.chain import (
     pack,
     word,
 )
-from tests.support.elections import document, one_of
-from tests.support.secret_chain import HOUR, TRUSTED, SecretChain
+from tests.support.chain.secret_chain import HOUR, TRUSTED, SecretChain
 
 both_versions = pytest.mark.parametrize("version", [1, 2])
 

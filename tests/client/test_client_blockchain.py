@@ -8,9 +8,9 @@ import pytest
 
 import psephos_client
 from psephos_client import BlockchainClient, NotFound, Refused, blockchain_client
-from tests.support.gateway_fixtures import network  # noqa: F401
-from tests.support.gateway_network import Network, key_for, until
-from tests.support.processes import Cluster
+from tests.support.cluster.processes import Cluster
+from tests.support.gateway.fixtures import network  # noqa: F401
+from tests.support.gateway.network import Network, key_for, until
 
 
 @pytest.fixture(autouse=True)

@@ -21,7 +21,7 @@ from gateway.extensions.reference.documentation import openapi
 from gateway.server import OPERATIONS
 from psephos_client import AsyncClient, Client, InvalidCallback, bodies, calls, overloads, responses, verify_callback
 from serving.disk.keyfiles import read_or_make_secret
-from tests.support.processes import ROOT
+from tests.support.cluster.processes import ROOT
 
 SCALARS = {"string": str, "integer": int, "number": float, "boolean": bool, "null": type(None)}
 

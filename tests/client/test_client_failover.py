@@ -13,7 +13,18 @@ from hypothesis import strategies as st
 
 from psephos_client import NotFound, OutcomeUnknown, PsephosError, Refused, calls
 from psephos_client.pool import BACKOFF_S_MAX, DEPTH_MAX, Response
-from tests.support.scripted_gateways import ANCHOR, DEAD, LOST, PAUSED, RANDOM_KEY, VOTE, World, batches, ok, problem
+from tests.support.gateway.scripted_gateways import (
+    ANCHOR,
+    DEAD,
+    LOST,
+    PAUSED,
+    RANDOM_KEY,
+    VOTE,
+    World,
+    batches,
+    ok,
+    problem,
+)
 
 
 @pytest.mark.parametrize("timeout_s", [2, 60])

@@ -21,10 +21,10 @@ from aiohttp.test_utils import RawTestServer
 
 from gateway.config import ValidatorCallsConfig
 from psephos_client import AsyncClient, Client, NotFound, OutcomeUnknown, Refused, clients
-from tests.support.fake_time import on_fake_time
-from tests.support.gateway_network import key_for, until
-from tests.support.processes import ROOT as CHECKOUT
-from tests.support.two_gateways import WITHIN_S, two_sites
+from tests.support.cluster.processes import ROOT as CHECKOUT
+from tests.support.gateway.network import key_for, until
+from tests.support.gateway.two_gateways import WITHIN_S, two_sites
+from tests.support.harness.fake_time import on_fake_time
 
 ELECTION: Any = {"election_id": 1, "title": "t", "options": ["Ada", "Bo"]}
 ROOT = "ab" * 32

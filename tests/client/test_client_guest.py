@@ -20,8 +20,8 @@ from aiohttp.test_utils import RawTestServer
 from psephos_client import AsyncClient, Client, OutcomeUnknown, connections
 from psephos_client.connections import CONNECTIONS_MAX, IDLE_MAX, IDLE_S_MAX, Connections
 from psephos_client.pool import IDLE_TIMEOUT_S_MIN, Gateway
-from tests.support.fake_time import on_fake_time
-from tests.support.gateway_network import until
+from tests.support.gateway.network import until
+from tests.support.harness.fake_time import on_fake_time
 
 WITHIN_S = 60
 

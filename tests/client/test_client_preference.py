@@ -6,7 +6,7 @@ import pytest
 
 from psephos_client import OutcomeUnknown, Refused, calls
 from psephos_client.pool import ABILITY_S, Response
-from tests.support.scripted_gateways import ANCHOR, DEAD, LOST, PAUSED, RANDOM_KEY, World, batches, ok, problem
+from tests.support.gateway.scripted_gateways import ANCHOR, DEAD, LOST, PAUSED, RANDOM_KEY, World, batches, ok, problem
 
 STUCK = ok("pending", level=3)
 CONFIRMED = ok(level=1)

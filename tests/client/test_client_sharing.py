@@ -20,11 +20,11 @@ from psephos_client import AsyncClient, Client, OutcomeUnknown, PsephosError, Re
 from psephos_client.delivery import Delivery
 from psephos_client.pool import Call, Gateway, GatewayResponse, NoResponse, SendAlone, Share, SharedResult, Steps
 from psephos_client.sharing import SHARED_VOTES_FIRST, SHARED_VOTES_MAX, VOTE_BYTES_MAX
-from tests.support.fake_time import EPOCH_S, on_fake_time
-from tests.support.gateway_network import key_for, until
-from tests.support.meeting import Meeting
-from tests.support.scripted_gateways import World, batches, problem
-from tests.support.two_gateways import two_sites
+from tests.support.chain.meeting import Meeting
+from tests.support.gateway.network import key_for, until
+from tests.support.gateway.scripted_gateways import World, batches, problem
+from tests.support.gateway.two_gateways import two_sites
+from tests.support.harness.fake_time import EPOCH_S, on_fake_time
 
 # -- against real gateways: the oracle is a client of its own for each caller
 

@@ -11,9 +11,9 @@ import numpy as np
 import pytest
 
 from psephos_client import AsyncClient, calls
-from tests.support.fake_time import on_fake_time
-from tests.support.scripted_gateways import World, ok
-from tests.support.two_gateways import two_sites
+from tests.support.gateway.scripted_gateways import World, ok
+from tests.support.gateway.two_gateways import two_sites
+from tests.support.harness.fake_time import on_fake_time
 
 Name = Enum("Name", {"ADA": "Ada"}, type=str)
 

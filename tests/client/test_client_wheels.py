@@ -23,8 +23,8 @@ import pytest
 
 from psephos_client import Client
 from psephos_client.testing import Network
-from tests.support.gateway_network import key_for
-from tests.support.processes import ROOT, until
+from tests.support.cluster.processes import ROOT, until
+from tests.support.gateway.network import key_for
 
 pytestmark = [pytest.mark.wheels, pytest.mark.timeout(900)]
 

@@ -12,9 +12,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from pathlib import Path
 
-from tests.support.environments import install
-from tests.support.processes import ROOT
-from tests.support.witness import witness
+from tests.support.cluster.processes import ROOT
+from tests.support.docs.witness import witness
+from tests.support.harness.environments import install
 
 FOLDER = Path(__file__).resolve().parent
 BACKENDS = FOLDER / "backends"

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from gateway.extensions.reference.documentation import openapi
-from tests.support.gateway_network import OPERATIONS
+from tests.support.gateway.network import OPERATIONS
 
 FILE = Path(__file__).resolve().parent / "node_modules" / "responses.d.ts"
 _PLAIN = {"string": "string", "integer": "number", "number": "number", "boolean": "boolean", "null": "null"}

@@ -8,7 +8,7 @@ import tempfile
 from pathlib import Path
 
 from tests.clients import generated, responses
-from tests.support.processes import Cluster
+from tests.support.cluster.processes import Cluster
 
 FOLDER = Path(__file__).resolve().parent
 NODE_MAJOR_MIN = 20

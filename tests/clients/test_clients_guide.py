@@ -9,8 +9,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.support.processes import ENVIRONMENT, Cluster, until
-from tests.support.shell_blocks import blocks_under, run_block
+from tests.support.cluster.processes import ENVIRONMENT, Cluster, until
+from tests.support.docs.shell_blocks import blocks_under, run_block
 
 FOLDER = Path(__file__).resolve().parent
 TOOLS = FOLDER / "node_modules" / ".bin"

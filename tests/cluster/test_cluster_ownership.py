@@ -17,8 +17,8 @@ from cluster.network import Ports, Process, local_network
 from cluster.ports import free_ports
 from cluster.processes import SUPERVISOR, ProcessTable, identify
 from cluster.supervisor import sole_supervisor
-from tests.support.processes import until
-from tests.support.system import needs_linux
+from tests.support.cluster.processes import until
+from tests.support.harness.system import needs_linux
 
 NAME = "validator-1"
 NETWORK = local_network(2, Ports(), chain_id=7770, dev=True, block_interval_ms=100)

@@ -26,8 +26,8 @@ from cluster.processes import (
     send,
     state_of,
 )
-from tests.support.processes import until
-from tests.support.system import needs_linux
+from tests.support.cluster.processes import until
+from tests.support.harness.system import needs_linux
 
 STUBBORN = "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN); print(flush=True); signal.pause()"
 GENTLE = "import signal; print(flush=True); signal.pause()"

@@ -14,10 +14,10 @@ import httpx
 import pytest
 
 from node.rpc.server import RpcServer
-from tests.support.databases import Database
-from tests.support.gateway_network import Network
-from tests.support.lone_node import LoneNode
-from tests.support.publishing import PublisherHarness
+from tests.support.gateway.network import Network
+from tests.support.node.lone_node import LoneNode
+from tests.support.readers.databases import Database
+from tests.support.readers.publishing import PublisherHarness
 
 SERVER_ROLE = "postgres"  # Debian's package creates this user; the server refuses to run as root
 

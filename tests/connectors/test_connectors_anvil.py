@@ -13,8 +13,8 @@ from chain.signing import SigningKey
 from chain.transaction import decode_transaction
 from connectors.publish.fees import GWEI
 from merkle.keccak import keccak256
-from tests.support.processes import ROOT, free_ports
-from tests.support.publishing import KEY, PublisherHarness
+from tests.support.cluster.processes import ROOT, free_ports
+from tests.support.readers.publishing import KEY, PublisherHarness
 
 BINARY = ROOT / "tests/clients/node_modules/@foundry-rs/anvil-linux-amd64/bin/anvil"
 ACCOUNT = "0x" + KEY.address.hex()

@@ -20,10 +20,10 @@ from connectors.mirror.store import MirrorError, StoreNotFound
 from light.following.pool import ValidatorNode
 from light.source import Source
 from psephos.commands.mirror import open_store
-from tests.support.databases import Database
-from tests.support.gateway_network import Network, until
-from tests.support.lone_node import GATEWAY_KEY
-from tests.support.records import DOMAIN
+from tests.support.gateway.network import Network, until
+from tests.support.gateway.records import DOMAIN
+from tests.support.node.lone_node import GATEWAY_KEY
+from tests.support.readers.databases import Database
 
 on_postgres = pytest.mark.parametrize("database", ["postgresql"], indirect=True)
 SOCKET = ".s.PGSQL.5432"

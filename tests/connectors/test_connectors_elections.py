@@ -9,11 +9,11 @@ from connectors.mirror.mirror import Mirror
 from connectors.publish.service import last_block
 from light.checking.records import election_call
 from psephos.commands.mirror import open_store
-from tests.support.boards import Ranking
-from tests.support.databases import Database
-from tests.support.held_meeting import KINDS, Meeting, served
-from tests.support.lone_node import LoneNode
-from tests.support.ranked import held_openly
+from tests.support.chain.boards import Ranking
+from tests.support.chain.ranked import held_openly
+from tests.support.node.lone_node import LoneNode
+from tests.support.readers.databases import Database
+from tests.support.readers.held_meeting import KINDS, Meeting, served
 
 OPTIONS = "SELECT name, votes, percentage, winner, tied FROM options ORDER BY question, option"
 

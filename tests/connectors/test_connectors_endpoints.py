@@ -8,8 +8,8 @@ import pytest
 from aiohttp import web
 
 from connectors.publish import publisher
-from tests.support.lone_node import LoneNode
-from tests.support.publishing import KEY, PublisherHarness
+from tests.support.node.lone_node import LoneNode
+from tests.support.readers.publishing import KEY, PublisherHarness
 
 HOUR_S = 3600
 NULL = {"result": None}

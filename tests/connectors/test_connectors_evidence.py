@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from connectors.publish.evidence import BadEvidence, encode_header, encode_transaction, make_publication
 from connectors.publish.fees import Market, Offer, choose_offer
 from merkle.keccak import keccak256
-from tests.support.processes import ROOT
+from tests.support.cluster.processes import ROOT
 
 RESPONSES = json.loads((ROOT / "tests/data/public-chains/responses.json").read_text())
 

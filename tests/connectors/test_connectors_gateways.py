@@ -10,7 +10,7 @@ import pytest
 
 from connectors.mirror import publications
 from connectors.publish import delivery
-from tests.support.records import DOMAIN
+from tests.support.gateway.records import DOMAIN
 
 
 async def endless(part: bytes, pause_s: float) -> AsyncIterator[bytes]:

@@ -3,7 +3,7 @@
 import httpx
 
 from connectors.metrics import MIRRORED, serve_metric
-from tests.support.processes import free_ports
+from tests.support.cluster.processes import free_ports
 
 
 async def test_metric_is_omitted_until_it_has_a_value() -> None:

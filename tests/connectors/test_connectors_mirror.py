@@ -33,12 +33,12 @@ from light.following.pool import ValidatorNode
 from light.source import Source
 from merkle.log import Frontier, leaf_hash
 from psephos.commands.mirror import open_store
-from tests.support.databases import Database
-from tests.support.elections import document, one_of
-from tests.support.gateway_network import Network
-from tests.support.lone_node import ALICE, GATEWAY_KEY, VALIDATOR_KEYS, LoneNode
-from tests.support.processes import ENVIRONMENT, command
-from tests.support.records import DOMAIN
+from tests.support.chain.elections import document, one_of
+from tests.support.cluster.processes import ENVIRONMENT, command
+from tests.support.gateway.network import Network
+from tests.support.gateway.records import DOMAIN
+from tests.support.node.lone_node import ALICE, GATEWAY_KEY, VALIDATOR_KEYS, LoneNode
+from tests.support.readers.databases import Database
 
 BALLOTS = "SELECT election, nullifier, record_id, choice, sealed, cast_at FROM ballots "
 BALLOTS += "WHERE election = '{}' ORDER BY \"index\""

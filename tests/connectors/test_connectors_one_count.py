@@ -18,13 +18,13 @@ from chain.election.signed import sign_ballot
 from chain.secret.group import point_text
 from connectors.mirror.mirror import Mirror
 from psephos.commands.mirror import open_store
-from tests.support.databases import Database
-from tests.support.gateway_meetings import results
-from tests.support.gateway_network import Network
-from tests.support.held_meeting import served
-from tests.support.lone_node import LoneNode
-from tests.support.meeting import Meeting, verify
-from tests.support.scripts import NEEDS_NODE, run
+from tests.support.chain.meeting import Meeting, verify
+from tests.support.gateway.meetings import results
+from tests.support.gateway.network import Network
+from tests.support.node.lone_node import LoneNode
+from tests.support.pages.scripts import NEEDS_NODE, run
+from tests.support.readers.databases import Database
+from tests.support.readers.held_meeting import served
 
 pytestmark = [NEEDS_NODE, pytest.mark.slow]
 

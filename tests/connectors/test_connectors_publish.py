@@ -24,10 +24,10 @@ from light.checking.receipt import InvalidReceipt
 from light.following.pool import ValidatorNode
 from light.source import Source
 from psephos.cli import main
-from tests.support.gateway_network import Network, until
-from tests.support.lone_node import ALICE, BOB, VALIDATOR_KEYS, LoneNode
-from tests.support.outside_checkers import PAGES, ask_pages
-from tests.support.publishing import DOMAIN, KEY, PublisherHarness
+from tests.support.gateway.network import Network, until
+from tests.support.node.lone_node import ALICE, BOB, VALIDATOR_KEYS, LoneNode
+from tests.support.readers.outside_checkers import PAGES, ask_pages
+from tests.support.readers.publishing import DOMAIN, KEY, PublisherHarness
 
 BATCH = "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11"
 

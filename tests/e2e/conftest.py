@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from node.rpc.server import RpcServer
-from tests.support.lone_node import LoneNode
-from tests.support.processes import ENVIRONMENT, Cluster, command
+from tests.support.cluster.processes import ENVIRONMENT, Cluster, command
+from tests.support.node.lone_node import LoneNode
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from psephos.cli import main
-from tests.support.processes import Cluster, until
+from tests.support.cluster.processes import Cluster, until
 
 pytestmark = pytest.mark.e2e
 

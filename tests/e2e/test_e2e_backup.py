@@ -6,8 +6,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.support.processes import Cluster, until
-from tests.support.voters import ELECTION, Voters, create_election
+from tests.support.cluster.processes import Cluster, until
+from tests.support.cluster.voters import ELECTION, Voters, create_election
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.processes import Cluster, until
+from tests.support.cluster.processes import Cluster, until
 
 pytestmark = pytest.mark.e2e
 

@@ -28,8 +28,8 @@ from laboratory.history import ACKNOWLEDGED
 from laboratory.plan import Fault, Plan
 from laboratory.planfile import dump_plan, read_plan
 from serving.experiments.link_faults import LinkFault
-from tests.support.laboratory import check_low_bandwidth_links, check_split, commands, fault_times, read_run
-from tests.support.processes import Cluster
+from tests.support.cluster.processes import Cluster
+from tests.support.docs.laboratory import check_low_bandwidth_links, check_split, commands, fault_times, read_run
 
 KILLS = 200
 EVERY_S = 2.0

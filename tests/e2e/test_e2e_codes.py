@@ -14,8 +14,8 @@ from chain.secret.group import point_text
 from psephos.commands.election import codes as votercodes
 from psephos.helpers.gatewayclient import GatewayClient
 from serving.disk import files
-from tests.support.organiser import Organiser, in_process
-from tests.support.processes import Cluster
+from tests.support.cluster.organiser import Organiser, in_process
+from tests.support.cluster.processes import Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 

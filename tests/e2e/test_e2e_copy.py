@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes import Cluster, until
+from tests.support.cluster.processes import Cluster, until
 
 pytestmark = pytest.mark.e2e
 

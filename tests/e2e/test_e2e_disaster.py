@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from tests.support.manual import commands
-from tests.support.organiser import Organiser, in_process
-from tests.support.processes import ENVIRONMENT, Cluster, command, until, until_it_succeeds
-from tests.support.publishing import KEY
+from tests.support.cluster.organiser import Organiser, in_process
+from tests.support.cluster.processes import ENVIRONMENT, Cluster, command, until, until_it_succeeds
+from tests.support.docs.manual import commands
+from tests.support.readers.publishing import KEY
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
 

@@ -8,8 +8,8 @@ import pytest
 
 from merkle import trees
 from psephos.helpers.labels import batch_id_of
-from tests.support.gateway_network import key_for
-from tests.support.processes import ENVIRONMENT, ROOT, Cluster, run, with_cluster_ports
+from tests.support.cluster.processes import ENVIRONMENT, ROOT, Cluster, run, with_cluster_ports
+from tests.support.gateway.network import key_for
 
 pytestmark = pytest.mark.e2e
 

@@ -14,11 +14,11 @@ from connectors.publish.config import PublishConfig
 from gateway.config import GatewayConfig
 from node.config import NodeConfig
 from serving.monitoring import forks
-from tests.support.deployment import BATCH, WITHIN_S, Start, deploy, vote
-from tests.support.documents import section
-from tests.support.manual import commands
-from tests.support.organiser import Organiser, in_process
-from tests.support.processes import ENVIRONMENT, Cluster, run, until
+from tests.support.cluster.deployment import BATCH, WITHIN_S, Start, deploy, vote
+from tests.support.cluster.organiser import Organiser, in_process
+from tests.support.cluster.processes import ENVIRONMENT, Cluster, run, until
+from tests.support.docs.documents import section
+from tests.support.docs.manual import commands
 
 TABLE = section("Files that matter")
 ROWS = re.findall(r"^\| (`.*?) \| (.*?) \| \**(back it up|made anew|never restore)", TABLE, re.MULTILINE)

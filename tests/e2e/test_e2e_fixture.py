@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from psephos_client.testing import Network, NetworkError
-from tests.support.processes import ENVIRONMENT, ROOT, Cluster, until
+from tests.support.cluster.processes import ENVIRONMENT, ROOT, Cluster, until
 
 pytestmark = pytest.mark.e2e
 

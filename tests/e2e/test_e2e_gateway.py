@@ -18,7 +18,7 @@ from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import Load
 from laboratory.plan import Fault, Plan
-from tests.support.processes import ROOT, Cluster, until
+from tests.support.cluster.processes import ROOT, Cluster, until
 
 pytestmark = pytest.mark.e2e
 

@@ -14,13 +14,13 @@ from aiosmtpd.smtp import AuthResult
 
 from gateway.access import hash_api_key
 from serving.disk.keyfiles import store_key
-from tests.support.election_pages import rows_of
-from tests.support.mailbox import mailbox
-from tests.support.organiser import COUNTED_S, Organiser, in_process
-from tests.support.outside_checkers import install_javascript
-from tests.support.processes import ENVIRONMENT, ROOT, Cluster, until
-from tests.support.publishing import KEY
-from tests.support.shell_blocks import blocks_under, run_block
+from tests.support.cluster.mailbox import mailbox
+from tests.support.cluster.organiser import COUNTED_S, Organiser, in_process
+from tests.support.cluster.processes import ENVIRONMENT, ROOT, Cluster, until
+from tests.support.docs.shell_blocks import blocks_under, run_block
+from tests.support.pages.election_pages import rows_of
+from tests.support.readers.outside_checkers import install_javascript
+from tests.support.readers.publishing import KEY
 
 pytestmark = pytest.mark.e2e
 

@@ -12,8 +12,8 @@ import pytest
 
 from cluster.network import require
 from cluster.processes import ProcessTable
-from tests.support.organiser import Organiser, in_process
-from tests.support.processes import ENVIRONMENT, Cluster, command, until
+from tests.support.cluster.organiser import Organiser, in_process
+from tests.support.cluster.processes import ENVIRONMENT, Cluster, command, until
 
 pytestmark = pytest.mark.e2e
 

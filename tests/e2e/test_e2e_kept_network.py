@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from tests.support.kept_network import CHOOSE, ENDLESS, OPEN, PENDING_BATCH, UNCOUNTED, done
-from tests.support.organiser import COUNTED_S, Organiser, in_process
-from tests.support.processes import ROOT, Cluster, until
+from tests.support.cluster.kept_network import CHOOSE, ENDLESS, OPEN, PENDING_BATCH, UNCOUNTED, done
+from tests.support.cluster.organiser import COUNTED_S, Organiser, in_process
+from tests.support.cluster.processes import ROOT, Cluster, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(420)]
 

@@ -7,7 +7,7 @@ import pytest
 
 from cluster.network import require
 from serving.experiments.link_faults import FILE, LinkFault, encode_faults
-from tests.support.processes import Cluster, until
+from tests.support.cluster.processes import Cluster, until
 
 pytestmark = pytest.mark.e2e
 

@@ -23,8 +23,8 @@ from node.p2p.tls import make_credentials
 from node.storage.guardfile import GuardFile
 from serving.disk.keyfiles import load_key
 from serving.settings import load_genesis
-from tests.support.organiser import in_process
-from tests.support.processes import Cluster, until
+from tests.support.cluster.organiser import in_process
+from tests.support.cluster.processes import Cluster, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
 

@@ -23,8 +23,8 @@ from aiohttp import ClientSession, web
 
 from gateway.messages.requests import parse_batch_id
 from serving.monitoring.conditions import Code, has_code, read_conditions
-from tests.support.organiser import in_process
-from tests.support.processes import ENVIRONMENT, Cluster, command, free_ports, until
+from tests.support.cluster.organiser import in_process
+from tests.support.cluster.processes import ENVIRONMENT, Cluster, command, free_ports, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
 

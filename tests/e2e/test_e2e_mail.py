@@ -15,10 +15,10 @@ from aiosmtpd.smtp import AuthResult
 from psephos.commands.election import mail as mailing
 from psephos.commands.election import mailserver
 from serving.disk.files import appending
-from tests.support.election_pages import cast_by_http, rows_of
-from tests.support.mailbox import mailbox
-from tests.support.organiser import in_process
-from tests.support.processes import Cluster
+from tests.support.cluster.mailbox import mailbox
+from tests.support.cluster.organiser import in_process
+from tests.support.cluster.processes import Cluster
+from tests.support.pages.election_pages import cast_by_http, rows_of
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 

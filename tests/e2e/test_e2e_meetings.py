@@ -23,8 +23,8 @@ from chain.secret.codes import CODES, public_credential, write_code
 from chain.secret.group import point_text
 from chain.secret.packed import encrypt_and_pack
 from serving.disk.keyfiles import random_scalar
-from tests.support.organiser import COUNTED_S, Organiser, in_process
-from tests.support.processes import Cluster, until
+from tests.support.cluster.organiser import COUNTED_S, Organiser, in_process
+from tests.support.cluster.processes import Cluster, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(420), pytest.mark.parametrize("kind", ["open", "secret"])]
 

@@ -3,7 +3,7 @@
 import psutil
 import pytest
 
-from tests.support.processes import Cluster, until
+from tests.support.cluster.processes import Cluster, until
 
 pytestmark = pytest.mark.e2e
 

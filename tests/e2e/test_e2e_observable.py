@@ -19,8 +19,8 @@ from connectors.metrics import AFFORDABLE, MIRRORED
 from gateway.api.metrics import DELIVERY_LEFT
 from gateway.api.metrics import METRICS as GATEWAY
 from node.monitoring.metrics import METRICS as NODE
-from tests.support.processes import ENVIRONMENT, Cluster, until
-from tests.support.promql import metrics_in_use
+from tests.support.cluster.processes import ENVIRONMENT, Cluster, until
+from tests.support.docs.promql import metrics_in_use
 
 pytestmark = pytest.mark.e2e
 

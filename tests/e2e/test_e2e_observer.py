@@ -8,8 +8,8 @@ from chain.transaction import sign_transaction
 from cluster.network import require
 from cluster.processes import ProcessTable
 from serving.disk.keyfiles import create_key
-from tests.support.lone_node import ALICE, BOB, CHAIN_ID
-from tests.support.processes import Cluster, until
+from tests.support.cluster.processes import Cluster, until
+from tests.support.node.lone_node import ALICE, BOB, CHAIN_ID
 
 pytestmark = pytest.mark.e2e
 OBSERVER = 4  # its JSON-RPC port follows those of the three validators

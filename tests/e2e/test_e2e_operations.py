@@ -13,9 +13,9 @@ import httpx
 import pytest
 
 from serving.monitoring.conditions import Code, has_code, read_conditions
-from tests.support.manual import commands
-from tests.support.processes import ENVIRONMENT, command, free_ports, until, until_it_succeeds
-from tests.support.system import needs_loopback_addresses
+from tests.support.cluster.processes import ENVIRONMENT, command, free_ports, until, until_it_succeeds
+from tests.support.docs.manual import commands
+from tests.support.harness.system import needs_loopback_addresses
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(280)]
 

@@ -21,7 +21,7 @@ import pytest
 from cluster.network import require
 from cluster.processes import ProcessTable
 from psephos.cli import COMMANDS
-from tests.support.processes import ENVIRONMENT, ROOT, Cluster, command, until
+from tests.support.cluster.processes import ENVIRONMENT, ROOT, Cluster, command, until
 
 AWKWARD = "my data[old] [red]:smile:"
 PLAN = """

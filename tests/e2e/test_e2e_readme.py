@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from psephos.cli import build_parser
-from tests.support.processes import ENVIRONMENT, ROOT, Cluster, command, until, with_cluster_ports
+from tests.support.cluster.processes import ENVIRONMENT, ROOT, Cluster, command, until, with_cluster_ports
 
 pytestmark = [pytest.mark.e2e, pytest.mark.essential]
 

@@ -7,7 +7,7 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.support.processes import Cluster
+from tests.support.cluster.processes import Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 

@@ -9,7 +9,7 @@ import httpx
 import pytest
 
 from cluster.network import Process, require
-from tests.support.processes import ROOT, Cluster, run, until, with_cluster_ports
+from tests.support.cluster.processes import ROOT, Cluster, run, until, with_cluster_ports
 
 pytestmark = pytest.mark.e2e
 

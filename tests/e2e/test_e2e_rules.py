@@ -6,13 +6,13 @@ import time
 import httpx
 import pytest
 
-from tests.support.processes import ENVIRONMENT, ROOT, Cluster, until
-from tests.support.shell_blocks import blocks_under, run_block
-from tests.support.voters import ELECTION, Voters, restart
+from tests.support.cluster.processes import ENVIRONMENT, ROOT, Cluster, until
+from tests.support.cluster.voters import ELECTION, Voters, restart
+from tests.support.docs.shell_blocks import blocks_under, run_block
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 
-NEXT_RELEASE = os.pathsep.join((str(ROOT), str(ROOT / "tests" / "support" / "next_release")))
+NEXT_RELEASE = os.pathsep.join((str(ROOT), str(ROOT / "tests/e2e/next_release")))
 
 
 def version(cluster: Cluster, number: int) -> int:

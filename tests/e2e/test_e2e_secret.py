@@ -11,8 +11,8 @@ import pytest
 
 from chain.secret.codes import CODES, public_credential, write_code
 from chain.secret.group import point_text
-from tests.support.organiser import COUNTED_S, Organiser, in_process
-from tests.support.processes import ROOT, Cluster, command, run, until, with_cluster_ports
+from tests.support.cluster.organiser import COUNTED_S, Organiser, in_process
+from tests.support.cluster.processes import ROOT, Cluster, command, run, until, with_cluster_ports
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes import Cluster
+from tests.support.cluster.processes import Cluster
 
 pytestmark = pytest.mark.e2e
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.belenios import ask_belenios
-from tests.support.organiser import COUNTED_S, Organiser, in_process
-from tests.support.processes import Cluster, until
-from tests.support.ranked import kubernetes, needs_real_ballots
+from tests.support.chain.belenios import ask_belenios
+from tests.support.chain.ranked import kubernetes, needs_real_ballots
+from tests.support.cluster.organiser import COUNTED_S, Organiser, in_process
+from tests.support.cluster.processes import Cluster, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(420), needs_real_ballots]
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.support.processes import ENVIRONMENT, Cluster, command, until
+from tests.support.cluster.processes import ENVIRONMENT, Cluster, command, until
 
 CALL = {"jsonrpc": "2.0", "id": 1, "method": "eth_chainId", "params": []}
 

@@ -18,7 +18,7 @@ from laboratory.chaos.load import Load
 from laboratory.plan import Plan
 from node.storage.leveldb import LevelDB
 from node.storage.store import Store
-from tests.support.processes import ENVIRONMENT, Cluster
+from tests.support.cluster.processes import ENVIRONMENT, Cluster
 
 VICTIM = "validator-3"
 DEATH_S = 60.0

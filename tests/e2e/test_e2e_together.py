@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from node.storage.pruning import KEEP_MIN
-from tests.support.deployment import BATCH, WITHIN_S, Start, deploy, vote
-from tests.support.organiser import Organiser, in_process
-from tests.support.processes import Cluster, until
+from tests.support.cluster.deployment import BATCH, WITHIN_S, Start, deploy, vote
+from tests.support.cluster.organiser import Organiser, in_process
+from tests.support.cluster.processes import Cluster, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
 

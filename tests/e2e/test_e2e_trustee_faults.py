@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.organiser import COUNTED_S, Organiser, in_process
-from tests.support.processes import ENVIRONMENT, Cluster, until
+from tests.support.cluster.organiser import COUNTED_S, Organiser, in_process
+from tests.support.cluster.processes import ENVIRONMENT, Cluster, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(420)]
 
@@ -46,9 +46,9 @@ def log_of(cluster: Cluster, name: str) -> str:
 
 @contextmanager
 def misbehaving(cluster: Cluster, name: str, fault: str) -> Iterator["subprocess.Popen[bytes]"]:
-    """Run a validator that is not running, as `tests.support.faulty_trustee`."""
+    """Run a validator that is not running, as `tests.e2e.faulty_trustee`."""
     config = cluster.data_dir / name / "node.toml"
-    arguments = [sys.executable, "-m", "tests.support.faulty_trustee", fault, "node", "--config", str(config)]
+    arguments = [sys.executable, "-m", "tests.e2e.faulty_trustee", fault, "node", "--config", str(config)]
     with (
         (cluster.data_dir / "logs" / f"{fault}.log").open("w") as log,
         subprocess.Popen(arguments, env=ENVIRONMENT, stdout=log, stderr=log) as process,

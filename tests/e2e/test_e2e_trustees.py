@@ -9,8 +9,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.support.organiser import COUNTED_S, Organiser
-from tests.support.processes import ENVIRONMENT, Cluster, command, until
+from tests.support.cluster.organiser import COUNTED_S, Organiser
+from tests.support.cluster.processes import ENVIRONMENT, Cluster, command, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(420)]
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes import Cluster, until
-from tests.support.tutorials import TUTORIALS, Step, Terminal, is_as_shown, steps_of
+from tests.e2e.tutorials import TUTORIALS, Step, Terminal, is_as_shown, steps_of
+from tests.support.cluster.processes import Cluster, until
 
 WORDS_MAX = 900
 WITHIN_S = 60

@@ -14,8 +14,8 @@ import pytest
 
 from cluster.processes import identify
 from psephos_client.testing import Network, NetworkError
-from tests.support.processes import ENVIRONMENT, Cluster, until
-from tests.support.system import needs_curl
+from tests.support.cluster.processes import ENVIRONMENT, Cluster, until
+from tests.support.harness.system import needs_curl
 
 pytestmark = pytest.mark.e2e
 

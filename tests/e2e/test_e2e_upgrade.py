@@ -21,12 +21,12 @@ import pytest
 from cluster.network import require
 from light.checking.records import election_call
 from serving.version import VERSION
-from tests.support import client_tour
-from tests.support.kept_network import CHOOSE, TREES, done
-from tests.support.organiser import Organiser, in_process
-from tests.support.processes import ROOT, Cluster, until
-from tests.support.publishing import KEY
-from tests.support.releases import CHECKOUT, WITHIN_S, Release, Services, install_last_release
+from tests.e2e import client_tour
+from tests.support.cluster.kept_network import CHOOSE, TREES, done
+from tests.support.cluster.organiser import Organiser, in_process
+from tests.support.cluster.processes import ROOT, Cluster, until
+from tests.support.cluster.releases import CHECKOUT, WITHIN_S, Release, Services, install_last_release
+from tests.support.readers.publishing import KEY
 
 pytestmark = [pytest.mark.upgrade, pytest.mark.timeout(1200)]
 
@@ -99,7 +99,7 @@ class Upgrade:
             done(self.api.post("/api/elections", election_id=id_, **CHOOSE), 201)
         question = CHOOSE | {"type": "rank", "method": "schulze"}
         Organiser(self.cluster, RANKED).create(options=None, questions=[question])
-        program = ROOT / "tests" / "support" / "voting_backend.py"
+        program = ROOT / "tests/e2e/voting_backend.py"
         self.services.lines["backend"] = program, data / "client.toml", BACKEND, folder / "confirmed"
         self.services.start("backend", self.old)
 

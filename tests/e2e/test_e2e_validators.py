@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 
-from tests.support.organiser import in_process
-from tests.support.processes import ENVIRONMENT, Cluster, command, until
-from tests.support.recount import ballots_in_log
-from tests.support.voters import ELECTION, Voters, create_election, restart
+from tests.support.cluster.organiser import in_process
+from tests.support.cluster.processes import ENVIRONMENT, Cluster, command, until
+from tests.support.cluster.recount import ballots_in_log
+from tests.support.cluster.voters import ELECTION, Voters, create_election, restart
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 

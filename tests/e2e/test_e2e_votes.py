@@ -12,9 +12,9 @@ import pytest
 
 from chain.domain import Domain
 from gateway.elections.nullifier import ElectionKey, election_key
-from tests.support.elections import one_of
-from tests.support.processes import Cluster, until
-from tests.support.recount import ballots_in_log, recount, view
+from tests.support.chain.elections import one_of
+from tests.support.cluster.processes import Cluster, until
+from tests.support.cluster.recount import ballots_in_log, recount, view
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 

@@ -12,9 +12,9 @@ from web3.exceptions import ContractCustomError, Web3RPCError
 from web3.types import RPCEndpoint
 
 from chain.domain import Domain
-from tests.support.elections import document
-from tests.support.processes import Cluster, until
-from tests.support.recount import header_hash
+from tests.support.chain.elections import document
+from tests.support.cluster.processes import Cluster, until
+from tests.support.cluster.recount import header_hash
 
 pytestmark = pytest.mark.e2e
 

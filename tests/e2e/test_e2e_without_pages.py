@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.support.processes import ENVIRONMENT, Cluster, until
+from tests.support.cluster.processes import ENVIRONMENT, Cluster, until
 
 pytestmark = pytest.mark.e2e
 

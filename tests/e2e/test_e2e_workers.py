@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.support.processes import ENVIRONMENT, Cluster
+from tests.support.cluster.processes import ENVIRONMENT, Cluster
 
 pytestmark = pytest.mark.e2e
 

@@ -15,7 +15,7 @@ from node.rpc.dispatch import Dispatcher
 from node.rpc.jsonrpc import INTERNAL_ERROR
 from node.rpc.limits import Limits
 from tests.fuzz.targets import Target
-from tests.support.lone_node import ALICE, CHAIN_ID, ETHER, LoneNode
+from tests.support.node.lone_node import ALICE, CHAIN_ID, ETHER, LoneNode
 
 
 class ImpatientNode(LoneNode):

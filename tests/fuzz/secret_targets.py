@@ -29,9 +29,9 @@ from chain.secret.packed import check_packed, unpack_ballot
 from chain.secret.trustees import InvalidDecryption, InvalidTrustees, parse_decryption, read_trustees
 from light.checking.record_check import check_record
 from tests.fuzz.targets import Target
-from tests.support.belenios import events_of
-from tests.support.elections import document, question
-from tests.support.meeting import YES, Meeting, entries_of
+from tests.support.chain.belenios import events_of
+from tests.support.chain.elections import document, question
+from tests.support.chain.meeting import YES, Meeting, entries_of
 
 DATA = Path(__file__).parent.parent / "data"
 

@@ -29,7 +29,7 @@ from psephos.cli import main
 from serving.admission.rate_limit import RateLimiter
 from serving.http.connections import raise_file_limit
 from serving.settings import ConfigError
-from tests.support.gateway_network import OPERATIONS, Caller, Network, key_for, until
+from tests.support.gateway.network import OPERATIONS, Caller, Network, key_for, until
 
 READ_PATHS = tuple(one.path for one in OPERATIONS if (one.method, one.need) == ("GET", "read"))
 

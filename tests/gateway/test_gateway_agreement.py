@@ -32,9 +32,9 @@ from light.reading.contents import read_anchored, read_cast
 from light.reading.definitions import ProvenElection
 from psephos_client import OutcomeUnknown, Refused, calls
 from psephos_client.pool import Gateway, NoResponse, Pool, Response, Send, SendAlone, Share
-from tests.support.gateway_network import OPERATIONS, Network, until
-from tests.support.meeting import Meeting
-from tests.support.two_gateways import WITHIN_S, Site, two_sites
+from tests.support.chain.meeting import Meeting
+from tests.support.gateway.network import OPERATIONS, Network, until
+from tests.support.gateway.two_gateways import WITHIN_S, Site, two_sites
 
 OWN_ROUTES = {
     "/api/admin/validators/health": "its own links to the validators",

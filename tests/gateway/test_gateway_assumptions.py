@@ -22,9 +22,9 @@ from gateway.messages.problems import Invalid, Problem
 from gateway.messages.requests import ElectionBody, OptionBody, QuestionBody
 from light.checking.records import create_call
 from psephos.commands.election.working import rows_beside_options
-from tests.support.gateway_meetings import answer, final_results
-from tests.support.gateway_network import Network, until
-from tests.support.scripts import NEEDS_NODE, run
+from tests.support.gateway.meetings import answer, final_results
+from tests.support.gateway.network import Network, until
+from tests.support.pages.scripts import NEEDS_NODE, run
 
 SETTINGS: dict[str, list[Any]] = {
     "unranked": ["last", "ignored"],

@@ -14,10 +14,10 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from gateway.config import ValidatorCallsConfig
-from tests.support.documents import section
-from tests.support.fake_time import on_fake_time
-from tests.support.gateway_network import Network, key_for, until
-from tests.support.two_gateways import two_sites
+from tests.support.docs.documents import section
+from tests.support.gateway.network import Network, key_for, until
+from tests.support.gateway.two_gateways import two_sites
+from tests.support.harness.fake_time import on_fake_time
 
 PAUSE_S = 0.01  # the pause between two requests; real backends wait longer
 

@@ -10,8 +10,8 @@ from eth_abi.abi import encode
 from gateway.elections import registry
 from light.checking.records import Ballot
 from light.following.pool import NoValidator, Pool
-from tests.support.gateway_network import Network, until
-from tests.support.lone_node import ABIS, ADDRESSES, GATEWAY_KEY
+from tests.support.gateway.network import Network, until
+from tests.support.node.lone_node import ABIS, ADDRESSES, GATEWAY_KEY
 
 BALLOT = "(uint256,bytes32,bytes32,uint8,bytes,uint64)"
 

@@ -8,10 +8,10 @@ import orjson
 import pytest
 
 from gateway.api.fast_records import SUBMIT
-from tests.support.fake_time import on_fake_time
-from tests.support.gateway_meetings import change
-from tests.support.raw_requests import ROUTED, open_connection, post, read_response
-from tests.support.two_gateways import Site, two_sites
+from tests.support.gateway.meetings import change
+from tests.support.gateway.raw_requests import ROUTED, open_connection, post, read_response
+from tests.support.gateway.two_gateways import Site, two_sites
+from tests.support.harness.fake_time import on_fake_time
 
 pytestmark = pytest.mark.slow
 

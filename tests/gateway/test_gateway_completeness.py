@@ -1,7 +1,7 @@
 """An accepted vote is counted, or the result says that votes may be missing: the fourth promise of SECURITY.md.
 
 Each seed generates a history of votes, elections and faults, and plays it with two or three real gateways on the real
-contracts. Only consensus is left out: one node makes the blocks. The parts are in `tests/support/histories`:
+contracts. Only consensus is left out: one node makes the blocks. The parts are in `tests/support/gateway/histories`:
 
     generator.py  the steps: who votes, what the organiser does, and what breaks
     backends.py   how votes travel: by plain HTTP, or through psephos-client and faulty proxies
@@ -24,11 +24,11 @@ from gateway.elections.ballots import BallotKind
 from gateway.elections.endings import read_awaited
 from gateway.elections.known_loss import KnownLoss
 from gateway.outbox.membership import Membership
-from tests.support.fake_time import run_on_fake_time
-from tests.support.histories import oracle
-from tests.support.histories.backends import Backend, plain_http, through_client
-from tests.support.histories.generator import play
-from tests.support.processes import ROOT
+from tests.support.cluster.processes import ROOT
+from tests.support.gateway.histories import oracle
+from tests.support.gateway.histories.backends import Backend, plain_http, through_client
+from tests.support.gateway.histories.generator import play
+from tests.support.harness.fake_time import run_on_fake_time
 
 MANY_SEEDS = range(*map(int, os.environ.get("HISTORIES", "0:50").split(":")))
 

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from gateway.server import EXTENSIONS, make_core_app
-from tests.support.gateway_network import until
-from tests.support.two_gateways import WITHIN_S, two_sites
+from tests.support.gateway.network import until
+from tests.support.gateway.two_gateways import WITHIN_S, two_sites
 
 pytestmark = pytest.mark.slow
 

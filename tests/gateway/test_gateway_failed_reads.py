@@ -8,10 +8,10 @@ import pytest
 
 from gateway.config import ValidatorCallsConfig
 from light.following.pool import NoValidator
-from tests.support.fake_time import on_fake_time
-from tests.support.gateway_meetings import change, results
-from tests.support.gateway_network import until
-from tests.support.two_gateways import Site, two_sites
+from tests.support.gateway.meetings import change, results
+from tests.support.gateway.network import until
+from tests.support.gateway.two_gateways import Site, two_sites
+from tests.support.harness.fake_time import on_fake_time
 
 pytestmark = pytest.mark.slow
 

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from gateway.config import AnchorsConfig
-from tests.support.gateway_network import Caller, until
-from tests.support.meeting import Meeting
-from tests.support.two_gateways import WITHIN_S, Pair, two_sites
+from tests.support.chain.meeting import Meeting
+from tests.support.gateway.network import Caller, until
+from tests.support.gateway.two_gateways import WITHIN_S, Pair, two_sites
 
 pytestmark = pytest.mark.slow
 

@@ -8,7 +8,7 @@ import pytest
 from gateway.access import hash_api_key
 from gateway.anchors import callbacks as library
 from gateway.config import ApiKeyConfig, CallbacksConfig, LimitsConfig
-from tests.support.gateway_network import Network, until
+from tests.support.gateway.network import Network, until
 
 
 @pytest.mark.slow

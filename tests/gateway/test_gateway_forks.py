@@ -26,10 +26,10 @@ from psephos.cli import main
 from psephos.helpers import rewinding
 from psephos.helpers.rewinding import RewindResult, rewind_gateway
 from serving.monitoring.forks import Forks
-from tests.support.gateway_network import Caller, Network, gateway_files, until
-from tests.support.lone_node import BOB, GATEWAY_KEY, VALIDATOR_KEYS
-from tests.support.organiser import in_process
-from tests.support.records import BALLOTS
+from tests.support.cluster.organiser import in_process
+from tests.support.gateway.network import Caller, Network, gateway_files, until
+from tests.support.gateway.records import BALLOTS
+from tests.support.node.lone_node import BOB, GATEWAY_KEY, VALIDATOR_KEYS
 
 pytestmark = pytest.mark.slow
 

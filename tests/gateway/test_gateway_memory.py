@@ -4,8 +4,8 @@ import pytest
 
 from light.checking.records import ContentDigest
 from light.reading.recount import recount_bytes
-from tests.support.gateway_network import Network
-from tests.support.held_meeting import Meeting
+from tests.support.gateway.network import Network
+from tests.support.readers.held_meeting import Meeting
 
 pytestmark = pytest.mark.slow
 

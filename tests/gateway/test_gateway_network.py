@@ -10,8 +10,8 @@ from chain.contracts.elections import storage
 from chain.election.result import Sums
 from gateway.outbox.disk import Disk
 from gateway.outbox.replay import replay_folder
-from tests.support.gateway_network import Network, until
-from tests.support.lone_node import ABIS, ADDRESSES, GATEWAY_KEY
+from tests.support.gateway.network import Network, until
+from tests.support.node.lone_node import ABIS, ADDRESSES, GATEWAY_KEY
 
 BATCH = "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11"
 

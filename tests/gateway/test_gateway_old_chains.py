@@ -12,10 +12,10 @@ from light.checking.receipt_check import verify_receipt
 from light.following.walk import Walk
 from light.reading import recount
 from node.storage.pruning import prune
-from tests.support.gateway_meetings import answer, create, results, roll
-from tests.support.gateway_network import Caller, Network, until
-from tests.support.held_meeting import served
-from tests.support.lone_node import BOB, VALIDATOR_KEYS
+from tests.support.gateway.meetings import answer, create, results, roll
+from tests.support.gateway.network import Caller, Network, until
+from tests.support.node.lone_node import BOB, VALIDATOR_KEYS
+from tests.support.readers.held_meeting import served
 
 ADA = [[0], []]
 BATCH = "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11"

@@ -18,7 +18,7 @@ from light.following.overrides import load_overrides
 from light.following.pool import Validator, ValidatorNode
 from light.reading.state import VerifiedState, load_state
 from psephos.cli import main
-from tests.support.receipt_world import FIRST, GENESIS, KEYS, OneValidator, World, make_ballot
+from tests.support.readers.receipt_world import FIRST, GENESIS, KEYS, OneValidator, World, make_ballot
 
 OTHERS = sorted(KEYS)[3:5]
 

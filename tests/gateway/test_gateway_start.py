@@ -14,8 +14,8 @@ from gateway.outbox.disk import Disk
 from gateway.outbox.journal import open_journal
 from gateway.server import _start_and_listen, make_app, make_server
 from gateway.service import Gateway
-from tests.support.gateway_network import SECRET, Caller, Network, openapi_checker, until
-from tests.support.lone_node import GATEWAY_KEY
+from tests.support.gateway.network import SECRET, Caller, Network, openapi_checker, until
+from tests.support.node.lone_node import GATEWAY_KEY
 
 
 async def test_the_document_is_built_once_at_first_use_while_votes_go_on(

@@ -8,8 +8,8 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from gateway.config import ValidatorConfig
-from tests.support.gateway_network import Network, until
-from tests.support.lone_node import GATEWAY_KEY
+from tests.support.gateway.network import Network, until
+from tests.support.node.lone_node import GATEWAY_KEY
 
 
 @pytest.mark.slow

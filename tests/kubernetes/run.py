@@ -24,13 +24,13 @@ from pathlib import Path
 
 from serving.version import VERSION
 from tests.kubernetes.votes import RATE, Voting
-from tests.support import documents
-from tests.support.witness import witness
+from tests.support.docs import documents
+from tests.support.docs.witness import witness
 
 ROOT = Path(__file__).resolve().parents[2]
 # Restarts the pods of $kind, one at a time, as a later release that also knows the next version of the rules.
 NEXT_RELEASE = f"""
-{{ cat {shlex.quote(str(ROOT / "tests" / "support" / "next_rules.py"))}; echo 'know_rules(NEXT)'; }} > sitecustomize.py
+{{ cat {shlex.quote(str(ROOT / "tests/support/chain/next_rules.py"))}; echo 'know_rules(NEXT)'; }} > sitecustomize.py
 kubectl create configmap next-$kind --from-file=sitecustomize.py
 kubectl patch statefulset/$kind --patch "spec: {{template: {{spec: {{
   volumes: [{{name: next, configMap: {{name: next-$kind}}}}],

@@ -16,7 +16,7 @@ from laboratory.history import (
     TallyRead,
     check,
 )
-from tests.support.elections import one_of
+from tests.support.chain.elections import one_of
 
 HASHES = tuple(bytes([height]) * 32 for height in range(1, 8))
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes import until
-from tests.support.system import needs_linux
+from tests.support.cluster.processes import until
+from tests.support.harness.system import needs_linux
 
 WITHIN_S = 60
 

@@ -14,8 +14,8 @@ from light.checking.proofs import NotProven, check_final
 from light.following.pool import OWN_ERROR, NoValidator, Pool, Validator
 from light.following.rpc_client import RpcClient
 from light.reading.logs import Logs
-from tests.support.lost_records import assert_confirmed, vote
-from tests.support.two_histories import Conduct, TwoHistories, play, soon
+from tests.support.readers.lost_records import assert_confirmed, vote
+from tests.support.readers.two_histories import Conduct, TwoHistories, play, soon
 
 ODD_VALUES: list[Any] = [None, True, -1, 1.5, "", "0x", "0x0", "0x00", "0x" + "f" * 64, [], [None], ["0x"], {}, [{}]]
 

@@ -11,9 +11,9 @@ import pytest
 from gateway.config import ValidatorCallsConfig
 from light.following.call_meter import UPLOAD_BYTES_MIN, Link, Transfer
 from serving.process.tasks import cancel_and_wait
-from tests.support.fake_time import on_fake_time, run_on_fake_time
-from tests.support.gateway_network import ValidatorProxy
-from tests.support.two_gateways import two_sites
+from tests.support.gateway.network import ValidatorProxy
+from tests.support.gateway.two_gateways import two_sites
+from tests.support.harness.fake_time import on_fake_time, run_on_fake_time
 
 
 class Firewall:

@@ -19,8 +19,8 @@ import pytest
 from chain import signing
 from light.checking.product import iter_steps, parse_any
 from light.checking.receipt import InvalidReceipt
-from tests.support.old_receipts import DATA, OLD, domain, genesis_hash, named
-from tests.support.outside_checkers import (
+from tests.support.readers.old_receipts import DATA, OLD, domain, genesis_hash, named
+from tests.support.readers.outside_checkers import (
     FOLDER,
     Case,
     CheckerResponse,

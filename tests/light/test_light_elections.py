@@ -21,11 +21,11 @@ from light.reading.recount import Auditor
 from light.reading.state import load_state
 from psephos.cli import main
 from serving.admission.fairness import Allowance
-from tests.support.chain import word
-from tests.support.elections import definition
-from tests.support.held_meeting import KINDS, ROLL_WEIGHT, SUMS, Meeting, served
-from tests.support.lone_node import GATEWAY_KEY, LoneNode
-from tests.support.receipt_world import encode
+from tests.support.chain.elections import definition
+from tests.support.chain.memory_chain import word
+from tests.support.node.lone_node import GATEWAY_KEY, LoneNode
+from tests.support.readers.held_meeting import KINDS, ROLL_WEIGHT, SUMS, Meeting, served
+from tests.support.readers.receipt_world import encode
 
 EACH_KIND = pytest.mark.parametrize("kind", KINDS)
 

@@ -10,7 +10,7 @@ from light.checking.proofs import FinalBlock, NotProven, VerifiedHead
 from light.checking.validator_sets import ValidatorSets
 from light.following.call_meter import Link
 from light.following.follower import Follower
-from tests.support.receipt_world import World, make_anchor
+from tests.support.readers.receipt_world import World, make_anchor
 
 
 class OneValidator:

@@ -9,10 +9,10 @@ import pytest
 from light.checking.product import iter_steps, parse_any
 from light.checking.receipt import InvalidReceipt, Receipt, parse, receipt_document
 from light.checking.receipt_check import verify_receipt
-from tests.support.forgeries import FORGERIES, forged
-from tests.support.old_receipts import DATA, OLD, ROOT, domain, genesis_hash, named
-from tests.support.outside_checkers import Case, CheckerResponse, ask_javascript, ask_python
-from tests.support.receipt_world import encode
+from tests.support.readers.forgeries import FORGERIES, forged
+from tests.support.readers.old_receipts import DATA, OLD, ROOT, domain, genesis_hash, named
+from tests.support.readers.outside_checkers import Case, CheckerResponse, ask_javascript, ask_python
+from tests.support.readers.receipt_world import encode
 
 OLD_RECEIPTS = [path for path in OLD if json.loads(path.read_text())["format"] == "psephos-receipt"]
 

@@ -19,9 +19,9 @@ from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from light.reading import reads
 from light.reading.reads import ChainReader
 from serving.process.tasks import cancel_and_wait
-from tests.support.chain import ELECTIONS, Chain, create_election
-from tests.support.held_meeting import Meeting, served
-from tests.support.lone_node import LoneNode
+from tests.support.chain.memory_chain import ELECTIONS, Chain, create_election
+from tests.support.node.lone_node import LoneNode
+from tests.support.readers.held_meeting import Meeting, served
 
 DOMAIN = Domain(7770, bytes(32))
 LIES = pytest.mark.parametrize(

@@ -24,8 +24,8 @@ from light.checking.receipt import (
     without_record,
 )
 from light.checking.receipt_check import iter_head_steps, iter_receipt_steps, verify_head, verify_receipt
-from tests.support.forgeries import EVERYBODY, FORGERIES, forged, receipts, world
-from tests.support.receipt_world import FIRST, World, encode, make_ballot
+from tests.support.readers.forgeries import EVERYBODY, FORGERIES, forged, receipts, world
+from tests.support.readers.receipt_world import FIRST, World, encode, make_ballot
 
 SCHEMA = json.loads((Path(light.__path__[0]) / "checking" / "schemas" / "receipt-v1.schema.json").read_text())
 VALIDATOR = jsonschema_rs.validator_for(SCHEMA)

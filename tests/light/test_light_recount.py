@@ -12,9 +12,9 @@ from chain.election.content import KIND_OPEN, KIND_SEALED, Paper
 from chain.election.result import result_of
 from light.checking.records import Ballot
 from light.reading.recount import Recount, recount_bytes
-from tests.support.chain import word
-from tests.support.elections import definition, question
-from tests.support.records import DOMAIN, make_ballot
+from tests.support.chain.elections import definition, question
+from tests.support.chain.memory_chain import word
+from tests.support.gateway.records import DOMAIN, make_ballot
 
 CHOICE = question("Yes", "No")
 RANKING = question(*"ABCDEFGHIJ", type="rank", method="schulze", unranked="last")

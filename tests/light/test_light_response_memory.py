@@ -17,7 +17,7 @@ from light.following.call_meter import Transfer
 from light.following.pool import Pool, ValidatorNode
 from light.following.rpc_client import IdleTimeout, RpcClient, RpcFailure, TooManyBytes
 from light.reading.reads import ChainReader
-from tests.support.gateway_network import until
+from tests.support.gateway.network import until
 
 
 async def test_unfinished_responses_use_up_only_their_own_servers_bytes(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,9 +13,9 @@ from light.following.call_meter import Transfer
 from light.following.pool import REVERTED, NoValidator, Pool, ValidatorNode
 from light.following.rpc_client import MESSAGE_CHARS_MAX, IdleTimeout, RpcClient, RpcFailure, ValidatorRefusal, hex_int
 from light.reading.reads import ChainReader
-from tests.support.fake_time import run_on_fake_time
-from tests.support.gateway_network import until
-from tests.support.records import DOMAIN
+from tests.support.gateway.network import until
+from tests.support.gateway.records import DOMAIN
+from tests.support.harness.fake_time import run_on_fake_time
 
 
 class Server:

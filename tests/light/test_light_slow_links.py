@@ -33,10 +33,10 @@ from light.following.rpc_client import RpcFailure
 from light.following.walk import Walk
 from light.reading.reads import ChainReader
 from serving.monitoring.warnings import LATELY_S
-from tests.support.lines import Line, Trickle
-from tests.support.lone_node import ALICE
-from tests.support.lost_records import assert_confirmed, vote
-from tests.support.two_histories import KEYS, Conduct, TwoHistories, play, soon
+from tests.support.node.lone_node import ALICE
+from tests.support.readers.lines import Line, Trickle
+from tests.support.readers.lost_records import assert_confirmed, vote
+from tests.support.readers.two_histories import KEYS, Conduct, TwoHistories, play, soon
 
 pytestmark = pytest.mark.slow
 

@@ -3,7 +3,7 @@
 import pytest
 
 from light.following.traces import EVENTS_MAX, explain, merge
-from tests.support.traces import dead_proposer, merged, names, responses, split, started
+from tests.support.node.traces import dead_proposer, merged, names, responses, split, started
 
 
 async def test_a_split_names_who_waits_for_whom() -> None:

@@ -8,7 +8,7 @@ from chain.errors import PeerError
 from light.checking.proofs import NotProven, VerifiedHead
 from light.checking.validator_sets import ValidatorSets
 from light.following.follower import Follower
-from tests.support.receipt_world import OneValidator, World, small_world
+from tests.support.readers.receipt_world import OneValidator, World, small_world
 
 A, B, C = (bytes([n] * 20) for n in (1, 2, 3))
 

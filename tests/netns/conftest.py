@@ -8,7 +8,7 @@ import pytest
 from cluster.creation import create
 from cluster.network import NetworkLayout, Process
 from cluster.processes import ProcessTable, stop_all
-from tests.support.namespaces import NamespacedTable, Namespaces, missing
+from tests.netns.namespaces import NamespacedTable, Namespaces, missing
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

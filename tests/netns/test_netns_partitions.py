@@ -20,7 +20,7 @@ from laboratory.chaos.injector import Injector
 from laboratory.chaos.load import Load
 from laboratory.chaos.record import ChaosRecord
 from laboratory.plan import Plan
-from tests.support.namespaces import Namespaces
+from tests.netns.namespaces import Namespaces
 
 pytestmark = [pytest.mark.e2e, pytest.mark.netns, pytest.mark.timeout(300)]
 

@@ -7,7 +7,7 @@ import pytest
 
 from chain.genesis import Genesis
 from node.storage.leveldb import LevelDB
-from tests.support.ledgers import CHAIN_ID, GATEWAY_KEY, RICH_KEY, VALIDATOR_KEYS
+from tests.support.chain.ledgers import CHAIN_ID, GATEWAY_KEY, RICH_KEY, VALIDATOR_KEYS
 
 
 @pytest.fixture

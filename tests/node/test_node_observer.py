@@ -9,7 +9,7 @@ from chain.rules import NEWEST
 from node.config import load_config
 from node.p2p.events import PeerInfo
 from node.service import Service
-from tests.support.organiser import in_process
+from tests.support.cluster.organiser import in_process
 
 
 @pytest.fixture

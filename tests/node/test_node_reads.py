@@ -12,7 +12,7 @@ from node.storage.filedisk import FileDisk
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
 from serving.monitoring.histogram import Histograms
-from tests.support.lone_node import ALICE, ANCHOR_CALL, BOB, GATEWAY_KEY, Caller, LoneNode
+from tests.support.node.lone_node import ALICE, ANCHOR_CALL, BOB, GATEWAY_KEY, Caller, LoneNode
 
 
 class SlowDisk(LevelDB):

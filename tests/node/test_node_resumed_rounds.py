@@ -14,7 +14,7 @@ from node.monitoring.warnings import describe_claims, describe_overdue
 from node.p2p import payloads
 from node.p2p.events import Connected, Disconnected, FrameReceived, PeerInfo
 from node.p2p.kinds import FrameKind
-from tests.support.runtime_network import MemoryDatabase, Node, network
+from tests.support.node.runtime_network import MemoryDatabase, Node, network
 
 HEAD, FAR, MINUTE_MS = 2, 2**31, 60_000
 ROUNDS = (2, 10, 50, FAR)

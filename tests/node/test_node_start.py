@@ -14,9 +14,9 @@ from node.config import load_config
 from node.p2p.connection import monotonic_ms
 from node.service import Service
 from serving.process.tasks import cancel_and_wait
-from tests.support.gateway_network import until
-from tests.support.organiser import in_process
-from tests.support.rpc_requests import post
+from tests.support.cluster.organiser import in_process
+from tests.support.gateway.network import until
+from tests.support.node.rpc_requests import post
 
 
 @pytest.mark.slow

@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Page, Request, expect, sync_playwright
 
-from tests.support.browser import WITHIN_MS, OpenPage, chromium
-from tests.support.overflow import OverflowWatch
-from tests.support.processes import Cluster
+from tests.support.cluster.processes import Cluster
+from tests.support.pages.browser import WITHIN_MS, OpenPage, chromium
+from tests.support.pages.overflow import OverflowWatch
 
 OWN_NOTES = (  # errors that the browser itself logs for a 4xx or 5xx response, or when the gateway is down
     "Failed to load resource: the server responded with a status of ",

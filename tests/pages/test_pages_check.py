@@ -10,9 +10,9 @@ from playwright.sync_api import Page, expect
 from chain.domain import Domain, RecoveryPoint
 from chain.genesis import RECOVERY_TIMESTAMP_MAX
 from portal.sources import checker
-from tests.support.browser import OpenPage
-from tests.support.overflow import OverflowWatch
-from tests.support.processes import Cluster
+from tests.support.cluster.processes import Cluster
+from tests.support.pages.browser import OpenPage
+from tests.support.pages.overflow import OverflowWatch
 
 pytestmark = pytest.mark.pages
 MEBIBYTE = 1 << 20

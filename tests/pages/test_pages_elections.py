@@ -15,8 +15,9 @@ from playwright.sync_api import Route, expect
 from chain.secret.codes import public_credential, write_code
 from chain.secret.group import point_text
 from gateway.messages.texts import ENGLISH, our_texts
-from tests.support.browser import PHONE, OpenPage
-from tests.support.election_pages import (
+from tests.support.cluster.processes import Cluster
+from tests.support.pages.browser import PHONE, OpenPage
+from tests.support.pages.election_pages import (
     COUNTED,
     api_of,
     cast,
@@ -31,7 +32,6 @@ from tests.support.election_pages import (
     unfold,
     vote,
 )
-from tests.support.processes import Cluster
 
 pytestmark = pytest.mark.pages
 

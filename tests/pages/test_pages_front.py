@@ -9,8 +9,8 @@ from contextlib import suppress
 import pytest
 from playwright.sync_api import TimeoutError, expect
 
-from tests.support.browser import PHONE, OpenPage
-from tests.support.processes import Cluster
+from tests.support.cluster.processes import Cluster
+from tests.support.pages.browser import PHONE, OpenPage
 
 pytestmark = pytest.mark.pages
 

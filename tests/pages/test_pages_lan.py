@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, Route, expect
 
-from tests.support.browser import AXE, PHONE, OpenPage, axe_findings
-from tests.support.election_pages import unfold
-from tests.support.processes import Cluster, until
+from tests.support.cluster.processes import Cluster, until
+from tests.support.pages.browser import AXE, PHONE, OpenPage, axe_findings
+from tests.support.pages.election_pages import unfold
 
 pytestmark = pytest.mark.pages
 

@@ -7,8 +7,11 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.support.browser import PHONE, OpenPage
-from tests.support.election_pages import (
+from tests.support.cluster.mailbox import mailbox
+from tests.support.cluster.organiser import in_process
+from tests.support.cluster.processes import Cluster
+from tests.support.pages.browser import PHONE, OpenPage
+from tests.support.pages.election_pages import (
     COUNTED,
     SLOW_MS,
     cast,
@@ -21,9 +24,6 @@ from tests.support.election_pages import (
     rows_of,
     unfold,
 )
-from tests.support.mailbox import mailbox
-from tests.support.organiser import in_process
-from tests.support.processes import Cluster
 
 pytestmark = pytest.mark.pages
 

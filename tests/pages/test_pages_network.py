@@ -7,9 +7,9 @@ from itertools import pairwise
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.support.browser import AXE, OpenPage, axe_findings
-from tests.support.overflow import WIDTHS
-from tests.support.processes import Cluster
+from tests.support.cluster.processes import Cluster
+from tests.support.pages.browser import AXE, OpenPage, axe_findings
+from tests.support.pages.overflow import WIDTHS
 
 pytestmark = pytest.mark.pages
 

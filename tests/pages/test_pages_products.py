@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Route, expect
 
-from tests.support.browser import PHONE, OpenPage
-from tests.support.processes import Cluster, until
+from tests.support.cluster.processes import Cluster, until
+from tests.support.pages.browser import PHONE, OpenPage
 
 pytestmark = pytest.mark.pages
 

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 from playwright.sync_api import Locator, Page, Route, expect
 
-from tests.support.browser import AXE, OpenPage, axe_findings
-from tests.support.election_pages import (
+from tests.support.cluster.processes import Cluster
+from tests.support.pages.browser import AXE, OpenPage, axe_findings
+from tests.support.pages.election_pages import (
     COUNTED,
     SLOW_MS,
     api_of,
@@ -22,7 +23,6 @@ from tests.support.election_pages import (
     rows_of,
     unfold,
 )
-from tests.support.processes import Cluster
 
 pytestmark = pytest.mark.pages
 

@@ -5,9 +5,9 @@ import time
 import pytest
 from playwright.sync_api import Page, Route, expect
 
-from tests.support.browser import OpenPage
-from tests.support.election_pages import api_of, links_of, submit
-from tests.support.processes import Cluster
+from tests.support.cluster.processes import Cluster
+from tests.support.pages.browser import OpenPage
+from tests.support.pages.election_pages import api_of, links_of, submit
 
 pytestmark = pytest.mark.pages
 

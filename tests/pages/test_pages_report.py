@@ -7,7 +7,7 @@ from playwright.sync_api import expect
 
 from laboratory.report import OUTCOMES
 from psephos.cli import main
-from tests.support.browser import AXE, PHONE, OpenPage, axe_findings
+from tests.support.pages.browser import AXE, PHONE, OpenPage, axe_findings
 
 pytestmark = pytest.mark.pages
 

@@ -3,10 +3,10 @@
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.support.assembler import creation_of
-from tests.support.browser import PHONE, OpenPage
-from tests.support.processes import Cluster, until
-from tests.support.research import ECHO, SOLD_OUT
+from tests.support.chain.assembler import creation_of
+from tests.support.chain.research import ECHO, SOLD_OUT
+from tests.support.cluster.processes import Cluster, until
+from tests.support.pages.browser import PHONE, OpenPage
 
 pytestmark = pytest.mark.pages
 

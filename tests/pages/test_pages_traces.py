@@ -5,8 +5,8 @@ import uuid
 import pytest
 from playwright.sync_api import expect
 
-from tests.support.browser import PHONE, OpenPage
-from tests.support.processes import Cluster
+from tests.support.cluster.processes import Cluster
+from tests.support.pages.browser import PHONE, OpenPage
 
 pytestmark = pytest.mark.pages
 

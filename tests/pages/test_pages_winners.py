@@ -6,8 +6,10 @@ from typing import Any
 import pytest
 from playwright.sync_api import Locator, Route, expect
 
-from tests.support.browser import AXE, OpenPage, axe_findings
-from tests.support.election_pages import (
+from tests.support.cluster.organiser import Organiser, in_process
+from tests.support.cluster.processes import Cluster
+from tests.support.pages.browser import AXE, OpenPage, axe_findings
+from tests.support.pages.election_pages import (
     SLOW_MS,
     api_of,
     cast_by_http,
@@ -17,8 +19,6 @@ from tests.support.election_pages import (
     page_of,
     unfold,
 )
-from tests.support.organiser import Organiser, in_process
-from tests.support.processes import Cluster
 
 pytestmark = pytest.mark.pages
 

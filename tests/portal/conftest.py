@@ -1,3 +1,3 @@
 """The fixtures of tests that run a gateway."""
 
-from tests.support.gateway_fixtures import *  # noqa: F403  # pytest finds fixtures by their names in this module
+from tests.support.gateway.fixtures import *  # noqa: F403  # pytest finds fixtures by their names in this module

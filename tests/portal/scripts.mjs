@@ -1,4 +1,4 @@
-// Runs the web pages' code for `tests/support/scripts.py`. Reads one job per input line, and prints each job's result.
+// Runs the web pages' code for `tests/support/pages/scripts.py`. Reads one job per input line, and prints each job's result.
 import { createInterface } from 'node:readline'
 import { makeBallot, publicCredentials, readElection, signBallot } from '../../portal/static/lib/ballot.js'
 import { batchIdOf, fragmentOf, proofLength, readFragment, treeOf } from '../../portal/static/lib/batch.js'

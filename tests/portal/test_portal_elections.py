@@ -5,7 +5,7 @@ import pytest
 from chain.secret.codes import public_credential, write_code
 from chain.secret.group import point_text
 from portal.explorer import elections
-from tests.support.gateway_network import Network
+from tests.support.gateway.network import Network
 
 API = "/api/elections/7"
 

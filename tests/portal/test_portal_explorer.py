@@ -12,7 +12,7 @@ from gateway.api.operations import adapter_of
 from gateway.config import ApiKeyConfig, ElectionsConfig
 from portal.explorer import lookups
 from portal.explorer.responses import BlockPage
-from tests.support.gateway_network import Caller, Network, key_for, until
+from tests.support.gateway.network import Caller, Network, key_for, until
 
 
 async def anchored(api: Caller) -> str:

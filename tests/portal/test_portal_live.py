@@ -15,7 +15,7 @@ from portal.explorer import dashboard, live
 from portal.explorer.responses import LiveMessage
 from serving.admission.fairness import FairSlots
 from serving.process.tasks import cancel_and_wait
-from tests.support.gateway_network import Caller, Network, until
+from tests.support.gateway.network import Caller, Network, until
 
 
 @contextlib.asynccontextmanager

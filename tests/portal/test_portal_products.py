@@ -15,7 +15,7 @@ from psephos.helpers.batchfile import add_file_options, build_tree
 from psephos.helpers.labels import batch_id_of, labels_of
 from psephos.helpers.leaffile import LeafFile
 from psephos.helpers.treefile import TreeFile
-from tests.support.scripts import NEEDS_NODE, run
+from tests.support.pages.scripts import NEEDS_NODE, run
 
 pytestmark = NEEDS_NODE
 

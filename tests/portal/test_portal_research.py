@@ -15,10 +15,10 @@ from chain.evm.settings import EvmSettings
 from chain.hexes import data as hex_of
 from chain.transaction import Transaction
 from gateway.config import PUBLIC, ApiKeyConfig, PagesConfig
-from tests.support.assembler import creation_of
-from tests.support.gateway_network import Caller, Network, key_for, until
-from tests.support.lone_node import ADDRESSES, ALICE, ANCHOR_CALL, BOB, ETHER, GATEWAY_KEY, VALIDATOR_KEYS
-from tests.support.research import ECHO, SOLD_OUT
+from tests.support.chain.assembler import creation_of
+from tests.support.chain.research import ECHO, SOLD_OUT
+from tests.support.gateway.network import Caller, Network, key_for, until
+from tests.support.node.lone_node import ADDRESSES, ALICE, ANCHOR_CALL, BOB, ETHER, GATEWAY_KEY, VALIDATOR_KEYS
 
 NULLIFIER = bytes([0xAB] * 32)
 

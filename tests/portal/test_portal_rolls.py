@@ -8,7 +8,7 @@ import pytest
 
 from psephos.commands.election.voterlist import parse_voters
 from psephos.commands.election.votertable import Slip, read_table, write_table
-from tests.support.scripts import NEEDS_NODE, run
+from tests.support.pages.scripts import NEEDS_NODE, run
 
 pytestmark = NEEDS_NODE
 

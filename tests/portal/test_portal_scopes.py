@@ -10,7 +10,7 @@ from gateway.api.operations import Operation
 from gateway.config import PUBLIC, ApiKeyConfig, PagesConfig
 from light.following.rpc_client import RpcClient, RpcFailure
 from portal.explorer.search import LOOKUPS
-from tests.support.gateway_network import OPERATIONS, Caller, Network, key_for, until
+from tests.support.gateway.network import OPERATIONS, Caller, Network, key_for, until
 
 KEY, ENTRY = key_for("admin")
 KEYED = {"X-API-Key": KEY}

@@ -11,8 +11,8 @@ import segno
 from chain.secret.ballot import check_proofs, check_signature, read_ballot, read_election
 from chain.secret.codes import read_code
 from chain.secret.group import compact_json, point_text
-from tests.support.belenios import events_of, sample_bytes, sample_document, sample_names
-from tests.support.scripts import NEEDS_NODE, run
+from tests.support.chain.belenios import events_of, sample_bytes, sample_document, sample_names
+from tests.support.pages.scripts import NEEDS_NODE, run
 
 DATA = Path(__file__).parent.parent / "data"
 VECTORS = json.loads((DATA / "ballot-vectors.json").read_text(encoding="utf-8"))

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from portal.explorer.blocks import Titles, _describe
-from tests.support.lone_node import LoneNode
-from tests.support.meeting import Meeting
+from tests.support.chain.meeting import Meeting
+from tests.support.node.lone_node import LoneNode
 
 
 async def test_changes_of_roll_and_end_and_deferred_ballots_are_described() -> None:

@@ -10,8 +10,8 @@ import pytest
 from light.following.traces import KINDS, Event, event_view, explain, merge
 from portal.diagram import PLOT, draw, drawing
 from portal.explorer import traces
-from tests.support.gateway_network import Network, until
-from tests.support.traces import names, responses, started
+from tests.support.gateway.network import Network, until
+from tests.support.node.traces import names, responses, started
 
 
 def test_quick_steps_have_room_after_a_long_stand() -> None:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.support.processes import ROOT
+from tests.support.cluster.processes import ROOT
 
 NEEDS = "it needs /dev/fuse, the right to mount, and Debian's packages fuse3 and python3-pyfuse3"
 

@@ -11,10 +11,10 @@ from gateway.outbox.disk import Disk as JournalDisk
 from gateway.outbox.disk import lock_folder
 from gateway.outbox.segments import Segments
 from tests.power.disk import Disk
-from tests.support.mailbox import mailbox
-from tests.support.organiser import Organiser, in_process
-from tests.support.processes import Cluster
-from tests.support.records import DOMAIN, ballot_event, make_ballot
+from tests.support.cluster.mailbox import mailbox
+from tests.support.cluster.organiser import Organiser, in_process
+from tests.support.cluster.processes import Cluster
+from tests.support.gateway.records import DOMAIN, ballot_event, make_ballot
 
 pytestmark = [pytest.mark.power, pytest.mark.timeout(900)]
 

@@ -26,8 +26,8 @@ from node.storage.store import Store
 from serving.disk.files import write_atomically
 from tests.power.disk import Disk
 from tests.power.tree import LOSSES, Loss
-from tests.support.organiser import Organiser, in_process
-from tests.support.processes import Cluster, until
+from tests.support.cluster.organiser import Organiser, in_process
+from tests.support.cluster.processes import Cluster, until
 
 pytestmark = [pytest.mark.power, pytest.mark.timeout(1_800)]
 

@@ -15,8 +15,8 @@ from psephos.cli import main
 from serving.disk.files import delete, write_atomically
 from tests.power.disk import Disk
 from tests.power.tree import LOSSES, Loss
-from tests.support.organiser import Organiser, in_process
-from tests.support.processes import Cluster, until
+from tests.support.cluster.organiser import Organiser, in_process
+from tests.support.cluster.processes import Cluster, until
 
 pytestmark = [
     pytest.mark.power,

@@ -10,8 +10,8 @@ from chain.secret.archive import BLOCK_BYTES, Entry, Event, InvalidArchive, read
 from chain.secret.ballot import ballot_text, derive_credential, read_ballot, read_election
 from chain.secret.group import multiply_base
 from chain.secret.packed import check_and_pack, shape_of, unpack_ballot
-from tests.support.belenios import events_of, sample_bytes, sample_document, sample_names
-from tests.support.meeting import verify
+from tests.support.chain.belenios import events_of, sample_bytes, sample_document, sample_names
+from tests.support.chain.meeting import verify
 
 ERRORS = {
     "false-ranked-proof": "ranked or scored",

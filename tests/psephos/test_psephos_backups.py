@@ -28,7 +28,7 @@ from psephos.cli import main
 from psephos.helpers.backups import checksum
 from serving.admission.fairness import FairLock
 from serving.disk.keyfiles import read_or_make_secret
-from tests.support.disk_chain import KEYS, Chain, number
+from tests.support.node.disk_chain import KEYS, Chain, number
 
 
 def contents(folder: Path) -> dict[bytes, bytes]:

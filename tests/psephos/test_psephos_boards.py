@@ -7,10 +7,10 @@ import pytest
 
 from chain.secret.archive import Event, owned_event, write_archive
 from node.storage.pruning import prune
-from tests.support.belenios import ask_belenios, events_of
-from tests.support.boards import ORDER, SCORES, Ranking
-from tests.support.meeting import MOTION, Meeting, entries_of, verify, with_entry
-from tests.support.ranked import SCHULZE
+from tests.support.chain.belenios import ask_belenios, events_of
+from tests.support.chain.boards import ORDER, SCORES, Ranking
+from tests.support.chain.meeting import MOTION, Meeting, entries_of, verify, with_entry
+from tests.support.chain.ranked import SCHULZE
 
 _records: list[bytes] = []
 

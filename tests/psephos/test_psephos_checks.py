@@ -24,8 +24,8 @@ from merkle.leaves import leaf_of
 from psephos.cli import main
 from psephos.helpers import treefile
 from psephos.helpers.treefile import TreeFile, TreeFileError, write_tree
-from tests.support.old_receipts import GENESIS_HASHES
-from tests.support.receipt_world import World, encode, make_anchor, make_ballot
+from tests.support.readers.old_receipts import GENESIS_HASHES
+from tests.support.readers.receipt_world import World, encode, make_anchor, make_ballot
 
 OLD = Path(__file__).resolve().parents[1] / "data" / "receipts" / "changing-validators"
 GENESIS = ("--genesis-hash", GENESIS_HASHES[OLD.name])

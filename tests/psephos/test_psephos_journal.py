@@ -12,8 +12,8 @@ from gateway.elections.keys import ElectionKeys
 from gateway.outbox.disk import Disk
 from gateway.outbox.segments import Segments
 from psephos.cli import main
-from tests.support.organiser import in_process
-from tests.support.records import DOMAIN, ballot_event, make_ballot
+from tests.support.cluster.organiser import in_process
+from tests.support.gateway.records import DOMAIN, ballot_event, make_ballot
 
 
 def write_journal(folder: Path) -> Path:

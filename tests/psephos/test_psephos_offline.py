@@ -22,10 +22,10 @@ from node.storage.store import Store
 from psephos.cli import main
 from psephos.helpers.integrity import IntegrityReport, verify
 from psephos.helpers.offline import StoppedNode, open_stopped_node
-from tests.support.disk_chain import ELECTION, Chain, number
-from tests.support.held_meeting import KINDS, SUMS, Meeting
-from tests.support.ledgers import catch_up
-from tests.support.lone_node import LoneNode
+from tests.support.chain.ledgers import catch_up
+from tests.support.node.disk_chain import ELECTION, Chain, number
+from tests.support.node.lone_node import LoneNode
+from tests.support.readers.held_meeting import KINDS, SUMS, Meeting
 
 
 @pytest.fixture

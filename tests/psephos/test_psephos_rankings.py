@@ -17,9 +17,9 @@ from node.storage.leveldb import LevelDB
 from psephos.cli import main
 from psephos.commands.election import encrypt as encryption
 from psephos.commands.election import verify as verification
-from tests.support.ledgers import catch_up
-from tests.support.meeting import Meeting, run_helper
-from tests.support.ranked import SCHULZE, STAR, STV, held_openly
+from tests.support.chain.ledgers import catch_up
+from tests.support.chain.meeting import Meeting, run_helper
+from tests.support.chain.ranked import SCHULZE, STAR, STV, held_openly
 
 
 async def test_a_voter_ranks_and_scores_offline_and_the_record_shows_the_count(

@@ -22,9 +22,9 @@ from light.checking.record_check import check_record
 from node.storage.pruning import prune
 from psephos.commands.election import encrypt as encryption
 from psephos.commands.election import verify as verification
-from tests.support.belenios import ask_belenios
-from tests.support.lone_node import LoneNode
-from tests.support.meeting import BLANK, NO, YES, Meeting, counts_in, entries_of, run_helper, verify
+from tests.support.chain.belenios import ask_belenios
+from tests.support.chain.meeting import BLANK, NO, YES, Meeting, counts_in, entries_of, run_helper, verify
+from tests.support.node.lone_node import LoneNode
 
 WEIGHTS = (1 << 30, 20, 3, 4, 5, 600, 7)
 KINDS: dict[str, dict[str, Any]] = {

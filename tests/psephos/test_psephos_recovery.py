@@ -28,16 +28,16 @@ from portal.sources import checker
 from psephos.helpers.backups import Manifest, checksum, proven_head
 from serving.disk.keyfiles import load_key
 from serving.settings import load_genesis
-from tests.support.chain import GENESIS
-from tests.support.disk_chain import Chain, number
-from tests.support.documents import section
-from tests.support.forgeries import receipts, world
-from tests.support.lone_node import LoneNode
-from tests.support.meeting import YES, Meeting, verify
-from tests.support.organiser import in_process
-from tests.support.outside_checkers import ask_pages
-from tests.support.processes import ENVIRONMENT, command
-from tests.support.receipt_world import encode
+from tests.support.chain.meeting import YES, Meeting, verify
+from tests.support.chain.memory_chain import GENESIS
+from tests.support.cluster.organiser import in_process
+from tests.support.cluster.processes import ENVIRONMENT, command
+from tests.support.docs.documents import section
+from tests.support.node.disk_chain import Chain, number
+from tests.support.node.lone_node import LoneNode
+from tests.support.readers.forgeries import receipts, world
+from tests.support.readers.outside_checkers import ask_pages
+from tests.support.readers.receipt_world import encode
 
 
 def declare(*files: Path, height: int, timestamp: int, code: int = 0) -> str:

@@ -9,8 +9,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.support.gateway_network import Network, gateway_files, validators_at
-from tests.support.organiser import in_process
+from tests.support.cluster.organiser import in_process
+from tests.support.gateway.network import Network, gateway_files, validators_at
 
 pytestmark = pytest.mark.slow
 

@@ -14,7 +14,7 @@ from cluster.network import Ports, local_network
 from cluster.ports import free_ports
 from psephos.cli import main
 from psephos.helpers.variables import SETTINGS, warnings_about
-from tests.support.processes import ENVIRONMENT, ROOT, command
+from tests.support.cluster.processes import ENVIRONMENT, ROOT, command
 
 CONFIGS = {"node": "validator-1/node.toml", "gateway": "gateway/gateway.toml", "bootnode": "bootnode/bootnode.toml"}
 

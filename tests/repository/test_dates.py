@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.processes import ROOT
+from tests.support.cluster.processes import ROOT
 
 # Seconds since 1970 from 2027 to 2100, and dates with a time of day from 2027 on.
 FUTURE = re.compile(

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.documents import DOCUMENTS, ROOT, headings
+from tests.support.docs.documents import DOCUMENTS, ROOT, headings
 
 WORDS_MAX = 3000
 # A mention is a path from the repository's root, like `docs/guides/forks.md` or `docs/guides/forks.md#at-a-node`.

@@ -23,7 +23,7 @@ def test_innocent():
 @pytest.mark.slow
 def test_the_leaking_test_is_the_one_that_fails(tmp_path: Path) -> None:
     (tmp_path / "test_two.py").write_text(LEAKING)
-    options = ["-q", "-Werror", "--disable-plugin-autoload", "-p", "tests.support.leaks", str(tmp_path)]
+    options = ["-q", "-Werror", "--disable-plugin-autoload", "-p", "tests.support.harness.leaks", str(tmp_path)]
     done = subprocess.run([sys.executable, "-m", "pytest", *options], cwd=ROOT, capture_output=True, text=True)
     assert "ERROR at teardown of test_leaking" in done.stdout
     assert "cycle = [socket.socket()]" in done.stdout

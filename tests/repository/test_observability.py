@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 import yaml  # type: ignore[import-untyped]
 
+from scripts.reference.metrics import EVERY, PATH, page
 from serving.monitoring.conditions import Code
-from tests.support.documents import section
-from tests.support.metrics_document import EVERY, PATH, page
-from tests.support.promql import FOLDER, GIVEN, alerts, base_of, expressions, names_in, panels
+from tests.support.docs.documents import section
+from tests.support.docs.promql import FOLDER, GIVEN, alerts, base_of, expressions, names_in, panels
 
 TARGET_LABELS = {"job", "instance", "le"}
 

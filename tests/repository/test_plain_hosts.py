@@ -16,10 +16,10 @@ import pytest
 
 from psephos.cli import build_parser
 from serving.http.connections import ConnectionGuard, GuardedConnection
-from tests.support.gateway_fixtures import network  # noqa: F401
-from tests.support.gateway_network import Network, key_for
-from tests.support.processes import ROOT, free_ports, until
-from tests.support.system import needs_loopback_addresses
+from tests.support.cluster.processes import ROOT, free_ports, until
+from tests.support.gateway.fixtures import network  # noqa: F401
+from tests.support.gateway.network import Network, key_for
+from tests.support.harness.system import needs_loopback_addresses
 
 UNITS = sorted((ROOT / "deploy" / "systemd").glob("*.service"))
 RECIPE = (ROOT / "docs/guides/https.md").read_text()

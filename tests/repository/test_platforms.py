@@ -14,7 +14,7 @@ import pytest
 from cluster.processes import ROOT, ask_ps
 from serving.http.connections import raise_file_limit
 from serving.process import interpreter
-from tests.support.processes import ENVIRONMENT, command
+from tests.support.cluster.processes import ENVIRONMENT, command
 
 needs_ps = pytest.mark.skipif(shutil.which("ps") is None, reason="this machine has no ps")
 
@@ -22,7 +22,7 @@ needs_ps = pytest.mark.skipif(shutil.which("ps") is None, reason="this machine h
 @needs_ps
 @pytest.mark.e2e
 def test_a_network_runs_and_is_measured_without_proc_glibc_and_calls_of_linux(tmp_path: Path) -> None:
-    path = os.pathsep.join((str(ROOT / "tests" / "support" / "plain_posix"), str(ROOT)))
+    path = os.pathsep.join((str(ROOT / "tests/support/harness/plain_posix"), str(ROOT)))
     options = ("--validators", "2", "--count", "20", "--clients", "4", "--scratch", str(tmp_path), "--json")
     done = subprocess.run(
         command("bench", "votes", *options), env={**ENVIRONMENT, "PYTHONPATH": path}, capture_output=True, text=True

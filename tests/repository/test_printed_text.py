@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from cluster.console import make_console
-from tests.support.processes import ROOT
+from tests.support.cluster.processes import ROOT
 
 PACKAGES = "bootnode chain cluster connectors gateway laboratory light node portal psephos serving".split()  # noqa: SIM905
 SOURCES = {path.relative_to(ROOT).as_posix(): path for package in PACKAGES for path in (ROOT / package).rglob("*.py")}

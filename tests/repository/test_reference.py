@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.reference import errors
-from tests.support.reference.pages import FOLDER, PAGES
+from scripts.reference import errors
+from scripts.reference.pages import FOLDER, PAGES
 
 MODULE = """
 LATE = "by-name"

@@ -1,6 +1,6 @@
 """Every command in the documents' shell blocks is run by a test, or tests/shell_blocks.toml says why not.
 
-That a test really runs its commands is checked while it runs, by `tests.support.witness`.
+That a test really runs its commands is checked while it runs, by `tests.support.docs.witness`.
 """
 
 import subprocess
@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from psephos.cli import main
-from tests.support import witness
-from tests.support.processes import ROOT
-from tests.support.shell_blocks import ShellBlock, all_blocks, blocks_in
-from tests.support.witness import LIST, Entry, commands_in, entries, entry_of
+from tests.support.cluster.processes import ROOT
+from tests.support.docs import witness
+from tests.support.docs.shell_blocks import ShellBlock, all_blocks, blocks_in
+from tests.support.docs.witness import LIST, Entry, commands_in, entries, entry_of
 
 PAGE = """# Start
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from scripts.docs_source import prepare
-from tests.support.documents import DOCUMENTS, ROOT
+from tests.support.docs.documents import DOCUMENTS, ROOT
 
 
 def test_the_navigation_has_every_page_once() -> None:

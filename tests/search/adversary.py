@@ -13,7 +13,7 @@ from chain.finality import Statement, proposer
 from node.consensus.events import MessageReceived, PeerStatus
 from node.consensus.messages import NOTHING_ATTACHED, Attachments, Message, SignedStatement
 from tests.search.validator import Said, build, sign
-from tests.support.engines import RECOVER, Signers
+from tests.support.node.engines import RECOVER, Signers
 
 Topic: TypeAlias = tuple[Kind | None, int, bytes | None]  # a kind (None for STATUS), a round, and a block's hash
 

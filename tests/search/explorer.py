@@ -21,7 +21,7 @@ from tests.search.adversary import Topic, batches, gist, sender_of, topic_of
 from tests.search.progress import STALL, settles
 from tests.search.scenario import Delivery, Loss, Restart, Scenario, Step, finals_of
 from tests.search.validator import Said, Validator
-from tests.support.engines import Signers
+from tests.support.node.engines import Signers
 
 PROGRESS_STATES = 50_000
 KINDS = (None, Kind.ROUND_CHANGE, Kind.PROPOSAL, Kind.PREPARE, Kind.COMMIT)  # votes are tried last

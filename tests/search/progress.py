@@ -9,7 +9,7 @@ from node.consensus.events import MessageReceived, PeerConnected
 from node.consensus.messages import Message
 from tests.search.adversary import sender_of
 from tests.search.validator import Said, Validator, sign
-from tests.support.engines import Signers
+from tests.support.node.engines import Signers
 
 STALL = "stall: an honest proposer's round fails, although all honest messages arrive in time"
 _WAITS_MAX = 200

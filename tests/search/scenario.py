@@ -13,7 +13,7 @@ from node.consensus.events import MessageReceived, PeerStatus
 from node.consensus.messages import authenticate
 from tests.search.adversary import ByzantineValidator, gist, lost_block
 from tests.search.validator import Disk, Said, Validator, empty_disk
-from tests.support.engines import GENESIS, Signers, make_header
+from tests.support.node.engines import GENESIS, Signers, make_header
 
 FORK = "fork: two blocks are certified"
 REVIVED = "an honest validator signs for a lost block"

@@ -22,7 +22,7 @@ from node.consensus.events import (
 )
 from node.consensus.guard import create_records, replay
 from node.consensus.messages import Message, SignedStatement
-from tests.support.engines import RECOVER, Signers
+from tests.support.node.engines import RECOVER, Signers
 
 Said: TypeAlias = MessageReceived | PeerStatus
 LONG_MS = 10**9  # longer than any timer

@@ -8,8 +8,8 @@ from collections import Counter
 from pathlib import Path
 
 from tests.specification.programs import generate_case
-from tests.support.environments import install
-from tests.support.state_tests import Case, check
+from tests.support.chain.state_tests import Case, check
+from tests.support.harness.environments import install
 
 FOLDER = Path(__file__).resolve().parent
 

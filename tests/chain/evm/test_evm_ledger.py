@@ -18,8 +18,8 @@ from chain.genesis import GenesisError, build_genesis, genesis_document, parse_g
 from chain.receipt import TransactionReceipt
 from chain.signing import SigningKey
 from chain.transaction import Transaction
-from tests.support.assembler import assemble, creation_of
-from tests.support.chain import (
+from tests.support.chain.assembler import assemble, creation_of
+from tests.support.chain.memory_chain import (
     ABIS,
     ANCHORS,
     ELECTIONS,

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from tests.support.state_tests import Case, cases, check, reason_to_skip
+from tests.support.chain.state_tests import Case, cases, check, reason_to_skip
 
 SAMPLE = 23  # the sample skips the SLOW tests, and takes every 23rd of the others
 SLOW = ("LoopCalls", "Spam", "Return50000", "run_until_out_of_gas")

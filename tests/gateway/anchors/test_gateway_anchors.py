@@ -13,8 +13,8 @@ from gateway.config import CallbacksConfig
 from gateway.messages.requests import parse_batch_id, show_batch_id
 from light.checking.identifiers import anchor_id, job_id
 from light.checking.records import Anchor, anchor_call
-from tests.support.gateway_network import Network, until
-from tests.support.lone_node import ADDRESSES, GATEWAY_KEY
+from tests.support.gateway.network import Network, until
+from tests.support.node.lone_node import ADDRESSES, GATEWAY_KEY
 
 BATCH = uuid.UUID("2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11")
 

@@ -19,8 +19,8 @@ from gateway.config import CallbacksConfig
 from gateway.messages.requests import AnchorBody
 from psephos.helpers.rewinding import rewind_gateway
 from serving.disk.keyfiles import SecretError, read_secret
-from tests.support.gateway_network import Network, gateway_files, until
-from tests.support.two_gateways import two_sites
+from tests.support.gateway.network import Network, gateway_files, until
+from tests.support.gateway.two_gateways import two_sites
 
 KEY = bytes([3] * 32)
 

@@ -15,8 +15,8 @@ from aiohttp import web
 from gateway.config import CallbacksConfig, load_config
 from psephos.cli import main
 from serving.settings import ConfigError
-from tests.support.gateway_network import Caller, Network, until
-from tests.support.outside_checkers import ask_javascript, ask_pages, ask_python
+from tests.support.gateway.network import Caller, Network, until
+from tests.support.readers.outside_checkers import ask_javascript, ask_pages, ask_python
 
 SECRET = "only-the-factory-knows"
 PIPE = "sha256-hex-pipe"

@@ -11,8 +11,8 @@ from gateway.api.merkle import BARE_HASH, INDEX_UNCHECKED
 from gateway.messages.requests import BULK_VALUES_MAX
 from light.checking.records import Anchor, anchor_call
 from merkle import trees
-from tests.support.gateway_network import Caller, Network
-from tests.support.lone_node import ADDRESSES, GATEWAY_KEY
+from tests.support.gateway.network import Caller, Network
+from tests.support.node.lone_node import ADDRESSES, GATEWAY_KEY
 
 BATCH = "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11"
 SAFE = trees.algorithm(trees.RFC6962)

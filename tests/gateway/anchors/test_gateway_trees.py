@@ -17,8 +17,8 @@ from light.checking.receipt_check import verify_receipt
 from light.checking.records import Anchor
 from merkle import trees
 from merkle.leaves import leaf_of
-from tests.support.gateway_network import Network, until
-from tests.support.receipt_world import World, encode
+from tests.support.gateway.network import Network, until
+from tests.support.readers.receipt_world import World, encode
 
 BATCH = "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11"
 PRODUCTS = [f"product {number}" for number in range(5)]

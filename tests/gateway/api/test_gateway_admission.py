@@ -26,8 +26,8 @@ from serving.admission import overload
 from serving.admission.overload import BULK_READ_SLOTS, LOOKUP_SLOTS, SLICE_BYTES, SMALL_LOOKUP_SLOTS, WorkQueue
 from serving.http.connections import ConnectionGuard
 from serving.process.logs import REQUEST_ID
-from tests.support.gateway_network import Caller, Network, key_for, until
-from tests.support.raw_requests import ROUTED, open_connection, post, read_response, request
+from tests.support.gateway.network import Caller, Network, key_for, until
+from tests.support.gateway.raw_requests import ROUTED, open_connection, post, read_response, request
 
 pytestmark = pytest.mark.slow
 

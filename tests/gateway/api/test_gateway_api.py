@@ -13,8 +13,8 @@ import pytest
 from chain.errors import InvalidTransaction
 from chain.signing import SigningKey
 from gateway.api.operations import adapter_of, example_of
-from tests.support.gateway_network import OPERATIONS, Caller, Network, until
-from tests.support.lone_node import GATEWAY_KEY
+from tests.support.gateway.network import OPERATIONS, Caller, Network, until
+from tests.support.node.lone_node import GATEWAY_KEY
 
 OTHER_KEY = SigningKey(bytes([21] * 32))
 

@@ -10,9 +10,9 @@ from pydantic import ValidationError
 
 from gateway.messages.requests import VoteBody
 from light.following.rpc_client import RESPONSE_VALUES_MAX, RpcClient, RpcFailure
-from tests.support.gateway_network import Network, until
-from tests.support.json_names import COLLIDING
-from tests.support.rpc_requests import post
+from tests.support.gateway.json_names import COLLIDING
+from tests.support.gateway.network import Network, until
+from tests.support.node.rpc_requests import post
 
 VOTE = orjson.dumps({"voter_id": "ann", "election_id": 1, "choice": 0})
 

@@ -9,7 +9,7 @@ import pytest
 from multidict import CIMultiDict, CIMultiDictProxy
 
 from gateway.api.callers import address_of
-from tests.support.gateway_network import Network, key_for
+from tests.support.gateway.network import Network, key_for
 
 
 def basic(credentials: str) -> dict[str, str]:

@@ -5,7 +5,7 @@ import pytest
 
 from gateway.config import ApiKeyConfig
 from serving.http.cors import parse_origin
-from tests.support.gateway_network import Network, key_for
+from tests.support.gateway.network import Network, key_for
 
 APP = "https://app.example"
 ALLOW = "access-control-allow-origin"

@@ -10,7 +10,7 @@ import pytest
 
 from gateway.config import ApiKeyConfig, load_config
 from serving.settings import ConfigError
-from tests.support.gateway_network import OPERATIONS, Caller, Network, key_for, openapi_checker
+from tests.support.gateway.network import OPERATIONS, Caller, Network, key_for, openapi_checker
 
 VOTE = {"voter_id": "ann", "election_id": 1, "choice": 0}
 POSTS = [one.path for one in OPERATIONS if one.method == "POST"]

@@ -18,9 +18,9 @@ from gateway.elections import registry
 from gateway.messages.requests import parse_batch_id
 from gateway.outbox.outbox import Outbox
 from gateway.server import make_app, make_server
-from tests.support.gateway_network import Caller, Network, key_for, openapi_checker, until
-from tests.support.raw_requests import JSON, ROUTED, open_connection, post, read_response, request
-from tests.support.records import FragileDisk
+from tests.support.gateway.network import Caller, Network, key_for, openapi_checker, until
+from tests.support.gateway.raw_requests import JSON, ROUTED, open_connection, post, read_response, request
+from tests.support.gateway.records import FragileDisk
 
 
 async def test_fast_lane_response_matches_the_routers_response(network: Network, fast_lane: list[str]) -> None:

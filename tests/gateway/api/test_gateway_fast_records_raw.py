@@ -17,9 +17,9 @@ from gateway.api.fast_records import SUBMIT, FastRecordHandler
 from gateway.config import LimitsConfig
 from gateway.server import make_app, make_server
 from gateway.service import Gateway
-from tests.support.gateway_network import Caller, Network, until
-from tests.support.raw_requests import ROUTED, exchange, open_connection, read_response, request
-from tests.support.records import FragileDisk
+from tests.support.gateway.network import Caller, Network, until
+from tests.support.gateway.raw_requests import ROUTED, exchange, open_connection, read_response, request
+from tests.support.gateway.records import FragileDisk
 
 BODY_BYTES_MAX = 1 << 17
 CLOSING_REQUEST = b"GET /nowhere HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"

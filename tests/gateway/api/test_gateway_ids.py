@@ -2,7 +2,7 @@
 
 import uuid
 
-from tests.support.gateway_network import Network, until
+from tests.support.gateway.network import Network, until
 
 RECEIPT = "/api/votes/receipt"
 

@@ -14,7 +14,7 @@ from gateway.service import Gateway
 from node.rpc import fast_calls, listener
 from serving.monitoring.metrics import Page
 from serving.process.logs import REQUEST_ID, read_request_id
-from tests.support.gateway_network import Caller, Network, until
+from tests.support.gateway.network import Caller, Network, until
 
 UNREACHABLE = ("psephos_gateway_validator_status", ("unreachable", "validator-1"))
 

@@ -23,10 +23,10 @@ from laboratory.bench.wire import HttpTarget
 from laboratory.chaos.attacks.target import random_source_address
 from serving.admission import overload
 from serving.admission.overload import SLICE_BYTES, THREAD_SLOTS, WorkQueue
-from tests.support.gateway_meetings import MEETING, change, create
-from tests.support.gateway_network import Caller, Network, key_for, until
-from tests.support.meeting import YES, Meeting
-from tests.support.raw_requests import ROUTED, open_connection, post, read_response, request
+from tests.support.chain.meeting import YES, Meeting
+from tests.support.gateway.meetings import MEETING, change, create
+from tests.support.gateway.network import Caller, Network, key_for, until
+from tests.support.gateway.raw_requests import ROUTED, open_connection, post, read_response, request
 
 pytestmark = pytest.mark.slow
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from gateway.messages.requests import ElectionBody
 from light.checking.identifiers import ELECTION_ID_MAX, JSON_SAFE_MAX, parse_election_id, parse_hash, show_election_id
-from tests.support.gateway_network import Caller, Network
+from tests.support.gateway.network import Caller, Network
 
 BOARD = "8c5f6a52-3d0f-4c77-9a34-5a5d3d1f0b1e"
 

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from gateway.config import ValidatorCallsConfig
-from tests.support.fake_time import on_fake_time
-from tests.support.two_gateways import Site, two_sites
+from tests.support.gateway.two_gateways import Site, two_sites
+from tests.support.harness.fake_time import on_fake_time
 
 IDLE_S = 40
 TURNS = {"every other block": (True, False), "two blocks of three": (True, True, False)}

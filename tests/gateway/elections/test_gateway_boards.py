@@ -10,10 +10,10 @@ from chain.election.result import Sums
 from gateway.elections import boards
 from light.reading.board import BoardReader
 from light.reading.definitions import ProvenElection
-from tests.support.boards import ORDER, SCORES, Ranking
-from tests.support.gateway_meetings import results
-from tests.support.gateway_network import Network
-from tests.support.meeting import NO, YES, Meeting
+from tests.support.chain.boards import ORDER, SCORES, Ranking
+from tests.support.chain.meeting import NO, YES, Meeting
+from tests.support.gateway.meetings import results
+from tests.support.gateway.network import Network
 
 BALLOTS = "/api/elections/1/ballots"
 

@@ -16,8 +16,8 @@ from light.checking.records import Anchor
 from light.following.pool import Pool, ValidatorNode
 from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from light.reading.contents import read_anchored
-from tests.support.gateway_network import until
-from tests.support.records import DOMAIN
+from tests.support.gateway.network import until
+from tests.support.gateway.records import DOMAIN
 
 TIMEOUT_S = 60.0
 words = st.binary(min_size=32, max_size=32)

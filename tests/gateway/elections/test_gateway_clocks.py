@@ -9,10 +9,10 @@ import pytest
 
 from gateway.config import ValidatorCallsConfig
 from gateway.messages.timestamps import format_time
-from tests.support.fake_time import on_fake_time, sleep_all_hosts
-from tests.support.gateway_meetings import answer, change, create, results
-from tests.support.gateway_network import until
-from tests.support.two_gateways import Site, metrics, two_sites
+from tests.support.gateway.meetings import answer, change, create, results
+from tests.support.gateway.network import until
+from tests.support.gateway.two_gateways import Site, metrics, two_sites
+from tests.support.harness.fake_time import on_fake_time, sleep_all_hosts
 
 pytestmark = pytest.mark.slow
 

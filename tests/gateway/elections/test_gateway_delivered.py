@@ -13,11 +13,11 @@ from gateway.elections import endings
 from gateway.elections.upkeep import Upkeep
 from gateway.service import Gateway
 from light.checking.records import CallRecord, election_call
-from tests.support.fake_time import on_fake_time
-from tests.support.gateway_meetings import MEETING, answer, change, create, final_results, results
-from tests.support.gateway_network import Network, until
-from tests.support.lone_node import BOB, GATEWAY_KEY
-from tests.support.two_gateways import two_sites
+from tests.support.gateway.meetings import MEETING, answer, change, create, final_results, results
+from tests.support.gateway.network import Network, until
+from tests.support.gateway.two_gateways import two_sites
+from tests.support.harness.fake_time import on_fake_time
+from tests.support.node.lone_node import BOB, GATEWAY_KEY
 
 BOTH = ["0x" + key.address.hex() for key in (GATEWAY_KEY, BOB)]
 ADA = [[0], []]

@@ -2,7 +2,7 @@
 
 from chain.genesis import parse_genesis
 from gateway.config import ApiKeyConfig, ElectionsConfig
-from tests.support.gateway_network import Network, key_for, until
+from tests.support.gateway.network import Network, key_for, until
 
 DEMOS = ElectionsConfig(auto_create=True, demos=True)
 

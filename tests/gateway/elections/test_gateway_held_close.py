@@ -12,11 +12,11 @@ from chain.contracts.elections import storage
 from gateway.config import ValidatorCallsConfig
 from light.checking.records import election_call, placeholder_call
 from psephos.helpers.rewinding import rewind_gateway
-from tests.support.fake_time import on_fake_time, set_all_clocks
-from tests.support.gateway_meetings import answer, change, create, results
-from tests.support.gateway_network import Network, ValidatorProxy, gateway_files, until
-from tests.support.lone_node import ALICE
-from tests.support.two_gateways import Site, three_sites, two_sites
+from tests.support.gateway.meetings import answer, change, create, results
+from tests.support.gateway.network import Network, ValidatorProxy, gateway_files, until
+from tests.support.gateway.two_gateways import Site, three_sites, two_sites
+from tests.support.harness.fake_time import on_fake_time, set_all_clocks
+from tests.support.node.lone_node import ALICE
 
 pytestmark = pytest.mark.slow
 

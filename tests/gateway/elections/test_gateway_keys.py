@@ -20,9 +20,9 @@ from gateway.outbox.journal import open_journal
 from gateway.server import open_gateway
 from light.checking.records import create_call
 from serving.disk.keyfiles import SecretError
-from tests.support.gateway_network import SECRET, Caller, Network, until
-from tests.support.lone_node import ADDRESSES, GATEWAY_KEY
-from tests.support.records import DOMAIN
+from tests.support.gateway.network import SECRET, Caller, Network, until
+from tests.support.gateway.records import DOMAIN
+from tests.support.node.lone_node import ADDRESSES, GATEWAY_KEY
 
 OTHER_KEY = SigningKey(bytes([21] * 32))
 RANDOM = {"election_id": 1, "title": "Lunch", "options": ["soup", "bread"], "voter_key": "random"}

@@ -16,10 +16,10 @@ from gateway.outbox.format import FRAME_OVERHEAD_BYTES, SEAL
 from gateway.outbox.marks import END, LOSS
 from light.reading.state import VerifiedState
 from psephos.cli import main
-from tests.support.fake_time import run_on_fake_time
-from tests.support.gateway_network import Network, until
-from tests.support.histories.generator import RARE_PROBES
-from tests.support.two_gateways import WITHIN_S, Site, two_sites
+from tests.support.gateway.histories.generator import RARE_PROBES
+from tests.support.gateway.network import Network, until
+from tests.support.gateway.two_gateways import WITHIN_S, Site, two_sites
+from tests.support.harness.fake_time import run_on_fake_time
 
 pytestmark = pytest.mark.slow
 

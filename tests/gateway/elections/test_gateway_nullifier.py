@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from chain.domain import Domain
 from gateway.elections.nullifier import ElectionKey, election_key
 from gateway.messages.problems import InvalidId
-from tests.support.records import DOMAIN
+from tests.support.gateway.records import DOMAIN
 
 SECRET = bytes(range(32))
 ids = st.text(st.characters(codec="utf-8"), min_size=1, max_size=60)

@@ -6,11 +6,11 @@ from unittest.mock import patch
 import pytest
 
 from gateway.service import Gateway
-from tests.support.boards import Ranking
-from tests.support.gateway_meetings import results
-from tests.support.gateway_network import Caller, Network
-from tests.support.lone_node import VALIDATOR_KEYS
-from tests.support.meeting import NO, YES, Meeting
+from tests.support.chain.boards import Ranking
+from tests.support.chain.meeting import NO, YES, Meeting
+from tests.support.gateway.meetings import results
+from tests.support.gateway.network import Caller, Network
+from tests.support.node.lone_node import VALIDATOR_KEYS
 
 pytestmark = pytest.mark.slow
 NUMBERS = {"0x" + key.address.hex(): number for number, key in enumerate(VALIDATOR_KEYS, 1)}

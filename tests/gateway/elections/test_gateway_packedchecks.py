@@ -17,8 +17,8 @@ from gateway.elections.contents import PackedChecks, signed_content
 from gateway.elections.nullifier import ElectionKey
 from gateway.messages.problems import Problem
 from gateway.messages.requests import VoteRequest
-from tests.support.ballots import draws
-from tests.support.gateway_network import until
+from tests.support.chain.ballots import draws
+from tests.support.gateway.network import until
 
 QUESTION = Question("Which?", (Option("yes"), Option("no")))
 PAPER = paper_of(Definition("P1ws6xpXWNbhWB", "Which?", (QUESTION,), kinds="secret"), bytes(32), multiply_base(7))

@@ -16,11 +16,11 @@ from light.checking.receipt import Receipt, parse
 from light.reading.logs import Logs
 from psephos.cli import main
 from psephos_client import AsyncClient
-from tests.support.gateway_meetings import MEETING, answer, change, create, final_results, results, roll
-from tests.support.gateway_network import Caller, Network
-from tests.support.meeting import Meeting, verify
-from tests.support.outside_checkers import ask_javascript, ask_pages, ask_python
-from tests.support.ranked import kubernetes, needs_real_ballots
+from tests.support.chain.meeting import Meeting, verify
+from tests.support.chain.ranked import kubernetes, needs_real_ballots
+from tests.support.gateway.meetings import MEETING, answer, change, create, final_results, results, roll
+from tests.support.gateway.network import Caller, Network
+from tests.support.readers.outside_checkers import ask_javascript, ask_pages, ask_python
 
 OPTIONS = ["Ada", 'Bo "B", Jr', "=Cy"]
 ADA, BO, CY = OPTIONS

@@ -16,8 +16,8 @@ from gateway.elections.secret_pace import (
 )
 from gateway.outbox.sender import PendingTransaction
 from light.checking.records import Ballot
-from tests.support.gateway_network import Network, until
-from tests.support.records import ballot_entry
+from tests.support.gateway.network import Network, until
+from tests.support.gateway.records import ballot_entry
 
 SECRET, OPEN = (Ballot(1, bytes(32), bytes(32), kind, b"\0") for kind in (KIND_SECRET, KIND_OPEN))
 

@@ -14,10 +14,10 @@ from gateway.messages.timestamps import format_time
 from light.checking.records import election_call
 from light.following.pool import NoValidator
 from serving.disk.keyfiles import store_key
-from tests.support.gateway_network import Network, until
-from tests.support.lone_node import ALICE, VALIDATOR_KEYS
-from tests.support.organiser import in_process
-from tests.support.two_gateways import WITHIN_S, Pair, Site, metrics
+from tests.support.cluster.organiser import in_process
+from tests.support.gateway.network import Network, until
+from tests.support.gateway.two_gateways import WITHIN_S, Pair, Site, metrics
+from tests.support.node.lone_node import ALICE, VALIDATOR_KEYS
 
 pytestmark = pytest.mark.slow
 

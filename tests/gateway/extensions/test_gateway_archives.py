@@ -10,8 +10,8 @@ from gateway.config import LimitsConfig
 from gateway.extensions.evidence import record_files
 from gateway.service import Gateway
 from light.reading.record_writer import RecordWriter, Snapshot
-from tests.support.gateway_network import Network, key_for, until
-from tests.support.meeting import NO, YES, Meeting, entries_of, verify
+from tests.support.chain.meeting import NO, YES, Meeting, entries_of, verify
+from tests.support.gateway.network import Network, key_for, until
 
 RECORD, ARCHIVE = "/api/elections/1/record", "/api/elections/1/archive"
 

@@ -14,7 +14,7 @@ import pytest
 from gateway.extensions.reference.docs_page import page, with_url, without_front_page
 from gateway.extensions.reference.documentation import openapi
 from gateway.messages.requests import ElectionBody
-from tests.support.gateway_network import OPERATIONS, Network, key_for
+from tests.support.gateway.network import OPERATIONS, Network, key_for
 
 
 def descriptions(value: Any) -> Iterator[str]:

@@ -23,8 +23,8 @@ from light.checking.records import Anchor, Ballot
 from light.following.pool import NoValidator
 from light.reading.logs import Logs
 from merkle import log
-from tests.support.gateway_network import Caller, Network, until
-from tests.support.lone_node import GATEWAY_KEY
+from tests.support.gateway.network import Caller, Network, until
+from tests.support.node.lone_node import GATEWAY_KEY
 
 BATCH = "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11"
 SCHEMA = json.loads((Path(light.__path__[0]) / "checking" / "schemas" / "receipt-v1.schema.json").read_text())

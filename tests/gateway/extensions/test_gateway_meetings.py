@@ -16,10 +16,10 @@ from gateway.config import ElectionsConfig
 from gateway.messages.requests import ElectionBody
 from gateway.votes import casting
 from light.checking.records import create_call
-from tests.support.gateway_meetings import MEETING, answer, change, create, final_results, results, roll
-from tests.support.gateway_network import Network, key_for, until
-from tests.support.lone_node import BOB, GATEWAY_KEY, VALIDATOR_KEYS
-from tests.support.meeting import Meeting
+from tests.support.chain.meeting import Meeting
+from tests.support.gateway.meetings import MEETING, answer, change, create, final_results, results, roll
+from tests.support.gateway.network import Network, key_for, until
+from tests.support.node.lone_node import BOB, GATEWAY_KEY, VALIDATOR_KEYS
 
 SHORT = {"election_id": 1, "title": "Lunch", "options": ["soup", "bread"]}
 

@@ -1,7 +1,7 @@
 """`/ready` names faults in a gateway's set-up, and stays 200."""
 
 from chain.signing import SigningKey
-from tests.support.gateway_network import Network, until
+from tests.support.gateway.network import Network, until
 
 
 async def test_a_gateway_that_is_not_voted_in_says_so(network: Network) -> None:

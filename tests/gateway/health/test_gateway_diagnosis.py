@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.gateway_network import Caller, Network, until
+from tests.support.gateway.network import Caller, Network, until
 
 
 @pytest.fixture(autouse=True)

@@ -14,7 +14,7 @@ from chain.contracts.elections import storage
 from gateway.outbox import journal as durability
 from gateway.outbox.check import check_journal
 from gateway.outbox.disk import Disk
-from tests.support.gateway_network import Caller, Network, until
+from tests.support.gateway.network import Caller, Network, until
 
 
 class FailingDisk(Disk):

@@ -8,8 +8,8 @@ import pytest
 from light.following import pool as validators
 from light.following.pool import Pool, ValidatorNode, ValidatorStatus
 from light.following.rpc_client import RpcClient
-from tests.support.gateway_network import Network, until
-from tests.support.records import DOMAIN
+from tests.support.gateway.network import Network, until
+from tests.support.gateway.records import DOMAIN
 
 MEMBERS = [bytes([number] * 20) for number in range(1, 5)]
 

@@ -10,7 +10,7 @@ from gateway.api.merkle import ProofBody
 from gateway.messages.bodies import Body
 from gateway.messages.problems import Problem
 from gateway.messages.requests import AnchorBody, BallotBody, ElectionBody, VoteBatchBody, VoteBody
-from tests.support.gateway_network import OPERATIONS, Network
+from tests.support.gateway.network import OPERATIONS, Network
 
 
 async def test_options_with_numeric_names_are_chosen_by_name(network: Network) -> None:

@@ -15,7 +15,7 @@ from pydantic import BaseModel, ValidationError
 from gateway.extensions.reference.documentation import openapi
 from gateway.messages.bodies import Body
 from gateway.messages.requests import BallotBody, ElectionBody, VoteBody
-from tests.support.gateway_network import OPERATIONS
+from tests.support.gateway.network import OPERATIONS
 
 BODIES = {one.body: dict(one.body_example or {}) for one in OPERATIONS if one.body is not None}
 RULES_NOT_IN_SCHEMA = (  # JSON Schema cannot express these rules, so the field descriptions state them

@@ -28,9 +28,9 @@ from gateway.outbox.sender import PendingTransaction
 from light.checking.records import ANCHORS_ABI, ELECTIONS_ABI, Anchor, CallRecord, Location, Refusal
 from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
-from tests.support.gateway_network import Network, until
-from tests.support.meeting import Meeting
-from tests.support.records import add_durably, idle_outbox, make_ballot
+from tests.support.chain.meeting import Meeting
+from tests.support.gateway.network import Network, until
+from tests.support.gateway.records import add_durably, idle_outbox, make_ballot
 
 
 @cache

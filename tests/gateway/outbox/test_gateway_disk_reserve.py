@@ -5,7 +5,7 @@ import uuid
 import pytest
 
 from node.mempool.disk_reserve import DiskReserve
-from tests.support.gateway_network import Network, until
+from tests.support.gateway.network import Network, until
 
 
 @pytest.mark.slow

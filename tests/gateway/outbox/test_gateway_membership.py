@@ -10,10 +10,10 @@ import pytest
 
 from gateway.config import ValidatorCallsConfig
 from gateway.health import catching_up
-from tests.support.fake_time import on_fake_time
-from tests.support.gateway_meetings import change, results
-from tests.support.gateway_network import Network, until
-from tests.support.two_gateways import KEYS, Site, three_sites, two_sites
+from tests.support.gateway.meetings import change, results
+from tests.support.gateway.network import Network, until
+from tests.support.gateway.two_gateways import KEYS, Site, three_sites, two_sites
+from tests.support.harness.fake_time import on_fake_time
 
 pytestmark = pytest.mark.slow
 on_both_networks = pytest.mark.parametrize("closed", [False, True])

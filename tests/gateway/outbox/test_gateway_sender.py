@@ -13,7 +13,7 @@ from light.following.follower import Follower
 from light.following.pool import Pool, Validator, ValidatorNode
 from light.following.rpc_client import ValidatorRefusal
 from node.rpc.dispatch import _as_rpc_error
-from tests.support.gateway_network import until
+from tests.support.gateway.network import until
 
 
 async def test_sender_is_stalled_only_while_none_of_its_transactions_becomes_final(

@@ -8,9 +8,9 @@ import pytest
 
 from gateway.config import BatchConfig, ValidatorCallsConfig
 from gateway.outbox.sender import SIZE_LIMIT_S
-from tests.support.fake_time import on_fake_time
-from tests.support.gateway_network import until
-from tests.support.two_gateways import Site, two_sites
+from tests.support.gateway.network import until
+from tests.support.gateway.two_gateways import Site, two_sites
+from tests.support.harness.fake_time import on_fake_time
 
 pytestmark = pytest.mark.slow
 

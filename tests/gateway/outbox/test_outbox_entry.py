@@ -8,7 +8,7 @@ from gateway.config import BatchConfig
 from gateway.elections.ballots import BallotKind
 from gateway.outbox.entry import TICK_S, Entry, wait_until_final
 from light.checking.records import Ballot, Location, Refusal
-from tests.support.records import NOTHING, add_durably, ballot_entry, idle_outbox, make_ballot
+from tests.support.gateway.records import NOTHING, add_durably, ballot_entry, idle_outbox, make_ballot
 
 SLACK_S = 2.0  # tolerance for timers that fire late on a busy machine
 

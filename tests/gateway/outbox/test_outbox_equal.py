@@ -13,8 +13,8 @@ from gateway.outbox.journal import Journal
 from gateway.outbox.outbox import Outbox
 from light.checking.records import Location
 from light.reading.reads import ChainRecord
-from tests.support.gateway_network import Network
-from tests.support.records import NOTHING, FragileDisk, idle_outbox, journal_on, make_ballot
+from tests.support.gateway.network import Network
+from tests.support.gateway.records import NOTHING, FragileDisk, idle_outbox, journal_on, make_ballot
 
 LOCATION = Location(7, b"\x07" * 32, b"\x08" * 32)
 OWN = make_ballot(1)

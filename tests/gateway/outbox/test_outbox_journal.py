@@ -21,8 +21,8 @@ from gateway.outbox.journal import Journal, Storage
 from gateway.outbox.segments import Segments
 from light.checking.records import Ballot, Location, Refusal
 from serving.process.batcher import BatchFailed
-from tests.support.gateway_network import until
-from tests.support.records import (
+from tests.support.gateway.network import until
+from tests.support.gateway.records import (
     BALLOTS,
     JOURNAL,
     NOTHING,

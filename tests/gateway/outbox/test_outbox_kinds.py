@@ -12,8 +12,8 @@ from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import Included, PendingTransaction
 from gateway.outbox.steps import Enqueue, Reject, Settle, Step
 from light.checking.records import Refusal, call_gas
-from tests.support.gateway_network import Network
-from tests.support.records import FragileDisk, idle_outbox, journal_on
+from tests.support.gateway.network import Network
+from tests.support.gateway.records import FragileDisk, idle_outbox, journal_on
 
 RECIPIENT = b"\x42" * 20
 

@@ -16,7 +16,7 @@ from gateway.outbox.journal import newer_in_spool, open_journal
 from gateway.outbox.replay import replay_folder
 from gateway.outbox.segments import Segments
 from light.checking.records import Ballot, Location, Refusal, same_ballot
-from tests.support.records import (
+from tests.support.gateway.records import (
     BALLOTS,
     DOMAIN,
     JOURNAL,

@@ -9,7 +9,7 @@ from gateway.config import BatchConfig
 from gateway.elections.ballots import BallotKind
 from gateway.outbox.entry import Entry
 from gateway.outbox.outbox import CALLER_SHARE, GROUP_SHARE
-from tests.support.records import NOTHING, idle_outbox, make_ballot
+from tests.support.gateway.records import NOTHING, idle_outbox, make_ballot
 
 CHARGE = 1_000  # the least charge of an entry; these ballots are smaller
 SENDERS = st.tuples(st.integers(1, 2), st.sampled_from(["", "ann", "bob"]))  # (election, caller)

@@ -27,8 +27,7 @@ from gateway.outbox.replay import replay_folder, segment_name
 from gateway.outbox.segments import Segments
 from light.checking.records import Location
 from psephos.cli import main
-from tests.support.fake_time import run_on_fake_time
-from tests.support.records import (
+from tests.support.gateway.records import (
     BALLOTS,
     DOMAIN,
     JOURNAL,
@@ -38,6 +37,7 @@ from tests.support.records import (
     journal_on,
     make_ballot,
 )
+from tests.support.harness.fake_time import run_on_fake_time
 
 SEAL_BYTES = FRAME_OVERHEAD_BYTES + len(SEAL)
 ALL = set(range(9))

@@ -32,7 +32,7 @@ from gateway.outbox.format import (
 from gateway.outbox.replay import replay_folder, segment_name
 from gateway.outbox.segments import Segments
 from light.checking.records import Anchor, Ballot, CallRecord, Location, Refusal
-from tests.support.records import BALLOTS, DOMAIN, NOTHING, FragileDisk, PowerLoss, ballot_event, make_ballot
+from tests.support.gateway.records import BALLOTS, DOMAIN, NOTHING, FragileDisk, PowerLoss, ballot_event, make_ballot
 
 FOLDER = Path("/journal")
 LOCATION = Location(7, b"\x07" * 32, b"\x08" * 32)

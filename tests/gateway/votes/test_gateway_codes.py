@@ -20,9 +20,9 @@ from gateway.messages.texts import ENGLISH, known_texts
 from light.checking.receipt import Receipt, parse
 from light.checking.receipt_check import verify_receipt
 from psephos.cli import main
-from tests.support.gateway_meetings import MEETING, change, create, results
-from tests.support.gateway_network import Caller, Network, key_for
-from tests.support.meeting import NO, YES, Meeting
+from tests.support.chain.meeting import NO, YES, Meeting
+from tests.support.gateway.meetings import MEETING, change, create, results
+from tests.support.gateway.network import Caller, Network, key_for
 
 ELECTION = {"election_id": 1, "title": "Board", "options": ["Ada", "Grace"]}
 

@@ -10,7 +10,7 @@ from chain.contracts.registry import contracts_of
 from chain.rules import NEWEST
 from chain.signing import SigningKey
 from light.following.follower import Follower
-from tests.support.gateway_network import Caller, Network, until
+from tests.support.gateway.network import Caller, Network, until
 
 NON_MEMBER = SigningKey(bytes([77] * 32))
 

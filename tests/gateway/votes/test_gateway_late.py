@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from gateway.service import LATE_LOOKUPS_MAX
-from tests.support.gateway_network import Caller, Network, until
+from tests.support.gateway.network import Caller, Network, until
 
 ENDED = {"close": "The election has closed.", "cancel": "The election was cancelled."}
 

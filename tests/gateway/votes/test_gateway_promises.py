@@ -14,7 +14,7 @@ from gateway.outbox.disk import Disk
 from gateway.outbox.entry import Entry
 from gateway.votes import casting
 from light.checking.records import Anchor
-from tests.support.gateway_network import Network, until
+from tests.support.gateway.network import Network, until
 
 
 class HeldDisk(Disk):

@@ -7,7 +7,7 @@ import pytest
 
 from gateway.messages.responses import Results
 from gateway.votes.results import is_settled
-from tests.support.gateway_network import Caller, Network
+from tests.support.gateway.network import Caller, Network
 
 FOR_EVER_S = 300  # longer than the tests' HTTP client waits
 

@@ -8,10 +8,10 @@ import pytest
 
 from gateway.elections import ballots
 from gateway.service import Gateway
-from tests.support.gateway_meetings import answer, create, final_results, results
-from tests.support.gateway_network import Caller, Network, until
-from tests.support.lone_node import BOB, GATEWAY_KEY
-from tests.support.meeting import Meeting
+from tests.support.chain.meeting import Meeting
+from tests.support.gateway.meetings import answer, create, final_results, results
+from tests.support.gateway.network import Caller, Network, until
+from tests.support.node.lone_node import BOB, GATEWAY_KEY
 
 BOTH = ["0x" + key.address.hex() for key in (GATEWAY_KEY, BOB)]
 

@@ -8,9 +8,9 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.support.fake_time import run_on_fake_time
-from tests.support.gateway_network import Network, until
-from tests.support.two_gateways import WITHIN_S, Site, two_sites
+from tests.support.gateway.network import Network, until
+from tests.support.gateway.two_gateways import WITHIN_S, Site, two_sites
+from tests.support.harness.fake_time import run_on_fake_time
 
 pytestmark = pytest.mark.slow
 

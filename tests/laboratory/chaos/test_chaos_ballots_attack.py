@@ -8,10 +8,10 @@ from chain.contracts.elections import storage
 from laboratory.chaos.attacks.ballots import send_small_secret_batches
 from laboratory.chaos.attacks.target import AttackTarget, ListenAddress
 from serving.process.tasks import cancel_and_wait
-from tests.support.gateway_fixtures import *  # noqa: F403  # pytest finds fixtures by their names in this module
-from tests.support.gateway_network import Network, until
-from tests.support.lone_node import VALIDATOR_KEYS
-from tests.support.meeting import Meeting
+from tests.support.chain.meeting import Meeting
+from tests.support.gateway.fixtures import *  # noqa: F403  # pytest finds fixtures by their names in this module
+from tests.support.gateway.network import Network, until
+from tests.support.node.lone_node import VALIDATOR_KEYS
 
 
 @pytest.mark.slow

@@ -25,8 +25,8 @@ from laboratory.chaos.faults import GENERATORS, generate_faults, parse_kinds
 from laboratory.history import LoggedBallot
 from laboratory.plan import Plan
 from laboratory.planfile import dump_plan, parse_plan
-from tests.support.disk_chain import ELECTION, Chain, number
-from tests.support.elections import one_of
+from tests.support.chain.elections import one_of
+from tests.support.node.disk_chain import ELECTION, Chain, number
 
 RED, BLUE = "#cc0000", "#0000cc"
 

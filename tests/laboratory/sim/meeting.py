@@ -29,7 +29,7 @@ from laboratory.sim.invariants import BrokenInvariant
 from laboratory.sim.node import SimProcess
 from laboratory.sim.world import World
 from merkle.keccak import keccak256
-from tests.support.elections import document, question
+from tests.support.chain.elections import document, question
 
 ID = 3
 MEETING_KEYS = tuple(SigningKey(keccak256(b"sim meeting %d" % number)) for number in range(3))

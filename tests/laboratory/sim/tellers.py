@@ -31,8 +31,8 @@ from laboratory.sim.world import World
 from merkle.keccak import keccak256
 from node.trustee.duties import TrusteeSecrets
 from node.trustee.planner import Planner, elections_in
-from tests.support.elections import document, one_of, question
-from tests.support.trustees import RANK, plan_now, read_count
+from tests.support.chain.elections import document, one_of, question
+from tests.support.chain.trustees import RANK, plan_now, read_count
 
 ID = 2
 ORGANISER_KEY, CHEAT_KEY, *TRUSTEE_KEYS = (SigningKey(keccak256(b"sim secret %d" % number)) for number in range(5))

@@ -22,7 +22,7 @@ from laboratory.sim.clock import WALL_START_S
 from laboratory.sim.run import SeedResult, record_plan
 from laboratory.sim.world import World
 from psephos.cli import main
-from tests.support.laboratory import TOUR, check_low_bandwidth_links, check_split, commands, read_run
+from tests.support.docs.laboratory import TOUR, check_low_bandwidth_links, check_split, commands, read_run
 
 pytestmark = pytest.mark.slow
 ONE = ("validator-1",)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.engines import Signers
+from tests.support.node.engines import Signers
 
 
 @pytest.fixture

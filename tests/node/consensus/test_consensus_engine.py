@@ -32,7 +32,7 @@ from node.consensus.guard import create_records, replay
 from node.consensus.link_quality import PORTION_BYTES_MIN
 from node.consensus.messages import Attachments, Message, SignedStatement
 from node.consensus.timing import RoundTiming
-from tests.support.engines import GENESIS, RECOVER, Network, Signers, assert_proves_equivocation, make_header
+from tests.support.node.engines import GENESIS, RECOVER, Network, Signers, assert_proves_equivocation, make_header
 
 POLICY = Policy(block_interval_empty_ms=5_000)
 

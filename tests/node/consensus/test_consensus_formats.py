@@ -31,7 +31,7 @@ from chain.finality import (
 from node.consensus.codec import decode_message, encode_message
 from node.consensus.evidence import Evidence, pack_evidence, unpack_evidence
 from node.consensus.messages import InvalidMessage, Message, SignedStatement, Unsigned, authenticate
-from tests.support.engines import RECOVER, Signers, assert_proves_equivocation, make_domain
+from tests.support.node.engines import RECOVER, Signers, assert_proves_equivocation, make_domain
 
 hashes = st.binary(min_size=32, max_size=32)
 heights = st.integers(1, 2**63 - 1)

@@ -24,7 +24,7 @@ from node.consensus.events import (
     WorkChanged,
 )
 from node.consensus.guard import GuardCorrupt, GuardState, Prepared, create_records, replay
-from tests.support.engines import RECOVER, Network, Signers, make_header
+from tests.support.node.engines import RECOVER, Network, Signers, make_header
 
 SIGNERS = Signers(4)
 ME = SIGNERS.validators[0]

@@ -14,7 +14,7 @@ from node.consensus.justification import (
     highest_prepared,
 )
 from node.consensus.messages import Attachments, InvalidMessage, Message, SignedStatement
-from tests.support.engines import RECOVER, Signers, make_header
+from tests.support.node.engines import RECOVER, Signers, make_header
 
 
 def committee_of(signers: Signers) -> Committee:

@@ -6,7 +6,7 @@ import pytest
 
 from chain.finality import crash_tolerance, quorum
 from node.consensus.events import PeerConnected, PeerGone, Tick, WorkChanged
-from tests.support.engines import Network, Node
+from tests.support.node.engines import Network, Node
 
 
 def chaos(network: Network, duration_ms: int) -> None:

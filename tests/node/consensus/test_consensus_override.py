@@ -18,7 +18,7 @@ from node.consensus.events import Head, HeadAdvanced, MessageReceived, PeerConne
 from node.consensus.guard import GuardState, Overridden, Prepared, create_records, replay
 from node.consensus.justification import Committee, check_block, check_round_change
 from node.consensus.messages import Attachments, InvalidMessage, Message, SignedStatement
-from tests.support.engines import GENESIS, RECOVER, Signers, make_header
+from tests.support.node.engines import GENESIS, RECOVER, Signers, make_header
 
 OLD = Signers(4)
 CHOSEN = OLD.validators[:2]

@@ -11,7 +11,7 @@ from node.consensus.events import MessageReceived, PeerConnected, PeerStatus, Po
 from node.consensus.guard import create_records, replay
 from tests.search.scenario import Scenario
 from tests.search.validator import Said, Validator, empty_disk
-from tests.support.engines import RECOVER, Signers
+from tests.support.node.engines import RECOVER, Signers
 
 SIGNERS = Signers(4)
 OWN, FIRST, SECOND, BYZANTINE = SIGNERS.validators

@@ -10,7 +10,7 @@ from chain.finality import Certificate, MessageKind, Statement
 from node.consensus.events import Head, HeadAdvanced, PeerGone, PeerStatus, Tick
 from node.consensus.link_quality import Link
 from node.consensus.sync import Fetch, Fetched, FetchFailed, Syncer, SyncPolicy, SyncReady
-from tests.support.engines import RECOVER, Signers, make_header
+from tests.support.node.engines import RECOVER, Signers, make_header
 
 Item = tuple[Block, Certificate]
 

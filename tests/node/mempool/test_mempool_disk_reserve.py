@@ -9,7 +9,7 @@ from chain.errors import InvalidTransaction, NotAdmitted
 from chain.transaction import Transaction
 from node.config import NodeConfig
 from node.mempool.disk_reserve import DiskReserve, may_use_reserve
-from tests.support.lone_node import ALICE, BOB, GATEWAY_KEY, LoneNode
+from tests.support.node.lone_node import ALICE, BOB, GATEWAY_KEY, LoneNode
 
 
 async def test_outsiders_are_refused_and_dropped_only_while_space_is_short(monkeypatch: pytest.MonkeyPatch) -> None:

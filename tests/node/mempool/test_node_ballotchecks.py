@@ -20,10 +20,10 @@ from node.mempool.ballot_checks import BallotChecks
 from node.mempool.intake import Intake
 from node.mempool.pool import Mempool, MempoolLimits
 from node.storage.ledger import Ledger
-from tests.support.chain import ELECTIONS, GATEWAY, pack, word
-from tests.support.ledgers import certify
-from tests.support.runtime_network import MemoryDatabase
-from tests.support.secret_chain import BALLOTS, TRUSTED, SecretChain
+from tests.support.chain.ledgers import certify
+from tests.support.chain.memory_chain import ELECTIONS, GATEWAY, pack, word
+from tests.support.chain.secret_chain import BALLOTS, TRUSTED, SecretChain
+from tests.support.node.runtime_network import MemoryDatabase
 
 VOTERS = 9
 

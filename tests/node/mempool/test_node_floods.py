@@ -5,7 +5,7 @@ import pytest
 from chain.genesis import Genesis
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
-from tests.support.runtime_network import RuntimeNetwork
+from tests.support.node.runtime_network import RuntimeNetwork
 
 KEYS = sorted((SigningKey(bytes([number]) * 32) for number in range(1, 6)), key=lambda key: key.address)
 VALIDATORS, GATEWAY, ORDINARY = KEYS[:3], KEYS[3], KEYS[4]

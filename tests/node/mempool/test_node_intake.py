@@ -12,7 +12,7 @@ from node.mempool.intake import GarbledTransaction, Intake
 from node.mempool.pool import Mempool, MempoolLimits
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
-from tests.support.ledgers import CHAIN_ID, RICH_KEY, extend, transfer
+from tests.support.chain.ledgers import CHAIN_ID, RICH_KEY, extend, transfer
 
 
 class Recorder:

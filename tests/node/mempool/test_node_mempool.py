@@ -11,8 +11,8 @@ from chain.errors import InvalidTransaction
 from chain.signing import SigningKey
 from chain.transaction import Transaction
 from node.mempool.pool import REPLACEMENTS_MAX, SENDERS_MAX, Mempool
-from tests.support.chain import GATEWAY, KEYS, NON_MEMBER, POOR, RICH
-from tests.support.mempools import GAS_MAX, NEWCOMER, Accounts, make, outsiders, pool, select
+from tests.support.chain.memory_chain import GATEWAY, KEYS, NON_MEMBER, POOR, RICH
+from tests.support.node.mempools import GAS_MAX, NEWCOMER, Accounts, make, outsiders, pool, select
 
 SENDERS = [GATEWAY, RICH, NEWCOMER]
 

@@ -6,8 +6,8 @@ import pytest
 
 from chain.errors import InvalidTransaction
 from node.mempool.pool import LARGE_BYTES, LARGE_BYTES_SHARE
-from tests.support.chain import GATEWAY, RICH
-from tests.support.mempools import GAS_MAX, NEWCOMER, Accounts, make, outsiders, pool, select
+from tests.support.chain.memory_chain import GATEWAY, RICH
+from tests.support.node.mempools import GAS_MAX, NEWCOMER, Accounts, make, outsiders, pool, select
 
 
 def test_large_non_member_transactions_are_rationed_but_all_get_selected() -> None:

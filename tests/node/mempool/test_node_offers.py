@@ -6,7 +6,7 @@ from chain.genesis import Genesis
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from node.p2p.kinds import FrameKind
-from tests.support.runtime_network import Node, RuntimeNetwork
+from tests.support.node.runtime_network import Node, RuntimeNetwork
 
 KEYS = sorted((SigningKey(bytes([number]) * 32) for number in range(1, 8)), key=lambda key: key.address)
 VALIDATORS, OBSERVERS, CLIENT = KEYS[:3], KEYS[3:6], KEYS[6]

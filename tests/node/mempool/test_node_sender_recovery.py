@@ -13,7 +13,7 @@ from node.mempool import intake
 from node.mempool.intake import SenderRecovery
 from serving.admission import pacing
 from serving.admission.pacing import SMALL_BATCH_MAX
-from tests.support.ledgers import CHAIN_ID, RICH_KEY, transfer
+from tests.support.chain.ledgers import CHAIN_ID, RICH_KEY, transfer
 
 _NUMBERS = [rlp.encode_int(number) for number in (CHAIN_ID, 7, 0, 0, 21_000)]
 

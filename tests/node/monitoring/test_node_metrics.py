@@ -20,11 +20,11 @@ from node.p2p.events import PeerInfo
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
 from serving.monitoring.metrics import Page
-from tests.support.elections import document, one_of
-from tests.support.ledgers import CHAIN_ID, GATEWAY_KEY, VALIDATOR_KEYS
-from tests.support.lone_node import VALIDATOR_KEYS as RPC_KEYS
-from tests.support.lone_node import LoneNode
-from tests.support.runtime_network import MemoryDatabase, RuntimeNetwork
+from tests.support.chain.elections import document, one_of
+from tests.support.chain.ledgers import CHAIN_ID, GATEWAY_KEY, VALIDATOR_KEYS
+from tests.support.node.lone_node import VALIDATOR_KEYS as RPC_KEYS
+from tests.support.node.lone_node import LoneNode
+from tests.support.node.runtime_network import MemoryDatabase, RuntimeNetwork
 
 
 class Clock:

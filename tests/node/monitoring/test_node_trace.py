@@ -9,8 +9,8 @@ from node.consensus.messages import SignedStatement, Unsigned
 from node.monitoring.trace import AHEAD_MAX, Trace
 from node.p2p.events import FrameReceived
 from node.p2p.kinds import FrameKind
-from tests.support.runtime_network import Node
-from tests.support.traces import address, dead_proposer, responses, started
+from tests.support.node.runtime_network import Node
+from tests.support.node.traces import address, dead_proposer, responses, started
 
 OWN, PEER = bytes([1]) * 20, bytes([2]) * 20
 

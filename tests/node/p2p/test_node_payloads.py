@@ -13,7 +13,7 @@ from chain.finality import pack_certificate
 from chain.genesis import Genesis, build_genesis
 from node.p2p import payloads
 from node.p2p.payloads import BadPayload
-from tests.support.ledgers import certify, transfer
+from tests.support.chain.ledgers import certify, transfer
 
 HASHES = st.lists(st.binary(min_size=32, max_size=32), max_size=20)
 UNPACKERS: list[Callable[[bytes], object]] = [

@@ -19,7 +19,7 @@ from chain.domain import Domain
 from chain.genesis import Genesis, domain_of, genesis_document
 from node.p2p.discovery import RESPONSE_BYTES_MAX
 from serving.http.accepting import stop_listening
-from tests.support.peers import DEADLINE_S, DOMAIN, NEVER_MS, QUICK, PeerGroup, key_of, until
+from tests.support.node.peers import DEADLINE_S, DOMAIN, NEVER_MS, QUICK, PeerGroup, key_of, until
 
 Respond = Callable[[web.Request], Awaitable[web.StreamResponse]]
 

@@ -22,7 +22,7 @@ from node.p2p.identity import (
     read_leaf,
 )
 from node.p2p.tls import make_credentials
-from tests.support.peers import DOMAIN, key_of
+from tests.support.node.peers import DOMAIN, key_of
 
 SESSION_KEY = Ed25519PrivateKey.from_private_bytes(b"\x07" * 32)
 NOT_AFTER = b"231114221320Z"  # when LEAF expires, in the format of certificates

@@ -20,7 +20,7 @@ from node.p2p.kinds import BLOCK_BYTES_MAX_DEFAULT, FrameKind
 from node.p2p.network import PeerNetwork
 from node.p2p.policy import NetworkPolicy
 from node.p2p.session import LocalError
-from tests.support.peers import (
+from tests.support.node.peers import (
     DEADLINE_S,
     DOMAIN,
     QUICK,

@@ -23,7 +23,7 @@ from merkle import rlp
 from merkle.keccak import keccak256
 from node.p2p.addressbook import PEERS_MAX, AddressBook, InvalidAddressBook
 from serving.network.endpoint import Endpoint
-from tests.support.peers import DOMAIN, key_of
+from tests.support.node.peers import DOMAIN, key_of
 
 endpoints = st.builds(
     lambda host, port: f"{host}:{port}",

@@ -10,7 +10,7 @@ from node.p2p.kinds import FrameKind
 from node.p2p.policy import NetworkPolicy
 from node.p2p.switch import SwitchedConnection
 from serving.experiments.link_faults import READ_EVERY_MS, LinkFault, delay_ms, encode_faults, mbit_s
-from tests.support.peers import NEVER_MS, QUICK, WITH_TIMEOUTS, Node, PeerGroup, SessionClock, key_of, until
+from tests.support.node.peers import NEVER_MS, QUICK, WITH_TIMEOUTS, Node, PeerGroup, SessionClock, key_of, until
 
 CUT = LinkFault("partition", ("1",))
 PATIENT = replace(QUICK, session=replace(QUICK.session, ping_after_ms=NEVER_MS))

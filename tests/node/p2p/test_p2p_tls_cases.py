@@ -14,7 +14,7 @@ from node.p2p import identity
 from node.p2p.framing import encode_frame
 from node.p2p.identity import authority_key, issue_leaf
 from node.p2p.kinds import FrameKind
-from tests.support.peers import (
+from tests.support.node.peers import (
     DOMAIN,
     HandMadePeer,
     Node,

@@ -10,7 +10,7 @@ import pytest
 from node.rpc.fast_calls import FastCallHandler
 from node.rpc.limits import Limits
 from node.rpc.server import Operators, RpcServer
-from tests.support.lone_node import SECRET, Caller, LoneNode, make_token
+from tests.support.node.lone_node import SECRET, Caller, LoneNode, make_token
 
 
 @pytest.fixture

@@ -9,8 +9,8 @@ from node.rpc.api import Api
 from node.rpc.dispatch import DENSE_BYTES, Dispatcher
 from node.rpc.limits import Limits
 from serving.admission.fairness import CLIENT
-from tests.support.lone_node import ALICE, BOB, GATEWAY_KEY, LoneNode
-from tests.support.rpc_requests import call
+from tests.support.node.lone_node import ALICE, BOB, GATEWAY_KEY, LoneNode
+from tests.support.node.rpc_requests import call
 
 
 async def test_only_untrusted_clients_wait_and_only_while_a_member_does(monkeypatch: pytest.MonkeyPatch) -> None:

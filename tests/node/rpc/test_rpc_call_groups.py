@@ -16,9 +16,9 @@ from node.rpc.server import RpcServer
 from serving.admission.fairness import CLIENT
 from serving.admission.pacing import SMALL_BATCH_MAX
 from serving.monitoring.histogram import Calls
-from tests.support.lone_node import BOB, LoneNode
-from tests.support.rpc_requests import SENT, call, post, served
-from tests.support.system import needs_loopback_addresses
+from tests.support.harness.system import needs_loopback_addresses
+from tests.support.node.lone_node import BOB, LoneNode
+from tests.support.node.rpc_requests import SENT, call, post, served
 
 SEND = "eth_sendRawTransaction"
 ONE, OTHER = "127.0.0.1", "127.0.0.2"

@@ -1,6 +1,6 @@
 """docs/reference/json-rpc.md must describe what the node does."""
 
-from tests.support.rpc_document import PATH, render
+from scripts.reference.json_rpc import PATH, render
 
 
 async def test_rpc_document_matches_the_method_registry() -> None:

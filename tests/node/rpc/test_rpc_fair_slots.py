@@ -17,8 +17,8 @@ from node.rpc.limits import Limits
 from node.rpc.methods import eth_state
 from serving.admission.fairness import AHEAD_MAX, CLIENT, FairLock, FairSlots
 from serving.admission.pacing import READ_SLICE_S, Turns
-from tests.support.lone_node import ABIS, ADDRESSES, ANCHOR_CALL, GATEWAY_KEY, Caller, LoneNode, RpcFailure
-from tests.support.system import needs_loopback_addresses
+from tests.support.harness.system import needs_loopback_addresses
+from tests.support.node.lone_node import ABIS, ADDRESSES, ANCHOR_CALL, GATEWAY_KEY, Caller, LoneNode, RpcFailure
 
 NON_MEMBER = "127.0.0.2"
 

@@ -17,7 +17,7 @@ from node.rpc.methods.common.params import BlockRef, LogQuery
 from node.rpc.methods.eth_subscribe import NOTIFICATIONS_PER_TURN, Subscriptions
 from node.rpc.server import RpcServer
 from serving.admission import pacing
-from tests.support.lone_node import ALICE, ANCHOR_CALL, BOB, GATEWAY_KEY, LoneNode
+from tests.support.node.lone_node import ALICE, ANCHOR_CALL, BOB, GATEWAY_KEY, LoneNode
 
 
 async def turns_during(work: asyncio.Task[object]) -> int:

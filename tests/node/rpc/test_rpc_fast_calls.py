@@ -16,9 +16,9 @@ from node.rpc.limits import Limits
 from node.rpc.server import Operators
 from serving.monitoring.histogram import Calls
 from serving.process.logs import REQUEST_ID
-from tests.support.gateway_network import until
-from tests.support.lone_node import SECRET, LoneNode, make_token
-from tests.support.rpc_requests import BODY_BYTES_MAX, NOTICE, SENT, call, open_connection, poll, post, served
+from tests.support.gateway.network import until
+from tests.support.node.lone_node import SECRET, LoneNode, make_token
+from tests.support.node.rpc_requests import BODY_BYTES_MAX, NOTICE, SENT, call, open_connection, poll, post, served
 
 WITHIN_S = 20
 

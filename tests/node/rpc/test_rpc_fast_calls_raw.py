@@ -7,9 +7,9 @@ import pytest
 
 from node.rpc.fast_calls import FastCallHandler
 from node.rpc.limits import Limits
-from tests.support.gateway_network import until
-from tests.support.raw_requests import exchange
-from tests.support.rpc_requests import BODY_BYTES_MAX, NOTICE, SENT, call, open_connection, poll, post, served
+from tests.support.gateway.network import until
+from tests.support.gateway.raw_requests import exchange
+from tests.support.node.rpc_requests import BODY_BYTES_MAX, NOTICE, SENT, call, open_connection, poll, post, served
 
 QUESTION = b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
 DATE = re.compile(rb"Date: [^\r]+")

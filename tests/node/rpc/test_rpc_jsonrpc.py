@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from node.rpc import jsonrpc
 from node.rpc.limits import Limits
-from tests.support.lone_node import ALICE, BOB, Caller, LoneNode
+from tests.support.node.lone_node import ALICE, BOB, Caller, LoneNode
 
 
 def call(method: str = "eth_chainId", **more: Any) -> dict[str, Any]:

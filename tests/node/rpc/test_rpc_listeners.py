@@ -20,10 +20,10 @@ from node.rpc.limits import Limits
 from node.rpc.server import Operators, RpcServer
 from node.rpc.token import BadToken, check_token
 from serving.disk.keyfiles import SecretError, read_or_make_secret
-from tests.support.gateway_network import until
-from tests.support.lone_node import SECRET, Caller, LoneNode, RpcFailure, make_token
-from tests.support.raw_websocket import HANDSHAKE, frame
-from tests.support.system import needs_loopback_addresses
+from tests.support.gateway.network import until
+from tests.support.harness.system import needs_loopback_addresses
+from tests.support.node.lone_node import SECRET, Caller, LoneNode, RpcFailure, make_token
+from tests.support.node.raw_websocket import HANDSHAKE, frame
 
 NOW_S = 1_700_000_000
 WITHIN_S = 30

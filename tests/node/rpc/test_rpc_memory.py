@@ -8,9 +8,9 @@ import pytest
 
 from node.rpc.dispatch import DENSE_MESSAGES_MAX
 from node.rpc.limits import Limits
-from tests.support.gateway_network import until
-from tests.support.lone_node import LoneNode
-from tests.support.rpc_requests import call, open_connection, post, served
+from tests.support.gateway.network import until
+from tests.support.node.lone_node import LoneNode
+from tests.support.node.rpc_requests import call, open_connection, post, served
 
 JSON = {"Content-Type": "application/json"}
 WAITING = call("poa_getBlocks", 1, 1, 30_000)

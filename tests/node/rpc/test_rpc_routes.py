@@ -7,7 +7,7 @@ from aiohttp import web
 from node.rpc.dispatch import Dispatcher
 from node.rpc.server import Operators, RpcServer
 from serving.admission.fairness import FairLock
-from tests.support.lone_node import LoneNode
+from tests.support.node.lone_node import LoneNode
 
 
 async def test_every_route_but_health_goes_through_the_dispatcher_or_takes_turns(

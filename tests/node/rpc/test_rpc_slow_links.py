@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from node.rpc.limits import Limits
-from tests.support.lone_node import ALICE, BOB, LoneNode
-from tests.support.raw_websocket import HANDSHAKE, frame
+from tests.support.node.lone_node import ALICE, BOB, LoneNode
+from tests.support.node.raw_websocket import HANDSHAKE, frame
 
 pytestmark = [
     pytest.mark.slow,

@@ -4,7 +4,7 @@ import httpx
 
 from node.rpc.server import RpcServer
 from node.rpc.statuspage import status_page
-from tests.support.lone_node import Caller, LoneNode
+from tests.support.node.lone_node import Caller, LoneNode
 
 BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}
 

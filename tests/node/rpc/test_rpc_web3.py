@@ -9,8 +9,8 @@ from eth_account import Account
 from web3 import AsyncWeb3, Web3
 from web3.exceptions import BlockNotFound, ContractCustomError, TransactionNotFound, Web3RPCError
 
-from tests.support.elections import document
-from tests.support.lone_node import ABIS, ADDRESSES, ALICE, BOB, CHAIN_ID, ETHER, GATEWAY_KEY, LoneNode
+from tests.support.chain.elections import document
+from tests.support.node.lone_node import ABIS, ADDRESSES, ALICE, BOB, CHAIN_ID, ETHER, GATEWAY_KEY, LoneNode
 
 T = TypeVar("T")
 GATEWAY = Account.from_key(GATEWAY_KEY.secret)

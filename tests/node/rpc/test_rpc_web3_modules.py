@@ -14,8 +14,8 @@ from web3._utils.module_testing.persistent_connection_provider import Persistent
 from web3._utils.module_testing.utils import RequestMocker
 from web3._utils.module_testing.web3_module import AsyncWeb3ModuleTest, Web3ModuleTest
 
-from tests.support.lone_node import DEV_KEYS
-from tests.support.web3_node import CONTRACTS, ThreadedNode
+from tests.node.rpc.web3_node import CONTRACTS, ThreadedNode
+from tests.support.node.lone_node import DEV_KEYS
 
 pytestmark = [
     pytest.mark.filterwarnings("ignore::UserWarning"),  # web3.py's own tests trigger these warnings

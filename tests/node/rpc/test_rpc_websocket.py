@@ -13,8 +13,8 @@ from node.monitoring.interfaces import Syncing
 from node.monitoring.trace import RECENT_MAX
 from node.rpc.limits import Limits
 from node.rpc.server import RpcServer
-from tests.support.lone_node import ADDRESSES, ALICE, BOB, GATEWAY_KEY, LoneNode
-from tests.support.raw_websocket import HANDSHAKE
+from tests.support.node.lone_node import ADDRESSES, ALICE, BOB, GATEWAY_KEY, LoneNode
+from tests.support.node.raw_websocket import HANDSHAKE
 
 WITHIN_S = 30
 

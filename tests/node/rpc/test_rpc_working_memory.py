@@ -22,9 +22,9 @@ from node.rpc.methods.common.params import LOG_FILTER
 from node.rpc.working_memory import PASS_BYTES, Holder, Shed, WorkingMemory
 from serving.admission.fairness import CLIENT
 from serving.process.tasks import cancel_and_wait
-from tests.support.gateway_network import until
-from tests.support.lone_node import ALICE, BOB, GATEWAY_KEY, LoneNode
-from tests.support.rpc_requests import call, poll, served
+from tests.support.gateway.network import until
+from tests.support.node.lone_node import ALICE, BOB, GATEWAY_KEY, LoneNode
+from tests.support.node.rpc_requests import call, poll, served
 
 MIB = 1 << 20
 LIMITS = Limits(working_bytes_max=8 * MIB, reading_share=1.0, call_timeout_s=300.0)

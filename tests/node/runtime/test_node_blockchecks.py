@@ -16,9 +16,9 @@ from node.runtime.block_building import CodeThrottle
 from node.runtime.block_checks import SLICE_MS, BlockChecks, spawn_task
 from node.runtime.inbox import WOKEN
 from node.storage.ledger import Ledger
-from tests.support import runtime_network
-from tests.support.ledgers import VALIDATOR_KEYS, transfer
-from tests.support.runtime_network import MemoryDatabase, RuntimeNetwork
+from tests.support.chain.ledgers import VALIDATOR_KEYS, transfer
+from tests.support.node import runtime_network
+from tests.support.node.runtime_network import MemoryDatabase, RuntimeNetwork
 
 
 async def test_the_round_ends_while_its_block_is_checked(genesis: Genesis, monkeypatch: pytest.MonkeyPatch) -> None:

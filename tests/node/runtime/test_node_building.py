@@ -7,8 +7,8 @@ import pytest
 from chain.errors import InvalidTransaction
 from chain.evm.settings import CONTRACT_GAS, EvmSettings
 from node.runtime.block_building import PAUSE_FACTOR, UNTHROTTLE_AFTER_MS, BuildTimeLimit, CodeThrottle
-from tests.support.assembler import creation_of
-from tests.support.chain import GENESIS, NON_MEMBER, POOR, RICH, Chain
+from tests.support.chain.assembler import creation_of
+from tests.support.chain.memory_chain import GENESIS, NON_MEMBER, POOR, RICH, Chain
 
 
 def test_contract_calls_go_last_and_are_throttled_while_other_transactions_wait() -> None:

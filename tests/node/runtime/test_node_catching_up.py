@@ -16,8 +16,8 @@ from node.p2p import payloads
 from node.p2p.events import FrameReceived
 from node.p2p.kinds import FrameKind
 from node.storage.ledger import BlockBatch, Ledger
-from tests.support.elections import document, one_of
-from tests.support.runtime_network import KEYS, MemoryDatabase, Node, RuntimeNetwork, network
+from tests.support.chain.elections import document, one_of
+from tests.support.node.runtime_network import KEYS, MemoryDatabase, Node, RuntimeNetwork, network
 
 BLOCKS = 700
 

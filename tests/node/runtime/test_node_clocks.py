@@ -7,7 +7,7 @@ from chain.signing import SigningKey
 from node.consensus.events import Policy
 from node.p2p.events import FrameReceived, Transit
 from node.p2p.kinds import FrameKind
-from tests.support.runtime_network import Node, RuntimeNetwork
+from tests.support.node.runtime_network import Node, RuntimeNetwork
 
 KEYS = sorted((SigningKey(bytes([number]) * 32) for number in range(1, 5)), key=lambda key: key.address)
 HOUR_S = 3600

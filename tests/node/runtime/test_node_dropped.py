@@ -8,7 +8,7 @@ from chain.errors import InvalidTransaction
 from chain.evm.settings import EvmSettings
 from node.mempool.dropped import EXECUTION_TIMEOUT, LOG_EVERY_MS, DroppedTransactions
 from node.runtime.block_building import BuildTimeLimit
-from tests.support.runtime_network import KEYS, RuntimeNetwork, network
+from tests.support.node.runtime_network import KEYS, RuntimeNetwork, network
 
 SLOW_CODE = bytes.fromhex("61abe05b80800250600190038060035700")  # a loop that uses 1.75 million gas
 

@@ -14,7 +14,7 @@ from node.p2p import payloads
 from node.p2p.events import FrameReceived
 from node.p2p.kinds import FrameKind
 from node.storage.ledger import Ledger
-from tests.support.runtime_network import KEYS, POLICY, Node, RuntimeNetwork, network
+from tests.support.node.runtime_network import KEYS, POLICY, Node, RuntimeNetwork, network
 
 
 def grow(nodes: Sequence[Node], count: int, *, step_s: int = 0, keys: Sequence[SigningKey] = KEYS[:2]) -> None:

@@ -10,8 +10,8 @@ from chain.contracts.elections.storage import ABI
 from chain.contracts.proposals import ProposalKind
 from node.consensus.events import Policy
 from node.consensus.guard import create_records
-from tests.support.elections import document
-from tests.support.runtime_network import KEYS, MemoryDatabase, RuntimeNetwork, network
+from tests.support.chain.elections import document
+from tests.support.node.runtime_network import KEYS, MemoryDatabase, RuntimeNetwork, network
 
 IDLE_S = 100  # by then, empty blocks are a minute apart
 

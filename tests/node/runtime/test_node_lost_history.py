@@ -15,7 +15,7 @@ from node.p2p.events import Connected, Disconnected, FrameReceived, PeerInfo
 from node.p2p.kinds import FrameKind
 from node.runtime.loop import Runtime
 from tests.laboratory.sim.mutation import Change
-from tests.support.runtime_network import MemoryDatabase, Node, network
+from tests.support.node.runtime_network import MemoryDatabase, Node, network
 
 KEPT, LOST = 2, 7  # the heads of the backup and of the lost history
 ENGINE = "node.consensus.engine:Engine"

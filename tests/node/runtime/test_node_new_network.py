@@ -10,7 +10,7 @@ from node.consensus.codec import decode_message
 from node.consensus.guard import create_records, replay
 from node.monitoring.warnings import describe_guards
 from node.p2p.kinds import FrameKind
-from tests.support.runtime_network import MemoryDatabase, Node, network
+from tests.support.node.runtime_network import MemoryDatabase, Node, network
 
 
 def lose_disk(node: Node) -> None:

@@ -9,8 +9,8 @@ from chain.rules import UnknownRules, rules
 from node.consensus.events import Policy
 from node.runtime.inbox import InboxEvent
 from node.runtime.rules_upgrade import RulesLogger, describe_upgrade
-from tests.support.next_rules import knowing_rules
-from tests.support.runtime_network import KEYS, Node, RuntimeNetwork, network
+from tests.support.chain.next_rules import knowing_rules
+from tests.support.node.runtime_network import KEYS, Node, RuntimeNetwork, network
 
 
 async def decide(net: RuntimeNetwork, upgrade: Upgrade, voters: int = 3) -> None:

@@ -28,7 +28,7 @@ from node.runtime.inbox import Woken
 from node.runtime.loop import Runtime
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
-from tests.support.ledgers import CHAIN_ID, RICH_KEY, VALIDATOR_KEYS, certify, extend, transfer
+from tests.support.chain.ledgers import CHAIN_ID, RICH_KEY, VALIDATOR_KEYS, certify, extend, transfer
 
 PEER, OTHER = VALIDATOR_KEYS[1].address, VALIDATOR_KEYS[2].address
 

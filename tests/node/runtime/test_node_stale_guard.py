@@ -2,7 +2,7 @@
 
 from chain.genesis import Genesis
 from chain.signing import SigningKey
-from tests.support.runtime_network import MemoryDatabase, RuntimeNetwork
+from tests.support.node.runtime_network import MemoryDatabase, RuntimeNetwork
 
 KEYS = sorted((SigningKey(bytes([number]) * 32) for number in range(1, 5)), key=lambda key: key.address)
 

@@ -18,7 +18,7 @@ from node.consensus.codec import decode_message
 from node.p2p.kinds import FrameKind as Message
 from node.p2p.membership import LEAVING_S, AdmittedPeers
 from node.storage.ledger import Ledger
-from tests.support.runtime_network import KEYS, Node, RuntimeNetwork, network
+from tests.support.node.runtime_network import KEYS, Node, RuntimeNetwork, network
 
 
 async def vote(

@@ -21,8 +21,8 @@ from chain.genesis import Genesis
 from chain.transaction import Transaction, sign_transaction
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
-from tests.support.elections import document, one_of
-from tests.support.ledgers import CHAIN_ID, GATEWAY_KEY, catch_up, certify
+from tests.support.chain.elections import document, one_of
+from tests.support.chain.ledgers import CHAIN_ID, GATEWAY_KEY, catch_up, certify
 
 ELECTION = 5
 GAS = 50_000_000

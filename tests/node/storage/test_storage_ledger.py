@@ -20,7 +20,7 @@ from node.consensus.messages import SignedStatement
 from node.storage import store
 from node.storage.ledger import RECENT_MAX, Ledger
 from node.storage.leveldb import DatabaseError, LevelDB
-from tests.support.ledgers import RICH_KEY, VALIDATOR_KEYS, certify, extend, transfer
+from tests.support.chain.ledgers import RICH_KEY, VALIDATOR_KEYS, certify, extend, transfer
 
 OpenDatabase = Callable[[], LevelDB]
 

@@ -22,8 +22,8 @@ from node.storage import pruning
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
 from node.storage.pruning import oldest_state, prune
-from tests.support.ledgers import catch_up
-from tests.support.lone_node import ALICE, BOB, GATEWAY_KEY, Caller, LoneNode, MemoryDatabase, RpcFailure
+from tests.support.chain.ledgers import catch_up
+from tests.support.node.lone_node import ALICE, BOB, GATEWAY_KEY, Caller, LoneNode, MemoryDatabase, RpcFailure
 
 NODE = keyspace.TRIE_NODE
 ADDRESSES = [ALICE.address, BOB.address, ANCHORS, ELECTIONS, bytes(20)]

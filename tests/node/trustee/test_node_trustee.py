@@ -22,7 +22,7 @@ from node.trustee.role import LANE_SIZES, AbsentTrustee, Trustee
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from serving.disk.keyfiles import SecretError
 from serving.monitoring.conditions import Condition
-from tests.support.chain import (
+from tests.support.chain.memory_chain import (
     ELECTIONS,
     GATEWAY,
     KEYS,
@@ -30,8 +30,8 @@ from tests.support.chain import (
     VALIDATORS,
     create_election,
 )
-from tests.support.mempools import pool
-from tests.support.trustees import TRUSTED, Trustees
+from tests.support.chain.trustees import TRUSTED, Trustees
+from tests.support.node.mempools import pool
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from chain.contracts.elections.storage import ABI
 from chain.contracts.trustees import COMPLAINTS_MAX, Phase
 from node.trustee.duties import Duty
 from node.trustee.secretsfile import write_trustee_secrets
-from tests.support.chain import KEYS, VALIDATORS
-from tests.support.trustees import TRUSTED, Trustees
+from tests.support.chain.memory_chain import KEYS, VALIDATORS
+from tests.support.chain.trustees import TRUSTED, Trustees
 
 STEPS_MAX = 300
 CHOICES = [0, 1, 1, 0, 1]

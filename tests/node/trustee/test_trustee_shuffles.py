@@ -21,9 +21,9 @@ from node.storage.ledger import Ledger
 from node.trustee import role
 from node.trustee.planner import Planner, elections_in
 from node.trustee.secretsfile import write_trustee_secrets
-from tests.support.chain import ELECTIONS, GATEWAY, KEYS, VALIDATORS, word
-from tests.support.mempools import pool
-from tests.support.trustees import RANK, TRUSTED, Trustees, plan_now, read_count
+from tests.support.chain.memory_chain import ELECTIONS, GATEWAY, KEYS, VALIDATORS, word
+from tests.support.chain.trustees import RANK, TRUSTED, Trustees, plan_now, read_count
+from tests.support.node.mempools import pool
 
 ID, CHOICES, ROWS = 7, [0, 1, 1], {b"\1\0": 1, b"\0\1": 2}
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 import pytest
 
 from serving.admission.fairness import CLIENT, Allowance, Budget
-from tests.support.fake_time import run_on_fake_time
+from tests.support.harness.fake_time import run_on_fake_time
 
 ROUNDING_S = 0.002  # an event loop's timer may fire up to this many seconds early
 

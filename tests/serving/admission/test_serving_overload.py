@@ -20,7 +20,7 @@ from serving.admission.overload import (
     Ticket,
 )
 from serving.http.connections import GuardedConnection
-from tests.support.fake_time import run_on_fake_time
+from tests.support.harness.fake_time import run_on_fake_time
 
 BATCH, VOTE = 50_000, 100  # bytes
 BYTE_S = 0.02 / BATCH

@@ -11,7 +11,7 @@ import pytest
 
 from node.trustee.secretsfile import read_trustee_secrets
 from serving.disk.files import exists, sync_file, write_atomically, writing_output
-from tests.support.processes import ROOT
+from tests.support.cluster.processes import ROOT
 
 F_FULLFSYNC = 51  # its number on macOS
 

@@ -11,7 +11,7 @@ from aiohttp import ClientSession, web
 from serving.http.accepting import stop_listening
 from serving.http.connections import SLICE_BYTES, ConnectionGuard, GuardedConnection, fit_connections
 from serving.http.server import HttpServer
-from tests.support.gateway_network import until
+from tests.support.gateway.network import until
 
 
 class FakeTransport(asyncio.Transport):

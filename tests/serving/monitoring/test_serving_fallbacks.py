@@ -7,9 +7,9 @@ import pytest
 
 from node.rpc.fast_calls import FastCallHandler
 from serving.http import fast_requests
-from tests.support.raw_requests import exchange
-from tests.support.rpc_requests import open_connection, post, served
-from tests.support.system import needs_linux
+from tests.support.gateway.raw_requests import exchange
+from tests.support.harness.system import needs_linux
+from tests.support.node.rpc_requests import open_connection, post, served
 
 PROGRAM = """
 import logging, resource, sys

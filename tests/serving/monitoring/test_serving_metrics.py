@@ -18,7 +18,7 @@ from serving.monitoring import metrics
 from serving.monitoring.histogram import FAST_S, Calls, Histogram
 from serving.monitoring.metrics import COMMON, Metric, MetricsServer, Page
 from serving.process.tasks import in_thread
-from tests.support.system import needs_linux
+from tests.support.harness.system import needs_linux
 
 GAUGE = Metric("psephos_test_gauge", "gauge", "A gauge.", ("what",))
 COUNTER = Metric("psephos_test_total", "counter", "A counter.")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes import ENVIRONMENT, until
+from tests.support.cluster.processes import ENVIRONMENT, until
 
 pytestmark = pytest.mark.slow
 

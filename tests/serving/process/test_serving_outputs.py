@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes import ENVIRONMENT
+from tests.support.cluster.processes import ENVIRONMENT
 
 pytestmark = pytest.mark.slow
 

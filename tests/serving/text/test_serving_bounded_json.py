@@ -9,7 +9,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from serving.text.bounded_json import BadDocument, NotJson, TooDeep, count_values, parse_json
-from tests.support.json_names import COLLIDING
+from tests.support.gateway.json_names import COLLIDING
 
 TEXTS = st.text('ab:,"\\[{é', max_size=4)
 SPELLINGS = st.tuples(TEXTS, st.booleans()).map(

@@ -6,7 +6,7 @@ from chain.contracts.proposals import LIFETIME_S, NOBODY, ProposalKind
 from chain.hexes import data
 from chain.signing import SigningKey
 from node.rpc.server import RpcServer
-from tests.support.lone_node import ALICE, BOB, VALIDATOR_KEYS, Caller, LoneNode, RpcFailure
+from tests.support.node.lone_node import ALICE, BOB, VALIDATOR_KEYS, Caller, LoneNode, RpcFailure
 
 VALIDATORS = [data(key.address) for key in VALIDATOR_KEYS]
 

@@ -18,9 +18,9 @@ from node.rpc.jsonrpc import RpcError
 from node.rpc.limits import Limits
 from node.rpc.methods.common.blocks import Blocks
 from node.rpc.server import RpcServer
-from tests.support.assembler import assemble, creation_of
-from tests.support.chain import ABIS, ANCHORS, word
-from tests.support.lone_node import ALICE, BOB, GATEWAY_KEY, Caller, LoneNode, RpcFailure
+from tests.support.chain.assembler import assemble, creation_of
+from tests.support.chain.memory_chain import ABIS, ANCHORS, word
+from tests.support.node.lone_node import ALICE, BOB, GATEWAY_KEY, Caller, LoneNode, RpcFailure
 
 REASON = b"\x08\xc3\x79\xa0" + encode(["string"], ["has voted"])
 COUNTER = assemble("0 SLOAD 1 ADD DUP1 0 SSTORE 0 MSTORE 32 0 RETURN")

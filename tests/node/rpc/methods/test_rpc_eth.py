@@ -11,7 +11,7 @@ from chain.state import slot_key
 from merkle import patricia
 from merkle.keccak import keccak256
 from node.monitoring.interfaces import Syncing
-from tests.support.lone_node import (
+from tests.support.node.lone_node import (
     ABIS,
     ADDRESSES,
     ALICE,

@@ -7,7 +7,7 @@ import pytest
 from chain.hexes import data
 from chain.signing import SigningKey
 from node.rpc.limits import Limits
-from tests.support.lone_node import ADDRESSES, ALICE, BOB, DEV_KEYS, Caller, LoneNode, RpcFailure
+from tests.support.node.lone_node import ADDRESSES, ALICE, BOB, DEV_KEYS, Caller, LoneNode, RpcFailure
 
 ELECTIONS, SIGNER = data(ADDRESSES["Elections"]), data(DEV_KEYS[0].address)
 TRANSFER = {"from": data(ALICE.address), "to": data(BOB.address)}

@@ -12,7 +12,7 @@ from merkle.keccak import keccak256
 from node.consensus.evidence import Evidence
 from node.consensus.messages import SignedStatement
 from node.rpc.limits import Limits
-from tests.support.lone_node import ALICE, BOB, VALIDATOR_KEYS, Caller, LoneNode, RpcFailure
+from tests.support.node.lone_node import ALICE, BOB, VALIDATOR_KEYS, Caller, LoneNode, RpcFailure
 
 
 def unhex(text: str) -> bytes:

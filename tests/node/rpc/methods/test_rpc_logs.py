@@ -14,7 +14,7 @@ from node.rpc.limits import Limits
 from node.rpc.methods.common.blocks import Blocks
 from node.rpc.methods.common.log_search import LogMatcher, LogSearch
 from node.rpc.methods.common.params import BlockRef, LogQuery
-from tests.support.lone_node import (
+from tests.support.node.lone_node import (
     ABIS,
     ADDRESSES,
     ALICE,

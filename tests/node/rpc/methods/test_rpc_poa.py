@@ -15,7 +15,7 @@ from chain.signing import recover
 from merkle.patricia import ordered_root
 from node.rpc.limits import Limits
 from node.rpc.server import RpcServer
-from tests.support.lone_node import ABIS, ADDRESSES, ALICE, BOB, GATEWAY_KEY, VALIDATOR_KEYS, Caller, LoneNode
+from tests.support.node.lone_node import ABIS, ADDRESSES, ALICE, BOB, GATEWAY_KEY, VALIDATOR_KEYS, Caller, LoneNode
 
 VALIDATORS = ["0x" + key.address.hex() for key in VALIDATOR_KEYS]
 

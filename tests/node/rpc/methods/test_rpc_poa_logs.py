@@ -9,7 +9,7 @@ from chain.contracts.elections.storage import log_slots
 from chain.finality import Certificate
 from merkle.log import EMPTY_ROOT, leaf_hash, root, verify_consistency, verify_inclusion
 from node.rpc.methods import poa_logs
-from tests.support.lone_node import GATEWAY_KEY, VALIDATOR_KEYS, Caller, LoneNode, RpcFailure
+from tests.support.node.lone_node import GATEWAY_KEY, VALIDATOR_KEYS, Caller, LoneNode, RpcFailure
 
 
 def raw(text: str) -> bytes:

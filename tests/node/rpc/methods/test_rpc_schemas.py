@@ -18,8 +18,8 @@ from node.rpc.methods.common.params import BOOLEAN, HASH, QUANTITY
 from node.rpc.methods.common.results import EVENT_LOG, HEADER_FIELDS, PROGRESS, TRANSACTION, record
 from node.rpc.methods.eth_subscribe import KINDS
 from node.rpc.methods.poa_history import EVENT_FIELDS
-from tests.support.lone_node import ANCHOR_CALL, GATEWAY_KEY, Caller, LoneNode
-from tests.support.rpc_examples import examples
+from scripts.reference.rpc_examples import examples
+from tests.support.node.lone_node import ANCHOR_CALL, GATEWAY_KEY, Caller, LoneNode
 
 ONLY_BY_WEBSOCKET = {"eth_subscribe", "eth_unsubscribe"}
 DUE = {

@@ -10,7 +10,7 @@ from node.rpc.definitions import BadValue
 from node.rpc.methods.common.dev_accounts import MNEMONIC, derive
 from node.rpc.methods.common.typed_data import parse_typed_data
 from node.rpc.server import RpcServer
-from tests.support.lone_node import BOB, CHAIN_ID, DEV_KEYS, Caller, LoneNode, RpcFailure
+from tests.support.node.lone_node import BOB, CHAIN_ID, DEV_KEYS, Caller, LoneNode, RpcFailure
 
 DEV = "0x" + DEV_KEYS[0].address.hex()
 TO = "0x" + BOB.address.hex()

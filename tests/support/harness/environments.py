@@ -1,0 +1,19 @@
+"""Python environments for tools whose dependencies must stay apart from ours."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+BUILD = Path(__file__).resolve().parents[3] / "build"
+
+
+def install(requirements: Path, name: str) -> Path:
+    """Install exactly these packages into `build/NAME`, once; return the environment's Python interpreter."""
+    stamp, python = BUILD / name / "installed.txt", BUILD / name / "bin" / "python"
+    if not stamp.is_file() or stamp.read_bytes() != requirements.read_bytes():
+        subprocess.run([sys.executable, "-m", "venv", "--clear", BUILD / name], check=True)
+        pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--only-binary=:all:"]
+        subprocess.run([python, *pip, "--require-hashes", "--no-deps", "-r", requirements], check=True)
+        shutil.copyfile(requirements, stamp)
+    return python
