@@ -13,7 +13,7 @@ help:
 	@echo "make down     stop all of these processes that still run"
 	@echo "make status   show the state and the address of each process"
 	@echo "make check    formatting, ruff, mypy --strict, import-linter, bandit, architecture tests"
-	@echo "make test     the quick tests of every room, and the README on a real network: a few minutes"
+	@echo "make test     the quick tests of every package, and the README on a real network: a few minutes"
 	@echo "make test-all the whole test suite, from fixed seeds"
 	@echo "make test-clients  ethers, viem, cast and @ethereumjs against a running network (needs Node.js 20)"
 	@echo "make test-wheels   client and server as wheels in empty environments, and examples/ under faults"

@@ -8,14 +8,15 @@ A request passes through these modules:
     listener, websocket     accept it, after checking its host, origin and token; `fast_calls` is the short way
     jsonrpc, dispatch       parse the message, find each method, and turn exceptions into errors with geth's codes
     definitions             check and parse the parameters
-    methods/                response, in a file for each namespace or part of one
+    methods/                compute the result, in a file for each namespace or part of one
 
 Begin reading at `api.py`, which lists the groups and decides which listener serves which method, and then at
 `methods/eth_state.py` as an example of a group.
 
 To add a method, write it in a group with the decorator `definitions.rpc`. That one declaration gives the parsing, the
-response of `rpc.discover` and the entry in docs/reference/json-rpc.md
-(`python -m scripts.reference.json_rpc` writes that page).
+response of `rpc.discover` and the entry in docs/reference/json-rpc.md. If the method has a required parameter, also add
+an example call to `scripts/reference/rpc_examples.py`: the page shows it, and a test checks its result's schema. Then
+run `make reference`, which writes the page.
 A parameter that a method cannot honour is refused by name, never ignored.
 
 Methods run on the event loop that consensus needs too, and any untrusted client may call them. So every list has a

@@ -287,7 +287,7 @@ class FastHandler(ConnectionHandler):
         self._continue_serving()
 
     def replace(self, pending: PendingRequest, successor: PendingRequest) -> None:
-        """Let `successor` response the request that `pending` has stood for."""
+        """Let `successor` respond to the request that `pending` has stood for."""
         self._pending = successor
         pending.release()
 

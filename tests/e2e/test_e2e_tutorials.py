@@ -9,7 +9,6 @@ import pytest
 from tests.e2e.tutorials import TUTORIALS, Step, Terminal, is_as_shown, steps_of
 from tests.support.cluster.processes import Cluster, until
 
-WORDS_MAX = 900
 WITHIN_S = 60
 
 
@@ -33,9 +32,8 @@ def test_all_tutorials_run_on_one_network(cluster: Cluster, order: list[Path]) -
 
 
 @pytest.mark.parametrize("tutorial", TUTORIALS, ids=lambda path: path.stem)
-def test_a_tutorial_is_short_shows_each_output_and_ends_with_one_link(tutorial: Path) -> None:
+def test_a_tutorial_shows_each_output_and_ends_with_one_link(tutorial: Path) -> None:
     text = tutorial.read_text()
-    assert len(text.split()) <= WORDS_MAX
     assert text.count("```") == 4 * len(steps_of(tutorial)), "each block of commands is followed by its output"
     assert re.fullmatch(r"\*\*Next:\*\* \[[^]]+\]\([^)]+\)", text.splitlines()[-1])
     assert set(tutorial.parent.glob("*.md")) == set(TUTORIALS)

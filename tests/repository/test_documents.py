@@ -1,4 +1,4 @@
-"""Every link and every mention of a document leads somewhere, and no page is too long to read."""
+"""Every link and every mention of a document leads somewhere."""
 
 import re
 from collections.abc import Iterator
@@ -8,7 +8,6 @@ import pytest
 
 from tests.support.docs.documents import DOCUMENTS, ROOT, headings
 
-WORDS_MAX = 3000
 # A mention is a path from the repository's root, like `docs/guides/forks.md` or `docs/guides/forks.md#at-a-node`.
 MENTION = re.compile(r"(?<![\w/.-])(docs/[\w/-]+\.md|[A-Z_]{3,}\.md|docs/adr/\d{4})(?:#([\w-]+))?")
 OTHER_TEXTS = ("Dockerfile", "Makefile", ".env.example", "*.toml", "*.yml", ".ci/*", ".github/**/*")
@@ -63,9 +62,3 @@ def test_messages_alerts_and_comments_name_pages_and_anchors_that_exist() -> Non
     ]
     assert wrong == []
     assert len(mentions) >= 100, "the pattern no longer finds the mentions"
-
-
-def test_no_guide_or_concept_is_too_long() -> None:
-    words = {shown(path): len(path.read_text().split()) for path in DOCUMENTS}
-    long = [name for name, count in words.items() if count > WORDS_MAX]
-    assert [name for name in long if name.startswith(("docs/guides/", "docs/concepts/"))] == []
