@@ -11,7 +11,7 @@ from tests.support.cluster.kept_network import CHOOSE, ENDLESS, OPEN, PENDING_BA
 from tests.support.cluster.organiser import COUNTED_S, Organiser, in_process
 from tests.support.cluster.processes import ROOT, Cluster, until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(420)]
+pytestmark = [pytest.mark.e2e, pytest.mark.always, pytest.mark.timeout(420)]
 
 
 @pytest.fixture(params=["1.0.0", "1.1.0"])

@@ -71,6 +71,7 @@ def outsider(request: pytest.FixtureRequest) -> Model:
 
 
 @pytest.mark.slow
+@pytest.mark.always
 @pytest.mark.parametrize("path", OLD, ids=named)
 def test_independent_checkers_accept_old_receipts(outsider: Model, cases: dict[str, Case], path: Path) -> None:
     holds, said = outsider(cases[named(path)])
@@ -79,6 +80,7 @@ def test_independent_checkers_accept_old_receipts(outsider: Model, cases: dict[s
 
 
 @pytest.mark.slow
+@pytest.mark.always
 @pytest.mark.parametrize("kind", ["open", "signed", "secret"])
 def test_independent_checkers_name_the_tracker_and_its_limit(
     outsider: Model, cases: dict[str, Case], kind: str
@@ -90,6 +92,7 @@ def test_independent_checkers_name_the_tracker_and_its_limit(
 
 
 @pytest.mark.slow
+@pytest.mark.always
 def test_independent_checkers_support_checkpoints(outsider: Model, cases: dict[str, Case]) -> None:
     assert outsider(cases["checkpoint own"])[0]
     assert outsider(cases["checkpoint set"])[0]
@@ -99,6 +102,7 @@ def test_independent_checkers_support_checkpoints(outsider: Model, cases: dict[s
 
 
 @pytest.mark.slow
+@pytest.mark.always
 def test_independent_checkers_refuse_another_genesis(outsider: Model, cases: dict[str, Case]) -> None:
     holds, said = outsider(cases["another network"])
     assert not holds
@@ -107,6 +111,7 @@ def test_independent_checkers_refuse_another_genesis(outsider: Model, cases: dic
 
 @pytest.mark.parametrize("name", sorted(FORGERIES))
 @pytest.mark.slow
+@pytest.mark.always
 def test_independent_checkers_refuse_forgeries(outsider: Model, cases: dict[str, Case], name: str) -> None:
     one, receipt = forged(FORGERIES[name][1])
     with pytest.raises(InvalidReceipt):

@@ -71,6 +71,7 @@ def test_old_settings_do_not_hide_that_a_folder_is_old(old: Path, capsys: pytest
 
 
 @pytest.mark.slow
+@pytest.mark.always
 @pytest.mark.parametrize(
     ("source", "target", "commands"),
     [

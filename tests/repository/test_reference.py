@@ -24,6 +24,7 @@ print("no-code", "at all")
 
 
 @pytest.mark.slow
+@pytest.mark.always
 @pytest.mark.parametrize("name", PAGES)
 def test_page_matches_the_code(name: str) -> None:
     assert (FOLDER / name).read_text(encoding="utf-8") == PAGES[name](), "run: make reference"

@@ -74,6 +74,7 @@ def commands(text: str) -> Iterator[list[str]]:
 
 
 @pytest.mark.slow
+@pytest.mark.always
 def test_every_command_of_the_documents_exists() -> None:
     """Checks each subcommand, action and option. Arguments that a reader must fill in are not checked."""
     checked, whole = 0, build_parser()

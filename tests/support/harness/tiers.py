@@ -10,7 +10,8 @@ import pytest
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--quick", action="store_true", help="leave out the slow tests")
     parser.addoption("--slow", action="store_true", help="run only the tests that --quick leaves out")
-    parser.addoption("--sample", type=int, default=1, metavar="N", help="run one test function in N, always the same")
+    parser.addoption("--sample", type=int, default=1, metavar="N", help="run one test function in N")
+    parser.addoption("--sample-seed", default="", metavar="TEXT", help="the same text draws the same sample")
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -27,15 +28,17 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def _rank(item: pytest.Item) -> bytes:
-    """The hash of a test function's name. So a sample hardly changes when tests are added or moved."""
-    return hashlib.sha256(item.name.partition("[")[0].encode()).digest()
+    """The hash of the seed and a test function's name. So a seed's sample hardly changes when tests are added."""
+    function = item.name.partition("[")[0]
+    return hashlib.sha256(f"{item.config.option.sample_seed}/{function}".encode()).digest()
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Take the sample from the tests that the other options have left."""
+    """Take the sample from the tests that the other options have left, and add those marked `always`."""
     ranks = sorted(set(map(_rank, items)))
     chosen = set(ranks[: math.ceil(len(ranks) / config.option.sample)])
+    chosen |= {_rank(item) for item in items if item.get_closest_marker("always")}
     config.hook.pytest_deselected(items=[item for item in items if _rank(item) not in chosen])
     items[:] = [item for item in items if _rank(item) in chosen]
 
@@ -49,4 +52,5 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
     if config.option.quick:
         terminalreporter.write_line("These were the quick tests. `make test-all` also runs the slow ones.")
     if config.option.sample > 1:
-        terminalreporter.write_line(f"This was a sample: one test function in {config.option.sample}.")
+        options = f"--sample={config.option.sample} --sample-seed={config.option.sample_seed}"
+        terminalreporter.write_line(f"This was a sample of the test functions. To repeat it, give pytest {options}")
