@@ -53,6 +53,8 @@ class Chain:
         self.receipts: list[tuple[TransactionReceipt, ...]] = [()]
         self.now = genesis.timestamp
         self.validators = genesis.validators  # the validators of the next height
+        self.override: tuple[bytes, ...] | None = None  # the validators that operators put in their place
+        self.activates_upgrades = True  # whether the proposer does so when one is due
         self.dropped: list[tuple[Transaction, InvalidTransaction]] = []
         self.known = StateValues({}, {})  # a cache like the ledger's
 
@@ -74,8 +76,10 @@ class Chain:
             self.database,
             self.head,
             transactions,
-            miner=miner or self.validators[0],
+            miner=miner or (self.override or self.validators)[0],
+            override=self.override,
             timestamp=self.now,
+            upgrade_ready=lambda _: self.activates_upgrades,
             genesis=self.genesis,
             domain=self.domain,
         )
@@ -90,7 +94,8 @@ class Chain:
             block,
             genesis=self.genesis,
             domain=self.domain,
-            validators=self.validators,
+            validators=self.override or self.validators,
+            override=self.override,
             known=self.known,
         )
 

@@ -41,8 +41,8 @@ HOUR = 3600
 class SecretChain(Chain):
     """A chain, with the secret shares of its three trustees."""
 
-    def __init__(self, rules: int = GENESIS.rules) -> None:
-        super().__init__(replace(GENESIS, rules=rules))
+    def __init__(self, rules: int = GENESIS.rules, **genesis: Any) -> None:
+        super().__init__(replace(GENESIS, rules=rules, **genesis))
         source = random.Random(5)
         self.draw: group.Draw = lambda: source.randrange(group.ORDER)
         self.shares: list[int] = []
