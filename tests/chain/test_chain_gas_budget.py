@@ -157,6 +157,7 @@ def batch_of(chain: CostlyChain, id_: int, ballots: list[bytes]) -> NativeCall:
     return NativeCall(chain, GATEWAY, ELECTIONS, ABIS[ELECTIONS].encode_call("castBatch", id_, records_of(ballots)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("id_", [SMALL, SCHEDULED], ids=["open", "not open"])
 def test_small_batches_of_secret_ballots_pay_as_much_for_their_time_as_large_ones(chain: CostlyChain, id_: int) -> None:
     large = in_block(batch_of(chain, SMALL, chain.packed_ballots(SMALL, 1) * 200))

@@ -1,6 +1,7 @@
 """Architecture rules that import-linter cannot check: no I/O in pure code, size limits, isolation of the node shell."""
 
 import ast
+import gc
 import re
 import tomllib
 from collections.abc import Iterator
@@ -58,7 +59,14 @@ def name_of(path: Path) -> str:
 
 @cache
 def parsed(path: Path) -> ast.Module:
-    return ast.parse(path.read_text(), str(path))
+    tree = ast.parse(path.read_text(), str(path))
+    gc.freeze()  # else each collection of garbage would visit all cached trees
+    return tree
+
+
+@cache
+def nodes_of(path: Path) -> list[ast.AST]:
+    return list(ast.walk(parsed(path)))
 
 
 @cache
@@ -112,7 +120,7 @@ def test_packages_listed_as_pure_exist_and_include_the_core() -> None:
 def test_pure_modules_use_no_io_and_no_coroutines() -> None:
     """Pure modules have no coroutines, never wait, and call no built-in function that does input or output."""
     for path in PURE:
-        for node in ast.walk(parsed(path)):
+        for node in nodes_of(path):
             line = f"{shown(path)}:{getattr(node, 'lineno', 0)}"
             assert not isinstance(node, (ast.AsyncFunctionDef, ast.Await, ast.AsyncFor, ast.AsyncWith)), (
                 f"{line}: async"
@@ -153,7 +161,7 @@ def test_code_has_no_markers_of_unfinished_work() -> None:
         for number, line in enumerate(path.read_text().splitlines(), 1):
             assert not any(mark in line for mark in marks), f"{shown(path)}:{number}: {line.strip()}"
         if path in MODULES:  # tests are exempt: a test double may have methods that must not be called
-            for node in ast.walk(parsed(path)):
+            for node in nodes_of(path):
                 if isinstance(node, ast.Raise) and node.exc is not None:
                     assert "NotImplementedError" not in ast.unparse(node.exc), f"{shown(path)}:{node.lineno}: a stub"
 
@@ -266,7 +274,7 @@ def test_every_http_client_trusts_the_same_authorities() -> None:
         (f"{shown(path)}:{node.lineno}", wanted[name] in ast.unparse(node))
         for path in MODULES
         if "chaos" not in path.parts
-        for node in ast.walk(parsed(path))
+        for node in nodes_of(path)
         if isinstance(node, ast.Call) and (name := ast.unparse(node.func)) in wanted
     ]
     assert len(clients) > 10
@@ -276,7 +284,7 @@ def test_every_http_client_trusts_the_same_authorities() -> None:
 def test_no_test_imports_a_test() -> None:
     """Shared code is in `tests/support`, so that each test can be read, moved or deleted alone."""
     for path in (ROOT / "tests").rglob("*.py"):
-        for node in ast.walk(parsed(path)):
+        for node in nodes_of(path):
             if isinstance(node, (ast.Import, ast.ImportFrom)):
                 names = [node.module or ""] if isinstance(node, ast.ImportFrom) else []
                 names += [alias.name for alias in node.names]
