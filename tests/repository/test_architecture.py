@@ -339,7 +339,7 @@ def test_no_message_relies_on_an_exception_being_false() -> None:
     for path in MODULES:
         text = path.read_text()
         assert not re.search(r"\b(\w+) or type\(\1\)", text), shown(path)
-        for handler in (node for node in ast.walk(ast.parse(text)) if isinstance(node, ast.ExceptHandler)):
+        for handler in (node for node in nodes_of(path) if isinstance(node, ast.ExceptHandler)):
             for node in ast.walk(handler):
                 if isinstance(node, ast.BoolOp) and isinstance(node.op, ast.Or):
                     assert all(ast.unparse(one) != handler.name for one in node.values[:-1]), (

@@ -8,6 +8,7 @@ import itertools
 import json
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from copy import copy
 from dataclasses import fields, replace
 from typing import Any
 
@@ -18,17 +19,19 @@ from chain.contracts.contract import CALLDATA_BYTES_MAX
 from chain.contracts.elections import records, roll, storage
 from chain.contracts.proposals import LIFETIME_S, NOBODY, ProposalKind
 from chain.election import definition as limits
-from chain.election.content import KIND_OPEN, KIND_SEALED
+from chain.election.content import KIND_OPEN, KIND_SEALED, KIND_SIGNED
 from chain.election.question import RANKED_OPTIONS_MAX
-from chain.errors import InvalidBlock
+from chain.election.signed import sign_ballot
+from chain.errors import InvalidBlock, InvalidTransaction
 from chain.evm.settings import EvmSettings
-from chain.genesis import Contents
+from chain.genesis import BLOCK_BYTES_MAX_RANGE, Contents
 from chain.rules import NEWEST, rules
 from chain.secret import ceremony, group
 from chain.secret.board import upload_bytes
 from chain.secret.packed import encrypt_and_pack
 from chain.signing import SigningKey
-from chain.transaction import Transaction, sign_transaction
+from chain.transaction import TRANSACTION_BYTES_MAX, Transaction, decode_transaction, sign_transaction
+from merkle import rlp
 from merkle.keccak import keccak256
 from merkle.patricia import ordered_root
 from tests.support.chain.assembler import assemble
@@ -438,6 +441,34 @@ def test_weighted_secret_ballots_and_false_proofs(version: int) -> None:
     chain.play(call(ELECTIONS, "count", 1, [0, 6, 0]))
 
 
+def test_signed_ballots_of_voters_with_codes(version: int) -> None:
+    chain = Stage(version)
+    create_election(chain, credentials="codes", kinds="open", revote=True)
+    key = group.multiply_base(1)
+    chain.play(call(ELECTIONS, "changeRoll", 1, False, roll.pack_entries([(key, 3)])))
+
+    def signed(marks: bytes) -> bytes:
+        return sign_ballot(chain.stored().definition_hash, 1, marks, chain.draw)
+
+    def cast(content: bytes, number: int, voter: bytes = key) -> Call:
+        return call(ELECTIONS, "castBatch", 1, pack((voter, word(number), KIND_SIGNED, content), cast_at=number))
+
+    first = signed(one_of(0))
+    unreduced = first[:-32] + (int.from_bytes(first[-32:], "little") + group.ORDER).to_bytes(32, "little")
+    for false in (unreduced, *(flipped(first, at) for at in (0, 32, 64, 70, -64))):
+        chain.offer(*chain.signed([cast(false, 1)]))
+    contents = (first[:-1], signed(b"\1\1\0"), first, first, signed(one_of(1)), first)
+    chain.play(cast(first, 9, word(1)), *(cast(content, number) for number, content in enumerate(contents)))
+
+
+def test_secret_ballots_that_are_checked_together(version: int) -> None:
+    chain = with_key(version)
+    chain.create(ballots_min=2, revote=True, questions=(question("a", "b", type="rank", method="stv"), question("a")))
+    key, to, data = chain.secret_ballots(range(1, 17), b"\1\2\1")
+    chain.offer(chain.sign(key, to, flipped(data, -64), gas_limit=GAS))
+    chain.play((key, to, data), chain.secret_ballots([1], b"\2\1\1", cast_at=1))
+
+
 def test_the_board_of_a_shuffled_election(version: int) -> None:
     chain = with_key(version)
     asked = question("a", "b", "c", type="rank", method="stv")
@@ -653,3 +684,52 @@ def test_blocks_that_must_be_refused(version: int) -> None:
         chain.offer(**{field.name: flipped(value, 0) if isinstance(value, bytes) else value + 1})
     chain.offer(timestamp=START - 1)
     chain.offer(gas_used=50_000_001)
+
+
+def test_encodings_of_transactions(version: int) -> None:
+    chain = Stage(version, block_bytes_max=BLOCK_BYTES_MAX_RANGE[0])
+
+    def offer(raw: bytes) -> None:
+        try:
+            transaction = decode_transaction(raw)
+        except InvalidTransaction:  # only its bytes reach the recording
+            transaction = copy(chain.sign(RICH, NOBODY))
+            transaction.raw = raw
+        chain.offer(transaction)
+
+    number = rlp.encode_int
+    common: list[rlp.Item] = [b"", b"\1", number(30_000), NOBODY, b"\1", b"data"]  # from the nonce to the calldata
+    typed: list[rlp.Item] = [number(7770), *common, [[NOBODY, [word(1)]]]]
+    for prefix, items, suffix, lowest_v in (
+        (b"", common, [number(7770), b"", b""], 2 * 7770 + 35),
+        (b"\1", typed, [], 0),
+    ):
+        signature = RICH.sign(keccak256(prefix + rlp.encode([*items, *suffix])))
+        whole = [*items, number(lowest_v + signature[64]), signature[:32], signature[32:64]]
+        variants = [whole, whole[:-1], [*whole, b""]]
+        variants += [[*items, number(v), *whole[-2:]] for v in (2, 27, 28, 34, 35)]
+        wrong: list[rlp.Item] = [b"\0", [[]], b"\1" * 9, b"\xff" * 32, b"\1" * 33]
+        variants += [[*whole[:at], value, *whole[at + 1 :]] for at in range(len(whole)) for value in wrong]
+        for variant in variants:
+            offer(prefix + rlp.encode(variant))
+    for raw in (b"\3\xc0", b"\2", chain.sign(RICH, NOBODY).raw + b"\0"):
+        offer(raw)
+    overhead = len(chain.sign(RICH, NOBODY, bytes(100_000)).raw) - 100_000
+    largest = chain.sign(RICH, NOBODY, bytes(TRANSACTION_BYTES_MAX - overhead))
+    offer(largest.raw + b"\0")
+    chain.offer(largest)
+    chain.offer(largest, chain.sign(RICH, NOBODY, bytes(4096), ahead=1))
+
+
+def test_limits_of_transactions_that_run_code(version: int) -> None:
+    chain = Stage(version, evm=EvmSettings(deployers=(RICH.address,)))
+    for gas in around(2**24, 21_000 + 40 * 100 - 1):  # EIP-7825 and EIP-7623
+        chain.offer(chain.sign(RICH, READER, b"\1" * 100, gas_limit=gas))
+    for key, size in itertools.product((RICH, GATEWAY), around(49_152)):  # EIP-3860
+        chain.offer(chain.sign(key, b"", bytes(size), gas_limit=1_000_000))
+    chain.play()
+    values = ("0 BLOCKHASH", "1 BLOCKHASH", "2 BLOCKHASH", "NUMBER", "TIMESTAMP", "COINBASE", "GASLIMIT", "CHAINID")
+    code = assemble(" ".join(f"{value} 0 0 LOG1" for value in values))
+    chain.take([chain.sign(RICH, b"", code, gas_limit=1_000_000)])
+    for gas in (26_000, 30_000, 40_000):  # too little for a view of a native contract, and enough
+        chain.offer(chain.sign(*from_evm(VALIDATORS_CONTRACT, "chainId"), gas_limit=gas))
