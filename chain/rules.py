@@ -2,7 +2,7 @@
 
 A block is always checked by the rules under which it was made. So never edit a version: add a new one. Version 1 is
 that of release 1.0.0, and version 2 that of 1.1.0. The current version is stored in slot 14 of the Validators contract.
-Validators change the version through `chain.contracts.upgrade`. docs/ARCHITECTURE.md says how to add one.
+Validators change the version through `chain.contracts.upgrade`. docs/guides/new-rules.md says how to add one.
 """
 
 from collections.abc import Mapping

@@ -1,7 +1,7 @@
 """The methods that count ranked and scored ballots: Schulze, Scottish STV and Bloc STAR. All in whole numbers.
 
 Each takes `Ballots`: the valid ballots of one question that are not blank. Options are known by their numbers, from 0.
-`among` are the options that take part, by default all. `docs/ELECTIONS.md` states the rules.
+`among` are the options that take part, by default all. docs/reference/counting-methods.md states the rules.
 """
 
 from collections import Counter

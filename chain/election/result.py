@@ -59,7 +59,7 @@ class QuestionResult(NamedTuple):
     what today's count would give, if an election of version 1 keeps other winners.
 
     `working` shows how a question that ranks or scores was counted, as JSON: `method`, `seats`, `invalid_count`, `lot`,
-    and with the verdicts the method's own fields (`docs/ELECTIONS.md`).
+    and with the verdicts the method's own fields (docs/reference/counting-methods.md).
     """
 
     title: str

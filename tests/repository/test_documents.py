@@ -42,14 +42,13 @@ def test_links_lead_to_a_file_and_its_heading(document: Path) -> None:
 def texts() -> Iterator[tuple[str, str]]:
     """The path and text of each file that may name a document. Python's adjacent strings are joined.
 
-    The changelog uses the documents' names of its time. So do the files that execute blocks, which we leave alone.
+    The changelog uses the documents' names of its time.
     """
-    unchanging = {"CHANGELOG.md", *(ROOT / "tests/chain/executing.txt").read_text().split()}
     folders = [*(path.parent for path in ROOT.glob("*/__init__.py")), *(ROOT / name for name in FOLDERS)]
     paths = {path for folder in folders for path in folder.rglob("*") if path.suffix in SUFFIXES}
     paths |= {*DOCUMENTS, *(path for pattern in OTHER_TEXTS for path in ROOT.glob(pattern))}
     for path in sorted(paths):
-        if path.is_file() and "node_modules" not in path.parts and shown(path) not in unchanging:
+        if path.is_file() and "node_modules" not in path.parts and shown(path) != "CHANGELOG.md":
             yield shown(path), re.sub(r'"\n\s*f?"', "", path.read_text())
 
 

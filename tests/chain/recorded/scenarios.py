@@ -733,3 +733,29 @@ def test_limits_of_transactions_that_run_code(version: int) -> None:
     chain.take([chain.sign(RICH, b"", code, gas_limit=1_000_000)])
     for gas in (26_000, 30_000, 40_000):  # too little for a view of a native contract, and enough
         chain.offer(chain.sign(*from_evm(VALIDATORS_CONTRACT, "chainId"), gas_limit=gas))
+
+
+# --- gaps that planted changes have shown ------------------------------------------------------------------------
+
+
+def test_the_largest_papers_of_secret_elections(version: int) -> None:
+    chain = with_key(version)
+    names = list(map(str, range(128)))
+    ranked = question(*names[:RANKED_OPTIONS_MAX], type="rank", method="stv")
+    papers = ((question("a"),) * 32, (question(*names, min=0, max=128),) * 2, (ranked,))
+    for id_, questions in enumerate(papers, 1):
+        chain.create(id_, questions=questions)
+        chain.play(call(ELECTIONS, "castBatch", id_, ballot(1)))
+
+
+def test_a_small_network_with_values_at_the_edges_of_their_encodings(version: int) -> None:
+    chain = Stage(version, chain_id=46, validators=VALIDATORS[:1], names={VALIDATORS[0]: "n" * 64, RICH.address: "n"})
+    chain.decide(ProposalKind.REMOVE_VALIDATOR, RICH.address, KEYS[:1])
+    for wei in range(124, 132):  # with this chain id, `v` is 127 or 128
+        items: list[rlp.Item] = [b"", b"", rlp.encode_int(21_000), NOBODY, rlp.encode_int(wei), b""]
+        signature = RICH.sign(keccak256(rlp.encode([*items, bytes([46]), b"", b""])))
+        numbers = (bytes([127 + signature[64]]), signature[:32].lstrip(b"\0"), signature[32:64].lstrip(b"\0"))
+        chain.offer(decode_transaction(rlp.encode([*items, *numbers])))
+    chain.play(*((RICH, NOBODY, bytes(size)) for size in range(258)))  # a position takes one, two or three bytes
+    stores = " ".join(f"{1 << bits} {bits} SSTORE" for bits in (0, 7, *range(8, 256, 8)))
+    chain.take([chain.sign(RICH, b"", assemble(stores), gas_limit=1_000_000)])
