@@ -55,6 +55,7 @@ from node.p2p.kinds import FrameKind
 from node.p2p.membership import AdmittedPeers
 from node.p2p.network import PeerNetwork
 from node.rpc.server import Operators, RpcServer
+from node.runtime.commit_height import highest_commit_height
 from node.runtime.inbox import GossipInbox, Inbox, InboxFull
 from node.runtime.loop import Runtime
 from node.runtime.rules_upgrade import RulesLogger, describe_upgrade
@@ -590,6 +591,9 @@ class Service:
     def consensus(self) -> consensus.EngineStatus:
         """The engine's state."""
         return self._runtime.engine.status()
+
+    def commit_height(self) -> int | None:
+        return highest_commit_height(self.chain.head.number, self._runtime.engine.guard)
 
     async def wait_for_height(self, height: int, timeout_s: float) -> bool:
         """Wait until this node has the final block at `height`."""

@@ -61,6 +61,9 @@ class NodePort(Protocol):
 
     def consensus(self) -> EngineStatus: ...
 
+    def commit_height(self) -> int | None:
+        """A height above which this node has signed no COMMIT; None without a sign guard that can tell."""
+
     async def wait_for_height(self, height: int, timeout_s: float) -> bool:
         """Wait until this node has the final block at `height`. Returns False on timeout."""
 

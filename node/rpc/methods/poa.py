@@ -189,6 +189,18 @@ class PoaMethods(MethodGroup):
             "validator": self._node.address in chain.validators(head.number + 1),
         }
 
+    @rpc("poa_getCommitHeight", result=QUANTITY)
+    def commit_height(self) -> str:
+        """The highest height at which this validator may have signed a COMMIT: usually its head, or one more.
+
+        A block can be final before this node has stored it. If a quorum of validators names at most h, no block above h
+        was final when they were asked. A node refuses this call if it has no sign guard, or has lost it.
+        """
+        height = self._node.commit_height()
+        if height is None:
+            raise RpcError(SERVER_ERROR, "this node has no sign guard, or has lost it: ask the other validators")
+        return quantity(height)
+
     @rpc(
         "poa_getBlocks",
         Param("fromHeight", COUNT, "The first height."),

@@ -109,6 +109,7 @@ class LoneNode:
         self.mempool = Mempool(MempoolLimits(), chain_id=chain_id, gas_max=genesis.gas_limit, runs_code=evm is not None)
         self.dropped = DroppedTransactions(lambda: 0, lambda _line: None)
         self.mines_at_once = False
+        self.signed_height = 0  # of a block that it has signed, but has not stored yet
         self.is_read_today = False  # whether its readers compare its times with the real clock, as a gateway does
         self._earliest_s = 0  # the least timestamp of a new block
         self.submissions: list[list[bytes]] = []  # one entry for each submission by JSON-RPC
@@ -174,6 +175,9 @@ class LoneNode:
             heads=heads,
             deadline_ms=None,
         )
+
+    def commit_height(self) -> int | None:
+        return max(self.chain.head.number, self.signed_height)
 
     def _added(self, transactions: list[Transaction], _from_client: bool) -> None:
         for watcher in self.watchers:
