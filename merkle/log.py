@@ -134,6 +134,72 @@ def inclusion_proof(index: int, size: int, get_node: GetNode) -> list[bytes]:
     return proof
 
 
+class ProvenRange:
+    """Consecutive leaves of a log, with all the nodes that their inclusion proofs need: about two for each leaf.
+
+    Most of these nodes follow from the leaves. The others lie left of the first leaf or right of the last, so they are
+    in the proofs of those two.
+    """
+
+    __slots__ = ("_indexes", "_rows")
+
+    def __init__(
+        self,
+        *,
+        first: int,
+        leaf_hashes: Sequence[bytes],
+        size: int,
+        first_proof: Sequence[bytes],
+        last_proof: Sequence[bytes],
+        root: bytes,
+    ) -> None:
+        """Check that the log with this size and root has the leaves (one or more) from index `first` on.
+
+        Raises InvalidProof.
+        """
+        self._indexes = range(first, first + len(leaf_hashes))
+        self._rows: list[tuple[int, bytes]] = []  # for each level: the index of its first node, and the joined hashes
+        left = _siblings_by_level(first, size, first_proof)
+        right = _siblings_by_level(self._indexes[-1], size, last_proof)
+        row = list(leaf_hashes)
+        for level in range((size - 1).bit_length()):
+            begin = first >> level
+            if begin & 1:
+                row.insert(0, left[level])
+            if len(row) & 1 and level in right:
+                row.append(right[level])
+            self._rows.append((begin & ~1, b"".join(row)))
+            unpaired = row[-1:] if len(row) & 1 else []  # a node on the log's right border moves up unchanged
+            row = [*map(node_hash, row[::2], row[1::2]), *unpaired]
+        if row != [root]:
+            raise InvalidProof(f"leaves {first} to {self._indexes[-1]} do not lead to the root 0x{root.hex()}")
+
+    @property
+    def rows_bytes(self) -> list[int]:
+        """The size of the kept hashes at each level."""
+        return [len(hashes) for _, hashes in self._rows]
+
+    def proof(self, index: int) -> tuple[bytes, ...]:
+        """The same as `inclusion_proof` gives. Raises ValueError for a leaf outside this range."""
+        if index not in self._indexes:
+            raise ValueError(f"leaf {index} is not among the leaves {self._indexes[0]} to {self._indexes[-1]}")
+        proof = []
+        for level, (begin, hashes) in enumerate(self._rows):
+            at = (((index >> level) ^ 1) - begin) * HASH_BYTES
+            if at < len(hashes):
+                proof.append(hashes[at : at + HASH_BYTES])
+        return tuple(proof)
+
+
+def _siblings_by_level(index: int, size: int, proof: Sequence[bytes]) -> dict[int, bytes]:
+    """The hashes of an inclusion proof by their levels. Raises InvalidProof if it is malformed."""
+    _check_hashes("the inclusion proof", proof)
+    levels = [level for level in range((size - 1).bit_length()) if ((index >> level) ^ 1) << level < size]
+    if not 0 <= index < size or len(proof) != len(levels):
+        raise InvalidProof(f"{len(proof)} hashes are no proof of leaf {index} of {size}")
+    return dict(zip(levels, proof, strict=True))
+
+
 def consistency_proof(old_size: int, new_size: int, get_node: GetNode) -> list[bytes]:
     """The proof that the log of `new_size` leaves begins with the log of `old_size` leaves (RFC 9162, 2.1.4.1).
 
