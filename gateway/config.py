@@ -344,7 +344,7 @@ class GatewayConfig(Settings):
 
     @property
     def faults_file(self) -> Path | None:
-        """The file that slows links, in the folder above the gateway's. Only a development gateway has one."""
+        """The file that slows or cuts links, in the folder above the gateway's. Only a development gateway has one."""
         return self.state.parent.parent / link_faults.FILE if self.elections.auto_create else None
 
     @field_validator("validators")

@@ -244,6 +244,7 @@ class Gateway:
         await self.outbox.delivery.stop()
         await self.counts.stop()
         await self.elections.stop()
+        await self.chain.barrier.stop()
         await self.follower.stop()
         await self.pool.stop()
         await self.journal.stop()

@@ -423,7 +423,7 @@ def get_election(
 def get_election_results(
     pool: Pool, election_id: ElectionId, *, final: bool = False, timeout_s: float | None = None
 ) -> Steps[responses.Results]:
-    """Get the tally. It may change while it is `preliminary`, and is `stale` if no gateway reaches a validator.
+    """Get the tally. It may change while it is `preliminary`, and is `stale` if no gateway reaches a quorum.
 
     With `final`, wait until it cannot change: it is final and `verified`, or the election is cancelled, has too few
     ballots (`reason`), or is `disputed`. Raises OutcomeUnknown if that takes longer than `timeout_s`, and NotFound.

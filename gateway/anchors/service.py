@@ -148,17 +148,17 @@ class AnchorService:
     async def find(self, batch_id: bytes) -> Entry[Anchor] | ChainRecord | None:
         """A batch's anchor for readers: the chain's, or else the one that waits or has failed here.
 
-        Returns None if a quorum of validators denies it, too. Raises NoValidator, but not for an anchor that waits.
+        Returns None if there is neither. Raises NoValidator, but not for an anchor that waits.
         """
         entry = self.entry(batch_id)
         if entry is None or not entry.is_durable:
-            return await self._chain.anchor(batch_id, by_quorum=True)
+            return await self._chain.find_anchor(batch_id)
         if _stands_in(entry):
             if (on_chain := (await self._overtaken([entry])).get(batch_id)) is not None:
                 return on_chain
             if _stands_in(entry):  # its outcome may have come meanwhile
                 return entry
-        on_chain = await self._chain.anchor(batch_id, by_quorum=True)
+        on_chain = await self._chain.find_anchor(batch_id)
         return entry if on_chain is None and has_lost(entry) else on_chain  # the winner's block may be lost
 
     async def _overtaken(self, entries: Sequence[Entry[Anchor]]) -> dict[bytes, ChainRecord]:
@@ -447,7 +447,7 @@ class AnchorService:
             if entry.key not in overtaken and _stands_in(entry):
                 counts[status_of(entry)] += 1
         waiting = counts["pending"] + counts["processing"] + counts["failed"]
-        stale = False
+        stale = not await self._chain.barrier.passes()
         try:
             self._completed = await self._chain.anchor_count()
         except NoValidator:

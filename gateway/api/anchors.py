@@ -154,7 +154,7 @@ async def retry(request: web.Request) -> Json[responses.AnchorRetried]:
     batch_id = batch_in(request, "anchor_id")
     known: Entry[Anchor] | ChainRecord | None = gateway.anchors.entry(batch_id)
     if not isinstance(known, Entry) or not known.is_durable:
-        known = await gateway.chain.anchor(batch_id, by_quorum=True)
+        known = await gateway.chain.find_anchor(batch_id)
     if known is None:
         raise Problem(404, "unknown-anchor", f"There is no anchor with the id {request.match_info['anchor_id']}.")
     status = status_of(known) if isinstance(known, Entry) else "completed"

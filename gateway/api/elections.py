@@ -1,7 +1,5 @@
 """HTTP routes that show an election, and that give a voter's credential."""
 
-import contextlib
-
 from aiohttp import web
 from pydantic import Field
 
@@ -17,6 +15,7 @@ from gateway.messages.requests import TextId
 from gateway.service import Gateway
 from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
+from light.reading.rolls import Voters
 from serving.admission.reads import take_slot
 
 ELECTION_PARAMETER = election_in("path")
@@ -47,6 +46,15 @@ async def election_for_voter(gateway: Gateway, id_: int) -> ProvenElection:
         return known
     await take_slot()
     return await elections.require(id_)
+
+
+async def roll_for(gateway: Gateway, election: ProvenElection, voter: bytes) -> Voters:
+    """An election's roll, so recent that a caller may be told if it lacks this voter's key. Raises NoValidator."""
+    voters = await gateway.chain.voters(election.id, election.roll)
+    if voters.weight_of(voter) or voters.is_revoked(voter) or election.is_frozen:
+        return voters
+    election = await gateway.elections.current(election.id) or election
+    return await gateway.chain.voters(election.id, election.roll)
 
 
 @operation(
@@ -91,9 +99,13 @@ async def credential(request: web.Request) -> Json[responses.Credential]:
     if (state := state_name(election, gateway.follower.now_s())) != "open":
         raise Conflict("election-not-open", "The election is not accepting ballots now.", state=state)
     if definition.roll:
-        with contextlib.suppress(NoValidator):  # then the ballot is checked later
-            voters = await gateway.chain.voters(id_, election.roll)
-            if not voters.weight_of(voter_key(key, election.paper, body.voter_id)):
+        voter = voter_key(key, election.paper, body.voter_id)
+        try:
+            await gateway.chain.voters(id_, election.roll)
+        except NoValidator:
+            pass  # the ballot is checked later
+        else:
+            if not (await roll_for(gateway, election, voter)).weight_of(voter):
                 raise Invalid("not-on-roll", "This voter is not on the election's roll.")
     return respond(
         {"credential": key.voter_code(body.voter_id), "uuid": definition.uuid, "election": election.paper.text}

@@ -313,7 +313,7 @@ async def _final_anchor(gateway: Gateway, batch_id: bytes) -> ChainRecord | None
     if not isinstance(known, Entry):
         return known
     if gateway.anchors.status(known) == "failed":  # another gateway may have succeeded
-        return await gateway.chain.anchor(batch_id, by_quorum=True)
+        return await gateway.chain.find_anchor(batch_id)
     raise InvalidProof(
         f"the anchor of batch {show_batch_id(batch_id)} is still pending, so the proof cannot be checked yet: "
         "ask again later"

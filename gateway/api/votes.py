@@ -1,7 +1,6 @@
 """Routes for ballots: submit votes, query a vote's status, and read the tally."""
 
 import asyncio
-import contextlib
 from collections.abc import Sequence
 from typing import Any
 
@@ -118,9 +117,8 @@ async def ballot(request: web.Request) -> Json[responses.CodedVoteResponse]:
     """Cast the ballot of a voter who has a code. This needs no API key. A retry returns that ballot's outcome."""
     id_ = election_id_of(request.match_info["election_id"])
     body = await read_body(request, BallotBody)
-    with contextlib.suppress(NoValidator):  # then `cast` refuses the ballot, since it cannot check it
-        if not await _exists(request, id_):  # a mistyped id must not create an election
-            raise unknown_election(id_)
+    if await _is_unknown(request, id_):  # a mistyped id must not create an election
+        raise unknown_election(id_)
     vote = body.vote(id_, code=body.code)
     if body.code is None:  # anybody can copy such a ballot from the chain, and must not take up an id with it
         vote = vote._replace(transaction_id=None)
@@ -130,14 +128,19 @@ async def ballot(request: web.Request) -> Json[responses.CodedVoteResponse]:
     return respond({**shown}, status)
 
 
-async def _exists(request: web.Request, election: int) -> bool:
-    """Whether an election exists. Anybody can make up ids, so asking validators for an unknown one is a lookup."""
+async def _is_unknown(request: web.Request, election: int) -> bool:
+    """Whether an election does not exist. Anybody can make up ids, so asking validators for one is a lookup."""
     elections = request.app[GATEWAY].elections
     if elections.known(election) is not None:
-        return True
+        return False
     async with as_read(request):
         await take_slot()
-        return await elections.get(election) is not None
+        height = request.app[GATEWAY].chain.head.number
+        try:
+            found = await elections.get(election, fresh=True)
+        except NoValidator:
+            return False  # `cast` still recognises a retry. It refuses any other ballot, since it cannot check it
+        return found is None and await elections.current(election, absent_at=height) is None
 
 
 async def _receipt(request: web.Request, election: int, place: responses.BallotPlace) -> dict[str, Any] | None:
@@ -150,7 +153,7 @@ async def _receipt(request: web.Request, election: int, place: responses.BallotP
     try:
         async with as_read(request):
             await take_slot()
-            on_chain = await logs.ballot_at(election, parse_hash(transaction), index)
+            on_chain = await request.app[GATEWAY].chain.find_ballot_at(election, parse_hash(transaction), index)
             return None if on_chain is None else receipt_document(await logs.receipt(on_chain))
     except Overloaded:  # that error would tell the voter that the ballot was not kept
         return None
@@ -287,7 +290,7 @@ def _add_problem(result: responses.VoteOutcome, problem: Problem) -> None:
 async def transaction_status(request: web.Request) -> Json[responses.VoteStatus]:
     """Get a ballot's status by its transaction id or record id, or get a chain transaction's status by its hash.
 
-    The status is `unknown` only if a quorum of validators says so. If no quorum can be asked, the response is 503.
+    The status is `unknown` only if no final block has the id. Without a quorum to tell that, the response is 503.
     """
     gateway = request.app[GATEWAY]
     election = election_id_of(request.query.get("election_id"))

@@ -244,7 +244,9 @@ def _usable(counted: CountedTally | None, found: TallyResult) -> CountedTally | 
     if _inputs(known) == _inputs(tally):
         with_rows = replace(tally, sums=tally.sums._replace(rows=known.sums.rows))
         return counted._replace(found=found._replace(tally=with_rows))
-    return counted if known.block_number > tally.block_number else None
+    if known.block_number > tally.block_number:  # it was counted for another request, whose freshness says nothing here
+        return counted._replace(found=counted.found._replace(fresh=found.fresh))
+    return None
 
 
 def _inputs(tally: ProvenTally) -> tuple[object, ...]:

@@ -40,7 +40,7 @@ from light.reading.definitions import ProvenElection, ProvenTally
 from light.reading.reads import ChainReader
 from light.reading.rolls import Voters
 from light.reading.state import ELECTIONS_KEPT, VerifiedState
-from serving.admission.reads import keep_slot_for
+from serving.admission.reads import keep_slot_for, take_slot
 from serving.process.batcher import Batcher
 from serving.process.tasks import cancel_and_wait, mark_retrieved, wait_at_most
 
@@ -64,7 +64,7 @@ _STATE_NAMES: dict[ElectionState, ElectionStateName] = {
 
 
 class TallyResult(NamedTuple):
-    """A tally. `fresh`: whether it was read from the chain just now, rather than remembered.
+    """A tally. `fresh`: whether it is known to reflect every block that was final when it was asked for.
 
     `verified` is False until a secret election has been counted, and this gateway has checked the trustees' proofs.
     A shuffled election has no marks or rows, and is not `verified`, until that check. `error` says why it has failed.
@@ -295,9 +295,31 @@ class Elections:
                 raise
             return known
 
+    async def current(self, id_: int, *, absent_at: int = -1) -> ProvenElection | None:
+        """An election with every change that was final when the request began; None if it did not exist then.
+
+        This passes the read barrier, so use it only before a refusal. Raises NoValidator. `absent_at` is a height at
+        which the election is already proven not to exist.
+        """
+        newest = await self._chain.barrier.wait()
+        if newest.number <= absent_at:
+            return None
+        if self.known(id_) is None and not await self._chain.has_election(id_, newest):
+            return None
+        if self._heights.get(id_, -1) < newest.number:
+            await self.get(id_, fresh=True)
+        if self._heights.get(id_, -1) < newest.number:
+            raise NoValidator(f"no validator proves election {id_} in block {newest.number}")
+        return self.known(id_)
+
+    async def find(self, id_: int) -> ProvenElection | None:
+        """Like `get` with `fresh`, but a caller may be told that the election is unknown if this returns None."""
+        height = self._follower.head.header.number
+        return await self.get(id_, fresh=True) or await self.current(id_, absent_at=height)
+
     async def require(self, id_: int) -> ProvenElection:
         """An election at the verified head, if a validator answers. Raises NotFound or NoValidator."""
-        election = await self.get(id_, fresh=True)
+        election = await self.find(id_)
         if election is None:
             raise unknown_election(id_)
         return election
@@ -331,9 +353,9 @@ class Elections:
             self._state.rules = max(self._state.rules, version)
 
     async def _read(self, id_: int) -> ProvenElection | None:
-        height = self._follower.head.header.number
         try:
             await self._read_rules()
+            height = self._follower.head.header.number
             election = self.known(id_)
             if election is None or self._heights.get(id_) != height:
                 election = await self._chain.election(id_, election)
@@ -342,14 +364,21 @@ class Elections:
                 return known
             raise
         if election is not None:
+            election = self._keep(election, height)
+            self._read_at[id_] = asyncio.get_running_loop().time()
+            await self._erase_mismatched_key(election)
+        return election
+
+    def _keep(self, election: ProvenElection, height: int) -> ProvenElection:
+        """Remember an election that was read at a height, unless a later read has ended first. Returns the newer."""
+        id_ = election.id
+        if self._heights.get(id_, -1) <= height:
             self.creations.forget(id_)
             for forgotten in self._state.keep(election):
                 for kept in (self._read_at, self._heights, self._plain, self._errors):
                     kept.pop(forgotten, None)
-            self._read_at[id_] = asyncio.get_running_loop().time()
             self._heights[id_] = height
-            await self._erase_mismatched_key(election)
-        return election
+        return self.known(id_) or election
 
     async def random_key(self, id_: int) -> ElectionKey:
         """Create and store a random key for a new election, or return the existing random key.
@@ -476,36 +505,39 @@ class Elections:
         log.info("election %d did not exist and was created (elections.auto_create)", id_)
         return await self.get(id_, fresh=True) is not None
 
-    async def result(self, id_: int) -> TallyResult | None:
-        """Return the proven tally at the verified head, or None if the election does not exist.
+    async def result(self, id_: int, *, with_barrier: bool = True) -> TallyResult | None:
+        """Return the proven tally at the verified head, or None if the election does not exist. Raises NoValidator.
 
-        If no validator answers, return the last tally that was read.
+        The tally is `fresh` if the read barrier was passed first, or if it is final. If no validator answers, this
+        returns the last tally that was read, which is not fresh. A read has a slot afterwards: see `take_slot`.
         """
-        election = await self.get(id_)
+        if (election := self.known(id_)) is None:
+            await take_slot()
+            election = await self.find(id_)
         if election is None:
             return None
-        try:
-            tally = await self._chain.tally(election)
+        needs_barrier = with_barrier and not _is_final(election, self._state.tallies.find(id_))
+        has_passed = needs_barrier and await self._chain.barrier.passes()
+        await take_slot()
+        tally = self._state.tallies.find(id_)
+        head = self._chain.head
+        is_at_head = tally is not None and tally.block_hash == head.hash and self._heights.get(id_) == head.number
+        if tally is None or not (is_at_head and needs_barrier):  # without the barrier, only a read reveals an outage
+            try:
+                election, tally = await self._chain.election_and_tally(self.known(id_) or election)
+            except NoValidator:
+                if tally is None:
+                    raise
+                tally = await self._state.save_tally(id_, tally)
+                return await self._tally_result(self.known(id_) or election, tally, fresh=False)
             # Only the election tells how its delivery ended. So a closed tally is never saved or shown without it.
-            if tally.state is ElectionState.CLOSED and election.state < tally.state:
-                election = await self.get(id_, fresh=True) or election
-                if election.state < tally.state:
-                    raise NoValidator(f"election {id_} has closed, but cannot be read again")
-        except NoValidator:
-            remembered = self._state.tallies.find(id_)
-            if remembered is None:
-                raise
-            tally = await self._state.save_tally(id_, remembered)
-            return await self._tally_result(self.known(id_) or election, tally, fresh=False)
+            self._keep(election, tally.block_number)
         tally = await self._state.save_tally(id_, tally)
-        if tally.state > election.state:  # no later response may show an earlier state
-            election = await self.get(id_, fresh=True) or election
+        election = self.known(id_) or election
         if election.stored.is_secret and tally.sums.marks is not None and id_ not in self._errors:
             # It is shared, or callers who hang up could start it again and again, in the threads that check ballots.
             await self._chain.read_once(("count", id_), partial(self._verify, election, tally.sums.marks))
-        if election.stored.is_shuffled and tally.state is ElectionState.CLOSED and not election.is_counted:
-            election = await self.get(id_, fresh=True) or election  # its tally does not show that it is counted
-        return await self._tally_result(election, tally, fresh=True)
+        return await self._tally_result(election, tally, fresh=has_passed or _is_final(election, tally))
 
     async def _tally_result(self, election: ProvenElection, tally: ProvenTally, *, fresh: bool) -> TallyResult:
         late = await self._overdue.find(election, tally, self._follower.now_s())
@@ -530,6 +562,16 @@ class Elections:
             self._errors[id_] = str(error)
         else:
             self._errors[id_] = None
+
+
+def _is_final(election: ProvenElection, tally: ProvenTally | None) -> bool:
+    """Whether no later block can change the result. A secret election's count comes after its end."""
+    if tally is None or tally.state < ElectionState.CLOSED:
+        return False
+    if tally.state is ElectionState.CANCELLED or not election.stored.is_secret:
+        return True
+    is_counted = election.is_counted if election.stored.is_shuffled else tally.sums.marks is not None
+    return is_counted or tally.sums.voters < election.definition.ballots_min
 
 
 @lru_cache(maxsize=ELECTIONS_KEPT)

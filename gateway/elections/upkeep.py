@@ -58,7 +58,8 @@ class Upkeep:
         touched, self.touched = self.touched, set()
         for election in list(touched)[:TALLIES_AT_ONCE]:
             with contextlib.suppress(NoValidator, OSError):
-                await self._elections.result(election)
+                if await self._elections.get(election) is not None:
+                    await self._elections.result(election, with_barrier=False)
 
     def note_head(self, _: FinalBlock) -> None:
         """Let every save include the head. Else a restart could read an election again at an older block."""

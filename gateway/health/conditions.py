@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from chain.contracts.elections.storage import Election
 from chain.election.state import ElectionState
+from chain.finality import quorum
 from gateway.elections.deadlines import OverdueGateway, find_overdue, find_own_overdue
 from gateway.elections.endings import Endings
 from gateway.elections.known_loss import KnownLoss
@@ -70,6 +71,12 @@ class Concerns:
                 f"this gateway does not know all validators: none of its URLs has answered as {', '.join(missing)}. "
                 "List every validator under [[validators]] in its configuration, and restart it"
             )
+            needed = quorum(self._pool.set_size)
+            if self._pool.count_members(self._pool.validators) + listed.count(b"") < needed:
+                message += (
+                    f". It lists fewer than a quorum ({needed}), so it calls results `stale` until they are final, "
+                    "and answers `no-validator` for an unknown id"
+                )
             found.append(Condition(Code.VALIDATOR_NOT_LISTED, message))
         for address, count in Counter(listed).items():
             if address and count > 1:

@@ -580,7 +580,11 @@ class Results(Response):
     block_hash: BlockHash
     source: Annotated[Source, Field(examples=["poa"])]
     stale: Annotated[
-        bool, Field(description="true if no validator answered, or the gateway is still catching up", examples=[False])
+        bool,
+        Field(
+            description="false if this has every block that any gateway had confirmed before the request",
+            examples=[False],
+        ),
     ]
     verified: Annotated[bool, Field(description="whether this gateway has checked the proofs", examples=[True])]
     waiting_for: Annotated[
@@ -796,7 +800,8 @@ class AnchorStats(Response):
     seconds_to_final: AnchorTimes
     completed_per_minute: Annotated[float, Field(examples=[12.5])]
     stale: Annotated[
-        bool, Field(description="true if no validator answered, so `completed` may be outdated", examples=[False])
+        bool,
+        Field(description="true if no quorum of validators answered, so `completed` may be outdated", examples=[False]),
     ]
     timestamp: Time
 

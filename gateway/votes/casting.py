@@ -39,6 +39,9 @@ decides. `cast_at_once` skips the step `_election`, and so takes only the votes 
 
 (**) An election is unread if this gateway has never had it from the chain. Its definition is still known if this
 gateway's journal holds its creation (`gateway.elections.creations`), and the vote is then checked against that.
+
+Another gateway may just have created the election, or added the voter. So these two refusals stand only behind the read
+barrier (`_has_changed`), and become `no-validator` if it fails. A vote that is accepted never waits for the barrier.
 """
 
 import asyncio
@@ -70,13 +73,14 @@ from light.checking.records import Ballot, Refusal, same_ballot
 from light.following.pool import NewerElection, NoValidator
 from light.reading.definitions import ProvenElection
 from light.reading.reads import ChainRecord
-from serving.admission.overload import THREAD_WEIGHT_MAX
+from serving.admission.overload import THREAD_WEIGHT_MAX, Overloaded
 
 T = TypeVar("T")
 
 CREATE_S = 1.0  # if `auto_create` is set, a vote waits at most this long for its election to be created
 ROLL_S = 5.0  # a vote waits at most this long for the roll. After that, only the chain checks a `voter_id`
 VOTE_BYTES = 100  # what storing a vote of a batch costs, in the weights of `serving.admission.overload`
+NO_ELECTION = -1  # in the place of a number of roll entries, and less than any
 ALREADY_CAST = "This voter has already cast a different ballot in this election; only the first counts."
 MAY_BE_THIS = (
     "A ballot of this voter stands in this election, and only that counts. It is encrypted: without a transaction_id "
@@ -113,13 +117,40 @@ async def cast_vote(
     """
     try:
         try:
-            return cast_at_once(gateway, vote, admit) or await _cast(gateway, vote, admit, is_keyless, doubt_roll=False)
-        except NotListed:  # another gateway may just have added the voter
-            return await _cast(gateway, vote, admit, is_keyless, doubt_roll=True)
+            return await _cast_without_barrier(gateway, vote, admit, is_keyless)
+        except Problem as refusal:
+            if (seen := _roll_seen_by(refusal)) is None or not await _has_changed(gateway, vote.election_id, seen):
+                raise
+        return await _cast(gateway, vote, admit, is_keyless, doubt_roll=False)
     except ElectionOver as late:
         return await _find_recorded_ballot(gateway, late)
     except EarlierBallot as conflict:
         raise await conflict.confirm() from None
+
+
+async def _cast_without_barrier(gateway: Gateway, vote: VoteRequest, admit: Admit, is_keyless: bool) -> Cast:
+    try:
+        return cast_at_once(gateway, vote, admit) or await _cast(gateway, vote, admit, is_keyless, doubt_roll=False)
+    except NotListed:  # one validator may show that the voter was added, even without a quorum
+        return await _cast(gateway, vote, admit, is_keyless, doubt_roll=True)
+
+
+def _roll_seen_by(refusal: Problem) -> int | None:
+    """The number of roll entries on which a refusal rests, or NO_ELECTION. None if no newer block could undo it."""
+    if isinstance(refusal, NotListed):
+        return refusal.roll_entries
+    return NO_ELECTION if refusal.code == "unknown-election" else None
+
+
+async def _has_changed(gateway: Gateway, id_: int, seen_entries: int) -> bool:
+    """Whether an election was created, or its roll has grown, beyond `_roll_seen_by` a refusal. Raises Unavailable."""
+    try:
+        election = await gateway.elections.current(id_)
+    except NoValidator as error:
+        missing = "election" if seen_entries == NO_ELECTION else "voter"
+        detail = f"The {missing} is not known here, but {error}. Try again, or another gateway."
+        raise Unavailable("no-validator", detail) from None
+    return election is not None and election.roll.entries > seen_entries
 
 
 async def _cast(gateway: Gateway, vote: VoteRequest, admit: Admit, is_keyless: bool, *, doubt_roll: bool) -> Cast:
@@ -268,7 +299,7 @@ class _BallotBox:
             may_be_filled = entries == 0 and self._gateway.pool.level() == 3
             if len(self._voters) >= entries and not may_be_filled:
                 _require_caught_up(self._gateway)
-                raise NotListed(vote, is_revoked=self._voters.is_revoked(key))
+                raise NotListed(vote, self._election, is_revoked=self._voters.is_revoked(key))
             if self._election.definition.has_codes:
                 raise Unavailable("no-validator", "No validator can provide the election's roll now: try again.")
         self._admit(key, signature)
@@ -409,9 +440,13 @@ def _earlier_attempt(gateway: Gateway, ballot: Ballot, definition: Definition | 
 
 
 class NotListed(Invalid):
-    """A voter is not on the roll, as far as this gateway has read it."""
+    """A voter is not on the roll, as far as this gateway has read it.
 
-    def __init__(self, vote: VoteRequest, *, is_revoked: bool) -> None:
+    `roll_entries` says how far that is. It is None if the voter can never be added.
+    """
+
+    def __init__(self, vote: VoteRequest, election: ProvenElection, *, is_revoked: bool) -> None:
+        self.roll_entries = None if is_revoked or election.is_frozen else election.roll.entries
         if vote.voter_id is not None:
             why = "was revoked from" if is_revoked else "is not on"
             super().__init__("not-on-roll", f"This voter {why} the election's roll.")
@@ -520,6 +555,28 @@ async def cast_votes(
     `wait_s` takes the number of votes that were refused, and returns the longest wait in seconds.
     Raises what `WorkQueue.wait` raises, but only before any ballot is stored.
     """
+    castings = await _store_votes(gateway, votes, admit)
+    await _recheck_refused(gateway, votes, castings, admit)
+    await _find_late(gateway, castings)
+    if entries := [casting.cast.entry for casting in castings if casting.cast is not None]:
+        await wait_until_final(entries, wait_s(len(castings) - len(entries)))
+    seen: set[bytes] = set()
+    for casting in castings:
+        if casting.cast is not None:
+            entry = casting.cast.entry
+            casting.repeats = entry.key in seen
+            seen.add(entry.key)
+            # Ballots are synced in groups, so one wait here usually covers the remaining ballots, too.
+            if not entry.is_durable and (failure := await _or_problem(entry.durable)) is not None:
+                casting.cast = None
+                casting.problem = failure
+        elif isinstance(casting.problem, EarlierBallot):
+            casting.problem = await _or_problem(casting.problem.confirm)
+    return castings
+
+
+async def _store_votes(gateway: Gateway, votes: Sequence[VoteRequest], admit: Admit) -> list[Casting]:
+    """Store or refuse each vote. Raises what `WorkQueue.wait` raises, but only before any ballot is stored."""
     ids = list({vote.election_id: None for vote in votes})
     unread = {id_ for id_ in ids if gateway.elections.known(id_) is None}
     found = await asyncio.gather(*(_or_problem(_election, gateway, id_, True) for id_ in ids))
@@ -537,23 +594,36 @@ async def cast_votes(
     boxed = [(boxes[vote.election_id], vote) for vote in votes]
     weights = [box.weight(vote) for box, vote in boxed if isinstance(box, _BallotBox) and box.is_signed]
     async with gateway.overload.threads(sum(weights), is_batch=True):
-        castings = await _store_ballots(boxed, at_once=max(1, THREAD_WEIGHT_MAX // max(weights, default=1)))
-    await _find_late(gateway, castings)
-    if entries := [casting.cast.entry for casting in castings if casting.cast is not None]:
-        await wait_until_final(entries, wait_s(len(castings) - len(entries)))
-    seen: set[bytes] = set()
-    for casting in castings:
-        if casting.cast is not None:
-            entry = casting.cast.entry
-            casting.repeats = entry.key in seen
-            seen.add(entry.key)
-            # Ballots are synced in groups, so one wait here usually covers the remaining ballots, too.
-            if not entry.is_durable and (failure := await _or_problem(entry.durable)) is not None:
-                casting.cast = None
-                casting.problem = failure
-        elif isinstance(casting.problem, EarlierBallot):
-            casting.problem = await _or_problem(casting.problem.confirm)
-    return castings
+        return await _store_ballots(boxed, at_once=max(1, THREAD_WEIGHT_MAX // max(weights, default=1)))
+
+
+async def _recheck_refused(
+    gateway: Gateway, votes: Sequence[VoteRequest], castings: list[Casting], admit: Admit
+) -> None:
+    """Replace the refusals in `castings` that do not stand behind the read barrier."""
+    doubts = {
+        place: (votes[place].election_id, seen)
+        for place, casting in enumerate(castings)
+        if casting.problem is not None and (seen := _roll_seen_by(casting.problem)) is not None
+    }
+    distinct = list(set(doubts.values()))
+    checks = await asyncio.gather(*(_or_problem(_has_changed, gateway, *doubt) for doubt in distinct))
+    outcomes = dict(zip(distinct, checks, strict=True))
+    again = []
+    for place, doubt in doubts.items():
+        if isinstance(outcome := outcomes[doubt], Problem):
+            castings[place].problem = outcome
+        elif outcome:
+            again.append(place)
+    if not again:
+        return
+    try:
+        recast = await _store_votes(gateway, [votes[place] for place in again], admit)
+    except Overloaded:  # that error would tell the caller that no vote of the batch was kept
+        problem = Unavailable("overloaded", "The gateway is overloaded, and has not kept this vote. Send it again.")
+        recast = [Casting(votes[place].transaction_id, None, problem) for place in again]
+    for place, casting in zip(again, recast, strict=True):
+        castings[place] = casting
 
 
 async def _store_ballots(votes: Sequence[tuple[_BallotBox | Problem, VoteRequest]], at_once: int) -> list[Casting]:

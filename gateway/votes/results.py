@@ -35,15 +35,13 @@ AGAIN_S = 1.0  # a check of a count may end, or a validator return, without a ne
 
 async def read_results(gateway: Gateway, id_: int) -> responses.Results:
     """An election's results as they stand. Raises NotFound, Unavailable or NoValidator."""
-    is_outdated = gateway.catch_up.is_on  # it may end while an old block is being read
-    result = await gateway.elections.result(id_)
+    # A gateway that knows that it is far behind says `stale` at once, so that the caller can ask another.
+    result = await gateway.elections.result(id_, with_barrier=not gateway.catch_up.is_on)
     if result is None:
         raise unknown_election(id_)
     if result.election.state is ElectionState.DELIVERING:
         gateway.endings.watch(result.election.stored)
     counted = await gateway.counts.result(result)
-    if is_outdated or gateway.catch_up.is_on:
-        counted = counted._replace(found=counted.found._replace(fresh=False))
     now_s = gateway.follower.now_s()
     awaited = await _awaited_gateways(gateway, counted.found, now_s)
     return results_view(counted, gateway.elections.pending_ballots(id_), awaited, now_s)
@@ -104,7 +102,6 @@ class FinalResults:
                 await self._wait(id_, wait_s)
             finally:
                 self._slots.give_back(client)
-        await take_slot()
         return await read_results(self._gateway, id_)
 
     async def _wait(self, id_: int, wait_s: float) -> None:

@@ -242,7 +242,7 @@ async def local_status(
             if entry.refusal is None:
                 return await _with_standing(gateway, entry, _entry_status(gateway, entry, named))
             await take_small_slot()
-            on_chain = await gateway.chain.ballot(election, record_id=record_id)
+            on_chain = await gateway.chain.find_ballot(election, record_id)
             if on_chain is None:
                 return _entry_status(gateway, entry, named)
             return {**await _recorded_status(gateway, on_chain, named), "refused": {"reason": str(entry.refusal)}}
@@ -257,18 +257,29 @@ async def _recorded_status(gateway: Gateway, on_chain: ChainRecord, named: respo
 async def chain_status(
     gateway: Gateway, election: int, transaction_id: str, named: responses.VoteName
 ) -> responses.VoteStatus:
-    """Ask a quorum of validators for a ballot's status, by transaction id or record id.
+    """A ballot's status on the chain, by transaction id or record id.
 
     Raises InvalidId or NoValidator. Raises Conflict if nothing is found and this gateway lacks the election's key,
     because a lookup by transaction id needs that key.
     """
-    definition = await gateway.elections.get(election)
-    fits = definition is None or gateway.elections.key_fits(definition)
+    unknown: responses.VoteStatus = {
+        "status": "unknown",
+        **named,
+        "reason": UNKNOWN,
+        "source": "poa",
+        "confirmations": 0,
+    }
+    definition = gateway.elections.known(election)
+    if definition is None or definition.awaits_key:  # nothing else that a status needs of it can change
+        definition = await gateway.elections.find(election)
+    if definition is None:
+        return unknown
+    fits = gateway.elections.key_fits(definition)
     record_ids = record_ids_of(gateway, election, transaction_id)
     for record_id in record_ids if fits else record_ids[1:]:
-        on_chain = await gateway.chain.ballot(election, record_id=record_id, by_quorum=True)
+        on_chain = await gateway.chain.find_ballot(election, record_id)
         if on_chain is not None:
             return await _recorded_status(gateway, on_chain, named)
     if not fits:
         raise key_mismatch()
-    return {"status": "unknown", **named, "reason": UNKNOWN, "source": "poa", "confirmations": 0}
+    return unknown

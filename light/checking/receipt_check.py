@@ -91,7 +91,7 @@ def iter_receipt_steps(
     if isinstance(receipt.record, Anchor):
         yield Step(_anchor_words(receipt.record), (("leaf", data(leaf)),))
         return
-    definition = _check_paper(head.header, receipt.record.election, receipt.election)
+    definition = check_paper(head.header, receipt.record.election, receipt.election)
     yield Step(_ballot_words(receipt, receipt.record, definition), (("leaf", data(leaf)),))
 
 
@@ -105,7 +105,7 @@ def check_tracker(receipt: object, tracker: str) -> Step:
     return Step("The tracker is the one that you named.")
 
 
-def _check_paper(header: Header, election: int, proof: PaperProof | None) -> Definition:
+def check_paper(header: Header, election: int, proof: PaperProof | None) -> Definition:
     """Check an election's definition, and its key if it is secret, against the state of `header`."""
     name = "the election"
     if proof is None:

@@ -63,6 +63,10 @@ class ValidatorSets:
         """Return the validator set at `height` (1 or more). For a height not yet verified, return the newest set."""
         return self._sets[max(bisect_right(self._heights, height) - 1, 0)]
 
+    def is_first_until(self, height: int) -> bool:
+        """Whether the validators of the genesis document have decided all heights up to this one."""
+        return not self.overrides and bisect_right(self._heights, height) == 1
+
     def record_next(self, header: Header, validators: tuple[bytes, ...]) -> None:
         """Record the validator set for the block after `header`. Raises NotProven if the set does not match `header`.
 

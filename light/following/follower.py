@@ -1,9 +1,10 @@
 """Follows the chain block by block, and accepts only blocks that the known validators have certified."""
 
 import asyncio
+import contextlib
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from chain.block import Header, decode_header
@@ -32,6 +33,7 @@ log = logging.getLogger(__name__)
 BLOCKS_MAX = 64
 JUMP_HEIGHTS = 2_000
 PAUSE_S = 0.2
+HEAD_WAIT_S = 3.0  # how long our head may take to reach a block that a validator already has
 CHANGES_MAX = 4_096  # the maximum number of validator set changes in one jump
 CLOCK_SKEW_S_MAX = 10.0  # the local clock is ignored if it differs this much from the validators' time
 
@@ -84,6 +86,7 @@ class Follower:
         self.first_header = first_header  # the header of block 0
         self._steps = HedgedRequest[Validator, None]()
         self._aims: dict[Validator, int] = {}  # the height that the last step with each validator was to reach
+        self._needing_count = 0  # of the callers in `needing_block`
         self._bloom = 0  # of the event logs between the previous head and this one
         self.watchers: list[Callable[[FinalBlock], None]] = []  # called with each new block, maybe without its contents
         # The validators that most recently failed, were too slow or were behind. `_choose` prefers the others.
@@ -134,6 +137,15 @@ class Follower:
         except TimeoutError:
             return False
         return True
+
+    @contextlib.contextmanager
+    def needing_block(self) -> Iterator[None]:
+        """During the `with` block, a second validator is polled if the first is late with the next block."""
+        self._needing_count += 1
+        try:
+            yield
+        finally:
+            self._needing_count -= 1
 
     async def fetch(self, height: int) -> FinalBlock:
         """The checked block at a height. Raises NoValidator if no validator serves one with a valid proof."""
@@ -216,7 +228,8 @@ class Follower:
             while True:
                 validator = self._choose()
                 height = self.head.header.number
-                if steps.attempts and not (self._wants_blocks() or self._pool.best_height() > height):
+                is_needed = self._needing_count or self._wants_blocks() or self._pool.best_height() > height
+                if steps.attempts and not is_needed:
                     steps.excuse()
                 elif validator is not None and steps.is_due(validator, self._pool.spare_count + 1):
                     for late in steps.attempts:

@@ -76,6 +76,7 @@ LAG_S_MAX = 2.0  # a validator counts as behind if it lacks a block that was ver
 CLOCK_INTERVAL_S = 10.0  # how often each validator's clock is read
 _ANY_OFFSET_S = -math.inf, math.inf  # of a clock that has not been read
 SLOW_MS = 1_000.0
+READ_ROUND_TRIPS = 6  # for a few calls, one after the other
 REVERTED = 3  # the JSON-RPC error code for a reverted contract call
 _PRUNED = "historical state"  # how the error for a deleted state begins, as in geth
 FORKED = "has another history"
@@ -180,6 +181,7 @@ class Validator:
     last_seen_at: float | None = None  # seconds since 1970
     probed: bool = False
     reachable: bool = False  # the last probe or call got a valid response
+    is_silent: bool = False  # it is not reachable, and the last probe or call has run into its timeout
     inactive_reason: str | None = None  # why the validator cannot take part in consensus despite being reachable
     link: Link = field(default_factory=Link)  # from this process to it, as measured
     busy: int = 0  # calls under way
@@ -187,6 +189,11 @@ class Validator:
     faults: int = 0  # how often this validator served an invalid block, or withheld a block
     lacks: bool = False  # it does not have all the blocks that this process remembers: see `loss_watch`
     is_forked: bool = False  # it even has another certified block in the place of one, so it is only probed
+
+    @property
+    def stays_silent(self) -> bool:
+        """Whether it is silent after two failures in a row. One timeout may only show a busy moment."""
+        return self.is_silent and list(self.recent)[-2:] == [False, False]
 
 
 class Witness(Protocol):
@@ -293,6 +300,14 @@ class Pool:
         """The round trip to the nearest quorum of those that answer; at most that of the slowest supported link."""
         measured = sorted([validator.link.round_trip_s or 0.0 for validator in self.validators if validator.reachable])
         return min(max(measured[: quorum(self.set_size)], default=0.0), SLOWEST_ROUND_TRIP_S)
+
+    def allow_s(self, quick_s: float) -> float:
+        """How long to wait for a few calls or the next block, if `quick_s` is enough on quick links."""
+        return quick_s + READ_ROUND_TRIPS * self.own_round_trip_s
+
+    def count_members(self, validators: Iterable[Validator]) -> int:
+        """How many members of the current set these hosts claim to be. Two that claim one address count once."""
+        return len(self._members.intersection([validator.address for validator in validators]))
 
     @property
     def spare_count(self) -> int:
@@ -424,7 +439,12 @@ class Pool:
         return validator.reachable or not validator.probed or not self.reachable_count()
 
     def askable(self) -> list[Validator]:
-        """Like `ordered`, but raises NoValidator instead of returning none."""
+        """Like `ordered`, but raises NoValidator instead of returning none.
+
+        For a gateway's reader, it also does so while all stay silent: it had better try another gateway at once.
+        """
+        if is_for_reader() and all(validator.stays_silent for validator in self.validators):
+            raise NoValidator("no validator answers: the last calls to each have timed out")
         if not (ordered := self.ordered()):
             raise NoValidator(self.verdict.doubt or "every validator has another history")
         return ordered
@@ -491,7 +511,8 @@ class Pool:
             while True:
                 following = next(filter(self._is_worth_asking, waiting), None)
                 if following is not None:
-                    if hedged.is_due(following, self.spare_count + 1):
+                    silent_count = sum([attempt.validator.is_silent for attempt in hedged.attempts])  # they use no link
+                    if hedged.is_due(following, self.spare_count + 1 + silent_count):
                         waiting.remove(following)
                         hedged.start(following, ask(following))
                 elif len(errors) >= quorum(self.set_size):
@@ -693,7 +714,7 @@ class Pool:
     async def _fetch_status(self, validator: Validator) -> tuple[dict[str, Any], float]:
         """Call `poa_status`, and measure the link by it. Returns the response and its seconds. Raises like `call`."""
         began_s = time.monotonic()
-        status = await self._ask_briefly(validator, "poa_status")
+        status = await self.ask_briefly(validator, "poa_status")
         took_s = time.monotonic() - began_s
         if validator.status is ValidatorStatus.UNREACHABLE:
             validator.link.note_recovery(took_s)
@@ -732,6 +753,7 @@ class Pool:
         validator.last_seen_at = time.time()
         validator.recent.append(True)
         validator.reachable = True
+        validator.is_silent = False
         validator.inactive_reason = inactive_reason
         fails_often = validator.recent.count(False) * 4 >= PROBE_RESULTS_KEPT
         is_degraded = inactive_reason is not None or fails_often or is_slow
@@ -739,7 +761,7 @@ class Pool:
             validator.last_error = inactive_reason
         self._set(validator, ValidatorStatus.DEGRADED if is_degraded else ValidatorStatus.HEALTHY)
 
-    async def _ask_briefly(self, validator: Validator, method: str, *parameters: object) -> Any:
+    async def ask_briefly(self, validator: Validator, method: str, *parameters: object) -> Any:
         """Make a call that takes no work, and has a short response. Its failure does not mark the validator."""
         link = validator.link
         transfer = Transfer(is_short=True)
@@ -753,7 +775,7 @@ class Pool:
         """Learn a validator's time from the block that it would make now. Validators of every version show that."""
         with contextlib.suppress(RpcFailure, ValidatorRefusal):
             asked_s = since_boot_s()
-            block = await self._ask_briefly(validator, "eth_getBlockByNumber", "pending", False)
+            block = await self.ask_briefly(validator, "eth_getBlockByNumber", "pending", False)
             if isinstance(block, dict):
                 validator.clock = ClockReading(hex_int(block.get("timestamp")), asked_s, since_boot_s(), time.time())
                 ranges_s = [listed.clock.offsets_s if listed.clock else _ANY_OFFSET_S for listed in self.validators]
@@ -770,7 +792,8 @@ class Pool:
             await asyncio.sleep(pause_s)
 
     def _failed(self, validator: Validator, failure: RpcFailure) -> None:
-        if isinstance(failure, IdleTimeout):
+        validator.is_silent = isinstance(failure, IdleTimeout)
+        if validator.is_silent:
             validator.link.back_off()
         validator.last_error = str(failure)
         validator.recent.append(False)

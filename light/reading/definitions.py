@@ -132,6 +132,11 @@ class ProvenSlots:
             self.missing.setdefault(address, []).append(slot)
         return self.known.get((address, slot), 0)
 
+    def expect(self, address: bytes, slots: Sequence[int]) -> None:
+        """Let the next `read` prove these slots together, unless they are proven already."""
+        for slot in slots:
+            self.storage(address, slot)
+
     async def read(self, reading: Callable[["ProvenSlots"], T]) -> T:
         """Run the contract code `reading` on proven slots, and return its result.
 
@@ -150,17 +155,16 @@ class ProvenSlots:
 async def read_election(
     id_: int,
     header: Header,
-    prove: Prove,
+    slots: ProvenSlots,
     fetch_document: Callable[[Election], Awaitable[bytes]],
     known: ProvenElection | None = None,
 ) -> ProvenElection | None:
-    """Read an election from the state of `header`, which `prove` reads. Returns None if it is proven not to exist.
+    """Read an election from the state of `header`, which `slots` has. Returns None if it is proven not to exist.
 
     `fetch_document` returns the definition's document, checked against its hash. What cannot have changed since `known`
     was read is not read again. Raises NoValidator.
     """
-    slots = ProvenSlots(prove)
-    slots.missing = {ELECTIONS: storage.head_slots(id_)}
+    slots.expect(ELECTIONS, storage.head_slots(id_))
     stored = await slots.read(lambda proven: storage.read_election(proven, id_))
     if stored is None:
         return None
@@ -187,11 +191,10 @@ def _read_trustees(proven: ProvenSlots, stored: Election) -> tuple[bytes | None,
     return key, TrusteeProgress(len(found.members), found.threshold, done.bit_count())
 
 
-async def read_tally(election: ProvenElection, header: Header, prove: Prove) -> ProvenTally | None:
+async def read_tally(election: ProvenElection, header: Header, slots: ProvenSlots) -> ProvenTally | None:
     """Read a tally from the state of `header`. Returns None if the election is younger. Raises NoValidator."""
-    slots = ProvenSlots(prove)
     counts = storage.count_slots(election.stored) if election.stored.has_counts else ()
-    slots.missing = {ELECTIONS: [*storage.head_slots(election.id), *counts]}
+    slots.expect(ELECTIONS, [*storage.head_slots(election.id), *counts])
     stored = await slots.read(lambda proven: storage.read_election(proven, election.id))
     if stored is None:
         return None

@@ -1,12 +1,11 @@
 """Reads logs, proofs and receipts from the validators, and checks them before the gateway returns them."""
 
-import contextlib
-from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterable, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
-from chain import hexes
+from chain.block import Header
 from chain.contracts import trustees
 from chain.contracts.addresses import ELECTIONS, TRUSTEES
 from chain.contracts.elections.records import leaf_prefix
@@ -15,23 +14,42 @@ from chain.domain import Domain
 from chain.election.content import KIND_SECRET
 from chain.genesis import validators_hash
 from light.checking.proofs import FinalBlock, NotProven, check_validators
-from light.checking.receipt import SETS_MAX, LogHead, PaperProof, Receipt, SlotProof, StorageProof, ValidatorSet
-from light.checking.receipt_check import leaf_data, log_contract, log_in_state, verify_head, verify_receipt
+from light.checking.receipt import (
+    SETS_MAX,
+    LogHead,
+    PaperProof,
+    Receipt,
+    SlotProof,
+    StorageProof,
+    ValidatorSet,
+    without_record,
+)
+from light.checking.receipt_check import check_paper, leaf_data, log_contract, log_in_state, verify_head
 from light.checking.records import ELECTIONS_ABI, Ballot
 from light.following.follower import Follower
 from light.following.pool import Pool, StatePruned, Validator
-from light.following.rpc_client import RpcFailure, as_list, field_of, hex_bytes, hex_int, hex_list
-from light.reading.contents import accepted_ballots
+from light.following.rpc_client import as_list, field_of, hex_bytes, hex_int, hex_list
 from light.reading.reads import ChainReader, ChainRecord, proof_parameters
-from merkle.log import EMPTY_ROOT, Frontier, leaf_hash, root_from_inclusion_proof, verify_consistency, verify_inclusion
+from merkle.log import (
+    EMPTY_ROOT,
+    Frontier,
+    ProvenRange,
+    leaf_hash,
+    root_from_inclusion_proof,
+    verify_consistency,
+    verify_inclusion,
+)
+
+T = TypeVar("T")
 
 LEAVES_MAX = 1_000
 PAGE_BYTES = 1 << 18  # how much `records` fetches at once
+DECODED_HEADER_BYTES = 2_048  # about the memory of a block's header
 _NO_LOG = bytes(32)
 
 
 class UnknownLog(LookupError):
-    """The election is proven not to exist at the gateway's verified head."""
+    """The election is proven not to exist in the newest block, or in the block that was asked for."""
 
 
 class OutOfRange(ValueError):
@@ -95,54 +113,120 @@ class Logs:
 
     async def head(self, election: int | None, height: int | None = None) -> LogHead:
         """Return a log's size and root, with their proofs, at block `height` (default: the newest verified block)."""
-        block = await self._chain.block(self._follower.head.header.number if height is None else height)
-        head = await self._pool.first_proof("the log", lambda validator: self._head(validator, election, block, None))
-        if head.root == _NO_LOG:
-            raise UnknownLog
-        return head
+        try:
+            return await self._head(election, self._chain.head.number if height is None else height)
+        except UnknownLog:
+            if height is not None:
+                raise
+        return await self._head(election, (await self._chain.barrier.wait()).number)
 
-    async def receipt(self, on_chain: ChainRecord, *, checkpoint: bytes | None = None, exact: bool = False) -> Receipt:
+    async def receipt(
+        self, on_chain: ChainRecord, *, checkpoint: bytes | None = None, exact: bool = False, with_record: bool = True
+    ) -> Receipt:
         """Build the receipt for a record. By default, the receipt is based on the block that contains the record.
 
         `checkpoint` is the hash of a block that the client trusts. If it is given, the receipt can be verified against
         that block. Raises UnknownBlock.
 
         If the validators have pruned the state that this needs, the receipt is based on the newest block. With `exact`,
-        this raises StatePruned instead.
+        this raises StatePruned instead. Unless it is `with_record`, the receipt proves only the record's leaf hash.
         """
-        trusted = None if checkpoint is None else await self.block_by_hash(checkpoint)
+        trusted = None
+        if checkpoint is not None:
+            if (block := await self._chain.find_block(checkpoint)) is None:
+                raise UnknownBlock
+            trusted = block = replace(block, transactions=(), receipts=())  # a read that waits must keep no contents
         # If the checkpoint is the record's block or a later block, the log at the checkpoint contains the record.
         # In that case, base the receipt on the checkpoint.
         height = max(on_chain.location.block_number, 0 if trusted is None else trusted.header.number)
         try:
-            return await self._receipt(on_chain, height, trusted)
+            return await self._receipt(on_chain, height, trusted, with_record)
         except StatePruned:
             if exact:
                 raise
-        return await self._receipt(on_chain, self._follower.head.header.number, trusted)
+        return await self._receipt(on_chain, self._follower.head.header.number, trusted, with_record)
 
-    async def _receipt(self, on_chain: ChainRecord, height: int, trusted: FinalBlock | None) -> Receipt:
+    async def _receipt(
+        self, on_chain: ChainRecord, height: int, trusted: FinalBlock | None, with_record: bool
+    ) -> Receipt:
+        """Put a receipt together from parts that the records of one block share. Each part is verified once."""
         record = on_chain.record
-        index = on_chain.index
-        block = await self._chain.block(height)
+        earlier = None if trusted is None or trusted.header.number == height else trusted
+        head = await self._head(record.election if isinstance(record, Ballot) else None, height, earlier)
+        proof = (await self._range_around(on_chain, head)).proof(on_chain.index)
+        paper = await self._paper(record, head.header) if with_record and isinstance(record, Ballot) else None
+        fingerprint = leaf_hash(leaf_data(self._domain, record))
+        receipt = Receipt(head, on_chain.index, fingerprint, proof, record, paper)
+        return receipt if with_record else without_record(receipt)
+
+    async def _prove_once(
+        self,
+        kind: type[T],
+        height: int,
+        name: Hashable,
+        prove: Callable[[], Awaitable[T]],
+        parts_bytes: Callable[[T], Iterable[int]],
+    ) -> T:
+        """A fact about the block at `height`: the kept one, or else what `prove` gives. Callers share that call."""
+        facts = self._chain.facts
+        key = kind, height, name
+
+        async def prove_and_keep() -> T:
+            fact = await prove()
+            facts.keep(fact, [key], height, parts_bytes(fact))
+            return fact
+
+        if (kept := facts.find(kind, key)) is not None:
+            return kept
+        return await self._chain.read_once(key, prove_and_keep)
+
+    async def _head(self, election: int | None, height: int, trusted: FinalBlock | None = None) -> LogHead:
+        """A log's head at a height. It can be verified from the earlier block `trusted`. Raises UnknownLog."""
+
+        async def prove() -> LogHead:
+            block = await self._chain.block(height)
+            head = await self._pool.first_proof("the log", partial(self._fetch_head, election, block, trusted))
+            if head.root == _NO_LOG:
+                raise UnknownLog
+            return head
+
         checkpoint = None if trusted is None else trusted.header.hash
-        earlier = None if checkpoint == block.header.hash else trusted
+        return await self._prove_once(LogHead, height, (election, checkpoint), prove, _head_bytes)
 
-        async def ask(validator: Validator) -> Receipt:
-            election = record.election if isinstance(record, Ballot) else None
-            head = await self._head(validator, election, block, earlier)
-            response = await self._ask(validator, "poa_getLogProof", election, index, head.size, height)
-            fingerprint = leaf_hash(leaf_data(self._domain, record))
-            paper = await self._paper(validator, record, height) if isinstance(record, Ballot) else None
-            receipt = Receipt(head, index, fingerprint, hex_list(field_of(response, "proof")), record, paper)
-            verify_receipt(receipt, self._domain, checkpoint=checkpoint, overrides=self._follower.sets.overrides)
-            return receipt
+    async def _range_around(self, on_chain: ChainRecord, head: LogHead) -> ProvenRange:
+        """The inclusion proofs of a record, and of the ballots that are kept with it. They take two calls at most."""
+        record = on_chain.record
+        height = head.header.number
+        run = self._chain.kept_run(record.election, record.record_id) if isinstance(record, Ballot) else None
+        records = [record] if run is None else run.ballots
+        first = on_chain.index if run is None else run.first.index
+        last = first + len(records) - 1
 
-        return await self._pool.first_proof("the receipt", ask)
+        async def ask(validator: Validator) -> ProvenRange:
+            proofs = {}
+            for index in {first, last}:
+                response = await self._ask(validator, "poa_getLogProof", head.election, index, head.size, height)
+                proofs[index] = hex_list(field_of(response, "proof"))
+            return ProvenRange(
+                first=first,
+                leaf_hashes=[leaf_hash(leaf_data(self._domain, logged)) for logged in records],
+                size=head.size,
+                first_proof=proofs[first],
+                last_proof=proofs[last],
+                root=head.root,
+            )
+
+        prove = partial(self._pool.first_proof, "the receipt", ask)
+        name = head.election, first, last
+        return await self._prove_once(ProvenRange, height, name, prove, lambda proven: proven.rows_bytes)
+
+    async def _paper(self, ballot: Ballot, header: Header) -> PaperProof:
+        prove = partial(self._pool.first_proof, "the receipt", partial(self._fetch_paper, ballot, header))
+        return await self._prove_once(PaperProof, header.number, ballot.election, prove, _paper_bytes)
 
     async def inclusion(self, election: int | None, index: int, size: int | None = None) -> Inclusion:
         """Prove that entry `index` is among the log's first `size` entries (default: all). Raises OutOfRange."""
-        state = await self._state(election)
+        state = await self._state(election, max(index + 1, size or 0))
         wanted = _require_at_most("size", state.size if size is None else size, state.size)
         if index >= wanted:
             raise OutOfRange(f"a log of {wanted} entries has no entry {index}")
@@ -152,7 +236,7 @@ class Logs:
 
     async def consistency(self, election: int | None, old_size: int, new_size: int | None = None) -> Consistency:
         """Prove that the log at size `old_size` is a prefix of the log at size `new_size`. Raises OutOfRange."""
-        state = await self._state(election)
+        state = await self._state(election, max(old_size, new_size or 0))
         wanted = _require_at_most("to", state.size if new_size is None else new_size, state.size)
         _require_at_most("from", old_size, wanted)
 
@@ -221,26 +305,20 @@ class Logs:
         verify_consistency(old_size=after.size, new_size=size, proof=proof, old_root=after.root(), new_root=root)
         return leaves, hashes
 
-    async def ballot_at(self, election: int, transaction_hash: bytes, index: int) -> ChainRecord | None:
-        """Find the ballot with log index `index` in the given transaction. Returns None if no final block has it."""
-        for number in await self._heights("eth_getTransactionReceipt", (hexes.data(transaction_hash),), "blockNumber"):
-            block = await self._chain.block(number)
-            if (position := block.position_of(transaction_hash)) is None:
-                continue
-            for found, ballot in accepted_ballots(block, position, election):
-                if found == index:
-                    return ChainRecord.at(block, position, ballot, index)
-        return None
-
     # -- helpers that query one given validator, which may lie -----------------------------------------------------
 
-    async def _head(
-        self, validator: Validator, election: int | None, block: FinalBlock, trusted: FinalBlock | None
+    async def _fetch_head(
+        self, election: int | None, block: FinalBlock, trusted: FinalBlock | None, validator: Validator
     ) -> LogHead:
         header = block.header
         storage = await self._storage(validator, *log_contract(election), header.number)
         size, root = log_in_state(header, election, storage)
-        sets = await self._sets(validator, header.number - 1, trusted)
+        # A block of the first validators was verified just as a receipt's reader will verify it.
+        is_verified = trusted is None and self._follower.sets.is_first_until(header.number)
+        if is_verified:
+            sets: tuple[ValidatorSet, ...] = (await self._first_set(validator),)
+        else:
+            sets = await self._sets(validator, header.number - 1, trusted)
         head = LogHead(
             self._domain.chain_id,
             self._domain.genesis_hash,
@@ -252,17 +330,21 @@ class Logs:
             block.certificate,
             storage,
         )
-        verify_head(head, self._domain, overrides=self._follower.sets.overrides)
+        if not is_verified:
+            checkpoint = None if trusted is None else trusted.header.hash
+            verify_head(head, self._domain, checkpoint=checkpoint, overrides=self._follower.sets.overrides)
         return head
 
-    async def _paper(self, validator: Validator, ballot: Ballot, height: int) -> PaperProof:
+    async def _fetch_paper(self, ballot: Ballot, header: Header, validator: Validator) -> PaperProof:
         (document,) = await self._chain.view_at(validator, ELECTIONS_ABI, "definition", ballot.election)
-        state = await self._storage(validator, ELECTIONS, paper_slots(ballot.election), height)
-        if ballot.kind != KIND_SECRET:
-            return PaperProof(document, state, None)
-        ceremony = state.slots[1].value % (1 << 64) or await self._chain.read_storage(trustees.first_key)
-        key = await self._storage(validator, TRUSTEES, trustees.key_slots(ceremony), height)
-        return PaperProof(document, state, key)
+        state = await self._storage(validator, ELECTIONS, paper_slots(ballot.election), header.number)
+        key = None
+        if ballot.kind == KIND_SECRET:
+            ceremony = state.slots[1].value % (1 << 64) or await self._chain.read_storage(trustees.first_key)
+            key = await self._storage(validator, TRUSTEES, trustees.key_slots(ceremony), header.number)
+        paper = PaperProof(document, state, key)
+        check_paper(header, ballot.election, paper)
+        return paper
 
     async def _storage(self, validator: Validator, contract: bytes, slots: Sequence[int], height: int) -> StorageProof:
         response = await self._pool.call(validator, "eth_getProof", proof_parameters(contract, slots, height))
@@ -343,42 +425,38 @@ class Logs:
 
     # -- methods that let the pool choose the validators -----------------------------------------------------------
 
-    async def _state(self, election: int | None) -> _State:
-        header = self._follower.head.header
+    async def _state(self, election: int | None, size_min: int = 0) -> _State:
+        """A log at the verified head. If it is missing there, or shorter than `size_min`, this passes the barrier."""
 
-        async def ask(validator: Validator) -> _State:
+        async def ask(header: Header, validator: Validator) -> _State:
             storage = await self._storage(validator, *log_contract(election), header.number)
             return _State(election, header.number, *log_in_state(header, election, storage))
 
-        state = await self._pool.first_proof("the log", ask)
+        state = await self._pool.first_proof("the log", partial(ask, self._chain.head))
+        is_lacking = state.root == _NO_LOG or state.size < size_min
+        if is_lacking and (newest := await self._chain.barrier.wait()).number > state.height:
+            state = await self._pool.first_proof("the log", partial(ask, newest))
         if state.root == _NO_LOG:
             raise UnknownLog
         return state
 
-    async def block_by_hash(self, block_hash: bytes) -> FinalBlock:
-        """Find and verify the block with this hash.
 
-        At least a quorum of validators is asked. Raises UnknownBlock if none of their responses leads to the block.
-        """
-        for number in await self._heights("eth_getBlockByHash", (hexes.data(block_hash), False), "number"):
-            block = await self._chain.block(number)
-            if block.header.hash == block_hash:
-                return block
-        raise UnknownBlock
+def _head_bytes(head: LogHead) -> list[int]:
+    """The length of each byte string that a log's head keeps in memory. All heads share the first validator set."""
+    sizes = _storage_bytes(head.storage)
+    for sealed in (ValidatorSet(head.header, head.certificate, ()), *head.sets[1:]):
+        seals = () if sealed.certificate is None else sealed.certificate.seals
+        sizes += [DECODED_HEADER_BYTES, *map(len, seals), *map(len, sealed.validators)]
+    return sizes
 
-    async def _heights(self, method: str, parameters: tuple[object, ...], name: str) -> list[int]:
-        """Ask at least a quorum of validators, and collect the block heights in the field `name` of their responses.
 
-        Heights above the verified head are dropped. The remaining heights are unproven, so the caller must check them.
-        """
-        responses = await self._pool.ask_quorum(method, parameters)
-        head = self._follower.head.header.number
-        heights = set()
-        for response in responses:
-            with contextlib.suppress(RpcFailure, KeyError):
-                if isinstance(response, dict):
-                    heights.add(hex_int(response[name]))
-        return sorted(height for height in heights if 0 < height <= head)
+def _paper_bytes(paper: PaperProof) -> list[int]:
+    key_bytes = [] if paper.trustees is None else _storage_bytes(paper.trustees)
+    return [len(paper.document), *_storage_bytes(paper.state), *key_bytes]
+
+
+def _storage_bytes(storage: StorageProof) -> list[int]:
+    return [*map(len, storage.account_proof), *(len(node) for slot in storage.slots for node in slot.proof)]
 
 
 def _require_at_most(name: str, value: int, most: int) -> int:

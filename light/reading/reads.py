@@ -1,11 +1,15 @@
-"""Reads from the chain; each response is checked against the gateway's own verified head before it is used."""
+"""Reads from the chain; each response is checked against the gateway's own verified head before it is used.
+
+The methods named `find_…` are for responses to callers. They keep what they prove (`light.reading.facts`), and return
+None only behind the read barrier (`light.reading.finding`). Accepting and delivering records uses the other methods.
+"""
 
 import asyncio
 import contextlib
 import logging
 from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from hashlib import sha256
 from typing import Any, NamedTuple, TypeVar
@@ -48,12 +52,15 @@ from light.checking.proofs import (
     slot_from_proof,
 )
 from light.checking.records import ANCHORS_ABI, ELECTIONS_ABI, Anchor, Ballot, Location
-from light.following.follower import BLOCKS_MAX, Follower
+from light.following.barrier import ReadBarrier
+from light.following.follower import BLOCKS_MAX, HEAD_WAIT_S, Follower
 from light.following.pool import REVERTED, NewerElection, NoValidator, Pool, Validator
 from light.following.rpc_client import RpcFailure, ValidatorRefusal, as_list, field_of, hex_bytes, hex_int, hex_list
 from light.following.verdict import FinalityVerdict
 from light.reading.contents import accepted_ballots, read_anchored
 from light.reading.definitions import ProvenElection, ProvenSlots, ProvenTally, read_election, read_tally
+from light.reading.facts import ProvenFacts
+from light.reading.finding import Lookup
 from light.reading.rolls import Voters
 from merkle.keccak import keccak256
 from serving.admission.fairness import Allowance
@@ -74,8 +81,7 @@ PROOF_SLOTS_MAX = 64
 ROLL_ENTRIES_KEPT = 2_000_000  # of all rolls together, at about 200 bytes each
 _BY_NULLIFIER = "ballotByNullifier"
 _BY_RECORD = "ballotByRecordId"
-HEAD_WAIT_S = 3.0  # how long our head may take to reach a block that a validator already has
-READ_ROUND_TRIPS = 6  # for a few calls, one after the other
+RUN_BALLOTS_MAX = 1_024  # keeping or hashing so many takes the event loop a few milliseconds
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +107,30 @@ class ChainRecord:
         return cls(record, index, location, header.timestamp, gas_used, gas_price, transaction.sender)
 
 
+@dataclass(frozen=True, slots=True)
+class BallotRun:
+    """Ballots that one transaction has added to a log, in order. `first` is the first of them, with its place.
+
+    A run never crosses an index that is a multiple of RUN_BALLOTS_MAX, so a large transaction has several.
+    """
+
+    first: ChainRecord
+    ballots: Sequence[Ballot]
+    record_ids: Sequence[bytes]
+
+    def at(self, index: int) -> ChainRecord | None:
+        """The ballot with this index in the log; None if it is not in this run."""
+        offset = index - self.first.index
+        return (
+            replace(self.first, record=self.ballots[offset], index=index) if 0 <= offset < len(self.ballots) else None
+        )
+
+    def by_id(self, record_id: bytes) -> ChainRecord:
+        """The ballot with this record id, which must be one of `record_ids`."""
+        offset = self.record_ids.index(record_id)
+        return replace(self.first, record=self.ballots[offset], index=self.first.index + offset)
+
+
 class Decryptions(NamedTuple):
     """A secret election's encrypted sums, and the trustees' decryptions of them so far, by the trustees' numbers.
 
@@ -117,6 +147,8 @@ class ChainReader:
     def __init__(self, pool: Pool, follower: Follower) -> None:
         self._pool = pool
         self._follower = follower
+        self.barrier = ReadBarrier(pool, follower)
+        self.facts = ProvenFacts(pool)
         self._blocks: OrderedDict[int, FinalBlock] = OrderedDict()
         self._fetches: dict[int, asyncio.Task[FinalBlock]] = {}  # under way, by height
         # Validators build a response before we learn its length, so readers must not ask for many blocks at once.
@@ -151,8 +183,8 @@ class ChainReader:
         return self._pool.pending_timestamp(asked_from_s)
 
     def allow_s(self, quick_s: float) -> float:
-        """How long to wait for a few calls or the next block, if `quick_s` is enough on quick links."""
-        return quick_s + READ_ROUND_TRIPS * self._pool.own_round_trip_s
+        """See `Pool.allow_s`."""
+        return self._pool.allow_s(quick_s)
 
     @property
     def verdict(self) -> FinalityVerdict:
@@ -170,7 +202,7 @@ class ChainReader:
         end_s = loop.time() + self.allow_s(HEAD_WAIT_S)
         while True:
             header = self._follower.head.header
-            found = await read_election(id_, header, partial(self._slots, header), self._document, known)
+            found = await read_election(id_, header, ProvenSlots(partial(self._slots, header)), self._document, known)
             if found is not None:
                 return found
             if known is None and not await self._is_election_reported(id_):
@@ -183,6 +215,11 @@ class ChainReader:
                 raise NoValidator(f"election {id_} is reported by a validator, but its block has not arrived yet")
         self._pool.require()  # it may have been created in a block that the validators lack
         return None
+
+    async def has_election(self, id_: int, header: Header) -> bool:
+        """Whether the state of a verified header has an election, by a storage proof."""
+        read = partial(self.read_storage, lambda slots: storage.read_election(slots, id_) is not None, header)
+        return await self.read_once(("has election", id_, header.hash), read)
 
     async def _document(self, election: Election) -> bytes:
         """Fetch the document of an election's definition, and check it against its proven hash."""
@@ -257,8 +294,7 @@ class ChainReader:
 
         read = partial(_read_found, ELECTIONS_ABI, _BY_NULLIFIER)
         responses = sorted(await self._pool.ask_all("eth_call", (call, "latest"), read), key=named_height, reverse=True)
-        verify = partial(_verify_found, find)
-        return await self._first_verified("record", responses, verify, by_quorum)
+        return await self._first_verified(responses, find, by_quorum)
 
     async def anchor(self, batch_id: bytes, *, by_quorum: bool = False) -> ChainRecord | None:
         """Look up a batch's anchor, and verify it. Returns None if no responding validator has it.
@@ -320,7 +356,7 @@ class ChainReader:
         (total,) = await self._slots(header, ELECTIONS, [IDS_SLOT])
         return total, await self._slots(header, ELECTIONS, [data_slot(IDS_SLOT) + place for place in places(total)])
 
-    async def find_elections_by_record(self, record_ids: Mapping[int, bytes]) -> list[int]:
+    async def reported_elections_with(self, record_ids: Mapping[int, bytes]) -> list[int]:
         """Ask one validator which elections contain a given ballot. The response is not proven.
 
         `record_ids` maps each election id to the record id to look for.
@@ -340,27 +376,115 @@ class ChainReader:
         told = await self._pool.first_proof("which elections have the ballot", ask)
         return [election for election, is_there in zip(record_ids, told, strict=True) if is_there]
 
+    async def find_ballot(self, election: int, record_id: bytes) -> ChainRecord | None:
+        """The ballot with this record id, even if a later one has replaced it."""
+
+        async def read(height: int) -> BallotRun:
+            block = await self.block(height)
+            if (kept := self.kept_run(election, record_id)) is not None:  # by another reader of that block
+                return kept
+            position, index, accepted = _locate_ballot(block, election, b"", record_id)
+            return self._keep_run(block, position, accepted, index)
+
+        run = self.kept_run(election, record_id)
+        run = run or await self._view_lookup(ELECTIONS_ABI, _BY_RECORD, (election, record_id), read).find()
+        return None if run is None else run.by_id(record_id)
+
+    async def find_ballot_at(self, election: int, transaction_hash: bytes, index: int) -> ChainRecord | None:
+        """The ballot that a transaction has added to an election's log at this index."""
+        key = _place_key(election, transaction_hash, index)
+        if (run := self.facts.find(BallotRun, key)) is not None:
+            return run.at(index)
+        if (located := await self.find_transaction(transaction_hash)) is None:
+            return None
+        if (run := self.facts.find(BallotRun, key)) is not None:  # kept by another reader of that block
+            return run.at(index)
+        accepted = dict(accepted_ballots(*located, election))
+        return self._keep_run(*located, accepted, index).at(index) if index in accepted else None
+
+    async def find_current_ballot(self, election: ProvenElection, nullifier: bytes) -> ChainRecord | None:
+        """The ballot of a voter that counts. It is not kept, since a later one may replace it."""
+
+        async def read(height: int) -> ChainRecord:
+            return _find_ballot(await self.block(height), election.id, nullifier, b"")
+
+        lookup = self._view_lookup(ELECTIONS_ABI, _BY_NULLIFIER, (election.id, nullifier), read)
+        return await lookup.find(is_replaceable=election.definition.revote)
+
+    def kept_run(self, election: int, record_id: bytes) -> BallotRun | None:
+        """The run that has this ballot, if it is among the `facts`."""
+        return self.facts.find(BallotRun, (election, record_id))
+
+    def _keep_run(self, block: FinalBlock, position: int, accepted: dict[int, Ballot], index: int) -> BallotRun:
+        """Keep the run around `index`, of the `accepted` ballots of a transaction by their indexes."""
+        begin = index - index % RUN_BALLOTS_MAX
+        lowest = next(iter(accepted))
+        indexes = range(max(begin, lowest), min(begin + RUN_BALLOTS_MAX, lowest + len(accepted)))
+        ballots = [accepted[at] for at in indexes]
+        first = ChainRecord.at(block, position, ballots[0], indexes[0])
+        run = BallotRun(first, ballots, [ballot.record_id for ballot in ballots])
+        election = ballots[0].election
+        keys = [_place_key(election, first.location.transaction_hash, index)]
+        keys += [(election, record_id) for record_id in run.record_ids]
+        ids_bytes = [32, 32] * len(ballots)
+        self.facts.keep(run, keys, block.header.number, ids_bytes + [len(ballot.content) for ballot in ballots])
+        return run
+
+    async def find_anchor(self, batch_id: bytes) -> ChainRecord | None:
+        """The anchor of a batch."""
+        key = "anchor", batch_id
+
+        async def read(height: int) -> ChainRecord:
+            found = _find_anchor(await self.block(height), batch_id)
+            self.facts.keep(found, [key], height, ())
+            return found
+
+        kept = self.facts.find(ChainRecord, key)
+        return kept or await self._view_lookup(ANCHORS_ABI, "anchorOf", (batch_id,), read).find()
+
     async def find_transaction(self, transaction_hash: bytes) -> tuple[FinalBlock, int] | None:
-        """Find a transaction. Returns its verified block and its position, or None if a quorum reports it as unknown.
+        """A transaction's verified block, and its position there."""
 
-        Raises NoValidator if too few validators answer.
-        """
-
-        def read_height(receipt: Any) -> int | None:
-            return None if receipt is None else hex_int(field_of(receipt, "blockNumber"))
-
-        async def verify_response(response: Any) -> tuple[FinalBlock, int] | None:
-            if response is None:
-                return None
-            if isinstance(response, ValidatorRefusal):
-                raise NoValidator(f"a validator refuses to look for a transaction: {response}")
-            block = await self.block(response)
+        async def read(height: int) -> tuple[FinalBlock, int]:
+            block = await self.block(height)
             if (position := block.position_of(transaction_hash)) is None:
-                raise NoValidator(f"a validator wrongly claims that the transaction is in block {block.header.number}")
+                raise NoValidator(f"a validator wrongly claims that the transaction is in block {height}")
             return block, position
 
-        responses = await self._pool.ask_all("eth_getTransactionReceipt", (hexes.data(transaction_hash),), read_height)
-        return await self._first_verified("transaction", responses, verify_response, by_quorum=True)
+        request = "eth_getTransactionReceipt", (hexes.data(transaction_hash),)
+        return await Lookup(self._pool, self.barrier, request, partial(_height_in, "blockNumber"), read).find()
+
+    async def find_block(self, block_hash: bytes) -> FinalBlock | None:
+        """The verified block with this hash. Block 0 is not found, since it has no certificate."""
+
+        async def read(height: int) -> FinalBlock:
+            block = await self.block(height)
+            if block.header.hash != block_hash:
+                raise NoValidator(f"a validator wrongly claims that block {height} has this hash")
+            return block
+
+        if block_hash == self._follower.first_header.hash:
+            return None
+        request = "eth_getBlockByHash", (hexes.data(block_hash), False)
+        return await Lookup(self._pool, self.barrier, request, partial(_height_in, "number"), read).find()
+
+    async def find_block_at(self, height: int) -> FinalBlock | None:
+        """The verified block at a height. Block 0 is not found, since it has no certificate."""
+        if height > self.head.number:
+            await self.barrier.wait()
+        return await self.block(height) if 1 <= height <= self.head.number else None
+
+    def _view_lookup(
+        self, abi: Abi, name: str, arguments: Sequence[object], read: Callable[[int], Awaitable[T]]
+    ) -> Lookup[T]:
+        """A lookup by a contract's view of a record, whose last field is the height of the record's block."""
+
+        def read_height(response: Any) -> int | None:
+            stored = _read_found(abi, name, response)
+            return None if stored is None else int(stored[-1])
+
+        request = "eth_call", (_call(abi.address, abi.encode_call(name, *arguments)), "latest")
+        return Lookup(self._pool, self.barrier, request, read_height, read)
 
     async def reported_failure(self, transaction_hash: bytes) -> tuple[str, bytes]:
         """Why a transaction failed, as most validators say: the EVM's reason, and the revert data. It is not proven."""
@@ -409,8 +533,12 @@ class ChainReader:
 
     async def tally(self, election: ProvenElection) -> ProvenTally:
         """The sums at the verified head, from storage proofs. Concurrent callers share one read."""
+        return (await self.election_and_tally(election))[1]
+
+    async def election_and_tally(self, known: ProvenElection) -> tuple[ProvenElection, ProvenTally]:
+        """Like `tally`, with the election as it is in the same block. That needs no further proof."""
         header = self._follower.head.header
-        return await self.read_once(("tally", election.id, header.hash), partial(self._tally, election, header))
+        return await self.read_once(("tally", known.id, header.hash), partial(self._tally, known, header))
 
     async def read_once(self, key: Hashable, read: Callable[[], Awaitable[T]]) -> T:
         """Await `read()`, or join the read with the same key that is under way ("single flight")."""
@@ -424,11 +552,13 @@ class ChainReader:
         async with without_slot():  # any number of readers may join a read
             return await asyncio.shield(reading)
 
-    async def _tally(self, election: ProvenElection, header: Header) -> ProvenTally:
-        tally = await read_tally(election, header, partial(self._slots, header))
-        if tally is None:
-            raise NoValidator(f"the block that created election {election.id} has not arrived yet")
-        return tally
+    async def _tally(self, known: ProvenElection, header: Header) -> tuple[ProvenElection, ProvenTally]:
+        slots = ProvenSlots(partial(self._slots, header))
+        tally = await read_tally(known, header, slots)
+        election = await read_election(known.id, header, slots, self._document, known)
+        if election is None or tally is None:
+            raise NoValidator(f"the block that created election {known.id} has not arrived yet")
+        return election, tally
 
     async def read_storage(self, reading: Callable[[ProvenSlots], T], header: Header | None = None) -> T:
         """Call `reading`, a function that reads contract storage, and return its result.
@@ -573,17 +703,14 @@ class ChainReader:
         """
         parameters = (_call(abi.address, data), "latest")
         read = partial(_read_found, abi, name)
-        verify_response = partial(_verify_found, find)
         with contextlib.suppress(NoValidator, ValidatorRefusal, RpcFailure):  # first try a single validator
-            if (record := await verify_response(read(await self._pool.ask("eth_call", parameters)))) is not None:
+            if (record := await _verify_found(find, read(await self._pool.ask("eth_call", parameters)))) is not None:
                 return record
         responses = await self._pool.ask_all("eth_call", parameters, read)
-        return await self._first_verified("record", responses, verify_response, by_quorum)
+        return await self._first_verified(responses, find, by_quorum)
 
-    async def _first_verified(
-        self, what: str, responses: list[Any], verify: Callable[[Any], Awaitable[T | None]], by_quorum: bool
-    ) -> T | None:
-        """Apply `verify` to each response, and return the first result that is not None.
+    async def _first_verified(self, responses: list[Any], find: _Find, by_quorum: bool) -> ChainRecord | None:
+        """Return the first record to which one of these results of `_read_found` leads.
 
         Returns None if enough validators deny having the item: a quorum if `by_quorum` is set, otherwise one. Raises
         NoValidator if too few do.
@@ -592,7 +719,7 @@ class ChainReader:
         errors = []
         for response in responses:
             try:
-                if (found := await verify(response)) is not None:
+                if (found := await _verify_found(find, response)) is not None:
                     return found
                 denials += 1
             except (NoValidator, RpcFailure) as error:
@@ -600,7 +727,7 @@ class ChainReader:
         # If a validator pointed to the wrong block, its response is ignored. The remaining responses may still suffice.
         needed = quorum(self._pool.set_size) if by_quorum else 1
         if denials < needed:
-            too_few = f"only {denials} validators (of {needed} required) confirm that the {what} is missing: "
+            too_few = f"only {denials} validators (of {needed} required) confirm that the record is missing: "
             raise NoValidator(too_few + "; ".join(errors))
         return None
 
@@ -721,12 +848,24 @@ def _check_count(form: BallotForm, group: TrusteeGroup, found: Decryptions, coun
 
 def _find_ballot(block: FinalBlock, election: int, nullifier: bytes, record_id: bytes) -> ChainRecord:
     """Find a voter's last accepted ballot in a verified block. Raises NoValidator if the block has none."""
+    position, index, accepted = _locate_ballot(block, election, nullifier, record_id)
+    return ChainRecord.at(block, position, accepted[index], index)
+
+
+def _locate_ballot(
+    block: FinalBlock, election: int, nullifier: bytes, record_id: bytes
+) -> tuple[int, int, dict[int, Ballot]]:
+    """Find a block's last accepted ballot with these ids, of which one may be empty. Raises NoValidator.
+
+    Returns its transaction's position, its index in the log, and all that the transaction has logged, by index.
+    """
     for position, raw in reversed(list(enumerate(block.transactions))):
-        if nullifier not in raw:  # a quick test, so that most transactions need not be decoded
+        if (nullifier or record_id) not in raw:  # a quick test, so that most transactions need not be decoded
             continue
-        for index, ballot in reversed(list(accepted_ballots(block, position, election))):
-            if ballot.nullifier == nullifier and record_id in (b"", ballot.record_id):
-                return ChainRecord.at(block, position, ballot, index)
+        accepted = dict(accepted_ballots(block, position, election))
+        for index, ballot in reversed(accepted.items()):
+            if record_id in (b"", ballot.record_id) and nullifier in (b"", ballot.nullifier):
+                return position, index, accepted
     raise NoValidator(f"a validator wrongly claims that the ballot is in block {block.header.number}")
 
 
@@ -739,6 +878,15 @@ def _find_anchor(block: FinalBlock, batch_id: bytes) -> ChainRecord:
                 record = Anchor(batch_id, anchored.merkle_root, anchored.leaf_count, anchored.algorithm)
                 return ChainRecord.at(block, position, record, anchored.index)
     raise NoValidator(f"a validator wrongly claims that the anchor is in block {block.header.number}")
+
+
+def _place_key(election: int, transaction_hash: bytes, index: int) -> Hashable:
+    """The key of the run that would have a transaction's ballot with this index."""
+    return "run", election, transaction_hash, index // RUN_BALLOTS_MAX
+
+
+def _height_in(name: str, response: Any) -> int | None:
+    return None if response is None else hex_int(field_of(response, name))
 
 
 def _call(to: bytes, data: bytes) -> dict[str, str]:

@@ -12,7 +12,7 @@ from chain.contracts.elections.roll import unpack_entries
 from chain.election.content import tracker
 from chain.secret.group import point_text, read_point
 from gateway.api.common import GATEWAY, Json, election_id_of, number_of, respond
-from gateway.api.elections import ELECTION_PARAMETER, election_for_voter
+from gateway.api.elections import ELECTION_PARAMETER, election_for_voter, roll_for
 from gateway.api.operations import Admission, election_in, in_path, number, operation
 from gateway.messages.problems import Problem, not_valid
 from gateway.messages.responses import Response
@@ -139,7 +139,7 @@ async def voters(request: web.Request) -> Json[RollPage]:
 async def voter(request: web.Request) -> Json[VoterResponse]:
     """Whether a code is on the roll, and whether it has voted. The code itself stays on the voter's device.
 
-    It takes a quorum of validators to say that a code has no ballot.
+    It takes a quorum of validators to say that a code has no ballot, or is not on a roll that can still grow.
     """
     text = request.match_info["credential"]
     chain = request.app[GATEWAY].chain
@@ -154,8 +154,8 @@ async def voter(request: web.Request) -> Json[VoterResponse]:
         raise Problem(409, "no-codes", "The voters of this election have no codes.")
     if len(chain.known_voters(election.id) or ()) < election.roll.entries:
         await take_slot()  # a roll may be large
-    listed = await chain.voters(election.id, election.roll)
-    found = await chain.current_ballot(election, key, by_quorum=True) if listed.weight_of(key) else None
+    listed = await roll_for(request.app[GATEWAY], election, key)
+    found = await chain.find_current_ballot(election, key) if listed.weight_of(key) else None
     request.app[GATEWAY].pool.require()
     tracked = None
     if found is not None and isinstance(ballot := found.record, Ballot):

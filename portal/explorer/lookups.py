@@ -7,13 +7,12 @@ from collections.abc import Iterable
 from aiohttp import web
 
 from gateway.access import charge
-from gateway.api.common import GATEWAY, LOGS, Json, hash_of, may_read, number_of, respond
+from gateway.api.common import GATEWAY, Json, hash_of, may_read, number_of, respond
 from gateway.api.operations import Admission, Parameter, in_path, number, number_or_name, operation
 from gateway.messages.problems import Problem, not_valid
 from gateway.messages.responses import ADDRESS, HASH
 from light.checking.identifiers import ADDRESS_PATTERN, HASH_PATTERN, hash_or_none, number_of_text
 from light.checking.proofs import FinalBlock
-from light.reading.logs import UnknownBlock
 from portal.explorer import responses
 from portal.explorer.addresses import address_view
 from portal.explorer.blocks import block_view, summarise_block
@@ -161,17 +160,17 @@ async def block(request: web.Request) -> Json[responses.ShownBlock]:
 
 
 async def _block(request: web.Request, name: str) -> FinalBlock:
-    gateway = request.app[GATEWAY]
-    head = gateway.follower.head.header.number
+    chain = request.app[GATEWAY].chain
     height = number_of_text(name)
     if height is not None and len(name) < 64:  # a longer text is a hash
-        if not 1 <= height <= head:
-            raise Problem(404, "unknown-block", f"There is no final block {height}; the last final one is {head}.")
-        return await gateway.chain.block(height)
-    try:
-        return await request.app[LOGS].block_by_hash(hash_of(name, "block", _BLOCK_EXPECTED))
-    except UnknownBlock:
-        raise Problem(404, "unknown-block", "No final block has this hash.") from None
+        found = await chain.find_block_at(height)
+        detail = f"There is no final block {height}; the last final one is {chain.head.number}."
+    else:
+        found = await chain.find_block(hash_of(name, "block", _BLOCK_EXPECTED))
+        detail = "No final block has this hash."
+    if found is None:
+        raise Problem(404, "unknown-block", detail)
+    return found
 
 
 @operation(
@@ -237,7 +236,7 @@ async def find(request: web.Request) -> Json[responses.SearchResult]:
     kinds = [kind for kind, path in LOOKUPS.items() if may_read(request, path)]
     explorer = request.app[EXPLORER]
     explorer.charge(request, SEARCH_PRICE)
-    found = await search(request.app[GATEWAY], request.app[LOGS], text.strip(), kinds)
+    found = await search(request.app[GATEWAY], text.strip(), kinds)
     if not found and (root := hash_or_none(text.strip())) is not None:
         return respond({"found": found, "note": ROOTS_NOTE.format(root=root.hex())})
     return respond({"found": found})

@@ -17,7 +17,6 @@ from light.checking.identifiers import (
     show_election_id,
 )
 from light.checking.records import Anchor
-from light.reading.logs import Logs, UnknownBlock
 from portal.explorer.responses import Hit, HitKind
 
 ELECTIONS_SEARCHED = 100  # a ballot's id is looked up only in this many of the newest elections
@@ -36,12 +35,20 @@ LOOKUPS = {
 }
 
 
-async def search(gateway: Gateway, logs: Logs, text: str, kinds: Collection[str]) -> list[Hit]:
+async def search(gateway: Gateway, text: str, kinds: Collection[str]) -> list[Hit]:
     """Return the matches of these kinds. Each has a `kind`, its page's `path`, and a `text`. Raises NoValidator."""
+    height = gateway.chain.head.number
+    found = await _matches(gateway, text, kinds)
+    if not found and (await gateway.chain.barrier.wait()).number > height:
+        found = await _matches(gateway, text, kinds)
+    return found
+
+
+async def _matches(gateway: Gateway, text: str, kinds: Collection[str]) -> list[Hit]:
     found = [one async for one in _by_number(gateway, text)]
     if re.fullmatch(ADDRESS_PATTERN, address := "0x" + text.lower().removeprefix("0x")):  # every address is an account
         found.insert(0, _hit("address", f"/address/{address}", f"Address {address}"))
-    found += [one async for one in _by_hash(gateway, logs, text)]
+    found += [one async for one in _by_hash(gateway, text)]
     found = [one for one in found if one["kind"] in kinds]
     if "ballot" not in kinds:  # do not even look: the time taken would show whether the ballot exists
         return found
@@ -72,15 +79,15 @@ async def _by_number(gateway: Gateway, text: str) -> AsyncIterator[Hit]:
             yield one
 
 
-async def _by_hash(gateway: Gateway, logs: Logs, text: str) -> AsyncIterator[Hit]:
+async def _by_hash(gateway: Gateway, text: str) -> AsyncIterator[Hit]:
     if (hash_ := hash_or_none(text)) is None:
         return
     located = await gateway.chain.find_transaction(hash_)
     if located is not None:
         yield _hit("transaction", f"/tx/0x{hash_.hex()}", f"Transaction in block {located[0].header.number}")
         return
-    with contextlib.suppress(UnknownBlock):
-        height = (await logs.block_by_hash(hash_)).header.number
+    if (block := await gateway.chain.find_block(hash_)) is not None:
+        height = block.header.number
         yield _hit("block", f"/blocks/{height}", f"Block {height}")
         return
     async for one in _batch(gateway, hash_):
@@ -98,7 +105,7 @@ async def _ballots(gateway: Gateway, record_id_in: Callable[[int], bytes]) -> As
     """The ballots found by record id. `record_id_in` takes an election's id, and returns the record id to look for."""
     _, elections = await gateway.chain.election_ids(lambda total: range(max(total - ELECTIONS_SEARCHED, 0), total))
     wanted = {election: record_id_in(election) for election in elections}
-    for election in await gateway.chain.find_elections_by_record(wanted):
+    for election in await gateway.chain.reported_elections_with(wanted):
         on_chain = await gateway.chain.ballot(election, record_id=wanted[election])
         if on_chain is not None:
             path = f"/tx/0x{on_chain.location.transaction_hash.hex()}"

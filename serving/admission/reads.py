@@ -27,6 +27,7 @@ queues for a slot again. If the caller hangs up meanwhile, the read ends, and th
 """
 
 import asyncio
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
@@ -55,6 +56,7 @@ class _Read:
     overload: Overload
     ticket: Ticket
     task: asyncio.Task[Any] | None
+    began_s: float
     slot: _Slot | None = None
 
     async def enter(self, queue: ReadQueue) -> None:
@@ -76,6 +78,11 @@ def is_for_reader() -> bool:
     return _READ.get() is not None
 
 
+def read_began_s() -> float:
+    """The `time.monotonic` at which the current read began; outside a read, the time now."""
+    return time.monotonic() if (read := _own_read()) is None else read.began_s
+
+
 @asynccontextmanager
 async def reading(overload: Overload, ticket: Ticket) -> AsyncIterator[None]:
     """Run the `async with` block as a read, which has no slot yet. Do not nest these blocks.
@@ -85,7 +92,7 @@ async def reading(overload: Overload, ticket: Ticket) -> AsyncIterator[None]:
     connection = ticket.connection
     if connection is None or ticket.is_gone:
         raise ConnectionResetError
-    token = _READ.set(_Read(overload, ticket, asyncio.current_task()))
+    token = _READ.set(_Read(overload, ticket, asyncio.current_task(), time.monotonic()))
     scope = asyncio.timeout(None)  # tells our cancellation from any other, such as that of a server that stops
     try:
         async with scope:

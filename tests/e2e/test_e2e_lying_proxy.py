@@ -57,7 +57,7 @@ class Proxies:
 
     async def _post(self, request: web.Request) -> web.Response:
         name, call = request.match_info["name"], await request.json()
-        method = call["method"] if isinstance(call, dict) else "a batch"
+        method = (call if isinstance(call, dict) else call[-1])["method"]  # a reader's lookup ends its batch
         lie = self.lie if name == "validator-4" else "none"
         if name != "validator-4" and method == "poa_status":
             await asyncio.sleep(0.15)

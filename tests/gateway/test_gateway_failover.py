@@ -61,6 +61,8 @@ async def test_a_refused_root_changes_nothing_that_others_read(pair: Pair) -> No
         assert (status, again["status"], "background" in again["message"]) == (200, "completed", False)
         await second.cut_off()
         assert (await post_anchor(second.api, ROOT_B))[0] == 409
+        assert (await second.api.get(f"/v1/anchor/{BATCH}")).json()["merkle_root"] == ROOT_A
+        second.gateway.chain.facts.shrink_to(0)
         assert (await second.api.get(f"/v1/anchor/{BATCH}")).status_code == 503, "B is not shown in place of A"
         await second.stop()
         await second.start()

@@ -127,8 +127,9 @@ def test_no_malformed_response_passes_for_our_own_bug(
     async def story(world: TwoHistories) -> None:
         async def exchange(_client: RpcClient, *given: Any) -> Any:
             response = await world.exchange(*given)
-            if "result" in response and chance.random() < 0.4:
-                response["result"] = damaged(response["result"], chance)
+            for part in response if isinstance(response, list) else [response]:
+                if "result" in part and chance.random() < 0.4:
+                    part["result"] = damaged(part["result"], chance)
             return response
 
         async with world.gateway() as gateway:
@@ -137,7 +138,7 @@ def test_no_malformed_response_passes_for_our_own_bug(
             chain = gateway.chain
             logs = Logs(gateway.pool, gateway.follower, chain, gateway.follower.domain)
             transaction_hash = world.node.chain.block(world.height).transactions[0].hash  # type: ignore[union-attr]
-            ballot = await logs.ballot_at(1, transaction_hash, 2)
+            ballot = await chain.find_ballot_at(1, transaction_hash, 2)
             assert ballot is not None, cast
             head = await logs.head(1)
             reads: list[Callable[[], Any]] = [
@@ -145,6 +146,8 @@ def test_no_malformed_response_passes_for_our_own_bug(
                 lambda: chain.election(1),
                 lambda: anext(chain.blocks(1, 2)),
                 lambda: chain.find_transaction(transaction_hash),
+                lambda: chain.find_ballot(1, bytes(32)),
+                chain.barrier.wait,
                 lambda: logs.receipt(ballot),
                 lambda: logs.inclusion(1, 0, 2),
                 lambda: logs.consistency(1, 1),
@@ -156,6 +159,7 @@ def test_no_malformed_response_passes_for_our_own_bug(
                 for _ in range(40):
                     world.go_on(1)
                     for read in reads:
+                        chain.facts.shrink_to(0)
                         with contextlib.suppress(NoValidator):
                             await read()
 

@@ -4,6 +4,7 @@ import asyncio
 import gc
 import json
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 from eth_abi.abi import encode
@@ -46,7 +47,7 @@ class Rpc:
 
 def reader(*responses: bytes | ValidatorRefusal) -> ChainReader:
     nodes = [ValidatorNode(str(at), str(at), "") for at in range(len(responses))]
-    return ChainReader(Pool(nodes, cast(Any, Rpc(responses)), DOMAIN, timeout_s=1, probe_interval_s=1), cast(Any, None))
+    return ChainReader(Pool(nodes, cast(Any, Rpc(responses)), DOMAIN, timeout_s=1, probe_interval_s=1), Mock())
 
 
 @LIES
@@ -118,7 +119,7 @@ async def test_no_validator_can_change_the_trustees(monkeypatch: pytest.MonkeyPa
 async def test_a_shared_read_that_fails_after_its_callers_have_left_logs_no_error(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    chain = ChainReader(cast(Any, None), cast(Any, None))
+    chain = ChainReader(cast(Any, None), Mock())
     may_fail = asyncio.Event()
     begun: asyncio.Queue[Any] = asyncio.Queue()
 

@@ -5,6 +5,7 @@ import contextlib
 import tracemalloc
 from collections.abc import AsyncIterator
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 from aiohttp import web
@@ -152,7 +153,7 @@ async def test_text_that_grows_in_memory_has_a_quarter_of_the_limit(odd: str) ->
             await client.call(root + "1000", "any", (), 60)
 
 
-@pytest.mark.parametrize("lookup", ["ballot", "transaction"])
+@pytest.mark.parametrize("lookup", ["ballot", "transaction", "transaction, not answered as a batch"])
 @pytest.mark.parametrize("form", ["ballot", "receipt", "refusal", "not JSON"])
 async def test_a_padded_response_is_not_kept_while_a_lookup_waits(lookup: str, form: str) -> None:
     async def respond(request: web.Request) -> web.StreamResponse:
@@ -173,12 +174,14 @@ async def test_a_padded_response_is_not_kept_while_a_lookup_waits(lookup: str, f
         "refusal": b'{"error": {"code": 1, "data": "%s"}}',
         "not JSON": b'"%s',
     }[form] % padded
+    if lookup == "transaction":  # it is asked for together with the height
+        body = b'[{"id": 0, "result": "0x1"}, {"id": 1, %s]' % body[1:]
     sent = asyncio.Event()
     released = asyncio.Event()
     async with serving(respond, 8 << 20) as (client, root):
         nodes = [ValidatorNode(name, root + name, "") for name in ("byzantine", "slow")]
         pool = Pool(nodes, client, cast(Any, None), timeout_s=600, probe_interval_s=1)
-        chain: Any = ChainReader(pool, cast(Any, None))
+        chain: Any = ChainReader(pool, Mock())
         chain.block = lambda _: released.wait()
         tracemalloc.start()
         task = asyncio.create_task(

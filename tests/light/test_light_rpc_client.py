@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import gzip
 from typing import Any, cast
+from unittest.mock import Mock
 
 import orjson
 import pytest
@@ -180,6 +181,6 @@ class Refusing:
 
 async def test_unreadable_revert_data_counts_as_no_response() -> None:
     """The gateway treats unreadable revert data like a missing response, so that it asks the validators again."""
-    chain = ChainReader(cast(Pool, cast(Any, Refusing())), cast(Any, None))
+    chain = ChainReader(cast(Pool, cast(Any, Refusing())), Mock())
     with pytest.raises(NoValidator, match="too few validators agree"):
         await chain.revert_data(bytes(20), bytes(20), b"", 1)

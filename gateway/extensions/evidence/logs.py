@@ -1,7 +1,7 @@
 """HTTP routes for the logs. Monitors get heads, proofs and leaves, and a record's owner gets its receipt."""
 
 import contextlib
-from functools import wraps
+from functools import partial, wraps
 from typing import Any
 
 from aiohttp import web
@@ -21,7 +21,7 @@ from gateway.outbox.entry import Entry
 from gateway.service import Gateway
 from gateway.votes.views import own_ballot, record_ids_of
 from light.checking.identifiers import ELECTION_ID_FORM, HASH_PATTERN, show_election_id
-from light.checking.receipt import Receipt, head_document, receipt_document, without_record
+from light.checking.receipt import Receipt, head_document, receipt_document
 from light.checking.records import Ballot
 from light.following.pool import StatePruned
 from light.reading.logs import LEAVES_MAX, OutOfRange, UnknownBlock, UnknownLog
@@ -129,10 +129,9 @@ async def block(request: web.Request) -> Json[responses.LogBlock]:
     gateway = request.app[GATEWAY]
     height = number_of(request, _HEIGHT, 1)
     _ = _election(request)
-    if height > gateway.follower.head.header.number:
+    if (found := await gateway.chain.find_block_at(height)) is None:
         raise Problem(404, "unknown-block", f"There is no final block {height}.")
-    found = (await gateway.chain.block(height)).header.hash
-    return respond({"block_number": height, "block_hash": hex_of(found)})
+    return respond({"block_number": height, "block_hash": hex_of(found.header.hash)})
 
 
 @operation(
@@ -237,8 +236,8 @@ async def ballot_receipt(request: web.Request) -> Json[_Document | responses.Rec
         on_chain = await _by_place(request, election, *place)
     if isinstance(on_chain, Json):
         return on_chain
-    receipt = await _receipt(request, on_chain, checkpoint)
-    return respond(receipt_document(await _redact_receipt(request, gateway, receipt, is_owner)))
+    with_record = await _may_show(request, on_chain, is_owner)
+    return respond(receipt_document(await _receipt(request, on_chain, checkpoint, with_record=with_record)))
 
 
 @operation(
@@ -253,7 +252,9 @@ async def anchor_receipt(request: web.Request) -> Json[_Document | responses.Rec
     on_chain = await gateway.anchors.find(batch_id)
     if isinstance(on_chain, Entry) and on_chain.refusal is None:
         return _pending({"status": "pending", "batch_id": show_batch_id(batch_id)})
-    if not isinstance(on_chain, ChainRecord):
+    if isinstance(on_chain, Entry):  # it was refused here, but another gateway may have anchored the batch
+        on_chain = await gateway.chain.find_anchor(batch_id)
+    if on_chain is None:
         raise unknown_anchor(batch_id)
     return respond(receipt_document(await _receipt(request, on_chain, checkpoint)))
 
@@ -263,21 +264,22 @@ async def _by_id(
 ) -> tuple[bytes, ChainRecord | Json[_Document | responses.RecordPending]]:
     """The first of these ids that a ballot has, and that ballot; or the response `named` while it is pending."""
     entries = {record_id: await own_ballot(gateway, election, record_id, by_quorum=True) for record_id in record_ids}
+    is_unlogged = False
     for record_id, entry in entries.items():
         if entry is not None and entry.is_durable and entry.record.election == election:
             if entry.waits:
                 return record_id, _pending(named)
-            if entry.outcome in UNLOGGED:
-                detail = "This ballot is not in the log: a later ballot of its voter counts."
-                raise Problem(404, "unknown-ballot", detail)
+            is_unlogged |= entry.outcome in UNLOGGED  # another gateway may have logged a ballot with its id since
     for record_id, entry in entries.items():
         # The chain has a copy under its original's id. If that was refused, its id may be another voter's.
         recorded = record_id if entry is None or entry.refusal is not None else entry.record.record_id
-        if (on_chain := await gateway.chain.ballot(election, record_id=recorded, by_quorum=True)) is not None:
+        if (on_chain := await gateway.chain.find_ballot(election, recorded)) is not None:
             return record_id, on_chain
+    if is_unlogged:
+        raise Problem(404, "unknown-ballot", "This ballot is not in the log: a later ballot of its voter counts.")
     if "record_id" in named:
         raise Problem(404, "unknown-ballot", "No ballot of this election has this record_id.")
-    definition = await gateway.elections.get(election)
+    definition = gateway.elections.known(election) or await gateway.elections.find(election)
     if definition is not None and not gateway.elections.key_fits(definition):
         raise key_mismatch()
     raise Problem(404, "unknown-ballot", "No ballot of this election has this transaction_id.")
@@ -289,27 +291,28 @@ async def _by_place(
     if transaction_hash is None or index is None:
         detail = "Give 'transaction_id', or 'record_id', or 'transaction_hash' and 'ballot_index'."
         raise Problem(400, "missing-parameter", detail)
-    on_chain = await request.app[LOGS].ballot_at(election, transaction_hash, index)
+    on_chain = await request.app[GATEWAY].chain.find_ballot_at(election, transaction_hash, index)
     if on_chain is None:
         raise Problem(404, "unknown-ballot", "No final ballot has this transaction_hash and this ballot_index.")
     return on_chain
 
 
-async def _redact_receipt(request: web.Request, gateway: Gateway, receipt: Receipt, is_owner: bool) -> Receipt:
-    """Remove an open ballot's content from the receipt, unless the caller gives the ballot's `choice`.
+async def _may_show(request: web.Request, on_chain: ChainRecord, is_owner: bool) -> bool:
+    """Whether a receipt may have the ballot. For an open one, the caller must give the ballot's `choice`.
 
     Raises Problem 409 if `choice` is wrong, or unless the caller `is_owner`: it knows the `transaction_id`. A sealed
     ballot stays in the receipt, because it is encrypted.
     """
-    record = receipt.record
+    record = on_chain.record
     if not isinstance(record, Ballot) or (marks := open_marks(record.kind, record.content)) is None:
-        return receipt
+        return True
     if (vote := _claimed_vote(request)) is None:
-        return without_record(receipt)
-    election = await gateway.elections.get(record.election)
+        return False
+    elections = request.app[GATEWAY].elections
+    election = elections.known(record.election) or await elections.find(record.election)
     with contextlib.suppress(Invalid):
         if election and is_owner and chosen_marks(election.definition.questions, vote) == marks:
-            return receipt
+            return True
     raise Problem(409, "not-that-ballot", "No ballot has both this transaction_id and this choice.")
 
 
@@ -335,15 +338,18 @@ def _checkpoint(request: web.Request) -> bytes | None:
     return PUBLISHED if request.query.get("checkpoint") == "published" else hash_in(request, "checkpoint")
 
 
-async def _receipt(request: web.Request, on_chain: ChainRecord, checkpoint: bytes | None) -> Receipt:
+async def _receipt(
+    request: web.Request, on_chain: ChainRecord, checkpoint: bytes | None, *, with_record: bool = True
+) -> Receipt:
     """Build a record's receipt, verifiable from the `checkpoint` block if one is given. Raises Problem."""
+    build = partial(request.app[LOGS].receipt, on_chain, with_record=with_record)
     if checkpoint != PUBLISHED:
-        return await request.app[LOGS].receipt(on_chain, checkpoint=checkpoint)
+        return await build(checkpoint=checkpoint)
     published = request.app[GATEWAY].publications.covering(on_chain.location.block_number)
     if published is None:
         raise Problem(404, "not-published", "No block at or after this record is published on a public chain yet.")
     try:
-        return await request.app[LOGS].receipt(on_chain, checkpoint=published.named.block_hash, exact=True)
+        return await build(checkpoint=published.named.block_hash, exact=True)
     except StatePruned:
         detail = (
             f"This needs the state of the published block {published.named.height}, which the validators that answer "

@@ -103,11 +103,11 @@ async def test_a_result_without_a_stopped_gateways_votes_says_so_everywhere(pair
     assert await delivery(second) == ("timed-out", None), "the warning outlasts a crash and an outage"
 
 
-async def test_a_complete_delivery_never_shows_a_warning_even_if_validators_fail_between_two_reads(
+async def test_a_complete_delivery_never_shows_a_warning_since_one_proof_gives_tally_and_election(
     pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fail(*_: object) -> None:
-        raise NoValidator("the tally was read, but the election cannot be")
+        raise NoValidator("the election cannot be read by itself")
 
     _, first, second = pair
     await create(first, registrars=[first.address])
@@ -117,7 +117,7 @@ async def test_a_complete_delivery_never_shows_a_warning_even_if_validators_fail
         await close(first)
         await second.catch_up()
         shown = await results(second)
-        assert (shown["delivery"], shown["preliminary"], shown["stale"]) == (None, True, True)
+        assert (shown["delivery"], shown["preliminary"], shown["stale"]) == ("complete", False, False)
     assert await delivery(first) == await delivery(second) == ("complete", [])
     assert WARNING not in await command("election", "results", "1", "--gateway", second.api.url)
 

@@ -298,12 +298,14 @@ async def test_lying_validators_cannot_cause_a_false_receipt(network: Network, m
             app = make_app(running)  # use a new app, because the old one has cached the honest responses
             running.chain._blocks.clear()
             for (where, query), truth in zip(requests, honest, strict=True):
+                running.chain.facts.shrink_to(0)
                 response = await api.get(where, **query)
                 assert response.status_code in (200, 404, 503), response.text
                 if response.status_code == 200:
                     assert response.json() == truth
                 refused += response.status_code == 503
             with_logs = app[LOGS]
+            running.chain.facts.shrink_to(0)
             try:
                 assert verify_head(await with_logs.head(1, head), network.node.chain.domain)
             except NoValidator:

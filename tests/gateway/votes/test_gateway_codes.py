@@ -285,7 +285,7 @@ async def test_a_gateway_that_restarts_in_an_outage_still_tells_voters_from_othe
         await change(api, "roll", {"add": listed(Meeting(network.node), 0)})
         await results(other, roll={"voters": 1, "weight": 1, "frozen": False})  # it has never read the roll's entries
     network.kill_all()
-    for name, expected in (("gateway", [422, 202]), ("two", [503, 503])):
+    for name, expected in (("gateway", [503, 202]), ("two", [503, 503])):
         async with network.gateway(name) as (gateway, api):
             responses = [await change(api, "ballot", {"code": write_code(n), "answers": YES}, wait=0) for n in (1, 0)]
             assert [one.status_code for one in responses] == expected
