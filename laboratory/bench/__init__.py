@@ -11,7 +11,7 @@ Begin with `measure` in `run.py`. `testbed.py` supplies the network; `votes.py`,
 build the workloads; `generator.py` sends them, `follower.py` watches them become final, and `report.py` shows the
 figures, which `figures.py` computes and `chart.py` draws. `workloads.py` chooses a workload by name, `secretvotes.py`
 encrypts ballots, `wire.py` speaks HTTP cheaply, and `machine.py` reads what a process uses. `impatient.py` has
-callers who give up, and `overload.py` watches a gateway under their load.
+callers who give up, and `overload.py` watches a gateway under their load. `reads.py` measures reads.
 
 The repository's folder `bench/` has our own long benchmarks, and the tables of figures. It is not installed.
 """

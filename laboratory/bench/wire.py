@@ -33,6 +33,10 @@ class HttpTarget(NamedTuple):
             raise ValueError(f"expected http://HOST:PORT, not {url!r}")
         return cls(parts.hostname, parts.port or 80, (parts.path.rstrip("/") + path) or "/")
 
+    def get(self) -> bytes:
+        """Build the bytes of a GET request."""
+        return f"GET {self.path} HTTP/1.1\r\nHost: {self.host}:{self.port}\r\n\r\n".encode()
+
     def post(self, body: bytes, *, headers: str = "") -> bytes:
         """Build the bytes of a POST request with a JSON body. Each line in `headers` must end in CRLF."""
         head = (

@@ -9,7 +9,7 @@ from rich.console import Console
 
 from chain.errors import CommandError
 from cluster.console import make_console
-from laboratory.bench import report, through_client
+from laboratory.bench import reads, report, through_client
 from laboratory.bench.run import Run, SendingPace, measure, reserve_files
 from laboratory.bench.secretvotes import FORMS
 from laboratory.bench.testbed import Testbed, existing_network, fresh_network
@@ -31,6 +31,7 @@ EXAMPLES = (
     "psephos bench votes --kind secret --count 2000",
     "psephos bench transactions --runs 3",
     "psephos bench anchors --rate 200",
+    "psephos bench reads",
 )
 
 
@@ -64,6 +65,34 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     anchors = kinds.add_parser("anchors", help="anchor Merkle roots through the gateway")
     add_common_options(anchors)
     _add_load_options(anchors, modes=False)
+    _add_read_options(
+        kinds.add_parser("reads", help="read receipts, statuses, anchors and results at a second gateway")
+    )
+
+
+def _add_read_options(parser: argparse.ArgumentParser) -> None:
+    add_common_options(parser, records=False)
+    parser.add_argument(
+        "--count",
+        type=int,
+        default=reads.COUNT,
+        metavar="N",
+        help=f"batched votes to read once (default: {reads.COUNT})",
+    )
+    parser.add_argument(
+        "--clients",
+        type=int,
+        default=reads.CLIENTS,
+        metavar="N",
+        help=f"the number of connections (default: {reads.CLIENTS})",
+    )
+    parser.add_argument(
+        "--seconds",
+        type=float,
+        default=reads.SECONDS,
+        metavar="S",
+        help=f"the time for each kind of repeated read (default: {reads.SECONDS:g})",
+    )
 
 
 def _add_load_options(parser: argparse.ArgumentParser, *, modes: bool = True, gateway: bool = True) -> None:
@@ -90,6 +119,8 @@ def _add_load_options(parser: argparse.ArgumentParser, *, modes: bool = True, ga
 
 def run(options: argparse.Namespace) -> int:
     """Run the benchmark and show its figures. Returns exit code 1 if a run fails its checks, else 0."""
+    if options.kind == "reads":
+        return _run_reads(options)
     check(options)
     console = make_console(stderr=options.json)
     machine = report.describe_machine(options.scratch)
@@ -97,6 +128,20 @@ def run(options: argparse.Namespace) -> int:
     summary = report.document([(one.figures, one.problems) for one in runs], machine)
     report.show(console, summary)
     benchmarks.write_picture(options, partial(report.plot, runs[-1]))
+    return benchmarks.finish(summary, options, console)
+
+
+def _run_reads(options: argparse.Namespace) -> int:
+    benchmarks.check_common_options(options)
+    check_range("--clients", options.clients, 1, CLIENTS_MAX)
+    check_range("--seconds", options.seconds, 0.01, 3_600)
+    reserve_files(options.clients)
+    console = make_console(stderr=options.json)
+    machine = report.describe_machine(options.scratch)
+    run_once = partial(reads.measure, count=options.count, clients=options.clients, seconds=options.seconds)
+    new_testbed = partial(fresh_network, gateways=2, **benchmarks.network_settings(options))
+    summary = report.document(uvloop.run(benchmarks.repeat(run_once, new_testbed, options.runs, console)), machine)
+    reads.show(console, summary["median"])
     return benchmarks.finish(summary, options, console)
 
 

@@ -342,6 +342,7 @@ def psephos(*arguments: str) -> "subprocess.CompletedProcess[str]":
         (["votes", "--kill-at", "1"], "--kill-at 1: must be from 0.01 to 0.99"),
         (["votes", "--form", "json"], "--form needs --kind secret"),
         (["votes", "--through", "tasks", "--rate", "5"], "omit --rate"),
+        (["reads", "--seconds", "0"], "--seconds 0: must be from 0.01 to"),
         (["votes", "--hang"], "--hang needs --kill-at"),
         (["votes", "--kill-at", "0.5", "--rpc", "http://x", "--gateway", "http://y"], "--kill-at works only on"),
         (["votes", "--rpc", "http://x"], "pass --gateway and one --rpc"),
@@ -432,3 +433,15 @@ async def test_an_oversized_response_counts_as_a_lost_connection() -> None:
         caller = RpcCaller(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", timeout_s=5)
         with pytest.raises(RpcFailed, match="the connection was closed"):
             await caller.call("m")
+
+
+@pytest.mark.e2e
+def test_reads_are_measured_idle_and_while_votes_arrive(tmp_path: Path) -> None:
+    done = psephos(
+        "reads", "--count", "100", "--clients", "4", "--seconds", "0.1", "--json", "--scratch", str(tmp_path)
+    )
+    assert done.returncode == 0, done.stderr
+    (run,) = json.loads(done.stdout)["runs"]
+    assert run["idle"]["first receipt, batched"]["reads"] == run["voting"]["first status, batched"]["reads"] == 100
+    assert any(row["vote_median_ms"] for row in run["voting"].values())
+    assert "verification again" in done.stderr
