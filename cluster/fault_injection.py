@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from chain.errors import CommandError
 from cluster.network import NODES, NetworkLayout
-from serving.experiments.link_faults import FILE, SLOWING_KINDS, LinkFault, decode_faults, encode_faults
+from serving.experiments.link_faults import FILE, LinkFault, decode_faults, encode_faults, is_one_side
 
 __all__ = ["FILE", "LinkFault", "check_faults", "dump_faults", "parse_faults"]
 
@@ -18,13 +18,17 @@ def check_faults(network: NetworkLayout, faults: Sequence[LinkFault]) -> None:
         )
     names = [node.name for node in network.of_kind(*NODES)]
     gateways = [gateway.name for gateway in network.of_kind("gateway")]
+    accepted = names + gateways
     for fault in faults:
-        accepted = names + gateways if fault.kind in SLOWING_KINDS else names
         for name in fault.nodes:
             if name not in accepted:
-                raise CommandError(f"{fault.kind}: {name!r} is not a node: expected one of {', '.join(accepted)}")
-        if fault.kind == "partition" and set(fault.nodes) == set(names):
-            raise CommandError(f"partition: {', '.join(names)} are all nodes: name only those on one side of the cut")
+                raise CommandError(
+                    f"{fault.kind}: {name!r} is not a node or gateway: expected one of {', '.join(accepted)}"
+                )
+        if fault.kind == "partition" and not is_one_side(fault.nodes, names, gateways):
+            raise CommandError(
+                f"partition: {', '.join(fault.nodes)} are all nodes: name only those on one side of the cut"
+            )
 
 
 def dump_faults(network: NetworkLayout, faults: Sequence[LinkFault]) -> str:

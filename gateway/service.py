@@ -77,7 +77,8 @@ class Gateway:
         self.address = key.address
         self.stop_signal: StopSignal | None = None  # None until the gateway starts serving requests
         self._state = state = self._load_state(genesis)
-        relays = Relays(Switch(config.faults_file, key.address)) if config.faults_file else None
+        names = {validator.rpc_url: validator.name for validator in config.validators}
+        relays = Relays(Switch(config.faults_file, key.address), config.name, names) if config.faults_file else None
         # Parsing takes several times a response's size. By default, this limit equals a validator's for its responses.
         response_bytes_max = RESPONSE_BLOCKS_MAX * max(genesis.block_bytes_max, BLOCK_BYTES_MAX)
         self._rpc = RpcClient(

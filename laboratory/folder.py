@@ -97,6 +97,10 @@ def _history(record: RunRecord) -> Iterator[dict[str, Any]]:
         yield _fault_line(skipped, "skipped", skipped.at_s) | {"reason": skipped.reason}
     for request in record.requests:
         yield {"at_s": request.started_s, **asdict(request)}
+    for tally in record.tallies:
+        yield {"at_s": tally.started_s, "kind": "tally", **asdict(tally)}
+    for sighting in record.sightings:
+        yield {"at_s": sighting.started_s, **asdict(sighting)}
 
 
 def _plain(value: object) -> object:

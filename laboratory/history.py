@@ -5,10 +5,11 @@ validator, read while the validator is stopped. Times are seconds on one clock; 
 """
 
 import math
+from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import chain, zip_longest
+from itertools import accumulate, chain, zip_longest
 from typing import Literal, NamedTuple
 
 # The outcome of a request:
@@ -60,6 +61,26 @@ class TallyRead:
     block_number: int
     block_hash: bytes
     counts: tuple[int, ...]
+    gateway: int = 0
+    stale: bool = False
+
+
+ItemKind = Literal["election", "ballot", "anchor"]
+
+
+@dataclass(frozen=True, slots=True)
+class Sighting:
+    """A gateway's word on an item: that it `is_known`, or that there is no such item.
+
+    `block_number` is set if the gateway has confirmed the item in that block. A ballot's `id` is its record id (0x…).
+    """
+
+    kind: ItemKind
+    id: str
+    started_s: float
+    ended_s: float
+    is_known: bool
+    block_number: int | None = None
     gateway: int = 0
 
 
@@ -115,6 +136,8 @@ class Violation(NamedTuple):
 
 ViolationDetails = Iterator[str]
 NO_DISK = "no disk was read"
+FRESH_TALLIES = "a tally that is not stale has every block that any gateway had shown"
+TRUE_ABSENCES = "nothing in a block that any gateway had shown is called unknown"
 
 
 def check(
@@ -122,11 +145,14 @@ def check(
     tallies: Sequence[TallyRead],
     disks: Sequence[DiskContents],
     anchors: Sequence[AnchorRequest] = (),
+    sightings: Sequence[Sighting] = (),
     *,
     revote: bool = False,
 ) -> list[Violation]:
     """All violations of all rules; the list is empty if there are none. With `revote`, voters may vote again."""
     by_gateway = [[one for one in tallies if one.gateway == number] for number in {one.gateway for one in tallies}]
+    sightings = [*sightings, *_sightings_in(requests)]
+    shown = _ShownBlocks([*tallies, *sightings])
     rules: list[tuple[str, ViolationDetails]] = [
         ("each disk can be read and is consistent", _check_readable(disks)),
         ("all validators have the same chain", _check_same_chain(disks)),
@@ -142,6 +168,8 @@ def check(
         ("a new ballot never lands in an earlier block than a confirmed one", _check_order(requests, disks)),
         ("tallies never fall", chain(*(_check_tallies_grow(one, revote) for one in by_gateway))),
         ("a reported tally matches the ballots up to its block", _check_reported_tallies(tallies, disks)),
+        (FRESH_TALLIES, _check_fresh_tallies(tallies, shown)),
+        (TRUE_ABSENCES, _check_absences(sightings, disks, shown)),
     ]
     return [Violation(rule, detail) for rule, details in rules for detail in details]
 
@@ -421,3 +449,51 @@ def _check_reported_tallies(tallies: Sequence[TallyRead], disks: Sequence[DiskCo
                 yield f"{disk.name}: the hash of block {tally.block_number} differs from the hash reported with a tally"
             elif counted.counts != tally.counts:
                 yield f"{disk.name}: the tally at block {height} is {counted.counts}, but {tally.counts} was reported"
+
+
+def _sightings_in(requests: Sequence[BallotRequest]) -> Iterator[Sighting]:
+    """The requests that have confirmed a ballot, or have called it unknown."""
+    for request in requests:
+        if request.outcome in ("ok", "absent"):
+            height = None if request.place is None else request.place.block_number
+            times_s = request.started_s, request.ended_s
+            yield Sighting(
+                "ballot", "0x" + request.record_id.hex(), *times_s, request.outcome == "ok", height, request.gateway
+            )
+
+
+class _ShownBlocks:
+    """The blocks that gateways have confirmed, or shown a tally from, over time."""
+
+    def __init__(self, responses: Iterable[TallyRead | Sighting]) -> None:
+        shown = sorted((response.ended_s, response.block_number or 0) for response in responses)
+        self._times_s = [ended_s for ended_s, _ in shown]
+        self._highest = list(accumulate((height for _, height in shown), max, initial=0))
+
+    def highest_before(self, at_s: float) -> int:
+        return self._highest[bisect_left(self._times_s, at_s)]
+
+
+def _check_fresh_tallies(tallies: Sequence[TallyRead], shown: _ShownBlocks) -> ViolationDetails:
+    for tally in tallies:
+        if not tally.stale and tally.block_number < (highest := shown.highest_before(tally.started_s)):
+            yield (
+                f"at {tally.started_s:.3f} s, gateway {tally.gateway + 1} gave the tally of block {tally.block_number} "
+                f"with `stale: false`, but block {highest} had been shown"
+            )
+
+
+def _check_absences(
+    sightings: Sequence[Sighting], disks: Sequence[DiskContents], shown: _ShownBlocks
+) -> ViolationDetails:
+    heights = {(seen.kind, seen.id): seen.block_number for seen in sightings if seen.block_number is not None}
+    heights |= {
+        ("ballot", "0x" + ballot.record_id.hex()): ballot.block_number for disk in disks for ballot in disk.ballots
+    }
+    for seen in sightings:
+        height = heights.get((seen.kind, seen.id), math.inf)
+        if not seen.is_known and height <= (highest := shown.highest_before(seen.started_s)):
+            yield (
+                f"at {seen.started_s:.3f} s, gateway {seen.gateway + 1} called {seen.kind} {seen.id} unknown, but it "
+                f"is in block {height}, and block {highest} had been shown"
+            )

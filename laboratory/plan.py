@@ -53,7 +53,9 @@ _TIMED = ("nodes", "for_s")
 KINDS: Mapping[str, FaultKind] = {
     "kill": FaultKind("the processes end at once, and start again afterwards", stops=True),
     "pause": FaultKind("the processes freeze, and their connections stay open", stops=True),
-    "partition": FaultKind("these nodes hear only each other; the gateway still reaches all nodes"),
+    "partition": FaultKind(
+        "these hear only each other; unless one of them is a gateway, all gateways still reach all nodes"
+    ),
     "delay": FaultKind(
         "messages from and to these nodes take `ms` longer, each way; in `sim`, 5,000 ms or more cut their links",
         fields=(*_TIMED, "ms"),
@@ -132,7 +134,7 @@ KINDS: Mapping[str, FaultKind] = {
         stops=True,
     ),
 }
-ANY_PROCESS = ("kill", "pause", "restart")  # the others act on nodes; in `chaos`, SLOWING_KINDS also on gateways
+ANY_PROCESS = ("kill", "pause", "restart")  # the others act on nodes, and some faults of links also on gateways
 
 
 @dataclass(frozen=True, slots=True)

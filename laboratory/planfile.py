@@ -11,7 +11,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from chain.errors import CommandError, short_repr
 from laboratory.plan import ANY_PROCESS, KINDS, LIES, NAMES_EXPECTED, Fault, Hardware, LinkQuality, Plan, Runner
-from serving.experiments.link_faults import SLOWING_KINDS
+from serving.experiments.link_faults import LINK_KINDS, is_one_side
 
 SHIPPED = {path.stem: path for path in sorted(Path(__file__).with_name("plans").glob("*.toml"))}
 SIMULATED_RATE_MAX = 1_000
@@ -56,22 +56,24 @@ def parse_plan(text: str, runner: Runner) -> Plan:
     plan.faults = [_fault(table, f"fault {number}: ", plan, runner) for number, table in enumerate(listed, 1)]
     if runner == "sim":
         _read_simulated(document, plan)
-        check_names(plan, plan.nodes, plan.gateways)
+        check_names(plan, runner, plan.nodes, plan.gateways)
     return plan
 
 
-def check_names(plan: Plan, nodes: Sequence[str], others: Sequence[str], with_links: Sequence[str] = ()) -> None:
-    """Raise PlanError unless each fault can act on its processes, in a network of `nodes` and `others`.
-
-    `with_links` are those of the others whose links can be slowed.
-    """
+def check_names(
+    plan: Plan, runner: Runner, nodes: Sequence[str], gateways: Sequence[str], bootnodes: Sequence[str] = ()
+) -> None:
+    """Raise PlanError unless each fault can act on its processes, in a network with these names."""
+    at_gateways = (*ANY_PROCESS, *(LINK_KINDS if runner == "chaos" else ["partition"]))
     for number, fault in enumerate(plan.faults, 1):
-        accepted = [*nodes, *others] if fault.kind in ANY_PROCESS else [*nodes]
-        accepted += with_links if fault.kind in SLOWING_KINDS else ()
+        accepted = [*nodes]
+        accepted += bootnodes if fault.kind in ANY_PROCESS else ()
+        accepted += gateways if fault.kind in at_gateways else ()
         for name in fault.nodes:
             _one_of(name, accepted, f"fault {number}: {fault.kind} cannot act on")
-        if fault.kind == "partition" and len(fault.nodes) == len(nodes):
-            raise PlanError(f"fault {number}: {', '.join(nodes)} are all nodes; expected those on one side of the cut")
+        if fault.kind == "partition" and not is_one_side(fault.nodes, nodes, gateways):
+            named = ", ".join(fault.nodes)
+            raise PlanError(f"fault {number}: {named} are all nodes; expected those on one side of the cut")
 
 
 def _read_simulated(document: Mapping[str, Any], plan: Plan) -> None:

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from laboratory.heights import TracedHeights
-from laboratory.history import BallotRequest, Violation
+from laboratory.history import BallotRequest, Sighting, TallyRead, Violation
 from laboratory.plan import KINDS, Fault, FaultKind, Plan, Runner
 
 LIE = "lie"  # no plan has this kind, but `quorum-lost` may make a validator lie
@@ -90,6 +90,8 @@ class RunRecord:
     validators: list[str]
     traces: TracedHeights
     requests: list[BallotRequest] = field(default_factory=list)
+    tallies: list[TallyRead] = field(default_factory=list)
+    sightings: list[Sighting] = field(default_factory=list)
     injected: list[InjectedFault] = field(default_factory=list)
     skipped: list[SkippedFault] = field(default_factory=list)
     without_quorum: list[Period] = field(default_factory=list)

@@ -9,7 +9,7 @@ from typing import Any
 from rich.console import Console
 
 from chain.finality import tolerance
-from laboratory.history import ACKNOWLEDGED
+from laboratory.history import ACKNOWLEDGED, FRESH_TALLIES, TRUE_ABSENCES
 from laboratory.record import Period, RunRecord
 from serving.text.plural import counted
 
@@ -28,6 +28,7 @@ OUTCOMES: Mapping[str, str] = {
 RECOVERS = "the network recovers after the faults"
 BOUND = "bound: "  # begins the name of each rule about an attack
 WITHIN_LIMITS = "Each attack alone stays within its limits"
+READS = "No gateway calls an old result fresh, or a final record unknown"  # the simulated gateways have no readers
 BEHAVES = "Honest processes keep their own rules"  # for every rule that is not listed below
 # Each promise, and the rules that check it: those of `history.py`, and of the simulator's invariant checker.
 PROMISES: Mapping[str, tuple[str, ...]] = {
@@ -53,6 +54,7 @@ PROMISES: Mapping[str, tuple[str, ...]] = {
     ),
     "The chain does not fork": ("all validators have the same chain", "agreement", "one chain, one database"),
     "The chain goes on after the faults": (RECOVERS, "liveness", "recovery", "work is done at once"),
+    READS: (FRESH_TALLIES, TRUE_ABSENCES),
 }
 
 
@@ -65,6 +67,8 @@ def make(record: RunRecord) -> ReportDocument:
     caveats = _caveats(record) if verdict == "kept" else []
     played = {one.number: one.part_of or one.fault.kind for one in record.injected if one.number is not None}
     promises = [*PROMISES, BEHAVES, *([WITHIN_LIMITS] if record.attacks else [])]
+    if record.runner == "sim":
+        promises.remove(READS)
     longest_s, at_s = _longest_wait(record)
     return {
         "runner": record.runner,

@@ -37,7 +37,7 @@ SECTIONS = {
         "kill": "end a process at once (SIGKILL)",
         "pause": "suspend a process (SIGSTOP)",
         "resume": "wake a suspended process (SIGCONT)",
-        "partition": "cut some nodes off from the others",
+        "partition": "cut some nodes and gateways off from the others",
         "heal": "end all partitions, delays and throttles",
         "trace": "show the messages by which the validators agreed on a block, or who waits for whom",
     },

@@ -258,6 +258,15 @@ def check_plan(_: Project) -> None:
         assert any(from_s < line["started_s"] and line["ended_s"] < to_s for line in sent), (outcome, from_s, to_s)
 
 
+def check_lost_site(project: Project) -> None:
+    """A gateway that is cut off with one validator says `stale`, until the cut is healed."""
+    results = f"/api/votes/results?election_id={ELECTION}"
+    psephos("partition", "validator-1", "gateway", "--compose")
+    assert project.get(results)["stale"]
+    psephos("heal", "--compose")
+    until(lambda: project.get("/ready")["level"] == 1 and not project.get(results)["stale"], "results are fresh again")
+
+
 def check_by_hand(project: Project) -> None:
     """A cut holds; `start` revives no other service, and `up` all; the advice is compose's."""
     psephos("partition", "validator-1", "--compose")
@@ -470,6 +479,7 @@ def main(clone: Path, mode: str) -> None:
     else:
         checks: list[Callable[[Project], None]] = [check_like_make_up, check_hardening, check_secrets, check_profiles]
         checks += [check_monitoring_files, check_crash, check_pause, check_by_hand, check_down_and_up, check_tools]
+        checks += [check_lost_site]
         checks += [check_lost_volume, check_recovery, check_plan, check_large_record, check_other_projects]
         with witness("scripts/compose_check.py"):
             run_checks(checks, *PROFILES)

@@ -19,7 +19,7 @@ ALONE = "one => { document.body.replaceChildren(one); document.body.style.backgr
 def main() -> None:
     with sync_playwright() as playwright, tempfile.TemporaryDirectory() as place:
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--no-sandbox"])
-        for name in SHIPPED:
+        for name in SHIPPED.keys() - {"lost-site"}:  # that one is about reads, which the simulator does not make
             folder.finish(Path(place), record_plan(read_plan(name, "sim"))[1], f"psephos sim --plan {name}")
             with open_page(browser, Path(place, folder.PAGE).as_uri(), (WIDTH, 100)) as page:
                 page.locator(".wide:has(.timeline)" if name in OVER_TIME else "figure .wide").first.evaluate(ALONE)

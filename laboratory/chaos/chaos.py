@@ -117,6 +117,8 @@ class Chaos:
             validators,
             sampler.traces,
             requests=load.requests,
+            tallies=load.tallies,
+            sightings=load.sightings,
             injected=injector.injected,
             skipped=injector.skipped,
             heights=sampler.heights,

@@ -1,6 +1,7 @@
 """Simulated clients of a network's gateways, which record every response.
 
-They cast and resend ballots, vote twice, query the status of ballots, and anchor Merkle roots.
+They cast and resend ballots, vote twice, query the status of ballots, and anchor Merkle roots. If there are several
+gateways, they also ask each of them for the newest election, ballot and anchor that any of them has confirmed.
 """
 
 import asyncio
@@ -17,7 +18,16 @@ import orjson
 
 from chain.election.question import Option, Question
 from gateway.elections.nullifier import ElectionKey
-from laboratory.history import AnchorRequest, BallotRequest, LoggedAnchor, Outcome, ReceiptPlace, TallyRead
+from laboratory.history import (
+    AnchorRequest,
+    BallotRequest,
+    ItemKind,
+    LoggedAnchor,
+    Outcome,
+    ReceiptPlace,
+    Sighting,
+    TallyRead,
+)
 
 OPTIONS = ("red", "green", "blue")
 QUESTION = Question("Chaos", tuple(map(Option, OPTIONS)))
@@ -29,6 +39,9 @@ ANCHORS_SHARE = 0.2  # the share of anchors among the new records
 AGAIN_SHARE = 0.5  # with `revote`: the share of ballots that come from one of a client's latest voters
 RECENT = 6  # how many of its latest ballots a client picks from, so that a voter's ballots often overtake each other
 THINKING_S = 0.005  # gateways tell the time in milliseconds, so a voter's ballots must be some of them apart
+LOOK_EVERY_S = 0.25
+ELECTION_EVERY_S = 4.0
+ELECTIONS_MAX = 10  # for each gateway, since they stay on the chain
 REQUESTS_MAX = 1_000_000
 FAILURES = (aiohttp.ClientError, TimeoutError)  # errors after which a request's outcome is unknown
 _OUTCOMES: dict[str, Outcome] = {"confirmed": "ok", "pending": "pending", "rejected": "refused", "unknown": "absent"}
@@ -72,12 +85,14 @@ class Load:
     requests: list[BallotRequest] = field(default_factory=list)
     tallies: list[TallyRead] = field(default_factory=list)
     anchors: list[AnchorRequest] = field(default_factory=list)
+    sightings: list[Sighting] = field(default_factory=list)
     stopping: asyncio.Event = field(default_factory=asyncio.Event)
+    _newest: dict[ItemKind, tuple[int, str]] = field(default_factory=dict)  # confirmed anywhere: its height and its id
     _http: aiohttp.ClientSession = field(init=False)
 
     def __post_init__(self) -> None:
         # The clients use aiohttp because httpx was a bottleneck: it needed most of a CPU core for 50 records a second.
-        connector = aiohttp.TCPConnector(limit=self.clients + 2 * len(self.gateway_urls))
+        connector = aiohttp.TCPConnector(limit=self.clients + 4 * len(self.gateway_urls))
         self._http = aiohttp.ClientSession(
             connector=connector, headers=self.headers, timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)
         )
@@ -91,6 +106,10 @@ class Load:
         async with asyncio.TaskGroup() as tasks:
             for number in range(self.clients):
                 tasks.create_task(self._run_client(number))
+            if len(self.gateway_urls) > 1:
+                for gateway in range(len(self.gateway_urls)):
+                    tasks.create_task(self._create_elections(gateway))
+                    tasks.create_task(self._look_for_newest(gateway))
 
     async def close(self) -> None:
         """Close the connections."""
@@ -127,7 +146,7 @@ class Load:
             count += 1
             pause = asyncio.create_task(self._pause(dice.expovariate(self.rate / self.clients)))
             if dice.random() < ANCHORS_SHARE:
-                await self._anchor()
+                await self._anchor(number % len(self.gateway_urls))
                 await pause
                 continue
             name = f"{number}-{count}"
@@ -184,7 +203,7 @@ class Load:
             "submit", vote, gateway, "POST", "/api/votes/submit", json=body, headers=headers
         )
 
-    async def _anchor(self) -> None:
+    async def _anchor(self, gateway: int) -> None:
         """Anchor a new Merkle root and record the response."""
         batch = uuid.uuid4()
         anchor = LoggedAnchor(batch.bytes.ljust(32, b"\0"), batch.bytes * 2)
@@ -192,7 +211,7 @@ class Load:
         started_s = self.now_s()
         outcome: Outcome = "unknown"
         with contextlib.suppress(*FAILURES):
-            status, _ = await self._ask(0, "POST", "/v1/anchor", json=body)
+            status, _ = await self._ask(gateway, "POST", "/v1/anchor", json=body)
             if status in (200, 202):
                 outcome = "pending"
         self.anchors.append(AnchorRequest(anchor, started_s, self.now_s(), outcome))
@@ -217,10 +236,54 @@ class Load:
             outcome = _outcome(kind, status, reply)
             place = _place(reply) if outcome == "ok" else None
             detail = _summarise(status, reply)
+            if place is not None:
+                self._note_confirmed("ballot", "0x" + vote.record_id.hex(), place.block_number)
         finally:
             sent = vote.record_id, vote.nullifier, QUESTION.marks_of([vote.choice])
             self.requests.append(BallotRequest(kind, *sent, started_s, self.now_s(), outcome, place, detail, gateway))
         return outcome
+
+    async def _create_elections(self, gateway: int) -> None:
+        """Now and then, create an election for the other gateways to find."""
+        for number in range(ELECTIONS_MAX):
+            await self._pause(ELECTION_EVERY_S)
+            if self.stopping.is_set():
+                return
+            id_ = f"{self.key.election}{gateway}{number}"
+            body = {"election_id": id_, "title": "Chaos: a new election", "options": OPTIONS}
+            await self._sight("election", id_, gateway, "POST", "/api/elections", json=body)
+
+    async def _look_for_newest(self, gateway: int) -> None:
+        paths = {
+            "election": "/api/elections/",
+            "ballot": f"/api/votes/transaction-status?election_id={self.key.election}&record_id=",
+            "anchor": "/v1/anchor/",
+        }
+        while not self.stopping.is_set() and len(self.sightings) < REQUESTS_MAX:
+            sent = [str(uuid.UUID(bytes=request.anchor.batch_id[:16])) for request in self.anchors[-1:]]
+            await self._pause(LOOK_EVERY_S)
+            for id_ in sent:  # only a read confirms an anchor
+                await self._sight("anchor", id_, gateway, "GET", paths["anchor"] + id_)
+            for kind in list(self._newest):
+                _, id_ = self._newest[kind]
+                await self._sight(kind, id_, gateway, "GET", paths[kind] + id_)
+
+    async def _sight(self, kind: ItemKind, id_: str, gateway: int, method: str, path: str, **request: Any) -> None:
+        """Make a request about an item, and record the response if it says whether the item is known."""
+        started_s = self.now_s()
+        with contextlib.suppress(*FAILURES):
+            status, reply = await self._ask(gateway, method, path, **request)
+            if status not in (200, 201, 404):
+                return
+            is_known = status != 404 and reply.get("status") != "unknown"
+            is_ours = reply.get("network", "psephos").startswith("psephos")  # else the block is a public chain's
+            height = reply.get("block_number") if is_ours else None
+            self.sightings.append(Sighting(kind, id_, started_s, self.now_s(), is_known, height, gateway))
+            if height is not None:
+                self._note_confirmed(kind, id_, height)
+
+    def _note_confirmed(self, kind: ItemKind, id_: str, height: int) -> None:
+        self._newest[kind] = max(self._newest.get(kind, (0, "")), (height, id_))
 
     async def read_tally(self, gateway: int) -> bool:
         """Read and record the tally. Returns whether the gateway has given one."""
@@ -232,8 +295,9 @@ class Load:
             if status == 200:
                 counts = tuple(int(option["count"]) for option in reply["results"])
                 block_hash = bytes.fromhex(reply["block_hash"][2:])
+                height = int(reply["block_number"])
                 self.tallies.append(
-                    TallyRead(started_s, self.now_s(), int(reply["block_number"]), block_hash, counts, gateway)
+                    TallyRead(started_s, self.now_s(), height, block_hash, counts, gateway, reply["stale"])
                 )
                 return True
         return False

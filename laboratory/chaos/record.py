@@ -32,10 +32,10 @@ class ChaosRecord(RunRecord):
     def conclude(self, deaths: Sequence[str]) -> None:
         """Judge all that was seen. `deaths` has a sentence for each process that ended by itself."""
         load = self.load
-        found = check(self.requests, load.tallies, self.contents, load.anchors, revote=load.revote)
+        found = check(self.requests, load.tallies, self.contents, load.anchors, load.sightings, revote=load.revote)
         self.violations += [Violation("no process ends by itself", death) for death in deaths]
         self.violations += [one for one in found if not (self.is_interrupted and one.detail == NO_DISK)]
-        self.counted = sorted((tally.ended_s, sum(tally.counts)) for tally in load.tallies)
+        self.counted = sorted((tally.ended_s, sum(tally.counts)) for tally in load.tallies if not tally.stale)
         measure_quorum(self)
         if len(self.heights) >= SAMPLES_MAX:
             self.heights_until_s = self.heights[-1].at_s
@@ -43,6 +43,8 @@ class ChaosRecord(RunRecord):
                 f"Heights were sampled until second {self.heights_until_s:.0f}. The chart of heights, and the figures "
                 "on blocks and consensus, say nothing about the time after that."
             )
+        if len(load.gateway_urls) == 1:
+            self.notes.append("With one gateway, no reads at another could be compared: see `psephos up --gateways 2`.")
         ending = (
             "At the end all processes were killed at once, and every answer was compared with every validator's disk."
         )
@@ -80,6 +82,8 @@ class ChaosRecord(RunRecord):
             "replayed": self.replayed,
             "anchors": len(self.load.anchors),
             "tallies_read": len(self.load.tallies),
+            "tallies_stale": sum(tally.stale for tally in self.load.tallies),
+            "sightings": len(self.load.sightings),
             "usage": self._usage(),
         }
 

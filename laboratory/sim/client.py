@@ -4,6 +4,7 @@ A ballot is acknowledged only when a node shows it as final. There is no journal
 response send their ballots again.
 """
 
+from collections import Counter
 from dataclasses import dataclass
 
 from chain.contracts.addresses import ELECTIONS
@@ -52,12 +53,12 @@ class Client:
         self.owed: list[OwedBallot] = []  # neither final nor in flight
         self.in_flight: dict[int, InFlight] = {}  # by nonce
         self.is_dead = self.is_frozen = False
+        self.cuts: Counter[str] = Counter()  # for each node, how many partitions part it from this gateway
         self._world = world
         self._number = number
         self._scheduler = world.scheduler
         self._random = world.random
         self._checker = world.checker
-        self._processes = world.honest_processes
         self._now_s = world.recorder.now_s
         self._ballots_left = ballots_max
         self._interval_us = interval_us
@@ -119,6 +120,10 @@ class Client:
         self._look(process)
         self._send_owed(process)
         self._send_again(processes)
+
+    def _processes(self) -> list[SimProcess]:
+        """The honest nodes that this gateway can reach."""
+        return [process for process in self._world.honest_processes() if not self.cuts[process.machine.name]]
 
     def _take_ballot(self) -> None:
         self.owed.append(ballot := self._new_ballot())
@@ -237,5 +242,5 @@ class SteadyClient(Client):
 
     def _submit(self, process: SimProcess, sent: InFlight) -> None:
         for machine in self._world.machines:
-            if machine.process is not None and not machine.process.is_paused:
+            if machine.process is not None and not machine.process.is_paused and not self.cuts[machine.name]:
                 super()._submit(machine.process, sent)

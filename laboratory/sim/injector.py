@@ -27,6 +27,7 @@ from laboratory.sim.progress import RestoreWatch
 from laboratory.sim.restore import Restore
 from node.consensus.codec import decode_message
 from node.consensus.guard import create_records, replay
+from serving.experiments.link_faults import cuts_gateway
 
 SNAPSHOT_US = 700_000
 SNAPSHOTS_MAX = 8
@@ -385,8 +386,13 @@ class SimInjector:
         return list(permutations(range(len(self._world.machines)), 2))
 
     def _partition(self, order: Order) -> None:
-        inside = self._indexes(order.fault.nodes)
+        side = order.fault.nodes
+        inside = self._indexes(name for name in side if name in self._machines)
         self._cut([(a, b) for a, b in self._all_links() if (a in inside) != (b in inside)], order.fault.for_s)
+        for gateway, client in self._clients.items():
+            if beyond := [name for name in self._machines if cuts_gateway(side, gateway, name)]:
+                client.cuts.update(beyond)
+                self._until(order.fault.for_s, partial(client.cuts.subtract, beyond))
         self._note(order, order.fault.nodes, order.fault.for_s)
 
     def _shatter(self, order: Order) -> None:

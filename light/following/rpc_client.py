@@ -118,7 +118,7 @@ class RpcClient:
 
         Uploads may open a quarter as many in addition.
         Set `user_agent` for public endpoints, which often require one. Validators do not require it.
-        `relays` slow the calls during experiments, and are closed with this client.
+        `relays` slow or cut the calls during experiments, and are closed with this client.
         """
         self._headers = {} if user_agent is None else {"User-Agent": user_agent}
         self._relays = relays
@@ -179,7 +179,7 @@ class RpcClient:
         body = [rpc_call(method, *parameters, number=number) for number, (method, parameters) in enumerate(requests)]
         responses = await self._post(url, body, idle_timeout_s, transfer or Transfer(is_short=True))
         if isinstance(responses, dict):  # the whole batch was refused
-            raise RpcFailure(f"refused a batch of {len(requests)}: {_outcome(responses)}")
+            raise RpcFailure(f"refused a batch of {len(requests)}: {str(_outcome(responses))[:MESSAGE_CHARS_MAX]}")
         if not isinstance(responses, list):
             raise RpcFailure("answered a batch with something other than a list")
         found = [
@@ -191,6 +191,7 @@ class RpcClient:
         return [by_id[number] for number in range(len(requests))]
 
     async def _post(self, url: str, body: object, idle_timeout_s: float, transfer: Transfer) -> Any:
+        server = url
         if self._relays is not None:
             url = await self._relays.route(url)
         # A call made on behalf of a client reuses the client's request id. Any other call gets a new id.
@@ -200,7 +201,10 @@ class RpcClient:
             while True:
                 with contextlib.suppress(_LeftUnread):
                     async with transfer.limit(len(sent), idle_timeout_s):
-                        return await self._exchange(url, sent, request_id, transfer)
+                        await self._await_link(server)
+                        response = await self._exchange(url, sent, request_id, transfer)
+                        await self._await_link(server)  # a cut also holds back a long poll that began before it
+                        return response
         except TimeoutError:
             self._invalidate_connections(url)
             stopped = f"its answer stopped or trickled after {transfer.received_bytes} bytes"
@@ -211,6 +215,10 @@ class RpcClient:
             failure = error
         log.debug("request %s to %s: %s", request_id, url, failure)
         raise failure
+
+    async def _await_link(self, url: str) -> None:
+        if self._relays is not None:
+            await self._relays.await_link(url)
 
     async def _exchange(self, url: str, body: bytes, request_id: str, transfer: Transfer) -> Any:
         session = self._session_for(url, len(body) >= UPLOAD_BYTES_MIN)

@@ -73,7 +73,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "it was interrupted, and has healed the network."
     )
     add_target(parser)
-    parser.add_argument("--plan", metavar="FILE", help="a plan in TOML, or dead-proposer, slow-link, split, thin-links")
+    parser.add_argument(
+        "--plan", metavar="FILE", help="a plan in TOML, or dead-proposer, lost-site, slow-link, split, thin-links"
+    )
     parser.add_argument(
         "--out",
         type=Path,
@@ -224,8 +226,8 @@ def _generate_plan(options: argparse.Namespace, seed: int, network: NetworkLayou
 def _check(plan: Plan, network: NetworkLayout) -> None:
     """Raise PlanError unless this network can play the plan."""
     nodes = [process.name for process in network.of_kind(*NODES)]
-    others = [process.name for process in network if process.name not in nodes]
-    check_names(plan, nodes, others, [gateway.name for gateway in network.of_kind("gateway")])
+    bootnodes = [process.name for process in network.of_kind("bootnode")]
+    check_names(plan, "chaos", nodes, [gateway.name for gateway in network.of_kind("gateway")], bootnodes)
     if not network.dev and (asked := ["delay_ms"] * bool(plan.delay_ms) + sorted(plan.kinds & {*LINK_KINDS})):
         raise PlanError(
             f"{', '.join(asked)}: only the links of a development network can be cut or delayed; "

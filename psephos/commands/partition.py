@@ -1,4 +1,4 @@
-"""`psephos partition`: cuts some nodes of a development network off from the others."""
+"""`psephos partition`: cuts some nodes and gateways of a development network off from the others."""
 
 import argparse
 
@@ -6,16 +6,21 @@ from chain.errors import CommandError
 from cluster.fault_injection import LinkFault, check_faults
 from psephos.helpers.target import add_target, open_target
 
-EXAMPLES = ("psephos partition validator-3", "psephos partition validator-1 validator-2")
+EXAMPLES = (
+    "psephos partition validator-3",
+    "psephos partition validator-1 validator-2",
+    "psephos partition validator-1 gateway",
+)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Cuts all links between these nodes and the other nodes of a development network. Both sides hear only "
-        "silence; gateways and JSON-RPC callers still reach every node. Earlier cuts stay. A cut survives the restart "
+        "silence. Gateways still reach every node, unless you name one: then each gateway reaches only the nodes on "
+        "its own side. Clients reach all processes. Earlier cuts stay. A cut survives the restart "
         "of a process, and ends with `psephos heal` or `psephos down`."
     )
-    parser.add_argument("names", nargs="+", metavar="NAME", help="the validators and observers on one side of the cut")
+    parser.add_argument("names", nargs="+", metavar="NAME", help="the nodes and gateways on one side of the cut")
     add_target(parser)
 
 

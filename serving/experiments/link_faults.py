@@ -8,7 +8,7 @@ Only somebody who may write that file can cut a link: no port is involved. It ho
 
 import json
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import asdict, dataclass
 from typing import Final, Literal
 
@@ -18,7 +18,6 @@ DELAY_MS_MAX = 3_600_000
 MBIT_S_MIN = 0.01
 MBIT_S_MAX = 100_000
 LINK_KINDS: Final = ("partition", "delay", "throttle")
-SLOWING_KINDS: Final = ("delay", "throttle")  # these may also name a gateway, for its links to all nodes
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +43,24 @@ class LinkFault:
             return f"a delay of {self.ms} ms is on all links of {names}"
         if self.kind == "throttle":
             return f"a throttle of {self.mbit_s:g} Mbit/s is on all links of {names}"
-        return f"a partition cuts {names} off from the other nodes"
+        return f"a partition cuts {names} off from the other nodes{' and gateways' if _has_gateway(self.nodes) else ''}"
+
+
+def _has_gateway(names: Iterable[str]) -> bool:
+    return any(name.startswith("gateway") for name in names)  # a development network has `gateway`, `gateway-2`, …
+
+
+def cuts_gateway(side: Collection[str], gateway: str, node: str) -> bool:
+    """Whether a partition with these names on one side parts a gateway from a node.
+
+    A partition of nodes alone leaves the links of all gateways whole. One that names a gateway divides them, too.
+    """
+    return _has_gateway(side) and (gateway in side) != (node in side)
+
+
+def is_one_side(side: Collection[str], nodes: Iterable[str], gateways: Iterable[str]) -> bool:
+    """Whether a partition with these names leaves anybody on its other side."""
+    return not {*nodes, *(gateways if _has_gateway(side) else ())} <= {*side}
 
 
 def delay_ms(faults: Iterable[LinkFault], one: str, other: str) -> int | None:

@@ -1,7 +1,8 @@
-"""Leads a development gateway's calls through local relays, while a fault of `link_faults` slows its links."""
+"""Plays `link_faults` on a development gateway's calls: local relays slow them, and a partition holds them back."""
 
 import asyncio
 import contextlib
+from collections.abc import Mapping
 from functools import partial
 from urllib.parse import urlsplit
 
@@ -15,15 +16,23 @@ HELD_BYTES_MAX = 32 << 20  # for one direction of one connection; 100 Mbit/s fil
 class Relays:
     """A TCP relay for each server, made when it is first needed. All connections to one server share one link."""
 
-    def __init__(self, switch: Switch) -> None:
+    def __init__(self, switch: Switch, gateway: str, nodes: Mapping[str, str]) -> None:
+        """`gateway` is this process's name, and `nodes` has the name of each server by its URL."""
+        self._gateway = gateway
+        self._nodes = nodes
         self._switch = switch
         self._any_link = OneWayLink(switch)
         self._servers: dict[str, asyncio.Server] = {}  # by the URL that they lead to
         self._starting = asyncio.Lock()
         self._connections: set[asyncio.Task[None]] = set()
 
+    async def await_link(self, url: str) -> None:
+        """Wait as long as a partition parts this gateway from the server at `url`."""
+        while self._switch.is_gateway_cut(self._gateway, self._nodes.get(url, "")):  # noqa: ASYNC110 - it reads a file
+            await asyncio.sleep(READ_EVERY_S)
+
     async def route(self, url: str) -> str:
-        """The URL to call now in place of `url`: itself, unless a fault names this process. Raises OSError."""
+        """The URL to call now in place of `url`: itself, unless this process's links are slowed. Raises OSError."""
         if self._any_link.is_clear() or (parts := urlsplit(url)).scheme != "http":
             return url
         async with self._starting:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from serving.experiments.link_faults import READ_EVERY_MS, LinkFault, decode_faults, delay_ms, mbit_s
+from serving.experiments.link_faults import READ_EVERY_MS, LinkFault, cuts_gateway, decode_faults, delay_ms, mbit_s
 
 READ_EVERY_S = READ_EVERY_MS / 1000
 TIMER_S_MIN = 0.000_5  # uvloop rounds its timers to milliseconds
@@ -26,6 +26,7 @@ class Switch:
         self._path = path
         self.address = "0x" + address.hex()
         self._faults: list[LinkFault] = []
+        self._named: list[LinkFault] = []  # the same faults, with the names of their processes
         self._text = b"[]"
         self._read_due_s = 0.0
 
@@ -35,6 +36,11 @@ class Switch:
             self._read_due_s = now_s + READ_EVERY_S
             self._read()
         return self._faults
+
+    def is_gateway_cut(self, gateway: str, node: str) -> bool:
+        """Whether a partition parts these two. It takes names: a gateway may never have learnt the node's address."""
+        self.faults()
+        return any(cuts_gateway(fault.nodes, gateway, node) for fault in self._named if fault.kind == "partition")
 
     def _read(self) -> None:
         try:
@@ -49,12 +55,13 @@ class Switch:
         except ValueError as error:
             _log.warning("%s is damaged, so the links stay as they are: %s", self._path, error)
         else:
-            _log.info("%s: %s", self._path, "; ".join(map(str, decode_faults(text))) or "all links are healed")
+            self._named = decode_faults(text)
+            _log.info("%s: %s", self._path, "; ".join(map(str, self._named)) or "all links are healed")
 
 
 @dataclass(slots=True)
 class OneWayLink:
-    """One direction of a link. Without the `peer`'s address (0x-hex), only faults that name this process count."""
+    """One direction of a link. Without the `peer`'s address (0x-hex), only our own delays and throttles count."""
 
     switch: Switch
     peer: str = ""
@@ -62,7 +69,8 @@ class OneWayLink:
 
     def delay_s(self) -> float:
         """Infinite while the link is cut."""
-        found_ms = delay_ms(self.switch.faults(), self.switch.address, self.peer)
+        faults = [fault for fault in self.switch.faults() if self.peer or fault.kind != "partition"]
+        found_ms = delay_ms(faults, self.switch.address, self.peer)
         return math.inf if found_ms is None else found_ms / 1000
 
     def bytes_per_s(self) -> float:

@@ -27,6 +27,7 @@ from laboratory.chaos.sampler import Usage
 from laboratory.history import ACKNOWLEDGED
 from laboratory.plan import Fault, Plan
 from laboratory.planfile import dump_plan, read_plan
+from laboratory.report import READS
 from serving.experiments.link_faults import LinkFault
 from tests.support.cluster.processes import Cluster
 from tests.support.docs.laboratory import check_low_bandwidth_links, check_split, commands, fault_times, read_run
@@ -55,16 +56,14 @@ def test_short_chaos_run_violates_no_guarantee(cluster: Cluster) -> None:
     assert {row["state"] for row in cluster.status().values()} == {"running"}
 
 
-@pytest.mark.e2e
-def test_real_processes_play_the_split_of_the_tour(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path / "four", validators=4)
-    ports = [f"--{name}-port={port}" for name, port in cluster.ports.items()]
+def play_tour(folder: Path, name: str, validators: int, out: str) -> Path:
+    """Run the tour's commands for the network with this `name`. Returns the folder of the report."""
+    cluster = Cluster(folder / name, validators=validators)
+    ports = [f"--{kind}-port={port}" for kind, port in cluster.ports.items()]
 
     def run(verb: str, *more: str) -> None:
-        (words,) = commands(verb)
-        cluster.psephos(
-            *(str(tmp_path / one) if one in ("four", "split-real") else one for one in words), *more, timeout_s=280
-        )
+        (words,) = [words for words in commands(verb) if name in words]
+        cluster.psephos(*(str(folder / one) if one in (name, out) else one for one in words), *more, timeout_s=280)
 
     try:
         run("up", *ports)
@@ -73,7 +72,24 @@ def test_real_processes_play_the_split_of_the_tour(tmp_path: Path) -> None:
         run("down")
     finally:
         cluster.destroy()
-    check_split(tmp_path / "split-real")
+    return folder / out
+
+
+@pytest.mark.e2e
+def test_real_processes_play_the_split_of_the_tour(tmp_path: Path) -> None:
+    check_split(play_tour(tmp_path, "four", 4, "split-real"))
+
+
+@pytest.mark.e2e
+def test_a_lost_site_keeps_the_promise_for_reads(tmp_path: Path) -> None:
+    report, history = read_run(play_tour(tmp_path, "sites", 3, "lost-site-real"))
+    assert report["promises"][READS] == "kept"
+    at_s = fault_times(history)
+    requests = [line for line in history if "fault" not in line and line["started_s"] > at_s["partition", "begin"]]
+    during = [line for line in requests if line["ended_s"] < at_s["partition", "end"] - 1]
+    said = {(line["gateway"], line["stale"]) for line in during if line["kind"] == "tally"}
+    assert said - {(1, True)} == {(0, True), (1, False)}
+    assert {line["kind"] for line in requests if line.get("is_known")} == {"election", "ballot", "anchor"}
 
 
 @pytest.mark.e2e
@@ -133,7 +149,7 @@ async def test_power_is_cut_only_once_each_validator_has_the_last_anchors(cluste
         for name in paused:
             injector._signal(name, signal.SIGSTOP)
         for _ in range(backlog // 4):
-            await asyncio.gather(*(load._anchor() for _ in range(4)))
+            await asyncio.gather(*(load._anchor(0) for _ in range(4)))
         for name in paused:
             injector._signal(name, signal.SIGCONT)
 

@@ -24,7 +24,11 @@ def vote(cluster: Cluster, voter: str) -> int:
 
 def test_a_cut_survives_a_restart_and_ends_with_heal_or_down(cluster: Cluster) -> None:
     cluster.up()
-    for wrong in (["gateway"], ["validator-1", "validator-2", "validator-3"]):
+    for wrong in (
+        ["bootnode"],
+        ["gateway", "validator-1", "validator-2", "validator-3"],
+        ["validator-1", "validator-2", "validator-3"],
+    ):
         refused = cluster.psephos("partition", *wrong, "--data-dir", str(cluster.data_dir), check=False)
         assert (refused.returncode, wrong[0] in refused.stderr) == (1, True)
     for verb in ("partition", "kill", "start"):

@@ -6,13 +6,17 @@ from dataclasses import replace
 import pytest
 
 from laboratory.history import (
+    FRESH_TALLIES,
+    TRUE_ABSENCES,
     AnchorRequest,
     BallotRequest,
     DiskContents,
+    ItemKind,
     LoggedAnchor,
     LoggedBallot,
     Outcome,
     ReceiptPlace,
+    Sighting,
     TallyRead,
     check,
 )
@@ -231,7 +235,7 @@ def _unreadable(run: Run) -> None:
         (_wrong_counts, {COUNTED}),
         (_refused_is_there, {REFUSED}),
         (_receipt_names(block_number=2), {RECEIPT}),
-        (_receipt_names(block_number=99), {RECEIPT, ORDER}),
+        (_receipt_names(block_number=99), {RECEIPT, ORDER, FRESH_TALLIES}),
         (_receipt_names(block_hash=HASHES[3]), {RECEIPT}),
         (_receipt_names(index=1), {RECEIPT}),
         (_receipt_names(transaction_hash=bytes(32)), {RECEIPT}),
@@ -240,7 +244,7 @@ def _unreadable(run: Run) -> None:
         (_refused_after_final, {DENIED, REFUSED}),
         (_out_of_order, {ORDER}),
         (_shrinking_count, {GROW, TOLD}),
-        (_shrinking_height, {GROW}),
+        (_shrinking_height, {GROW, FRESH_TALLIES}),
         (_tally_of_another_block, {TOLD}),
         (_early_tally, {TOLD}),
         (_tally_beyond_the_chain, {TOLD}),
@@ -266,7 +270,7 @@ def test_a_loss_on_one_disk_alone_is_found() -> None:
 def test_only_the_gateway_that_acknowledged_a_ballot_must_know_it() -> None:
     run = Run()
     run.requests.append(replace(request("b", (1.6, 1.7), "absent", kind="ask"), gateway=1))
-    run.tallies.append(TallyRead(4.0, 4.1, 3, HASHES[3], (3, 0, 0), gateway=1))
+    run.tallies.append(TallyRead(4.0, 4.1, 3, HASHES[3], (3, 0, 0), gateway=1, stale=True))
     assert run.broken() == set()
 
 
@@ -304,3 +308,24 @@ def test_with_voting_again_the_last_ballot_must_count(told: list[Told], log: str
     if len(log) > 1:
         assert broken(replace(disk, counts=(1, 1, 0))) == rules | {COUNTED}
         assert broken(replace(disk, ballots=tuple(one._replace(cast_at=1) for one in ballots))) == rules | {LAST}
+
+
+@pytest.mark.parametrize(
+    ("started_s", "stale", "is_broken"), [(2.1, False, True), (2.1, True, False), (1.9, False, False)]
+)
+def test_a_fresh_tally_has_what_another_gateway_had_shown(started_s: float, stale: bool, is_broken: bool) -> None:
+    old = TallyRead(started_s, 3, 1, HASHES[1], (0,), gateway=1, stale=stale)
+    for found in (
+        check([request("a", (1, 2), "ok", place(2, 0))], [old], []),
+        check([], [TallyRead(1, 2, 2, HASHES[2], (1,), stale=True), old], []),
+        check([], [old], [], [], [Sighting("anchor", "a", 1, 2, True, 2)]),
+    ):
+        assert (FRESH_TALLIES in {violation.rule for violation in found}) == is_broken
+
+
+@pytest.mark.parametrize("kind", ["election", "ballot", "anchor"])
+@pytest.mark.parametrize(("started_s", "block", "is_broken"), [(2.1, 2, True), (2.1, 3, False), (1.9, 2, False)])
+def test_nothing_in_a_shown_block_is_unknown(kind: ItemKind, started_s: float, block: int, is_broken: bool) -> None:
+    sightings = [Sighting(kind, "a", started_s, 3, False, gateway=1), Sighting(kind, "a", 8, 9, True, block)]
+    found = check([], [TallyRead(1, 2, 2, HASHES[2], (1,))], [], [], sightings)
+    assert (TRUE_ABSENCES in {violation.rule for violation in found}) == is_broken

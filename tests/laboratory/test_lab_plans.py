@@ -36,7 +36,7 @@ KILL = '[[faults]]\nkind = "kill"\nnodes = ["validator-1"]\n'
         ("sim", KILL + "for_s = -1", "for_s is -1"),
         ("sim", KILL.replace("-1", "-5"), "'validator-5'; expected one of validator-1, .*validator-4, gateway$"),
         ("sim", KILL.replace('["validator-1"]', '"validator-1"'), "expected a list"),
-        ("sim", 'faults = [{kind = "partition", nodes = ["gateway"]}]', "cannot act on 'gateway'.*validator-4$"),
+        ("sim", 'faults = [{kind = "slow", nodes = ["gateway"]}]', "cannot act on 'gateway'.*validator-4$"),
         ("sim", "validators = 1\n" + KILL.replace("kill", "partition"), "one side of the cut"),
         ("sim", '[liars]\nvalidator-1 = "fib"', "unknown lie 'fib'; expected one of .*equivocate"),
         ("sim", '[liars]\ngateway = "twin"', "unknown validator 'gateway'"),

@@ -99,7 +99,7 @@ def test_the_slowest_height_outlasts_a_long_run_and_a_restart() -> None:
 
 def test_the_time_after_the_last_sample_of_a_long_run_is_no_wait_for_a_block(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("laboratory.chaos.record.SAMPLES_MAX", 5)
-    load = Mock(tallies=[], anchors=[])
+    load = Mock(tallies=[], anchors=[], sightings=[], gateway_urls=["url"])
     record = ChaosRecord("chaos", Plan(), Plan().nodes, record_of("chaos").traces, ended_s=30, load=load, usages=[])
     record.heights = [HeightSample(second, "validator-1", second) for second in range(5)]
     record.conclude([])

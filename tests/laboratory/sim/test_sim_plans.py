@@ -55,6 +55,12 @@ def test_a_split_stops_the_chain_until_it_heals() -> None:
     assert parse_plan(TOUR.split("```toml")[1].split("```")[0], "sim") == read_plan("split", "sim")
 
 
+def test_a_lost_site_confirms_nothing_until_it_heals() -> None:
+    report, history = play("lost-site")
+    assert report["without_quorum_s"] == 0
+    assert min(line["ended_s"] for line in history if "outcome" in line and line["at_s"] > 5) >= 17
+
+
 def test_a_slow_link_hurts_most_when_the_quorum_needs_it() -> None:
     _, history = play("slow-link")
     responses = [(line["at_s"], line["ended_s"] - line["at_s"]) for line in history if "outcome" in line]

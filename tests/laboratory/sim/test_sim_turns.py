@@ -30,7 +30,7 @@ def _busy_world(nodes: int, *faults: Fault, first_sync_us: int = 1_000) -> World
         machine.cost_us = 500
     for client in world.clients:
         client._interval_us = 8_000
-        client._processes = lambda: [each for each in world.honest_processes() if not each.is_paused]
+        client._processes = lambda: [each for each in world.honest_processes() if not each.is_paused]  # type: ignore[method-assign]
     return world
 
 
