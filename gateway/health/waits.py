@@ -42,8 +42,8 @@ class Waits:
         A caller whose timeout is the usual wait would otherwise get no response at all, and send the record again.
         """
         oldest_ms = None
-        if self._outbox.pending_count >= BACKLOG_MIN:
-            oldest_ms = self._journal.oldest_received_at_ms(skip_failed=True)
+        if self._outbox.pending_count - self._outbox.delivery.held_count >= BACKLOG_MIN:
+            oldest_ms = self._journal.oldest_received_at_ms(only_queued=True)
         is_behind = oldest_ms is not None and time.time() - oldest_ms / 1000 > BEHIND_SHARE * self._usual_s()
         was_hurried, self.is_hurried = self.is_hurried, self._overload.is_on or is_behind
         if self.is_hurried and not was_hurried:

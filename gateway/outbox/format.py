@@ -14,6 +14,9 @@ after that frame. Such data was never acknowledged, because its sync failed or a
 A bad frame at the end of a file looks like a write that a crash has interrupted. So when writing pauses or ends, one
 more frame is added, the `SEAL`. Damage to any frame with records is then followed by a valid frame, and is recognised.
 
+Outcomes name records by their sequence numbers, which a reader finds by counting. A repair cannot count across damage.
+So since release 2.1, each frame with records begins with the number of its first one: see `encode_number`.
+
 A record is opaque here: the name and version of its kind, its key, and its bytes. If the layout of an event changes,
 raise the number in `chain.formats`, so that an older journal is refused, not misread.
 """
@@ -161,11 +164,38 @@ def encode_rejected(rejected: Rejected) -> bytes:
 SEAL = encode_rejected(Rejected(NO_SEQUENCE, Refusal("", "")))
 
 
+_NUMBER_BIT = 1 << 63  # no record's number has it
+
+
+def encode_number(sequence: int) -> bytes:
+    """The event that gives the number of its frame's first record.
+
+    Like a seal, it has the form of a rejection of a record that does not exist, so that release 2.0.0 can read it.
+    """
+    return _event(EventType.REJECTED, _REJECTED.pack(_NUMBER_BIT | sequence, 0))
+
+
+def first_number(body: bytes) -> int | None:
+    """The sequence number of a frame's first record, if the frame begins with the event of `encode_number`."""
+    if not body.startswith(SEAL[: _EVENT.size]) or body.startswith(SEAL):
+        return None
+    sequence = int.from_bytes(body[_EVENT.size : _EVENT.size + 8], "big")
+    return sequence ^ _NUMBER_BIT if sequence & _NUMBER_BIT else None
+
+
+def count_records(body: bytes, name: str) -> int:
+    """How many ACCEPTED events a frame of the segment `name` has. Raises JournalCorrupt."""
+    return sum(isinstance(event, Accepted) for event in decode_body(body, 0, name))
+
+
 def encode_segment(start: Start, groups: Iterable[Iterable[bytes]]) -> tuple[bytes, bytes]:
     """Encode a whole segment, with a frame for each group of events, and a seal. Returns its bytes and last link."""
     frames = [frame([encode_start(start)], start.link, 0)]
-    for events in (*groups, [SEAL]):
-        frames.append(frame(events, frames[-1][1], start.salt))
+    sequence = start.first_sequence
+    for body in (*map(b"".join, groups), SEAL):
+        count = count_records(body, str(start.segment))
+        frames.append(frame([encode_number(sequence), body] if count else [body], frames[-1][1], start.salt))
+        sequence += count
     return b"".join(data for data, _ in frames), frames[-1][1]
 
 
@@ -313,7 +343,7 @@ def _frame_at(data: bytes, offset: int, salt: int) -> tuple[memoryview, bytes] |
 
 def decode_body(body: bytes, sequence: int, name: str) -> Iterator[Event]:
     """Yield a frame's events. `sequence` is the number of its first Accepted event. Raises JournalCorrupt."""
-    offset = 0
+    offset = 0 if first_number(body) is None else _EVENT.size + _REJECTED.size
     try:
         while offset < len(body):
             kind, length = _EVENT.unpack_from(body, offset)

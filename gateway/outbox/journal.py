@@ -71,7 +71,6 @@ class Journal:
 
     def __init__(self, main: Segments, spool: Segments, locks: Sequence[FileLock] = ()) -> None:
         self._main = main
-        self._main.keeps_end = True
         self._spool = spool
         self._locks = locks
         self._on_durable: Callable[[Entries], None] = lambda entries: None
@@ -94,9 +93,12 @@ class Journal:
         self.last_error: str | None = None
         self.accepted_count = 0  # records synced since this process started
 
-    def oldest_received_at_ms(self, *, skip_failed: bool = False) -> int | None:
-        """When the oldest pending record arrived (Unix milliseconds); None if no record is pending."""
-        oldest = next((entry for entry in self._unsettled if not (skip_failed and entry.failed)), None)
+    def oldest_received_at_ms(self, *, only_queued: bool = False) -> int | None:
+        """When the oldest pending record arrived (Unix milliseconds); None if no record is pending.
+
+        `only_queued` leaves out the records that have failed or are held, and so delay no others.
+        """
+        oldest = next((entry for entry in self._unsettled if entry.queued or not only_queued), None)
         return None if oldest is None else oldest.received_at_ms
 
     def may_write(self, entry: Entry[Any]) -> bool:
@@ -174,7 +176,7 @@ class Journal:
             self._seal_at = 0.0
             await self._commits.add().result()  # the seal
         if self.storage is Storage.JOURNAL:
-            await self._try(self._main.note_end)
+            await self._try(self._main.note_end)  # if the disk has refused that with the seal
         self._thread.shutdown()
         self._main.close()
         self._spool.close()

@@ -1,12 +1,13 @@
 """Three small files beside a journal's segments, for what the segments cannot say about themselves.
 
-- `END` is written at each clean stop, and whenever a segment is begun or deleted. Without it, a journal that has lost
-  its first or last part would look like a shorter one.
+- `END` is written with each seal, and whenever a segment is begun or deleted. Without it, a journal that has lost
+  its first or last part would look like a shorter one. A seal alone cannot show that: it may share a sector of the
+  disk with the frames before it, and be lost together with them.
 - `LOSS` exists if the journal may lack accepted records. `gateway.elections.known_loss` acts on it.
 - `UNUSED` exists while a journal that is proven to be its account's first has never had a segment. Its gateway may
   send transactions meanwhile, which must not look like those of a lost journal. It is empty, to fit on a full disk.
 
-The first two are a CRC-32 in hex, followed by a JSON object, and are replaced as a whole. Release 1.4.0 ignores all.
+The first two are a CRC-32 in hex, followed by a JSON object, and are replaced as a whole.
 """
 
 import json
@@ -22,7 +23,7 @@ END = "END"
 LOSS = "LOSS"
 UNUSED = "UNUSED"
 
-Cause = Literal["new", "replaced", "repair", "rewind", "unknown"]
+Cause = Literal["new", "replaced", "repair", "rewind", "refused", "unknown"]
 
 
 class End(NamedTuple):
@@ -75,7 +76,7 @@ class LossFile:
             self.mark = LossMark("unknown")
         else:
             lists = tuple(fields["elections"]), tuple(fields["unfinished"])
-            self.mark = LossMark(fields["cause"], fields["height"], *lists)
+            self.mark = LossMark(fields.get("later_cause", fields["cause"]), fields["height"], *lists)
         self._saved = self.mark
         return self.mark
 
@@ -91,7 +92,10 @@ class LossFile:
         if mark == self._saved:
             return
         if mark is not None:
-            self._disk.replace(self._path, _encode(asdict(mark)))
+            fields = asdict(mark)
+            if mark.cause == "refused":  # release 2.0.0 fails on a cause that it does not know
+                fields |= {"cause": "unknown", "later_cause": mark.cause}
+            self._disk.replace(self._path, _encode(fields))
         else:
             if self._exists():
                 self._disk.unlink(self._path)

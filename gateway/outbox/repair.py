@@ -1,7 +1,11 @@
 """Rebuilds a damaged journal or spool from its intact frames, while the gateway is stopped.
 
-Records have no numbers in the file: they are counted. So after a damaged frame, nobody knows which record an outcome
-names. A record whose outcome is not certain becomes pending again, which is safe: the chain counts it only once.
+An outcome names its record by a sequence number, so a record stays finished only if its number is certain. Each frame
+states the number of its first record. In segments of release 2.0.0 and older, records must be counted: forwards from
+the segment's start, and backwards from the next segment's, in both cases as far as the first damage.
+
+A record whose outcome is lost or not certain becomes pending again, since later records may depend on it. The chain
+counts a ballot or an anchor only once. But an organiser's call that was refused before may succeed now.
 
 Each frame's hash depends on all earlier ones, so every segment is written anew. The new files are prepared in a
 subfolder, which is renamed to `REPAIRED` once it is complete, and are then moved over the old ones. A gateway refuses
@@ -24,16 +28,19 @@ from gateway.outbox.format import (
     NO_SEQUENCE,
     START_FRAME_BYTES,
     Accepted,
+    IntactFrame,
     JournalCorrupt,
     JournalDamaged,
     Rejected,
     Settled,
     Start,
+    count_records,
     decode_body,
     encode_accepted,
     encode_rejected,
     encode_segment,
     encode_settled,
+    first_number,
     intact_frames,
     scan,
 )
@@ -46,11 +53,12 @@ _UNFINISHED = "repairing"
 
 @dataclass(slots=True)
 class Repair:
-    """The error that a folder had, the copies of its damaged segments, and how many records it has kept."""
+    """A folder's error, the copies of its damaged segments, how many records it has kept, and the pending ones."""
 
     error: str
     copies: list[Path] = field(default_factory=list)
     records_count: int = 0
+    pending: list[Accepted] = field(default_factory=list)
 
 
 def repair_folder(folder: Path, domain: Domain, mark_loss: Callable[[Collection[Accepted]], None]) -> Repair | None:
@@ -76,7 +84,10 @@ def repair_folder(folder: Path, domain: Domain, mark_loss: Callable[[Collection[
         mark_loss([record for record, ending, _ in records if ending is None])
         rename(prepared, folder / REPAIRED)
     _move_in(folder)
-    repair.records_count = sum(1 for _ in follow_records(EventStream(folder, domain, Disk())))
+    for record, ending, _ in follow_records(EventStream(folder, domain, Disk())):
+        repair.records_count += 1
+        if ending is None:
+            repair.pending.append(record)
     return repair
 
 
@@ -109,12 +120,16 @@ def _rebuild(folder: Path, target: Path, domain: Domain) -> list[Path]:
     for position, (number, start) in enumerate(zip(numbers, starts, strict=True)):
         path = folder / segment_name(number)
         data = path.read_bytes()
-        next_link = next((later.link for later in starts[position + 1 :] if later), None)
-        bodies, certain_count, is_whole = _salvage(data, start, next_link)
+        later_starts = starts[position + 1 :]
+        next_start = next(filter(None, later_starts), None)
+        frames, is_whole = _salvage(data, start, next_start.link if next_start else None)
+        firsts = _first_numbers(frames, start, next_start, path.name)
+        if frames and later_starts and (next_start is None or frames[-1].link != next_start.link):
+            firsts[-1] = None  # it may be of a failed write, whose numbers the next segment has used again
         if not is_whole:
             copies.append(_keep_copy(path, data))
         new_start = Start(domain, number, numbering.next_sequence, secrets.randbits(32), link)
-        groups = numbering.renumber(bodies, certain_count, start.first_sequence if start else 0, path.name)
+        groups = numbering.renumber(frames, firsts, path.name)
         content, link = encode_segment(new_start, groups)
         write_atomically(target / path.name, content, mode=0o600)
     return copies
@@ -128,27 +143,55 @@ def _read_start(path: Path) -> Start | None:
     return None
 
 
-def _salvage(data: bytes, start: Start | None, next_link: bytes | None) -> tuple[list[bytes], int, bool]:
-    """Return the bodies of the intact frames after START, how many precede all damage, and whether there is none.
+def _salvage(data: bytes, start: Start | None, next_link: bytes | None) -> tuple[list[IntactFrame], bool]:
+    """Return the intact frames after START, and whether the segment has no damage.
 
     `next_link` names the last frame that was committed, if a later segment says so.
     """
-    bodies = []
-    certain_count = 0
+    frames = []
     is_whole = start is not None
     end = START_FRAME_BYTES
     if start is not None and next_link in (start.link, data[end - 32 : end]):
-        return [], 0, True
+        return [], True
     for found in intact_frames(data, None if start is None else start.salt):
-        is_whole = is_whole and found.offset == end and found.follows_link
-        bodies.append(found.body)
-        certain_count += is_whole
+        is_whole = is_whole and _follows(found, end)
+        frames.append(found)
         end = found.end
         if found.link == next_link:
-            return bodies, certain_count, is_whole
-    if next_link is not None:  # the last frame may be of a failed write, whose numbers the next segment has used again
-        return bodies, min(certain_count, len(bodies) - 1), False
-    return bodies, certain_count, is_whole and end == len(data)
+            return frames, is_whole
+    return frames, is_whole and next_link is None and end == len(data)
+
+
+def _follows(found: IntactFrame, end: int) -> bool:
+    """Whether a frame was written directly after the one that ends at the byte `end`."""
+    return found.offset == end and found.follows_link
+
+
+def _first_numbers(
+    frames: Sequence[IntactFrame], start: Start | None, next_start: Start | None, name: str
+) -> list[int | None]:
+    """For each frame, the old number of its first record; None where that is not certain."""
+    firsts = [first_number(found.body) for found in frames]
+    if start is not None:
+        sequence = start.first_sequence
+        end = START_FRAME_BYTES
+        for position, found in enumerate(frames):
+            if not _follows(found, end):
+                break
+            firsts[position] = sequence
+            sequence += count_records(found.body, name)
+            end = found.end
+    if frames and next_start is not None and frames[-1].link == next_start.link:
+        sequence = next_start.first_sequence
+        for position in reversed(range(len(frames))):
+            found = frames[position]
+            if not found.follows_link:  # the link may be that of another body
+                break
+            sequence -= count_records(found.body, name)
+            firsts[position] = sequence
+            if position == 0 or found.offset != frames[position - 1].end:
+                break
+    return firsts
 
 
 def _keep_copy(path: Path, data: bytes) -> Path:
@@ -167,24 +210,22 @@ class _Numbering:
         self.next_sequence = first_sequence
         self._new: dict[int, int] = {}  # by the old number: the records that have had no outcome yet
 
-    def renumber(self, bodies: Sequence[bytes], certain_count: int, sequence: int, name: str) -> Iterator[list[bytes]]:
-        """Yield the events of a segment's frames. `sequence` is the old number of its first record."""
-        for position, body in enumerate(bodies):
-            is_certain = position < certain_count
+    def renumber(self, frames: Sequence[IntactFrame], firsts: Sequence[int | None], name: str) -> Iterator[list[bytes]]:
+        """Yield the events of a segment's frames. `firsts` are their `_first_numbers`."""
+        for found, first in zip(frames, firsts, strict=True):
             events = []
-            for event in decode_body(body, sequence, name):
+            for event in decode_body(found.body, first or 0, name):
                 if isinstance(event, Accepted):
-                    if is_certain:
+                    if first is not None:
                         self._new[event.sequence] = self.next_sequence
                     self.next_sequence += 1
-                    sequence += 1
                     fields = event.kind, event.version, event.key, event.received_at_ms, event.data, event.note
                     events.append(encode_accepted(*fields))
-                elif is_certain and isinstance(event, Settled):
+                elif isinstance(event, Settled):
                     # Keep it even if it names no record now: its block tells a rewind that records are missing.
                     records = tuple((self._new.pop(old, NO_SEQUENCE), index) for old, index in event.records)
                     events.append(encode_settled(replace(event, records=records)))
-                elif is_certain and isinstance(event, Rejected) and event.sequence in self._new:
+                elif isinstance(event, Rejected) and event.sequence in self._new:
                     events.append(encode_rejected(replace(event, sequence=self._new.pop(event.sequence))))
             if events:
                 yield events

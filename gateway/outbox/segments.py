@@ -16,6 +16,7 @@ from gateway.outbox.format import (
     Settled,
     Start,
     encode_accepted,
+    encode_number,
     encode_rejected,
     encode_settled,
     encode_start,
@@ -67,9 +68,8 @@ class Segments:
         self.may_delete: Callable[[], bool] = lambda: True
         self.loss = LossFile(folder, disk)
         self.is_sealed = False  # whether the last frame is a seal
-        # Whether `END` is kept current. Not so for a spool, which release 1.4.0 would empty without deleting `END`.
-        self.keeps_end = False
         self._end: End | None = None  # as of this process's last write
+        self._noted_end: End | None = None
         self.replay = Replay()
         self._segment = 0  # the number of the next file to be made
         self._link = self.replay.link
@@ -147,7 +147,7 @@ class Segments:
             self.close()
         link = self._link
         try:
-            self._append(events)
+            self._append([encode_number(self.next_sequence), *events] if accepted else events)
         except OSError:
             self.close()
             raise
@@ -161,24 +161,24 @@ class Segments:
         self._move_end(link)
 
     def _move_end(self, link: bytes) -> None:
-        """Note a write that followed `link`. If it has changed which segments there are, `END` says so at once."""
+        """Note a write that followed `link`. After a seal, or if segments have come or gone, `END` says so at once."""
         newest = self._segment - 1
         oldest = next((number for number, size in self._sizes.items() if size), newest)  # an empty one has no START
         has_same_segments = self._end is not None and (self._end.oldest, self._end.newest) == (oldest, newest)
         self._end = End(oldest, newest, link.hex())
-        if self.keeps_end and not has_same_segments:
+        if self.is_sealed or not has_same_segments:
             with contextlib.suppress(OSError):  # the group is durable, and an outdated `END` raises no alarm
                 self.note_end()
 
     def seal(self) -> None:
         """Append a seal, so that damage to the frame before it cannot pass for a torn write. Raises like `write`."""
         self.write([SEAL], accepted=0, settled=())
-        self.is_sealed = True
 
     def note_end(self) -> None:
-        """Record where the folder ends, unless this process has written nothing to it. Raises OSError."""
-        if self._end is not None:
+        """Record where the folder ends, if this process has changed that. Raises OSError."""
+        if self._end is not None and self._end != self._noted_end:
             write_end(self.folder, self._disk, self._end)
+            self._noted_end = self._end
 
     def is_unused(self) -> bool:
         """Whether the folder has the mark `UNUSED`, and so has lost no segment. Raises OSError."""
@@ -199,6 +199,7 @@ class Segments:
         data, link = frame(events, self._link, self._salted)
         self._disk.write(self._descriptor, data)
         self._disk.sync(self._descriptor)
+        self.is_sealed = events[0] is SEAL
         self._written += len(data)
         self._link = link
 

@@ -7,17 +7,21 @@ from collections.abc import Collection
 from contextlib import ExitStack
 from pathlib import Path
 
+from chain.contracts.elections.roll import unpack_entries
 from chain.errors import CommandError
 from chain.genesis import domain_of
 from cluster.network import CONFIG_FILES
 from gateway.config import GatewayConfig
 from gateway.elections.ballots import BallotKind
+from gateway.elections.calls import CHANGES, CallKind, election_of
 from gateway.elections.known_loss import CAUSES
+from gateway.messages.timestamps import format_time
 from gateway.outbox.check import JournalCheck, check_journal, folders_of
 from gateway.outbox.disk import Disk, InUse, lock_folder
 from gateway.outbox.format import Accepted, JournalCorrupt
 from gateway.outbox.marks import LossFile
 from gateway.outbox.repair import network_of, repair_folder
+from light.checking.records import ELECTIONS_ABI, CallRecord
 from psephos.helpers.holdings import Holdings, read_holdings
 from psephos.helpers.output import Document, add_json, result
 from psephos.helpers.rewinding import elections_of
@@ -114,11 +118,41 @@ def _repair(options: argparse.Namespace) -> None:
             print(f"✓ {folder} is repaired, and holds {repair.records_count} records")
             for copy in repair.copies:
                 print(f"    a copy of the damaged file is {copy}")
+            _show_pending_calls(repair.pending)
     if is_repaired:
         print(
             "Nobody can tell which records are lost. Start the gateway, and let the backends send their unconfirmed "
             "votes again. The elections that are unfinished now will say `timed-out`."
         )
+
+
+def _show_pending_calls(pending: Collection[Accepted]) -> None:
+    """Name the organisers' calls that the gateway will send. The damage may have taken the record of their refusal."""
+    lines = [
+        f"    {format_time(record.received_at_ms // 1000)}  {described}"
+        for record in pending
+        if record.kind == CallKind.name and (described := _describe_call(CallKind.decode(record.data)))
+    ]
+    if lines:
+        print(
+            "⚠ These calls of organisers have no outcome in the journal, so the gateway will send them again. One that "
+            "was refused before may succeed now. Tell the organisers before you start the gateway:"
+        )
+        print(*lines, sep="\n")
+
+
+def _describe_call(call: CallRecord) -> str | None:
+    """An organiser's call in words; None for a call that the gateway makes by itself."""
+    if (id_ := election_of(call, "changeRoll")) is not None:
+        begin, end = ELECTIONS_ABI.tail_bytes(call.data, 3)
+        weights = [weight for _, weight in unpack_entries(call.data[begin:end])]
+        revoked = weights.count(0)
+        freeze = ", and freeze it" if any(call.data[36:68]) else ""
+        return f"change the roll of election {id_}: add {len(weights) - revoked}, revoke {revoked}{freeze}"
+    for name in ("create", *CHANGES):
+        if (id_ := election_of(call, name)) is not None:
+            return f"{name.removesuffix('At')} election {id_}"
+    return None
 
 
 def _declare_intact(options: argparse.Namespace) -> None:

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from chain.contracts.elections.roll import pack_entries
+from gateway.elections.calls import CallKind
 from gateway.outbox.disk import Disk
 from gateway.outbox.format import (
     FRAME_OVERHEAD_BYTES,
@@ -16,16 +18,19 @@ from gateway.outbox.format import (
     START_FRAME_BYTES,
     Accepted,
     JournalDamaged,
+    Rejected,
     Settled,
+    encode_accepted,
+    encode_rejected,
     encode_settled,
     scan,
 )
-from gateway.outbox.journal import SEAL_AFTER_S
+from gateway.outbox.journal import SEAL_AFTER_S, open_journal
 from gateway.outbox.marks import END, LOSS, LossFile
 from gateway.outbox.repair import repair_folder
 from gateway.outbox.replay import replay_folder, segment_name
 from gateway.outbox.segments import Segments
-from light.checking.records import Location
+from light.checking.records import Location, Refusal, election_call
 from psephos.cli import main
 from tests.support.gateway.records import (
     BALLOTS,
@@ -58,7 +63,6 @@ def write_journal(folder: Path) -> None:
             ends = [encode_settled(Settled(Location(1, bytes(32), bytes(32)), "accepted", ((n, n),))) for n in settled]
             segments.write([ballot_event(make_ballot(number), 1), *ends], accepted=1, settled=settled)
         segments.seal()
-        segments.note_end()
         segments.close()
 
 
@@ -70,6 +74,11 @@ def kept(folder: Path) -> set[int]:
         assert record.pending or record.index == number
         numbers.add(number)
     return numbers
+
+
+def pending(folder: Path) -> set[int]:
+    records = replay_folder(folder, DOMAIN, Disk()).records.values()
+    return {int.from_bytes(BALLOTS.decode(one.accepted.data).nullifier, "big") for one in records if one.pending}
 
 
 def repair(folder: Path) -> bool:
@@ -101,6 +110,7 @@ def test_any_flipped_bit_is_found_and_costs_only_its_frame(tmp_path: Path, segme
             kept(folder)
         assert repair(folder)
         assert ALL - kept(folder) <= ({3 * segment + owners[position] - 1} if owners[position] else set()), position
+        assert pending(folder) <= {7, 8, *(lost - 2 for lost in ALL - kept(folder))}, "only its own outcome is lost"
         assert (folder / f"{name}.damaged-1").read_bytes() == damaged
         assert (folder / LOSS).exists()
         assert not repair(folder)
@@ -244,3 +254,84 @@ def test_the_last_write_is_sealed(then: str) -> None:
     file.synced = file.synced.replace(b"the last one", b"the lost one")
     with pytest.raises(JournalDamaged):
         journal_on(disk)
+
+
+@pytest.mark.parametrize("place", ["journal", "spool"])
+def test_a_seal_that_is_lost_together_with_its_records_is_missed_after_a_kill(tmp_path: Path, place: str) -> None:
+    class OnePlace(Disk):
+        def create(self, path: Path) -> int:
+            if path.parent.name != place:
+                raise OSError("the disk is full")
+            return super().create(path)
+
+    async def write() -> Path:
+        journal = open_journal(tmp_path / "journal", tmp_path / "spool", DOMAIN, OnePlace())
+        journal.load()
+        journal.start(lambda _: None, lambda _: None)
+        for number in range(20):
+            journal.accept(entry := ballot_entry(make_ballot(number)))
+            await entry.durable()
+        await asyncio.sleep(4)
+        killed = shutil.copytree(tmp_path / place, tmp_path / "killed")
+        await journal.stop()
+        return killed
+
+    folder = run_on_fake_time(write())
+    assert kept(folder) == set(range(20))
+    path = max(folder.glob("*.journal"))
+    path.write_bytes(path.read_bytes()[:-512] + bytes(512))
+    with pytest.raises(JournalDamaged, match="lacks frames"):
+        kept(folder)
+
+
+@pytest.mark.parametrize(("segment", "expected"), [(0, {7, 8}), (2, {4, 7, 8})])
+def test_records_of_release_2_0_are_counted_backwards_from_the_next_segment(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, segment: int, expected: set[int]
+) -> None:
+    monkeypatch.setattr("gateway.outbox.segments.encode_number", lambda _: b"")
+    write_journal(tmp_path)
+    flip(tmp_path / segment_name(segment), START_FRAME_BYTES + 30)
+    assert repair(tmp_path)
+    assert (kept(tmp_path), pending(tmp_path)) == (ALL - {3 * segment}, expected)
+
+
+def test_the_record_of_a_failed_write_does_not_get_the_outcome_of_its_successor(tmp_path: Path) -> None:
+    class FailingSync(Disk):
+        fails = False
+
+        def sync(self, descriptor: int) -> None:
+            if self.fails:
+                raise OSError("the sync has failed")
+
+    segments = Segments(tmp_path, DOMAIN, disk=(disk := FailingSync())).load()
+    segments.write([ballot_event(make_ballot(0), 1)], accepted=1, settled=())
+    disk.fails = True
+    with pytest.raises(OSError, match="has failed"):
+        segments.write([ballot_event(make_ballot(7), 1)], accepted=1, settled=())
+    disk.fails = False
+    segments.write([ballot_event(make_ballot(1), 1)], accepted=1, settled=())  # it gets the same number
+    settled = Settled(Location(1, bytes(32), bytes(32)), "accepted", ((0, 0), (1, 1)))
+    segments.write([encode_settled(settled)], accepted=0, settled=(0, 1))
+    segments.seal()
+    segments.close()
+    for position in (30, START_FRAME_BYTES + 30):
+        flip(tmp_path / segment_name(1), position)
+    assert repair(tmp_path)
+    assert (kept(tmp_path), pending(tmp_path)) == ({0, 7}, {7})
+
+
+def test_a_refused_revocation_stays_refused_or_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    segments = Segments(folder := tmp_path / "journal", DOMAIN, disk=Disk()).load()
+    for number in range(2):
+        segments.write([ballot_event(make_ballot(number, content=b"ballot %d" % number), 1)], accepted=1, settled=())
+    call = election_call("changeRoll", 7, False, pack_entries([(bytes(32), 0)]))
+    segments.write([encode_accepted(CallKind.name, 1, b"call", 1, call.to + call.data)], accepted=1, settled=())
+    segments.write([encode_rejected(Rejected(2, Refusal("NotOnRoll", "unlisted")))], accepted=0, settled=[2])
+    segments.seal()
+    segments.close()
+    path = folder / segment_name(0)
+    for damaged, is_sent_again in ((b"ballot 0", False), (b"ballot 1", False), (b"unlisted", True)):
+        flip(path, path.read_bytes().index(damaged))
+        assert main(["journal", "repair", str(tmp_path)]) == 0
+        assert replay_folder(folder, DOMAIN, Disk()).records[CallKind.name, b"call"].pending == is_sent_again
+        assert ("change the roll of election 7: add 0, revoke 1" in capsys.readouterr().out) == is_sent_again

@@ -29,7 +29,7 @@ from gateway.outbox.format import (
     frame,
     scan,
 )
-from gateway.outbox.replay import replay_folder, segment_name
+from gateway.outbox.replay import replay_folder, segment_name, segment_numbers
 from gateway.outbox.segments import Segments
 from light.checking.records import Anchor, Ballot, CallRecord, Location, Refusal
 from tests.support.gateway.records import BALLOTS, DOMAIN, NOTHING, FragileDisk, PowerLoss, ballot_event, make_ballot
@@ -83,7 +83,7 @@ def test_journal_of_another_format_is_refused_untouched(tmp_path: Path, length: 
     path.write_bytes(older)
     with pytest.raises(FormatError, match="has an older format"):
         Segments(tmp_path, DOMAIN, disk=Disk()).load()
-    assert [one.read_bytes() for one in tmp_path.iterdir()] == [older]
+    assert [one.read_bytes() for one in tmp_path.glob("*.journal")] == [older]
 
 
 def test_journal_with_the_marker_file_of_releases_1_1_to_1_4_opens(tmp_path: Path) -> None:
@@ -161,7 +161,7 @@ def test_synced_records_are_replayed_after_power_loss_at_any_operation(
 def test_rotation_deletes_only_what_is_settled(tmp_path: Path) -> None:
     journal = Segments(tmp_path, DOMAIN, disk=Disk(), segment_bytes=1, segments_kept=1).load()
     sequences = [write_ballots(journal, range(n, n + 1))[0] for n in range(5)]
-    assert sorted(path.name for path in tmp_path.iterdir()) == [segment_name(n) for n in range(5)]
+    assert sorted(path.name for path in tmp_path.glob("*.journal")) == [segment_name(n) for n in range(5)]
 
     def settle(number: int) -> None:
         entry = encode_settled(Settled(LOCATION, "accepted", ((sequences[number], number),)))
@@ -171,7 +171,7 @@ def test_rotation_deletes_only_what_is_settled(tmp_path: Path) -> None:
     assert (tmp_path / segment_name(0)).exists()
     assert (tmp_path / segment_name(1)).exists()
     settle(0)
-    assert sorted(path.name for path in tmp_path.iterdir())[0] == segment_name(2)
+    assert sorted(path.name for path in tmp_path.glob("*.journal"))[0] == segment_name(2)
     journal.close()
     again = Segments(tmp_path, DOMAIN, disk=Disk()).load()
     assert [item.accepted.received_at_ms for item in again.replay.records.values() if item.pending] == [2, 3, 4]
@@ -186,7 +186,7 @@ def test_restarts_keep_small_segments(segment_bytes: int, kept: int) -> None:
         (sequence,) = write_ballots(journal, range(n, n + 1))
         journal.write([encode_settled(Settled(LOCATION, "accepted", ((sequence, n),)))], accepted=0, settled=[sequence])
         journal.close()
-    assert len(disk.names(FOLDER)) == kept
+    assert len(segment_numbers(FOLDER, disk)) == kept
 
 
 def segments(tmp_path: Path, count: int = 3) -> list[Path]:
@@ -195,7 +195,7 @@ def segments(tmp_path: Path, count: int = 3) -> list[Path]:
         write_ballots(journal, range(2 * n, 2 * n + 2))
         write_ballots(journal, range(100 + n, 101 + n))
     journal.close()
-    return sorted(tmp_path.iterdir())
+    return sorted(tmp_path.glob("*.journal"))
 
 
 @pytest.mark.slow
