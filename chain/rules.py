@@ -1,8 +1,9 @@
 """Versions of the ledger's rules: what each of them allows, and which one is in force after a block.
 
 A block is always checked by the rules under which it was made. So never edit a version: add a new one. Version 1 is
-that of release 1.0.0, and version 2 that of 1.1.0. The current version is stored in slot 14 of the Validators contract.
-Validators change the version through `chain.contracts.upgrade`. docs/guides/new-rules.md says how to add one.
+that of release 1.0.0, version 2 that of 1.1.0, and version 3 that of 2.1.0. The current version is stored in slot 14
+of the Validators contract. Validators change the version through `chain.contracts.upgrade`.
+docs/guides/new-rules.md says how to add one.
 """
 
 from collections.abc import Mapping
@@ -66,6 +67,12 @@ class Rules:
     """Whether Belenios' `description` ends with the definition's hash, so that each secret ballot commits to it."""
     elects_strictly: bool = False
     """Whether options that nobody supports are left out of a count, and Schulze's method leaves every tie open."""
+    grace_steps: int = 0
+    """In how many calls of `countDown` the grace runs out. If this is 0, it runs out by the time alone."""
+    close_ignores_dates: bool = False
+    """Whether no ballot is too late after a close by hand, even where voters can vote again."""
+    voids_trustee_votes: bool = False
+    """Whether any change of the members or of the rules voids the open votes for trustees."""
 
     def secret_gas(self, bytes_count: int) -> int:
         """The gas for one transaction's secret ballots, whose packed records have `bytes_count` bytes in total."""
@@ -104,7 +111,8 @@ _SECOND = replace(
     fingerprints_definition=True,
     elects_strictly=True,
 )
-_VERSIONS: tuple[Rules, ...] = (_FIRST, _SECOND)
+_THIRD = replace(_SECOND, version=3, grace_steps=4, close_ignores_dates=True, voids_trustee_votes=True)
+_VERSIONS: tuple[Rules, ...] = (_FIRST, _SECOND, _THIRD)
 NEWEST = len(_VERSIONS)
 
 

@@ -43,7 +43,7 @@ from chain.contracts.layout import (
     write_addresses,
     write_bytes,
 )
-from chain.contracts.members import is_validator
+from chain.contracts.members import changes, is_validator
 from chain.contracts.proposals import votes_needed
 from chain.secret import ceremony
 from chain.secret.ceremony import SHARE_BYTES, Dealing
@@ -241,7 +241,7 @@ def _propose(call: Call, members: tuple[bytes, ...], threshold: int) -> tuple[ob
     """Vote for a set of trustees. Once more than half of the validators have done so, a ceremony begins.
 
     Every ceremony makes a new key, so validators can rotate the key by voting for the current set again.
-    A vote counts only for the next ceremony.
+    A vote counts only for the next ceremony. Since version 3, it also lapses when the members or the rules change.
     """
     state = call.block.state
     if not is_validator(state, call.sender):
@@ -250,7 +250,10 @@ def _propose(call: Call, members: tuple[bytes, ...], threshold: int) -> tuple[ob
         raise ABI.revert("InvalidSet", fault)
     chosen = tuple(sorted(members))
     number = newest(state) + 1
-    digest = keccak256(number.to_bytes(32, "big") + bytes((threshold,)) + b"".join(chosen))
+    proposal = number.to_bytes(32, "big") + bytes((threshold,)) + b"".join(chosen)
+    if call.block.rules.voids_trustee_votes:
+        proposal += changes(state).to_bytes(8, "big")
+    digest = keccak256(proposal)
     slot = mapping_slot(int.from_bytes(digest, "big"), _VOTES)
     voters = dict.fromkeys((*read_addresses(state, TRUSTEES, slot), call.sender))
     counted = tuple(voter for voter in voters if is_validator(state, voter))

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from chain.contracts import trustees
 from chain.contracts.addresses import ANCHORS, ELECTIONS
 from chain.contracts.elections import counting, storage
-from chain.contracts.elections.storage import Election
+from chain.contracts.elections.storage import Election, Flag
 from chain.receipt import TransactionReceipt
 from chain.secret.group import Draw
 from chain.state import State
@@ -187,6 +187,8 @@ class Planner:
             return None
         if counting.may_decrypt(state, election, timestamp):
             return election
+        if Flag.COUNTS_DOWN in election.flags:  # only a call can close it, and that has an event
+            return None
         if (end := (election.closes_at + election.delivery_grace_s, id_)) not in self._known_ends:
             self._known_ends.add(end)
             heapq.heappush(self._ends, end)

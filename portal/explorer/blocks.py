@@ -34,6 +34,7 @@ _ELECTIONS = {
     "ElectionCancelled": "{} was cancelled",
     "ElectionExtended": "The end of {} was moved later",
     "Delivered": "A gateway has delivered all its ballots for {}",
+    "CountedDown": "A part of the time for delivering the ballots of {} has passed",
     "Decrypted": "A trustee partially decrypted the tally of {}",
     "Uploaded": "A trustee posted a part of a shuffle or decryption of {}",
     "Attested": "A trustee attested the count of {}",
@@ -52,6 +53,7 @@ _OTHER_EVENT_TEXTS = {
 # Texts for calls that emit no event. The key is (contract, function).
 _CALL_TEXTS = {
     ("Elections", "changeRoll"): "A change to a roll was repeated, without effect",
+    ("Elections", "countDown"): "A step of the time for delivering ballots was not due, and had no effect",
     ("Elections", "extend"): "The move of an election's end was repeated, without effect",
     ("Elections", "markClient"): "An account said whether elections must wait for its ballots",
     ("Trustees", "commit"): "A trustee began to make its part of a key",

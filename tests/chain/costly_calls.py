@@ -173,7 +173,7 @@ class CostlyChain(SecretChain):
         self._create(SMALL, options="abcde", **SECRET_FIELDS)
         self._create(SCHEDULED, options="abcde", opens_at=START + 60, **SECRET_FIELDS)
         self._create(WEIGHTED, options="abcde", credentials="codes", revote=True, **SECRET_FIELDS)
-        self._create(DELIVERING, **SECRET_FIELDS | {"delivery_grace_s": HOUR})
+        self._create(DELIVERING, **SECRET_FIELDS | {"delivery_grace_s": 4})
         for id_ in (SMALL, SCHEDULED):
             self.note(GATEWAY, ELECTIONS, "castBatch", id_, records_of(self.packed_ballots(id_, 4)))
         entries = roll.pack_entries((group.multiply_base(n), 1_000 + n) for n in range(1, 25))
@@ -184,7 +184,12 @@ class CostlyChain(SecretChain):
         for id_ in (SECRET, DELIVERING):
             self.do(ELECTIONS, "close", (GATEWAY, id_))
         registrars = (GATEWAY, *MEMBERS[: len(REGISTRARS) - 1])
-        self.do(ELECTIONS, "delivered", *((key, DELIVERING, START) for key in registrars))
+        *early, last = ((key, DELIVERING, START) for key in registrars)
+        self.do(ELECTIONS, "delivered", *early)
+        self.now = START + 1  # a step of the grace is due, and has to ask about each registrar
+        self.add()
+        self.note(NON_MEMBER, ELECTIONS, "countDown", DELIVERING)
+        self.do(ELECTIONS, "delivered", last)
         self.do(ELECTIONS, "decrypt", *((key, SECRET, self.part(n, SECRET)) for n, key in enumerate(TRUSTED)))
         self.do(ELECTIONS, "count", (NON_MEMBER, SECRET, [5] + [0] * (SECRET_MARKS - 1)))
 

@@ -274,14 +274,14 @@ def test_a_sealed_ballot_replaces_an_open_one_and_back(keyed: SecretChain) -> No
         assert storage.read_sums(box.chain.state(), box.chain.stored()) == Sums(*sums)
 
 
-def test_a_deferred_ballot_counts_later_and_closing_by_hand_keeps_its_second(keyed: SecretChain) -> None:
+def test_a_deferred_ballot_counts_later_even_after_a_close_by_hand(keyed: SecretChain) -> None:
     box = Box(keyed, "open", revote=True, delivery_grace_s=HOUR, questions=(question("a"),))
     early = box.ballot(1, 1, NOW_MS + 16_000, b"\1")
     assert box.cast(early) == [Outcome.DEFERRED]
     box.chain.now += 16
     box.send("close")
     late = [box.ballot(voter, voter, NOW_MS + 16_997 + voter, b"\1") for voter in (2, 3)]
-    assert box.cast(early, *late) == [Outcome.ACCEPTED, Outcome.ACCEPTED, Outcome.TOO_LATE]
+    assert box.cast(early, *late) == [Outcome.ACCEPTED] * 3
 
 
 def test_a_past_height_finds_a_voter_s_ballot_without_reading_all_later_ones(keyed: SecretChain) -> None:

@@ -99,7 +99,16 @@ def test_election_view_returns_the_values_given_at_creation() -> None:
     event = ELECTIONS_ABI.decode_event(receipt.event_logs[0])
     assert event == ("ElectionCreated", (7, GATEWAY.address, title))
     shown = chain.view(ELECTIONS, "election", 7)
-    assert shown == (2, Flag.BY_GATEWAY, 1, 0, START + 100, 9, GATEWAY.address, sha256(written).digest())
+    assert shown == (
+        2,
+        Flag.BY_GATEWAY | Flag.COUNTS_DOWN,
+        1,
+        0,
+        START + 100,
+        9,
+        GATEWAY.address,
+        sha256(written).digest(),
+    )
     assert chain.view(ELECTIONS, "definition", 7) == written
     assert chain.view(ELECTIONS, "tally", 7) == ((0, 0, 0, 0), 0, 0)
     assert chain.view(ELECTIONS, "log", 7) == (0, sha256(b"").digest())
@@ -146,7 +155,7 @@ def test_duplicate_election_id_is_refused() -> None:
 
 
 def test_election_state_follows_its_schedule() -> None:
-    chain = Chain()
+    chain = Chain(replace(GENESIS, rules=2))  # test_chain_version_3.py has the grace of later versions
     create_election(chain, 1, opens_at=START + 10, closes_at=START + 20, grace=5)
     for seconds, state in ((0, 1), (9, 1), (10, 2), (19, 2), (20, 3), (24, 3), (25, 4), (1000, 4)):
         chain.now = START + seconds

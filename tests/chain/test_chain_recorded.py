@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from chain.rules import NEWEST
 from tests.chain.recorded.cases import FILES, FOLDER, first_difference, read_cases
 from tests.chain.recorded.record import record
 
@@ -22,6 +23,10 @@ def test_a_difference_names_the_case_the_transaction_and_the_field(monkeypatch: 
     gas = case["blocks"][0]["transactions"][0]["gasUsed"]
     monkeypatch.setattr("chain.contracts.anchors._ANCHOR_GAS", 40_001)
     assert first_difference(case) == f"{name}: blocks[0]: transaction 0: gasUsed is {gas + 1}, expected {gas}"
+
+
+def test_each_version_has_recorded_blocks() -> None:
+    assert {case["genesis"]["rules"] for path in FILES for case in read_cases(path)} == set(range(1, NEWEST + 1))
 
 
 def test_recording_replaces_no_file() -> None:

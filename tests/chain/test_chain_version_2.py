@@ -67,7 +67,7 @@ def test_a_ballot_dated_after_the_planned_end(version: int) -> None:
 
 
 def test_a_close_by_hand_refuses_no_more_than_before() -> None:
-    chain = SecretChain()
+    chain = SecretChain(2)
     create_election(chain, closes_at=START + HOUR, grace=HOUR)
     assert chain.send(GATEWAY, ELECTIONS, "close", 1).succeeded
     assert cast(chain, 1, 1000 * (chain.now + 60)) == Outcome.ACCEPTED
@@ -75,7 +75,7 @@ def test_a_close_by_hand_refuses_no_more_than_before() -> None:
 
 @pytest.mark.parametrize(("ahead_s", "planned_s", "later_s"), [(-50, HOUR, 0), (9, HOUR, 9), (99, HOUR, 15), (9, 4, 3)])
 def test_the_time_of_a_close_makes_the_end_only_a_little_later(ahead_s: int, planned_s: int, later_s: int) -> None:
-    chain, now = SecretChain(), START + 100
+    chain, now = SecretChain(2), START + 100
     create_election(chain, closes_at=now + planned_s, grace=HOUR, revote=True)
     chain.now = now
     assert chain.send(GATEWAY, ELECTIONS, "closeAt", 1, now + ahead_s).succeeded
@@ -127,7 +127,7 @@ def test_a_registrar_releases_the_trustees_of_a_lapsed_election_once(version: in
 
 
 def test_a_late_call_releases_no_trustees_who_must_count_or_were_released() -> None:
-    chain = SecretChain()
+    chain = SecretChain(2)
     chain.propose(KEYS[:2])
     chain.make_key()
     chain.create(1)

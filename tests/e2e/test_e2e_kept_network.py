@@ -100,15 +100,15 @@ def test_the_network_goes_on_where_it_stopped(facts: Any, cluster: Cluster, tmp_
 
 @pytest.mark.parametrize("facts", ["1.0.0"], indirect=True)
 @pytest.mark.usefixtures("facts")
-def test_the_network_of_the_first_release_votes_for_version_2_of_the_rules(cluster: Cluster) -> None:
+def test_the_network_of_the_first_release_votes_for_version_3_of_the_rules(cluster: Cluster) -> None:
     cluster.up()
     until(lambda: in_process(cluster, "rules").count("  ready") == 3, COUNTED_S, "all validators are ready")
-    assert "decided" in in_process(cluster, "rules", "propose", "--rules-version", "2")
-    until(lambda: "version 2 of the rules is in force" in in_process(cluster, "rules"), COUNTED_S, "the rules change")
+    assert "decided" in in_process(cluster, "rules", "propose", "--rules-version", "3")
+    until(lambda: "version 3 of the rules is in force" in in_process(cluster, "rules"), COUNTED_S, "the rules change")
 
     earlier = Organiser(cluster, ENDLESS)
     later = Organiser(cluster, 987_654)
     done(later.post("/api/elections", election_id=later.id, **CHOOSE), 201)
-    for election, version in ((earlier, 1), (later, 2)):
+    for election, version in ((earlier, 1), (later, 3)):
         assert done(election.vote(voter_id="cy", choice=1))["status"] == "confirmed"
         assert election.show()["rules_version"] == version

@@ -6,6 +6,7 @@ import time
 import httpx
 import pytest
 
+from tests.support.chain.next_rules import NEXT, NOW
 from tests.support.cluster.processes import ENVIRONMENT, ROOT, Cluster, until
 from tests.support.cluster.voters import ELECTION, Voters, restart
 from tests.support.docs.shell_blocks import blocks_under, run_block
@@ -20,7 +21,7 @@ def version(cluster: Cluster, number: int) -> int:
 
 
 def submit_large(cluster: Cluster) -> httpx.Response:
-    """Send a sealed ballot of 280 KB, which only version 3 allows."""
+    """Send a sealed ballot of 280 KB, which only the next version allows."""
     ballot = {"election_id": ELECTION, "voter_id": "large", "transaction_id": "large", "encrypted_vote": "x" * 280_000}
     url = f"{cluster.gateway_url}/api/votes/submit"
     return httpx.post(url, json=ballot, headers={"prefer": "wait=20"}, timeout=30, trust_env=False)
@@ -43,27 +44,27 @@ def test_a_network_changes_its_rules_and_loses_no_vote(cluster: Cluster, monkeyp
         restart(cluster, 1)
         early = cluster.psephos("rules", "propose", "--data-dir", str(cluster.data_dir), check=False)
         assert early.returncode != 0
-        assert "not ready: it knows only version 2" in early.stderr
+        assert f"not ready: it knows only version {NOW}" in early.stderr
         restart(cluster, 2)
         restart(cluster, 3)
-        assert {version(cluster, number) for number in (1, 2, 3)} == {2}
+        assert {version(cluster, number) for number in (1, 2, 3)} == {NOW}
         until(lambda: cluster.verb("rules").count("  ready") == 3, 30, "all validators are ready")
-        assert "version 3 can be proposed" in cluster.verb("rules")
+        assert f"version {NEXT} can be proposed" in cluster.verb("rules")
         assert "decided" in cluster.verb("rules", "propose", "--height", "1000000")
         assert "takes effect at height 1000000" in cluster.verb("rules")
         assert "decided" in cluster.verb("rules", "withdraw")
         assert "nothing has been proposed" in cluster.verb("gateways", "votes")
         (block,) = blocks_under("Changing the rules of a network")
         assert "1 of 2 votes" in run_block(block.replace("validator/", "validator-1/"), cluster, cluster.data_dir)
-        assert "decided" in cluster.verb("rules", "propose", "--rules-version", "3")
+        assert "decided" in cluster.verb("rules", "propose", "--rules-version", str(NEXT))
         shown = cluster.verb("rules")  # on a slow machine, the new rules may take effect before this command runs
-        assert "version 3 is decided" in shown or "version 3 of the rules is in force" in shown
-        until(lambda: {version(cluster, number) for number in (1, 2, 3)} == {3}, 120, "version 3 is in force")
+        assert f"version {NEXT} is decided" in shown or f"version {NEXT} of the rules is in force" in shown
+        until(lambda: {version(cluster, number) for number in (1, 2, 3)} == {NEXT}, 120, f"version {NEXT} is in force")
         until(lambda: submit_large(cluster).is_success, 30, "a large ballot is taken")
     finally:
         voters.stop()
     assert not voters.refused
-    assert "version 3 of the rules is in force" in cluster.verb("rules")
+    assert f"version {NEXT} of the rules is in force" in cluster.verb("rules")
     url = f"{cluster.gateway_url}/api/votes/results?election_id={ELECTION}"
     total = len(voters.acknowledged) + 1
     until(lambda: httpx.get(url, trust_env=False).json()["total"] == total, 30, f"{total} ballots are counted")
@@ -90,7 +91,7 @@ def check_programs_that_missed_the_upgrade(cluster: Cluster) -> None:
     votes = [{"election_id": id_, "voter_id": "late", "choice": 0} for id_ in (newer, ELECTION)]
     for response in (post("votes/submit", **votes[0]), get("elections"), another):
         assert response.status_code == 503, response.text
-        assert "run a newer psephos that knows version 3" in response.text
+        assert f"run a newer psephos that knows version {NEXT}" in response.text
     assert [one["status"] for one in post("votes/batch", votes=votes).json()["results"]] == ["not_taken", "confirmed"]
     database = f"sqlite:///{cluster.data_dir}/mirror.db"
     mirror = cluster.psephos("mirror", database, "--data-dir", str(cluster.data_dir), "--until", "head", check=False)

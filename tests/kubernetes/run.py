@@ -24,6 +24,7 @@ from pathlib import Path
 
 from serving.version import VERSION
 from tests.kubernetes.votes import RATE, Voting
+from tests.support.chain.next_rules import NEXT
 from tests.support.docs import documents
 from tests.support.docs.witness import witness
 
@@ -38,11 +39,11 @@ kubectl patch statefulset/$kind --patch "spec: {{template: {{spec: {{
     volumeMounts: [{{name: next, mountPath: /next}}]}}]}}}}}}"
 kubectl rollout status statefulset/$kind --timeout=5m
 """
-NEWER_RULES = """
+NEWER_RULES = f"""
 for n in 1 2; do
     kubectl exec validator-$n -- psephos rules propose --rpc http://127.0.0.1:8001 --key validator/node.key
 done
-until kubectl exec validator-3 -- psephos rules --rpc http://127.0.0.1:8001 | grep 'version 3 .* in force'; do
+until kubectl exec validator-3 -- psephos rules --rpc http://127.0.0.1:8001 | grep 'version {NEXT} .* in force'; do
     sleep 1
 done
 """

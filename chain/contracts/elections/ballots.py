@@ -137,7 +137,7 @@ class _BallotBox:
         self._turnout = storage.read_turnout(state, election)
         # How many more voters a shuffled election takes.
         self._room = None if election.voters_max is None else election.voters_max - self._turnout.voters
-        late_ms = election.refuses_from_ms
+        self._late_ms = late_ms = election.refuses_from_ms
         self._too_late = b"" if late_ms is None else min(late_ms, (1 << 48) - 1).to_bytes(6, "big")  # as in a record
         self._entries: list[bytes] = []  # the new entries of the log
         self._leaf_hashes: list[bytes] = []
@@ -242,7 +242,7 @@ class _BallotBox:
                 return Outcome.SUPERSEDED
             self.existing_index = before.at
             return Outcome.REPEATED
-        if election.closes_at and cast_at >= election.end_ms:
+        if self._late_ms is not None and cast_at >= self._late_ms:
             return Outcome.TOO_LATE
         if cast_at > 1000 * block.timestamp + block.rules.cast_ahead_ms_max:
             return Outcome.DEFERRED

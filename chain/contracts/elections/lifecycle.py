@@ -8,7 +8,7 @@ from chain.contracts import flatlog, layout, members, trustees
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.context import Call
 from chain.contracts.elections import storage
-from chain.contracts.elections.storage import ABI, Election, Flag, account_slot
+from chain.contracts.elections.storage import ABI, Countdown, Election, Flag, account_slot
 from chain.contracts.layout import Slots
 from chain.election.definition import (
     DEFINITION_BYTES_MAX,
@@ -59,14 +59,16 @@ def create(call: Call) -> bytes:
         raise ABI.revert("ElectionExists", id_)
     document = call.data[begin:end]
     definition = _require_definition(call, id_, document)
+    only_clients = definition.registrars and all(storage.is_client(state, one) for one in definition.registrars)
+    grace_s = 0 if only_clients else definition.delivery_grace_s
     facts = {
         Flag.SECRET: definition.is_secret,
         Flag.CODES: definition.has_codes,
         Flag.ROLL: definition.roll,
         Flag.REVOTE: definition.revote,
         Flag.BY_GATEWAY: by_gateway,
+        Flag.COUNTS_DOWN: grace_s > 0 and call.block.rules.grace_steps > 0,
     }
-    only_clients = definition.registrars and all(storage.is_client(state, one) for one in definition.registrars)
     election = Election(
         id=id_,
         number=storage.append(state, storage.IDS_SLOT, id_),
@@ -74,7 +76,7 @@ def create(call: Call) -> bytes:
         flags=Flag(sum(flag for flag, holds in facts.items() if holds)),
         opens_at=definition.opens_at,
         closes_at=definition.closes_at,
-        delivery_grace_s=0 if only_clients else definition.delivery_grace_s,
+        delivery_grace_s=grace_s,
         definition_hash=sha256(document).digest(),
         definition_bytes=len(document),
         shape=bytes(len(question.options) - 1 + 128 * question.blank for question in definition.questions),
@@ -157,9 +159,9 @@ def _store(state: State, election: Election, definition: Definition, document: b
 
 
 def _request_blocks(call: Call, election: Election) -> None:
-    """Ask for a block at each coming moment at which the election's state changes by the time alone."""
-    grace_ends_at = election.closes_at and election.closes_at + election.delivery_grace_s
-    for time_s in (election.opens_at, election.closes_at, grace_ends_at):
+    """Ask for a block at the opening, at the end, and after the first step of the grace, unless they have passed."""
+    first_step_at = election.closes_at and Countdown().next_step_at(election)
+    for time_s in (election.opens_at, election.closes_at, first_step_at):
         if time_s > call.block.timestamp:
             call.block.state.request_block(time_s)
 
@@ -221,7 +223,8 @@ def delivered(call: Call, id_: int, closes_at: int) -> None:
     When every registrar with a journal has said so, the election is closed at once. The call names the end, so that it
     cannot close an election that was extended without the registrar's knowledge.
 
-    If the grace of a secret election ran out with too few voters, one such call releases its trustees.
+    If the grace of a secret election ran out by the time alone, with too few voters, one such call releases its
+    trustees.
     """
     state, election = call.block.state, require_own(call, id_)
     released = account_slot(bytes(20), election.base + storage.DELIVERED)  # no sender has this address
@@ -241,7 +244,7 @@ def _has_lapsed(call: Call, election: Election) -> bool:
     return (
         election.rules.keeps_trustees
         and election.is_secret
-        and Flag.DELIVERED not in election.flags
+        and not election.flags & (Flag.DELIVERED | Flag.TIMED_OUT)
         and election.state_at(call.block.timestamp) is ElectionState.CLOSED
         and storage.read_turnout(call.block.state, election).voters < election.ballots_min
     )
@@ -251,10 +254,45 @@ def _end_delivery_if_done(state: State, election: Election) -> bool:
     """Store the election; as closed, if no registrar can have a ballot left. Returns whether it is closed."""
     registrars = layout.read_addresses(state, ELECTIONS, election.base + storage.REGISTRARS) or members.gateways(state)
     is_done = all(storage.has_delivered(state, election, one) or storage.is_client(state, one) for one in registrars)
-    storage.write_election(state, replace(election, flags=election.flags | Flag.DELIVERED) if is_done else election)
-    if is_done and storage.read_turnout(state, election).voters < election.ballots_min:  # it is never decrypted
-        storage.release_trustees(state, election)
+    if is_done:
+        _end_delivery(state, election, Flag.DELIVERED)
+    else:
+        storage.write_election(state, election)
     return is_done
+
+
+def _end_delivery(state: State, election: Election, ending: Flag) -> None:
+    storage.write_election(state, replace(election, flags=election.flags | ending))
+    if storage.read_turnout(state, election).voters < election.ballots_min:  # it is never decrypted
+        storage.release_trustees(state, election)
+
+
+def count_down(call: Call) -> bytes:
+    """Count a step of an election's grace, if one is due. Anybody may call this, since version 3 of the rules."""
+    if not call.block.rules.grace_steps:
+        raise ABI.revert("UnknownFunction", call.data[:4])
+    return ABI.bind("countDown", CHANGE_GAS, _count_step)(call)
+
+
+def _count_step(call: Call, id_: int) -> None:
+    """A call without a due step changes nothing, and does not revert: all gateways send each step."""
+    state = call.block.state
+    now = call.block.timestamp
+    election = storage.require_election(state, id_)
+    if Flag.COUNTS_DOWN not in election.flags or election.state_at(now) is not ElectionState.DELIVERING:
+        return
+    before = storage.read_countdown(state, election)
+    if now < before.next_step_at(election):
+        return
+    countdown = Countdown(now, before.steps + 1)
+    storage.write_countdown(state, election, countdown)
+    is_complete = _end_delivery_if_done(state, election)
+    is_last = is_complete or countdown.steps == election.grace_steps
+    if not is_last:
+        state.request_block(countdown.next_step_at(election))
+    elif not is_complete:
+        _end_delivery(state, election, Flag.TIMED_OUT)
+    ABI.emit(call, "CountedDown", id_, is_last)
 
 
 def mark_client(call: Call, is_client: bool) -> None:

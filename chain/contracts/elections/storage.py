@@ -43,6 +43,7 @@ struct Election {                               // fields of one slot are listed
     bytes32 attested;                           // +22, the hash on which enough trustees agree
     mapping(uint256 => Upload) uploads;         // +23, by 256 × trustee + step: {uint256 size; bytes32 hash}
     mapping(uint256 => bytes32) attestations;   // +24, by the trustee's number
+    uint64 countedAt; uint8 steps;              // +25, since version 3: see `Countdown`
 }
 """
 
@@ -68,10 +69,11 @@ from chain.state import State
 IDS_SLOT, ELECTIONS_SLOT, SECRET_IDS_SLOT, BALLOTS_MIN_SLOT, CLIENTS_SLOT, DUE_IDS_SLOT = range(6)
 LOG_SIZE, LOG_ROOT, _SCHEDULE, _ORIGIN, _DEFINITION_HASH, _SHAPE, _SECRECY, _TURNOUT, _ROLL, _ROLL_HASH = range(10)
 COUNTS, SUMS, REGISTRARS, REGISTRAR, DELIVERED, ROLL_CALLS, SEEN, DECRYPTIONS, OPENED = range(10, 19)
-DUE_AT, COMPLETED, BOARD_HASH, ATTESTED, UPLOADS, ATTESTATIONS = range(19, 25)
+DUE_AT, COMPLETED, BOARD_HASH, ATTESTED, UPLOADS, ATTESTATIONS, _COUNTDOWN = range(19, 26)
 _SCHEDULE_BITS = (64, 64, 32, 16, 32, 48)
 _ORIGIN_BITS = (160, 32, 32, 8, 16)
 _SECRECY_BITS = (64, 32, 128, 8, 16)
+_COUNTDOWN_BITS = (64, 8)
 _QUARTERS = (64, 64, 64, 64)
 
 SHUFFLED_ANSWERS_MAX = 10_000  # voters × rank or score questions of a secret election
@@ -93,6 +95,18 @@ class Flag(IntFlag):
     DELIVERED = 128  # all registrars have delivered their ballots
     CANCELLED = 256
     COUNTED = 512  # a secret election's counts are known, or its trustees have attested the count on the board
+    COUNTS_DOWN = 1024  # its grace runs out in steps, and never by the time alone: see `Countdown`
+    TIMED_OUT = 2048  # the last step has closed it while a registrar was awaited; never together with DELIVERED
+
+
+_DELIVERY_ENDED = int(Flag.DELIVERED | Flag.TIMED_OUT)
+
+
+def _is_closed(flags: int, closes_at: int, grace_s: int, timestamp: float) -> bool:
+    """Whether an election's delivery is over at a Unix time."""
+    if flags & _DELIVERY_ENDED:
+        return True
+    return 0 < closes_at <= timestamp - grace_s and not flags & Flag.COUNTS_DOWN
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,8 +186,20 @@ class Election:
     @property
     def refuses_from_ms(self) -> int | None:
         """The first `cast_at` for which a new ballot is refused as too late; None if no date is."""
+        if Flag.CLOSED_EARLY in self.flags and self.rules.close_ignores_dates:
+            return None
         is_planned = self.rules.watches_late_ballots and Flag.CLOSED_EARLY not in self.flags
         return self.end_ms if self.closes_at and (is_planned or Flag.REVOTE in self.flags) else None
+
+    @property
+    def grace_steps(self) -> int:
+        """In how many steps the grace runs out. A grace that runs out by the time alone is one step."""
+        return self.rules.grace_steps if Flag.COUNTS_DOWN in self.flags else 1
+
+    @property
+    def step_s(self) -> int:
+        """The length of one step of the grace, rounded up to whole seconds."""
+        return -(-self.delivery_grace_s // self.grace_steps)
 
     def questions(self) -> Iterator[tuple[int, bool]]:
         """Yield for each question how many options it has, and whether it allows a blank answer."""
@@ -183,14 +209,29 @@ class Election:
         """The election's state at a time, in Unix seconds."""
         if Flag.CANCELLED in self.flags:
             return ElectionState.CANCELLED
-        if Flag.DELIVERED in self.flags:
+        if _is_closed(int(self.flags), self.closes_at, self.delivery_grace_s, timestamp):
             return ElectionState.CLOSED
         if self.closes_at and timestamp >= self.closes_at:
-            is_over = timestamp >= self.closes_at + self.delivery_grace_s
-            return ElectionState.CLOSED if is_over else ElectionState.DELIVERING
+            return ElectionState.DELIVERING
         if Flag.CLOSED_EARLY in self.flags and self.rules.close_ahead_s_max:  # its end may be some seconds ahead
             return ElectionState.DELIVERING
         return ElectionState.SCHEDULED if timestamp < self.opens_at else ElectionState.OPEN
+
+
+class Countdown(NamedTuple):
+    """How many `steps` of an election's grace have been counted, and the Unix time of the latest one's block.
+
+    Each step begins only when the one before it has been counted in a block. So a halt of the chain, however long,
+    uses up one step. For example, voting ends at 12:00 with a grace of an hour, and there is no block until 18:00.
+    The first step is counted at 18:00, and the fourth at 18:45.
+    """
+
+    counted_at: int = 0
+    steps: int = 0
+
+    def next_step_at(self, election: Election) -> int:
+        """The Unix time from which the next step is due. The election must have an end."""
+        return (self.counted_at or election.closes_at) + election.step_s
 
 
 class Roll(NamedTuple):
@@ -254,7 +295,7 @@ def read_awaited_end(state: StorageReader, id_: int, timestamp: int) -> int | No
     """An election's end (0 if it has none), from a single slot. None if it is closed or cancelled at this time."""
     slot = mapping_slot(id_, ELECTIONS_SLOT) + _SCHEDULE
     _, closes_at, grace_s, flags, *_ = _read_fields(state, slot, _SCHEDULE_BITS)
-    is_over = flags & (Flag.DELIVERED | Flag.CANCELLED) or 0 < closes_at <= timestamp - grace_s
+    is_over = flags & Flag.CANCELLED or _is_closed(flags, closes_at, grace_s, timestamp)
     return None if is_over else closes_at
 
 
@@ -268,6 +309,15 @@ def write_election(state: Slots, one: Election) -> None:
     _write_fields(state, one.base + _SECRECY, _SECRECY_BITS, secrecy)
     write_hash(state, one.base + _DEFINITION_HASH, one.definition_hash)
     state.set_storage(ELECTIONS, one.base + _SHAPE, int.from_bytes(one.shape, "little"))
+
+
+def read_countdown(state: StorageReader, election: Election) -> Countdown:
+    """The steps of the grace so far. Their slot is not among `head_slots`, so records and receipts do not have it."""
+    return Countdown(*_read_fields(state, election.base + _COUNTDOWN, _COUNTDOWN_BITS))
+
+
+def write_countdown(state: Slots, election: Election, countdown: Countdown) -> None:
+    _write_fields(state, election.base + _COUNTDOWN, _COUNTDOWN_BITS, countdown)
 
 
 def require_election(state: StorageReader, id_: int) -> Election:

@@ -177,6 +177,7 @@ CONTRACT = NativeContract(
         "closeAt": lifecycle.close_at,
         "cancel": ABI.bind("cancel", lifecycle.CHANGE_GAS, lifecycle.cancel),
         "delivered": ABI.bind("delivered", lifecycle.CHANGE_GAS, lifecycle.delivered),
+        "countDown": lifecycle.count_down,
         "markClient": ABI.bind("markClient", lifecycle.CHANGE_GAS, lifecycle.mark_client),
         "changeRoll": roll.change_roll,
         "cast": ballots.cast,

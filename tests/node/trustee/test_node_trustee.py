@@ -158,10 +158,12 @@ def test_restored_share_is_not_erased_while_the_node_catches_up(network: Trustee
     assert network.counts(7) == (1, 1)
 
 
-def test_sum_is_decrypted_only_after_a_block_shows_that_the_election_ended(network: Trustees) -> None:
-    """No event says that the time is over, or that an end which the trustee has noted was moved."""
+@pytest.mark.parametrize("rules", [2, 3])
+def test_sum_is_decrypted_only_after_a_block_shows_that_the_election_ended(tmp_path: Path, rules: int) -> None:
+    """Under version 2, no event says that the time is over. Under version 3, the last step of the grace does."""
+    network = Trustees(tmp_path, rules)
     network.work()
-    network.cast(7, [0, 1])
+    network.cast(7, [0, 1], grace=5)
     chain, planner, kept = network.chain, Planner(VALIDATORS[0], network.draw), network.kept(VALIDATORS[0])
 
     def duties_after(seconds: int, receipts: Sequence[TransactionReceipt] = ()) -> list[bytes]:
@@ -173,7 +175,11 @@ def test_sum_is_decrypted_only_after_a_block_shows_that_the_election_ended(netwo
     assert duties_after(0) == []
     assert duties_after(15, [chain.send(GATEWAY, ELECTIONS, "extend", 7, chain.now + 20)]) == []
     assert duties_after(9) == []
-    assert duties_after(1) == [ABI.functions["decrypt"].id]
+    receipts: list[TransactionReceipt] = []
+    for _ in range(4 if rules == 3 else 0):
+        assert duties_after(2, receipts) == []
+        receipts = [chain.send(GATEWAY, ELECTIONS, "countDown", 7)]
+    assert duties_after(1, receipts) == [ABI.functions["decrypt"].id]
 
 
 def concerns(network: Trustees, planner: Planner, kept: TrusteeSecrets) -> tuple[Condition, ...]:

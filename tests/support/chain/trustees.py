@@ -65,8 +65,8 @@ def read_count(state: State, id_: int) -> Count:
 class Trustees:
     """Three trustees on one chain. Each reads its secrets from a file before every step."""
 
-    def __init__(self, folder: Path) -> None:
-        self.chain = Chain(replace(GENESIS, trustees=VALIDATORS, trustees_threshold=2, ballots_min=2))
+    def __init__(self, folder: Path, rules: int = GENESIS.rules) -> None:
+        self.chain = Chain(replace(GENESIS, rules=rules, trustees=VALIDATORS, trustees_threshold=2, ballots_min=2))
         self._folder = folder
         source = random.Random(1)
         self.draw: group.Draw = lambda: source.randrange(group.ORDER)
@@ -106,7 +106,7 @@ class Trustees:
         self.chain.take()
 
     def cast(self, id_: int, choices: list[int], weights: Sequence[int] = (), **fields: Any) -> None:
-        """Create an election that ends after fifteen seconds, and cast ballots. With `weights`, it has a roll.
+        """Create an election that ends after ten seconds, and cast ballots. With `weights`, it has a roll.
 
         With `questions=(RANK,)`, each voter ranks only the chosen option.
         """
@@ -118,7 +118,6 @@ class Trustees:
             kinds="secret",
             ballots_min=2,
             closes_at=chain.now + 10,
-            grace=5,
             roll=bool(weights),
             **fields,
         ).succeeded
