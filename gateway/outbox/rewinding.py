@@ -31,6 +31,7 @@ class StoppedJournal:
         self._spooled = newer_in_spool(self._main.replay, self._spool.replay)
         self._records = list((self._main.replay.records | self._spooled).values())
         self.records = [record.accepted for record in self._records]
+        self.pending = [record.accepted for record in self._records if record.pending and not record.is_rewound]
         self.loss = self._main.loss
         self.first = self._main.replay.first  # the oldest record that is kept
         self.has_deleted = bool(self.first.sequence if self.first else self._main.replay.next_sequence)

@@ -26,7 +26,7 @@ from chain.override import Override
 from chain.secret import archive
 from chain.secret.archive import BLOCK_BYTES, Entry, Event, InvalidArchive, Read, read_entry, read_exactly
 from chain.secret.audit import BallotBox
-from chain.secret.ballot import BallotForm, Ciphertext
+from chain.secret.ballot import BallotForm, Ciphertext, UnsupportedElection
 from chain.secret.batch import add_weighted
 from chain.secret.board import Count, begin_checked, upload_bytes
 from chain.secret.edwards import POINTS_MAX
@@ -72,6 +72,8 @@ class CheckedRecord(NamedTuple):
 def check_record(first: Entry, read: Read, trusted: Domain | None, overrides: Sequence[Override] = ()) -> CheckedRecord:
     """Check a record whose first header, `first`, was just read. Raises InvalidArchive at the first error.
 
+    Raises UnsupportedElection if the election is proven to have newer rules than this program knows.
+
     Args:
         trusted: the network that the reader expects. Its chain id may be 0 if only the genesis hash is known. If it is
             None, the record is checked against the network that it names itself, which anybody could have made up.
@@ -79,7 +81,7 @@ def check_record(first: Entry, read: Read, trusted: Domain | None, overrides: Se
     """
     try:
         return _check(_Entries(first, read), trusted, overrides)
-    except InvalidArchive:
+    except (InvalidArchive, UnsupportedElection):
         raise
     except (ValueError, RuntimeError) as error:  # from a parser or a checker; or libsodium has refused a point
         raise InvalidArchive(str(error)) from None

@@ -26,8 +26,9 @@ from chain.contracts.elections.storage import Election, Roll
 from chain.contracts.layout import StorageReader
 from chain.election.result import Sums
 from chain.election.state import ElectionState
+from chain.rules import NEWEST, UnknownRules
 from chain.secret.archive import BLOCK_BYTES, Event, InvalidArchive, owned_event, result_event, tally_event
-from chain.secret.ballot import BallotForm, Ciphertext
+from chain.secret.ballot import BallotForm, Ciphertext, UnsupportedElection
 from chain.secret.board import Count, unpack_shuffles
 from chain.secret.shuffle import shuffles_text
 from chain.secret.trustees import Decryption, TrusteeGroup, decryption_text
@@ -178,12 +179,15 @@ class _TrieSlots:
 
 
 def prove_facts(header: Header, id_: int, nodes: Iterable[bytes]) -> tuple[Facts, bytes]:
-    """Read an election from trie nodes of the state of `header`. Raises InvalidArchive.
+    """Read an election from trie nodes of the state of `header`. Raises InvalidArchive, UnsupportedElection.
 
     Also returns the entry `storage.rlp`: an RLP list of the nodes that were needed, in ascending order.
     """
     slots = _TrieSlots(header.state_root, nodes)
     try:
+        stored = storage.read_election(slots, id_)
+        if stored is not None and stored.version > NEWEST:
+            raise UnsupportedElection(str(UnknownRules(stored.version)))
         facts = read_facts(slots, id_, header.timestamp)
     except patricia.MissingNode:
         raise InvalidArchive(f"the election's slots are not proven by the state of block {header.number}") from None

@@ -34,7 +34,7 @@ from serving.text.shell import shell_word
 EXAMPLES = ("psephos rewind data/gateway", "psephos rewind data/gateway --yes")
 WARNING = (
     "An election that was closed by hand in the lost blocks is open again until this gateway has closed it anew. One "
-    "whose time has run out is counted without its lost ballots, and should be held again."
+    "whose grace has run out is counted without its lost ballots, and should be held again."
 )
 
 
@@ -86,7 +86,8 @@ def run(options: argparse.Namespace) -> int:
         if not loss.blocks and not loss.forks:
             print("✓ nothing to do: no fork is open, and no block is known to be lost")
         elif options.yes:
-            print(f"✓ {'rewound' if loss.blocks else 'the fork is acknowledged'}: start the process again")
+            step = "mind the warning before you start the process" if report.exposed else "start the process again"
+            print(f"✓ {'rewound' if loss.blocks else 'the fork is acknowledged'}: {step}")
         else:
             print(f"Nothing was changed. To accept this, run: psephos rewind {shell_word(options.folder)} --yes")
     if options.yes and untold is not None:
@@ -129,6 +130,14 @@ def _gateway(path: Path, options: argparse.Namespace) -> _Outcome:
     if report.missing:
         span = " until ".join(map(format_time, report.missing))
         print(f"⚠ The journal does not reach back far enough. Backends must resend what was confirmed from {span}.")
+    if report.exposed:
+        print(
+            f"⚠ This gateway holds secret ballots of elections that have ended: {', '.join(map(str, report.exposed))}. "
+            "If lost blocks had timed one of them out, and its result was decrypted, then a second result would reveal "
+            "these ballots. In that case, keep this gateway stopped until the election has timed out again "
+            "(docs/guides/lost-blocks.md).",
+            file=sys.stderr if options.json else sys.stdout,
+        )
     _warn_if_final(report.loss.needed_point, config.genesis, options)
     return _Outcome(report, untold)
 

@@ -1,6 +1,7 @@
 """Keeps the report of `psephos rewind` on the disk until it is printed, since a rewind erases what it is made from."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -30,7 +31,7 @@ class UntoldReport:
     def completed(self, report: RewindResult) -> RewindResult:
         """The earlier report if `report` is only what a killed run has left of the same loss; otherwise `report`."""
         if self._earlier is not None and report.loss.blocks <= self._earlier.loss.blocks:
-            return self._earlier
+            return replace(self._earlier, exposed=report.exposed)  # no rewind erases what that is made from
         return report
 
     def keep(self, report: RewindResult) -> None:

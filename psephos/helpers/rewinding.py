@@ -6,8 +6,12 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from enum import IntEnum
+from functools import partial
 from typing import NamedTuple
 
+from chain.contracts.elections.storage import read_election
+from chain.election.content import KIND_SECRET
+from chain.election.state import ElectionState
 from chain.genesis import domain_of
 from gateway.anchors.callback_files import drop_messages
 from gateway.anchors.kind import AnchorKind
@@ -23,7 +27,7 @@ from light.following.agreed import AgreedChain, Loss
 from light.following.overrides import load_overrides
 from light.following.pool import ValidatorNode
 from light.following.publication_files import newest_published, set_aside
-from light.reading.reads import prove_account
+from light.reading.reads import ChainReader, prove_account
 from light.reading.state import genesis_state, load_state
 from light.source import Source
 from serving.disk.files import delete_leftovers, sync_folder
@@ -38,7 +42,8 @@ class RewindResult:
 
     `records` are the record ids of ballots and the batch ids of anchors, in the order of delivery. `calls` counts the
     changes of elections among them. `elections` have ballots in lost blocks. Records that were confirmed between the
-    two Unix times of `missing` may be in lost blocks, although the journal does not hold them.
+    two Unix times of `missing` may be in lost blocks, although the journal does not hold them. For `exposed`,
+    see `_exposed_elections`.
     """
 
     loss: Loss
@@ -46,6 +51,7 @@ class RewindResult:
     calls: int = 0
     elections: Sequence[int] = ()
     missing: tuple[float, float] | None = None
+    exposed: Sequence[int] = ()
 
 
 async def rewind_gateway(
@@ -71,6 +77,7 @@ async def rewind_gateway(
             files = await newest_published(config.publications, chain)
             others = [[block] for block in ((head.number, head.hash), *files.values())]
             loss = await chain.loss([*journal.confirmed_histories(), *others], forks.open)
+            exposed = await _exposed_elections(journal.pending, chain)
             if apply:
                 delete_leftovers(config.journal, "*")
                 delete_leftovers(config.state.parent, config.state.name)
@@ -78,13 +85,13 @@ async def rewind_gateway(
             if not loss.blocks:
                 if apply:
                     forks.accept()
-                return RewindResult(loss)
+                return RewindResult(loss, exposed=exposed)
             if (head.number, head.hash) in loss.blocks:
                 loss = replace(loss, needed_point=await chain.point_against(head.number, head.timestamp))
             gone = (await chain.loss(journal.all_confirmed_histories(), ())).blocks
             missing = None if journal.reaches_back(gone) else await _missing(config, journal, chain, loss)
         records = _in_order(journal.lost(gone))
-        report = _report(loss, records, missing)
+        report = replace(_report(loss, records, missing), exposed=exposed)
         if apply:
             keep(report)
             if missing or _may_omit_elections(journal.loss.load(), loss):
@@ -102,6 +109,23 @@ async def rewind_gateway(
             await state.save()
             forks.accept(*loss.forks)
     return report
+
+
+async def _exposed_elections(pending: Iterable[Accepted], chain: AgreedChain) -> list[int]:
+    """The secret elections that have ended, but would still take this gateway's pending ballots. Raises NoValidator.
+
+    Lost blocks may have timed such an election out, and decrypted its sums. A second decryption, with these ballots,
+    would reveal them. A gateway that was away has not seen those blocks, so this does not depend on its own loss.
+    """
+    ballots = (BallotKind.decode(record.data) for record in pending if record.kind == BallotKind.name)
+    reader = ChainReader(chain.pool, chain.follower)
+    now_s = max(time.time(), chain.head.header.timestamp)
+    exposed = []
+    for id_ in sorted({ballot.election for ballot in ballots if ballot.kind == KIND_SECRET}):
+        election = await reader.read_storage(partial(read_election, id_=id_), chain.head.header)
+        if election is not None and election.state_at(now_s) is ElectionState.DELIVERING:
+            exposed.append(id_)
+    return exposed
 
 
 def _may_omit_elections(earlier: LossMark | None, loss: Loss) -> bool:

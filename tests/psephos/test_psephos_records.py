@@ -24,6 +24,7 @@ from psephos.commands.election import encrypt as encryption
 from psephos.commands.election import verify as verification
 from tests.support.chain.belenios import ask_belenios
 from tests.support.chain.meeting import BLANK, NO, YES, Meeting, counts_in, entries_of, run_helper, verify
+from tests.support.chain.next_rules import knowing_rules
 from tests.support.node.lone_node import LoneNode
 
 WEIGHTS = (1 << 30, 20, 3, 4, 5, 600, 7)
@@ -85,7 +86,7 @@ async def test_belenios_tool_accepts_our_archives(kind: str, rules: int) -> None
     assert "no result" not in said
 
 
-@pytest.mark.parametrize(("rules", "late"), [(1, None), (2, 1)])
+@pytest.mark.parametrize(("rules", "late"), [(1, None), (2, 1), (3, 1)])
 async def test_the_checker_tells_how_an_election_ended(rules: int, late: int | None, tmp_path: Path) -> None:
     meeting = Meeting(LoneNode(rules=rules)).create("open")
     planned = meeting.stored.closes_at
@@ -101,6 +102,15 @@ async def test_the_checker_tells_how_an_election_ended(rules: int, late: int | N
     assert "dated after the end: 1." in " ".join(verdict["notes"])
 
 
+async def test_a_record_under_newer_rules_is_unproven_and_not_false(tmp_path: Path) -> None:
+    meeting, _ = hold(kinds="open")
+    record = await meeting.record()
+    with knowing_rules(meeting.stored.version - 1):
+        verdict = verify(tmp_path, record)
+    assert (verdict["exit"], verdict["verdict"], verdict["fault"]) == (3, "unproven", None)
+    assert "run a newer psephos" in verdict["not_shown"][0]
+
+
 async def test_the_checker_names_no_winner_without_a_quorum(tmp_path: Path) -> None:
     meeting, _ = hold(kinds="open", weights=(1,) * 7, quorum="1/1")
     verdict = verify(tmp_path, await meeting.record())
@@ -108,7 +118,7 @@ async def test_the_checker_names_no_winner_without_a_quorum(tmp_path: Path) -> N
 
 
 async def test_a_ballot_from_a_fast_clock_just_before_the_close_is_valid(tmp_path: Path) -> None:
-    meeting = Meeting().create("open", revote=True)
+    meeting = Meeting(LoneNode(rules=2)).create("open", revote=True)
     ahead = meeting.ballot(0)._replace(cast_at=1000 * meeting.node.chain.head.timestamp + 15_000)
     assert meeting.cast(ahead) == [Outcome.ACCEPTED]
     meeting.finish()

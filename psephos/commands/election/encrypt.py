@@ -14,6 +14,7 @@ from chain.election.state import ElectionState
 from chain.errors import CommandError, as_command_error
 from chain.secret import archive
 from chain.secret.archive import InvalidArchive
+from chain.secret.ballot import UnsupportedElection
 from chain.secret.group import multiply_base
 from chain.secret.packed import encrypt_and_pack
 from light.checking.record_check import CheckedRecord
@@ -74,6 +75,7 @@ def run(options: argparse.Namespace) -> int:
 def _read(options: argparse.Namespace) -> CheckedRecord:
     """Verify the record, and say whose it is. Raises CommandError unless a voter can make a ballot from it."""
     with (
+        as_command_error(UnsupportedElection, prefix=f"{options.file} cannot be checked: "),
         as_command_error(InvalidArchive, prefix=f"{options.file} is not valid: "),
         opened(options.file) as (first, read),
     ):
