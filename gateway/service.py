@@ -148,7 +148,9 @@ class Gateway:
             self.chain, self.follower, state, self.elections, self.outbox, self.sender, self.known_loss
         )
         self.counts = Counts(self.pool, self.follower, self.chain, self.count_memory)
-        self.ballots = self.outbox.register(BallotKind(self.chain, self.elections, self.membership, config.batch))
+        self.ballots = self.outbox.register(
+            BallotKind(self.chain, self.elections, self.membership, self.known_loss, config.batch)
+        )
         self.overload = Overload(lambda: self.waits.decide_on_hurry())
         self.concerns = Concerns(
             self.pool,
@@ -158,6 +160,7 @@ class Gateway:
             self.endings,
             self.elections,
             self.known_loss,
+            self.ballots,
             journal,
             state,
         )
@@ -218,7 +221,7 @@ class Gateway:
         self._tasks.spawn(self.endings.run(), forever=True)
         self._tasks.spawn(self.membership.run(), forever=True)
         self.known_loss.hold_sender()
-        self._tasks.spawn(self.known_loss.run())
+        self._tasks.spawn(self.known_loss.run(), forever=True)
         self.outbox.delivery.start()
         self._tasks.spawn(warn_of_shared_key(self.pool, self.sender))
         self._tasks.spawn(clear_client_mark(self.chain, self.follower, self.outbox, self.address))
@@ -251,7 +254,9 @@ class Gateway:
         await self.journal.stop()
         if self.outbox.pending_count:
             ballots = cast("dict[int, int]", self.ballots.pending_counts)  # a ballot's group is its election
-            log.warning("%s", describe_pending(self.outbox.pending_count, ballots, self.elections))
+            log.warning(
+                "%s", describe_pending(self.outbox.pending_count, ballots, self.elections, self.endings.awaited)
+            )
         with contextlib.suppress(OSError):
             if self.has_recovered.is_set():  # a start that has refused the journal changes no file
                 await self.upkeep.save()

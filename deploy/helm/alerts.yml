@@ -148,7 +148,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            an election waits for gateway {{ $labels.gateway }}, for {{ $value | humanizeDuration }} more. If it is down, start it
+            an election waits for gateway {{ $labels.gateway }}, for {{ $value | humanizeDuration }} more, or longer if the
+            chain has halted (version 3 of the rules). If the gateway is down, start it
             with its journal; if it runs, see its conditions. Removing it gives up its votes, and the result still says complete
       # A gateway that comes back too late rejects its votes before it is first scraped, so `increase` alone would miss them.
       - alert: PsephosVotesMissedTheEnd

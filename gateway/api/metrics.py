@@ -59,7 +59,8 @@ REJECTED = Metric(
 DELIVERY_LEFT = Metric(
     "psephos_gateway_delivery_left_seconds",
     "gauge",
-    "Time left for this or another gateway to deliver; present only while an election has waited unusually long.",
+    "The least time left for this or another gateway to deliver, by the remaining steps of the grace; present only "
+    "while an election has waited unusually long.",
     ("gateway",),
 )
 

@@ -17,6 +17,7 @@ from chain.transaction import TRANSACTION_BYTES_MAX
 from gateway.config import BatchConfig
 from gateway.elections.contents import KIND_CHOICE, completed
 from gateway.elections.creations import DIGEST_BYTES, ID_TAKEN, is_orphan
+from gateway.elections.known_loss import KnownLoss, name_elections
 from gateway.elections.registry import Elections
 from gateway.elections.secret_pace import SecretPace
 from gateway.messages.problems import refused
@@ -41,6 +42,7 @@ from light.checking.records import (
 from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
 from light.reading.reads import ChainReader, ChainRecord
+from serving.monitoring.conditions import Code, Condition
 
 OPENING_S = 15.0  # tolerated clock skew: even early ballots are retried if their election opens within this time
 DEFERRED_S_MAX = 30.0  # a ballot that is ahead of its block waits at most this long before it is sent again
@@ -52,6 +54,7 @@ ALIASES_MAX = 50_000
 #   replayed    its signed content was seen under another record id, and has been replaced since
 REPEATS = ("repeated", "replayed")
 UNLOGGED = ("superseded", "replayed")
+KEY_CHECKED = b"k"  # the note of a ballot whose key was compared with its election on the chain
 _ACCEPTED = int(Outcome.ACCEPTED)
 _SECRET_STANDS = Refusal(
     Outcome.NULLIFIER_USED.name, "a ballot of this voter stands under another transaction_id, and may have this choice"
@@ -63,18 +66,23 @@ _Voter = tuple[int, bytes]  # an election and a nullifier
 class BallotKind(Kind[Ballot]):
     """A ballot's key is its voter and its `cast_at`, so a voter can have several. Its group is its election.
 
-    An entry's note lists its former record ids. Until it has any, it may hold a digest: see `creations`.
+    An entry's note lists its former record ids. Until it has any, it may be KEY_CHECKED, or a digest: see
+    `creations`.
     """
 
     name = "ballot"
     record_type = Ballot
     version = 2
 
-    def __init__(self, chain: ChainReader, elections: Elections, membership: Membership, config: BatchConfig) -> None:
+    def __init__(
+        self, chain: ChainReader, elections: Elections, membership: Membership, loss: KnownLoss, config: BatchConfig
+    ) -> None:
         super().__init__()
         self._chain = chain
         self._elections = elections
         self._membership = membership
+        self._loss = loss
+        self._keyless: set[int] = set()  # the elections whose ballots are held because their key is missing
         self._ballots_max = config.ballots_max
         self._bytes_max = config.bytes_max
         self._linger = Linger(config.gather_ms / 1000)
@@ -137,6 +145,18 @@ class BallotKind(Kind[Ballot]):
             if found is not None and isinstance(found.record, Ballot) and found.record.nullifier == ballot.nullifier:
                 return found
         return await self._chain.current_ballot(election, ballot.nullifier, by_quorum=True)
+
+    def conditions(self) -> list[Condition]:
+        """One condition while ballots are held because the key of their election is missing."""
+        if not self._keyless:
+            return []
+        message = (
+            f"this gateway holds accepted votes, because it lacks the key of their elections "
+            f"({name_elections(sorted(self._keyless))}). Restore its folder `election-keys`; or, for a shared key, "
+            "restore its master secret and restart it. If the key is gone for good, cancel the election, or close it: "
+            "its result will then say `timed-out`"
+        )
+        return [Condition(Code.ELECTION_KEY_MISSING, message)]
 
     def on_added(self, entry: Entry[Ballot]) -> None:
         ballot = entry.record
@@ -221,22 +241,33 @@ class BallotKind(Kind[Ballot]):
             self._lookups.add(first.election)
             return [Later([partial(self._look_up_election, first.election)])]
         if first.kind in self._sendable(election, queue[0]) and not is_orphan(queue[0], election.definition):
-            is_allowed = self._membership.allows(election.definition.registrars)
-            return [] if is_allowed else [self._hold_or_end(election, self.queues.pop(queue.group))]
-        return [step for entry in self.queues.pop(queue.group) for step in self._complete(election, entry)]
+            if self._membership.allows(election.definition.registrars):
+                return []
+            hold = Hold(self.queues.pop(queue.group), partial(self._await_membership, election))
+            return [self._hold_or_end(election, hold)]
+        steps: list[Step] = []
+        keyless = []
+        for entry in self.queues.pop(queue.group):
+            if not self._sendable(election, entry) and _was_made_with_key(entry, election):
+                keyless.append(entry)
+            else:
+                steps += self._complete(election, entry)
+        if keyless:
+            steps.append(self._hold_or_end(election, Hold(keyless, partial(self._await_key, election), degrades=False)))
+        return steps
 
-    def _hold_or_end(self, election: ProvenElection, entries: Queue[Ballot]) -> Step:
-        """Handle ballots that cannot be sent, because this gateway was voted out.
+    def _hold_or_end(self, election: ProvenElection, hold: Hold) -> Step:
+        """Handle ballots that cannot be sent, because this gateway was voted out, or lacks their election's key.
 
-        That says nothing about the ballots. They stay pending as long as they could still count if it were voted in
-        again. Once their election is over, they are rejected, unless a copy has reached the chain in another way.
+        That says nothing about the ballots. They stay pending as long as they could still count if an operator helps.
+        Once their election is over, they are rejected, unless a copy has reached the chain in another way.
         """
         if self._excludes_this_gateway(election):
-            return Reject(entries, Refusal.of_error("NotRegistrar", self._membership.address))
+            return Reject(hold.entries, Refusal.of_error("NotRegistrar", self._membership.address))
         if self._is_over(election):
             refusal = Refusal.of_error("ElectionNotOpen", election.id, election.state)
-            return Later([partial(self._settle_or_reject, entry, refusal) for entry in entries])
-        return Hold(entries, partial(self._await_membership_or_end, election))
+            return Later([partial(self._settle_or_reject, entry, refusal) for entry in hold.entries])
+        return hold
 
     def _excludes_this_gateway(self, election: ProvenElection) -> bool:
         """Whether the election names only other registrars. No vote of the validators can change that."""
@@ -246,11 +277,32 @@ class BallotKind(Kind[Ballot]):
     def _is_over(self, election: ProvenElection) -> bool:
         return election.state >= ElectionState.CLOSED and self._chain.verdict.may_confirm()
 
-    async def _await_membership_or_end(self, election: ProvenElection) -> None:
+    async def _await_membership(self, election: ProvenElection) -> None:
         while not (self._membership.allows(election.definition.registrars) or self._is_over(election)):
-            await asyncio.sleep(ASK_AGAIN_S)
-            latest = await self.queries.ask(partial(self._elections.get, election.id))
-            election = latest or election
+            election = await self._read_later(election)
+
+    async def _await_key(self, election: ProvenElection) -> None:
+        self._keyless.add(election.id)
+        while not (self._elections.key_fits(election) or self._is_over(election)):
+            election = await self._read_later(election)
+            await self._elections.keys.reload(election.id, election.definition.key_check)
+        self._keyless.remove(election.id)
+
+    async def _read_later(self, election: ProvenElection) -> ProvenElection:
+        await asyncio.sleep(ASK_AGAIN_S)
+        return await self.queries.ask(partial(self._elections.get, election.id)) or election
+
+    def on_refused(self, entry: Entry[Ballot], refusal: Refusal) -> list[Step]:
+        """The election's rules have not judged this ballot, so its result must not say `complete`.
+
+        No caller can provoke this: the gateway accepts a ballot only after the checks that validators make.
+        """
+
+        async def give_up() -> list[Step]:
+            await self._loss.note_refusal(entry.record.election)
+            return [Reject([entry], refusal)]
+
+        return [Later([give_up])]
 
     def on_sender_refused(self, entries: list[Entry[Ballot]], refusal: Refusal) -> list[Step]:
         return [Enqueue(entries)]
@@ -489,6 +541,16 @@ class BallotKind(Kind[Ballot]):
         """Make sure that the voter's next ballot is later than one that was seen on the chain."""
         if 0 < self.last_cast_at(*recorded[:2]) < recorded.cast_at:
             self._later_at[recorded[:2]] = recorded.cast_at
+
+
+def _was_made_with_key(entry: Entry[Ballot], election: ProvenElection) -> bool:
+    """Whether a ballot's nullifier is known to derive from its election's key.
+
+    Only a sealed ballot or an option's number can be accepted without the definition, and then has no note. Release
+    2.0.0 did not write KEY_CHECKED, so its sealed ballots cannot be told from those.
+    """
+    may_be_blind = entry.record.kind in (KIND_CHOICE, KIND_SEALED) and not entry.note
+    return not may_be_blind and not is_orphan(entry, election.definition)
 
 
 def _reason(refusal: Refusal) -> str:

@@ -18,6 +18,7 @@ the contract grants, here 12:00:15. That covers every ballot that a block could 
 
 Version 1 of the rules grants no end after the block. So there, the `close` of an election with `revote` waits until the
 clocks have reached 12:00:03 again. Without `revote`, a `close` makes no ballot too late, whatever its date.
+Since version 3, no `close` does. It is still held, since a backdated block would record too early an end.
 
 An idle chain makes few blocks, so empty transfers are sent meanwhile. The `close` itself gets a nonce only when it is
 sent, and so delays no ballot. Since the second is part of the record, it survives restarts and rewinds.

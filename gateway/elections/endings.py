@@ -45,6 +45,11 @@ class Awaited(NamedTuple):
     election: storage.Election
     gateways: list[bytes]
     height: int
+    countdown: storage.Countdown
+
+    def is_step_due(self, timestamp: int) -> bool:
+        """Whether a block with this Unix time can count a step of the grace, or is past the whole grace."""
+        return timestamp >= self.countdown.next_step_at(self.election)
 
 
 async def clear_client_mark(chain: ChainReader, follower: Follower, outbox: Outbox, address: bytes) -> None:
@@ -82,6 +87,10 @@ class Endings:
     An election is then watched until it is closed, even after this gateway's `delivered`. The contract asks whether
     anybody is still awaited only during that call. So if the last awaited gateway is voted out, or is marked as a
     client, another registrar must repeat the call. And a gateway that is voted in meanwhile is awaited, too.
+
+    Since version 3 of the rules, the grace runs out only through calls of `countDown`. Every gateway sends each step,
+    even one that has pending ballots or a known loss, or is no registrar: it may be the only gateway that runs. A step
+    promises nothing, so it is not journaled.
     """
 
     def __init__(
@@ -209,16 +218,23 @@ class Endings:
             self._withheld.remove(id_)
             if id_ in self.awaited:
                 self._due.setdefault(id_)
-        for id_, call in list(islice(self._due.items(), AT_ONCE)):
+        for id_ in list(islice(self._due, AT_ONCE)):
             self._due.move_to_end(id_)
-            if not self._elections.pending_ballots(id_) and not (call is not None and call.pending):
+            awaited = self.awaited.get(id_)
+            may_need_step = awaited is None or awaited.is_step_due(self._follower.head.header.timestamp)
+            if may_need_step or not self._is_delivering(id_):
                 try:
                     await self._report(id_)
                 except NewerElection:
                     del self._due[id_]  # `state.ends` keeps it for the upgraded program
 
+    def _is_delivering(self, id_: int) -> bool:
+        """Whether ballots of a due election, or its `delivered`, are pending at this gateway."""
+        call = self._due[id_]
+        return self._elections.pending_ballots(id_) > 0 or (call is not None and call.pending)
+
     def _review_awaited(self) -> None:
-        """Look for the changes that have no event: the end of a grace, and an account that was marked as a client.
+        """Look for the changes that have no event: a due step of a grace, and an account that was marked as a client.
 
         For the latter, one election is read again in each interval, however many are waiting.
         """
@@ -226,6 +242,7 @@ class Endings:
         for id_, awaited in list(self.awaited.items()):
             if awaited.election.state_at(header.timestamp) is ElectionState.CLOSED:
                 del self.awaited[id_]
+            if awaited.is_step_due(header.timestamp):
                 self._due.setdefault(id_)
         idle = (id_ for id_, awaited in self.awaited.items() if awaited.height < header.number and id_ not in self._due)
         if (oldest := next(idle, None)) is not None:
@@ -246,28 +263,40 @@ class Endings:
             await self._read_ends([id_])
 
     async def _report_delivery(self, election: storage.Election) -> None:
-        """Say `delivered` if the election waits for this gateway, or for nobody."""
+        """Say `delivered` if the election waits for this gateway, or for nobody. Send a step that is due."""
         id_ = election.id
         me = self._address
         header = self._follower.head.header
 
-        def reading(slots: ProvenSlots) -> tuple[bool, bool, list[bytes]]:
+        def reading(slots: ProvenSlots) -> tuple[bool, bool, Awaited]:
             is_over = storage.read_awaited_end(slots, id_, header.timestamp) is None
             may_report = storage.is_registrar(slots, election, me) and members.may_send(slots, me)
-            return is_over, may_report, read_awaited(slots, election)
+            countdown = storage.read_countdown(slots, election)
+            return is_over, may_report, Awaited(election, read_awaited(slots, election), header.number, countdown)
 
-        is_over, may_report, gateways = await self._chain.read_storage(reading, header)
+        is_over, may_report, awaited = await self._chain.read_storage(reading, header)
         self.awaited.pop(id_, None)
         if is_over:  # since `election` was read
             return
-        self.awaited[id_] = Awaited(election, gateways, header.number)
-        if me in gateways and self._loss.affects(id_):
+        self.awaited[id_] = awaited
+        if not self._is_delivering(id_):
+            await self._finish_delivery(awaited, may_report)
+        if awaited.is_step_due(header.timestamp):
+            self._offer(election_call("countDown", id_))
+
+    async def _finish_delivery(self, awaited: Awaited, may_report: bool) -> None:
+        id_ = awaited.election.id
+        is_awaited = self._address in awaited.gateways
+        if is_awaited and self._loss.affects(id_):
             self._withheld.add(id_)
             del self._due[id_]
-        elif may_report and (me in gateways or not gateways):
-            await self._say_delivered(election)
+        elif may_report and (is_awaited or not awaited.gateways):
+            await self._say_delivered(awaited.election)
         else:
             del self._due[id_]
+
+    def _offer(self, call: CallRecord) -> None:
+        self._sender.offer(PendingTransaction(call.to, call.data, call_gas(call.data)))
 
     async def _say_delivered(self, election: storage.Election) -> None:
         with contextlib.suppress(OSError):  # `Concerns` reports it
@@ -279,6 +308,6 @@ class Endings:
         try:
             await entry.durable()
         except NotDurable:  # the election stays due, so this is repeated until the chain shows the call
-            self._sender.offer(PendingTransaction(call.to, call.data, call_gas(call.data)))
+            self._offer(call)
         else:
             self._due[election.id] = entry

@@ -1,6 +1,7 @@
 """Election keys. A key is either derived from the shared master secret, or random and private to this gateway."""
 
 import asyncio
+import contextlib
 import re
 import secrets
 from collections import OrderedDict
@@ -12,7 +13,7 @@ from chain.domain import Domain
 from gateway.elections.nullifier import MASTER_SECRET_BYTES, ElectionKey, election_key
 from gateway.messages.problems import Unavailable
 from serving.disk.files import delete, exists, make_folder, write_atomically
-from serving.disk.keyfiles import read_secret
+from serving.disk.keyfiles import SecretError, read_secret
 from serving.process.tasks import in_thread
 
 KEPT = 1_024  # size of the cache of derived keys; an evicted key is quick to derive again
@@ -41,7 +42,7 @@ class ElectionKeys:
             for path in folder.iterdir():
                 if (match := KEY_FILE_NAME.fullmatch(path.name)) is not None:
                     id_ = int(match[1])
-                    self._random[id_] = ElectionKey(read_secret(path, "an election's key"), id_)
+                    self._random[id_] = _read(path, id_)
 
     def _derive(self, id_: int) -> ElectionKey:
         """Derive the election's key from the master secret. All gateways with that secret get the same key."""
@@ -50,6 +51,13 @@ class ElectionKeys:
     def random(self, id_: int) -> ElectionKey | None:
         """The election's random key, if this gateway has one."""
         return self._random.get(id_)
+
+    async def reload(self, id_: int, check: bytes) -> None:
+        """Take a random key with this check value from its file, if an operator has restored that since the start."""
+        with contextlib.suppress(SecretError, OSError):
+            key = await in_thread(_read, self._folder / f"{id_}.key", id_)
+            if key.check == check:
+                self._random[id_] = key
 
     def next_random_ids(self, count: int) -> list[int]:
         """The ids of up to `count` elections that have a random key here. Each call continues after the last."""
@@ -89,6 +97,10 @@ class ElectionKeys:
         if id_ in self._random:
             await in_thread(delete, self._folder / f"{id_}.key")
             del self._random[id_]
+
+
+def _read(path: Path, id_: int) -> ElectionKey:
+    return ElectionKey(read_secret(path, "an election's key"), id_)
 
 
 def _write(path: Path, key: bytes) -> None:

@@ -84,7 +84,7 @@ def _read_step(state: StorageReader, id_: int) -> _Step:
         done = []
     awaited = tuple(member for trustee, member in enumerate(key.members, 1) if trustee not in done)
     grace_s = 0 if Flag.DELIVERED in election.flags else election.delivery_grace_s
-    return _Step(number, awaited, election.closes_at + grace_s)
+    return _Step(number, awaited, max(election.closes_at + grace_s, storage.read_countdown(state, election).counted_at))
 
 
 def _read_board(state: StorageReader, election: Election, key: trustees.Ceremony) -> tuple[int, list[int]]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from chain.contracts.elections.storage import Election
 from chain.election.state import ElectionState
 from chain.finality import quorum
+from gateway.elections.ballots import BallotKind
 from gateway.elections.deadlines import OverdueGateway, find_overdue, find_own_overdue
 from gateway.elections.endings import Endings
 from gateway.elections.known_loss import KnownLoss
@@ -40,6 +41,7 @@ class Concerns:
         endings: Endings,
         elections: Elections,
         loss: KnownLoss,
+        ballots: BallotKind,
         journal: Journal,
         state: VerifiedState,
     ) -> None:
@@ -50,6 +52,7 @@ class Concerns:
         self._endings = endings
         self._elections = elections
         self._loss = loss
+        self._ballots = ballots
         self._journal = journal
         self._state = state
         self.overdue_gateways: list[OverdueGateway] = []  # as of the last interval, so that `/ready` stays cheap
@@ -57,7 +60,7 @@ class Concerns:
     def conditions(self) -> list[Condition]:
         """The conditions that hold now. This asks no validator."""
         found = [OVERLOADED] if self._overload.is_on else []
-        found += self._loss.conditions() + self._write_failures()
+        found += self._loss.conditions() + self._ballots.conditions() + self._write_failures()
         if not self._membership.allows():
             message = (
                 "this gateway is not voted in, so it cannot anchor, and casts ballots only where it is a registrar: "
@@ -120,7 +123,7 @@ class Concerns:
             now_s = self._follower.now_s()
             usual_s = OVERDUE_S + 2 * self._pool.block_time_s  # one block shows the end, and another has `delivered`
             own = self._membership.address
-            self.overdue_gateways = find_own_overdue(self._undelivered(), own, now_s, usual_s)
+            self.overdue_gateways = find_own_overdue(self._undelivered(), self._endings.awaited, own, now_s, usual_s)
             self.overdue_gateways += find_overdue(self._endings.awaited, own, now_s, usual_s)
             condition_log.update(self.conditions())
             await asyncio.sleep(INTERVAL_S)

@@ -54,7 +54,7 @@ from chain.contracts.elections.records import Outcome
 from chain.election.content import KIND_SECRET, KIND_SIGNED
 from chain.election.definition import Definition
 from chain.election.state import ElectionState
-from gateway.elections.ballots import REPEATS
+from gateway.elections.ballots import KEY_CHECKED, REPEATS
 from gateway.elections.contents import Admit, Content, signed_content, weight_of
 from gateway.elections.creations import digest_of
 from gateway.elections.nullifier import ElectionKey
@@ -269,6 +269,7 @@ class _BallotBox:
         self.is_signed = False
         if election is not None:
             _check_election(gateway, election)
+            self._note = KEY_CHECKED
             self.is_signed = election.definition.has_credentials
             if election.definition.roll:  # a backend vouches for its voter, but anybody can invent a code
                 self._voters = elections.known_voters(election, whole=not election.definition.has_codes)

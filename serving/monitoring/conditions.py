@@ -42,6 +42,7 @@ class Code(StrEnum):
     VALIDATOR_LISTED_TWICE = "validator-listed-twice"
     DELIVERY_OVERDUE = "delivery-overdue"
     JOURNAL_LOSS = "journal-loss"
+    ELECTION_KEY_MISSING = "election-key-missing"
     CANNOT_WRITE = "cannot-write"
     LAGGING = "lagging"
     BLOCKS_MISSING = "blocks-missing"

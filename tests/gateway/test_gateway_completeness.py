@@ -15,11 +15,13 @@ For others than the usual seeds: `HISTORIES=1000:1200 pytest -m long tests/gatew
 
 import os
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from chain.election.state import ElectionState
+from chain.rules import rules
 from gateway.elections.ballots import BallotKind
 from gateway.elections.endings import read_awaited
 from gateway.elections.known_loss import KnownLoss
@@ -92,6 +94,11 @@ def a_gateway_overlooks_its_loss(patch: pytest.MonkeyPatch) -> str:
     return oracle.HIDDEN
 
 
+def the_grace_runs_during_a_halt(patch: pytest.MonkeyPatch) -> str:
+    patch.setattr("chain.rules._VERSIONS", (rules(1), rules(2), replace(rules(3), grace_steps=0)))
+    return oracle.USED_UP
+
+
 def every_result_has_a_warning(patch: pytest.MonkeyPatch) -> str:
     _every_delivery_ends(patch, "timed-out")
     return "a timeout comes before the grace is over"
@@ -112,6 +119,7 @@ def votes_are_accepted_blindly(patch: pytest.MonkeyPatch) -> str:
         a_removal_rejects_pending_votes,
         nobody_repeats_delivered,
         a_gateway_overlooks_its_loss,
+        the_grace_runs_during_a_halt,
         every_result_has_a_warning,
         votes_are_accepted_blindly,
     ],

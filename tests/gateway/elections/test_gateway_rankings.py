@@ -56,7 +56,7 @@ async def test_what_statutes_ask_needs_version_2(network: Network) -> None:
             if network.node.chain.genesis.rules == 1:
                 assert made.status_code == 422
                 assert f"questions[0].{field}: " in made.text
-                assert "can vote for version 2" in made.text
+                assert "can vote for version 3" in made.text
             else:
                 assert f'"{field.rpartition(".")[2]}":' in json.dumps(made.json()["questions"])
 

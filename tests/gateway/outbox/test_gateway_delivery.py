@@ -54,7 +54,8 @@ async def make_outbox(
     outbox.register(CallKind(chain, lambda: rules(NEWEST), lambda _: None, bytes(20)))
     outbox.register(AnchorKind(chain, member, AnchorsConfig(), lambda _: None))
     config = BatchConfig(gather_ms=gather_ms, ballots_max=ballots_max)
-    ballots = outbox.register(BallotKind(chain, elections, member, config))
+    loss: Any = SimpleNamespace(note_refusal=lambda _: asyncio.sleep(0))
+    ballots = outbox.register(BallotKind(chain, elections, member, loss, config))
     await outbox.recover()
     return outbox, ballots
 
@@ -176,13 +177,14 @@ async def test_ballots_wait_for_answered_callers_if_all_callers_wait(last_ms_ago
     assert len(second.entries) == 12
 
 
-async def test_unchecked_ballots_under_a_wrong_key_are_never_cast(network: Network) -> None:
+@pytest.mark.parametrize("vote", [{"choice": 0}, {"choice": None, "encrypted_vote": "sealed"}], ids=["open", "sealed"])
+async def test_unchecked_ballots_under_a_wrong_key_are_never_cast(network: Network, vote: dict[str, Any]) -> None:
     """A gateway cannot check its master secret during an outage, so it does that later, before delivering ballots."""
     async with network.gateway("one") as (_, api):
         assert (await api.vote("ann", 1, wait=20)).status_code == 200
     network.kill_all()
     async with network.gateway("two", secret=bytes([6] * 32)) as (gateway, api):
-        unseen = await api.vote("ann", 0, transaction_id="again", wait=0)
+        unseen = await api.vote("ann", transaction_id="again", wait=0, **vote)
         assert (unseen.status_code, unseen.json()["status"]) == (202, "pending")
         network.revive_all()
         await until(lambda: gateway.outbox.pending_count == 0, "its end is known", 20)
@@ -286,5 +288,6 @@ async def test_long_refusal_reason_is_truncated() -> None:
     outbox, _ = await make_outbox()
     (entry,) = await add_durably(outbox, make_ballot(1))
     outbox.delivery.on_refused(PendingTransaction(ELECTIONS, b"", 1, [entry]), Refusal.unnamed("no " * 1_000_000))
+    await until(lambda: not entry.pending, "the rejection")
     assert entry.refusal is not None
     assert 0 < len(entry.refusal.words) <= 500

@@ -46,7 +46,7 @@ Step = Callable[[], Awaitable[None]]
 async def play(folder: Path, seed: int, backend: Backend) -> History:
     """Play the history of a seed, on fake time. The gateways keep their files in `folder`."""
     chance = random.Random(seed)
-    rules = chance.choice([1, 2, 2])
+    rules = chance.choice([1, 2, 3, 3, 3, 3])
     closed = chance.random() < 0.3
     founders_count = chance.choice([2, 2, 3])
     timing = ValidatorCallsConfig() if chance.random() < 0.1 else RARE_PROBES
@@ -128,7 +128,7 @@ class Generator:
             self.regain_quorum: 12,
             self.vote_in: 3,
         }
-        for fault in (self.lose_quorum, self.backdate, self.add_gateway):
+        for fault in (self.lose_quorum, self.halt_beyond_the_grace, self.backdate, self.add_gateway):
             weights[fault] = self._chance.choice([0.1, 1, 3])
         for fault in (self.set_clock, self.sleep):
             weights[fault] = self._chance.choice([0.1, 1, 3])
@@ -143,7 +143,7 @@ class Generator:
         return {
             self.vote: [self.vote_again, self.close, self.stop_or_kill, self.vote_out],
             self.vote_in_an_unread_election: [self.reconnect, self.close],
-            self.close: [self.vote, self.let_the_grace_pass],
+            self.close: [self.vote, self.let_the_grace_pass, self.halt_beyond_the_grace],
             self.wait: [self.vote],
             self.set_clock: [self.vote, self.vote_again, self.close, self.cut_off],
             self.sleep: [self.vote, self.vote_again],
@@ -386,9 +386,23 @@ class Generator:
         self._network.regain_quorum()
         self._stage.note_situation()
 
+    async def halt_beyond_the_grace(self) -> None:
+        """A vote waits in a journal while the chain stands still, until its election's end and grace have passed."""
+        election = self._election(ElectionState.OPEN, ElectionState.DELIVERING)
+        end_s = storage.require_election(self._network.node.chain.state(), election.id).closes_at
+        site = self._site()
+        if not end_s:
+            raise NotPossible
+        await self.lose_quorum()
+        await self._send_votes(site, [self._new_vote(election)])
+        self._stage.sleep(max(0, end_s - int(time.time())) + election.grace_s + 1)
+        await asyncio.sleep(1)
+        await self.regain_quorum()
+
     async def backdate(self) -> None:
         """For a while, a Byzantine proposer gives every other block the timestamp of its parent."""
         say("a proposer begins to backdate")
+        self._history.has_backdating = True
         self._network.backdating = iter([True, False] * 5)
 
     async def add_gateway(self) -> None:

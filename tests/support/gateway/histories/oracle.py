@@ -30,6 +30,7 @@ CORRECTED_CLOCKS_S = 2.5
 
 HIDDEN = "a result says `complete`, but lacks a vote that was accepted in time"
 ENDLESS = "an election does not end, although all its gateways are well"
+USED_UP = "a halt of the chain has used up more than one step of a grace"
 UNLISTED = "a vote is rejected for a reason that is not listed"
 SHARED_FIELDS = ("state", "total", "results", "verified", "delivery", "undelivered_gateways")
 
@@ -163,7 +164,8 @@ class Judge:
         return not attempt.vote.is_eligible
 
     def came_too_late(self, attempt: Attempt) -> bool:
-        return attempt.answered_s >= self.deadline_s - self.skew_s
+        """Since version 3 of the rules, no vote is: a gateway accepts none that it dates after the planned end."""
+        return self.history.rules < 3 and attempt.answered_s >= self.deadline_s - self.skew_s
 
     def missed_the_election(self, attempt: Attempt) -> bool:
         """A vote that came in time may miss a `complete` result only if its gateway was voted out, and not back."""
@@ -219,6 +221,8 @@ class Judge:
     def _check_timeout(self) -> Iterator[str]:
         if self.at_the_end.since_s < int(self.deadline_s - self.skew_s) + self.election.grace_s:
             yield f"a timeout comes before the grace is over: {self.election}"
+        if self.history.rules >= 3 and not self.history.has_backdating and self._steps_passed() < 4:
+            yield f"{USED_UP}: {self.election}"
         blamed = {self.history.names[address] for address in self.results["undelivered_gateways"]}
         registrars = self.history.now.registrars(self.election)
         for gateway in blamed:
@@ -229,6 +233,17 @@ class Judge:
             is_missing = attempt.last_status.get("code") == "election-not-open"
             if is_missing and not self._came_too_early(attempt) and attempt.gateway in registrars - blamed:
                 yield f"a timeout does not name the gateway of a missing vote: {attempt}"
+
+    def _steps_passed(self) -> float:
+        """The most quarters of the grace that can have passed: one for each halt, and those while the chain ran."""
+        began_s = self.deadline_s - self.skew_s - 1
+        ended_s = self.at_the_end.since_s
+        periods = self.history.periods(lambda now: now.is_halted)
+        halts_s = [min(last_s, ended_s) - max(first_s, began_s) for first_s, last_s in periods]
+        step_s = self.election.grace_s / 4
+        # A step is rounded up to whole seconds, and begins at a timestamp that is rounded down.
+        waited_s = sum(max(0, halt_s - step_s - 2) for halt_s in halts_s)
+        return (ended_s - began_s - waited_s) / step_s if step_s else 4
 
     def _time_to_deliver_s(self, gateway: str) -> float:
         election = self.election

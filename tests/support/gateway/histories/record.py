@@ -117,6 +117,7 @@ class Situation(NamedTuple):
     is_network_closed: bool  # if so, validators take no transaction from a gateway that is voted out
     states: Mapping[Election, ElectionState]
     planned_ends: Mapping[Election, float]  # with extensions, but regardless of `close`; infinite if there is none
+    is_halted: bool  # whether the validators make no blocks
 
     def registrars(self, election: Election) -> frozenset[str]:
         return election.registrars or self.members
@@ -146,6 +147,7 @@ class History:
     """Each list is in the order of time."""
 
     names: Mapping[str, str]  # of the gateways, by address
+    rules: int  # their version
     elections: list[Election] = field(default_factory=list)
     situations: list[Situation] = field(default_factory=list)
     attempts: list[Attempt] = field(default_factory=list)
@@ -153,6 +155,7 @@ class History:
     sightings: list[Sighting] = field(default_factory=list)
     close_requests: list[CloseRequest] = field(default_factory=list)
     has_wrong_clocks: bool = False  # whether a gateway's wall clock was ever set
+    has_backdating: bool = False
     journal_losses: list[JournalLoss] = field(default_factory=list)
     endings: dict[Election, dict[str, Ending]] = field(default_factory=dict)  # at each gateway
 

@@ -38,7 +38,7 @@ class Stage:
     def __init__(self, network: Network, sites: Sequence[Site], timing: ValidatorCallsConfig) -> None:
         self.network = network
         self.sites: list[Site] = []
-        self.history = History({site.address: site.name for site in sites})
+        self.history = History({site.address: site.name for site in sites}, network.node.chain.rules.version)
         self._timing = timing
         network.node.watchers.add(self)
         network.node.mine(int(time.time()))
@@ -88,7 +88,7 @@ class Stage:
     def sleep(self, for_s: int) -> None:
         """All hosts sleep, like a laptop that runs the whole network. No gateway is well meanwhile."""
         say("the hosts sleep for", for_s, "s")
-        self.history.situations.append(self.history.now._replace(since_s=time.time(), well=frozenset()))
+        self.history.situations.append(self.history.now._replace(since_s=time.time(), well=frozenset(), is_halted=True))
         sleep_all_hosts(for_s)
         self.note_situation()
 
@@ -124,7 +124,9 @@ class Stage:
             else:
                 planned_ends[election] = stored.closes_at or math.inf
         history.situations.append(
-            Situation(time.time(), well, voted_in, members.is_closed(state), states, planned_ends)
+            Situation(
+                time.time(), well, voted_in, members.is_closed(state), states, planned_ends, not self.network.mining
+            )
         )
 
     def _is_well(self, site: Site) -> bool:
