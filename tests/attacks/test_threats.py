@@ -567,8 +567,8 @@ async def test_an_election_belongs_to_the_name_of_its_key(network: Network) -> N
             assert (await api.post(f"/api/elections/1/{name}", calls[name], **who)).status_code == 200
 
 
-@cannot("any gateway, under version 2", "cast a ballot that is dated after the planned end")
-@cannot("any gateway, under version 2", "hide that a ballot came after the end")
+@cannot("any gateway, since version 2", "cast a ballot that is dated after the planned end")
+@cannot("any gateway, since version 2", "hide that a ballot came after the end")
 def test_a_late_ballot_is_refused_or_shown() -> None:
     meeting = Meeting().create("open", FIVE, delivery_grace_s=3600)
     end_ms = meeting.stored.end_ms
@@ -578,8 +578,8 @@ def test_a_late_ballot_is_refused_or_shown() -> None:
     assert meeting.stored.late == 1
 
 
-@cannot("any gateway, under version 2", "set an end or a grace of more than eleven years")
-@cannot("one validator, under version 2", "create an election, unless genesis lets anyone")
+@cannot("any gateway, since version 2", "set an end or a grace of more than eleven years")
+@cannot("one validator, since version 2", "create an election, unless genesis lets anyone")
 def test_nobody_gives_the_trustees_work_without_an_end() -> None:
     chain = SecretChain()
     assert not create_election(chain, closes_at=TIME_MAX).succeeded
@@ -588,7 +588,7 @@ def test_nobody_gives_the_trustees_work_without_an_end() -> None:
     assert create_election(chain).succeeded
 
 
-@cannot("any gateway, under version 2", "make a secret ballot count for another text of its motion")
+@cannot("any gateway, since version 2", "make a secret ballot count for another text of its motion")
 def test_a_secret_ballot_is_bound_to_the_text_that_its_voter_saw() -> None:
     meeting = Meeting().create("secret", FIVE)
     shown = replace(meeting.paper.definition, questions=(BOARD, MOTION._replace(description="Yes means no.")))
@@ -600,7 +600,7 @@ def test_a_secret_ballot_is_bound_to_the_text_that_its_voter_saw() -> None:
 
 
 @cannot(
-    "validators who choose new trustees, under version 2",
+    "validators who choose new trustees, since version 2",
     "take the membership from the trustees of an unfinished election",
 )
 def test_new_ceremonies_leave_an_election_its_trustees() -> None:
