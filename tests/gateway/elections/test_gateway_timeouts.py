@@ -71,7 +71,10 @@ async def test_a_result_without_a_stopped_gateways_votes_says_so_everywhere(pair
     network, first, second = pair
     await strand_votes(first, second)
     assert await delivery(second) == (None, [])
-    await pass_time(network, second, 2 * GRACE_S)
+    for step in range(1, 5):
+        call = network.node.call_contract(ALICE, "Elections", "countDown", 1)
+        network.node.include(call, timestamp=int(time.time()) + step * GRACE_S)
+    await second.catch_up()
     first.reach(3)
     await first.start()
     await first.catch_up()
