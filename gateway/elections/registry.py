@@ -118,6 +118,7 @@ class Elections:
         self._errors: dict[int, str | None] = {}  # in the proofs of each secret election's sums that were checked
         self._read_at: dict[int, float] = {}  # the loop time at which each election was last found up to date
         self._heights: dict[int, int] = {}  # the height of the head at which it was read
+        self._rules_height = -1  # the same for the version of the rules
         self._plain: dict[int, PlainContents] = {}
         self._heads: Batcher[None, None] = Batcher(self._await_newest_block)
         self._reading: dict[int, asyncio.Task[ProvenElection | None]] = {}
@@ -348,9 +349,11 @@ class Elections:
 
     async def _read_rules(self) -> None:
         """Learn whether newer rules are in force by now. Raises NoValidator."""
-        if self._state.rules < NEWEST:
+        height = self._follower.head.header.number
+        if self._state.rules < NEWEST and height != self._rules_height:
             version = await self._chain.rules_version()
             self._state.rules = max(self._state.rules, version)
+            self._rules_height = height
 
     async def _read(self, id_: int) -> ProvenElection | None:
         try:
