@@ -40,9 +40,8 @@ class ProvenFacts:
     def find(self, kind: type[T], key: Hashable) -> T | None:
         """The fact of this kind with this key. None if it is not kept, or while its block may be lost."""
         kept = self._by_key.get(key)
-        if kept is None or not self._pool.verdict.may_confirm(kept.height):
+        if kept is None or not isinstance(kept.fact, kind) or not self._pool.verdict.may_confirm(kept.height):
             return None
-        assert isinstance(kept.fact, kind)
         self._by_use.move_to_end(kept)
         return kept.fact
 
