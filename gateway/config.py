@@ -126,7 +126,7 @@ class AnchorsConfig(Table):
     )
 
 
-def _callback_host(text: str) -> str:
+def parse_callback_host(text: str) -> str:
     """Validate `host` or `host:port`, and normalise it for `Callbacks.check`. Raises ValueError."""
     if ":" not in text or text.endswith("]"):
         return parse_endpoint(f"{text}:80").host.lower()
@@ -160,7 +160,7 @@ _Headers = dict[Annotated[str, AfterValidator(_header_name)], Annotated[SecretSt
 class CallbacksConfig(Table):
     """Settings for anchor callbacks: the allowed hosts, the signing key and the retries."""
 
-    hosts: tuple[Annotated[str, AfterValidator(_callback_host)], ...] = Field(
+    hosts: tuple[Annotated[str, AfterValidator(parse_callback_host)], ...] = Field(
         default=(),
         max_length=100,
         description="hosts allowed in a callback_url; write host:port if the port is not 80 or 443",
@@ -335,7 +335,8 @@ class GatewayConfig(Settings):
     callbacks: CallbacksConfig = CallbacksConfig()
     api_keys: tuple[ApiKeyConfig, ...] = Field(default=(), max_length=1000)
     allow_anonymous: bool = Field(
-        default=False, description="allow running without API keys even if `bind` is not a loopback address"
+        default=False,
+        description="allow running without API keys even with `trusted_proxies`, or if `bind` is no loopback address",
     )
     rates: RatesConfig = RatesConfig()
     pages: PagesConfig = PagesConfig()
@@ -370,8 +371,14 @@ def load_config(path: Path) -> GatewayConfig:
 
 def check_exposure(config: GatewayConfig) -> None:
     """Raise ConfigError if other machines could reach an API that asks for no keys."""
-    loopback = is_loopback(parse_bind(config.bind).host)
-    if not (config.api_keys or config.allow_anonymous or loopback):
+    if config.api_keys or config.allow_anonymous:
+        return
+    if config.trusted_proxies:
+        raise ConfigError(
+            "trusted_proxies is set, so other machines reach this gateway through a proxy, but api_keys is empty: "
+            "add one (run `psephos api-key`). Only if the proxy itself keeps strangers out, set allow_anonymous"
+        )
+    if not is_loopback(parse_bind(config.bind).host):
         raise ConfigError(
             f"bind = {config.bind!r} is open to other machines, but api_keys is empty: add one (run "
             "`psephos api-key`), bind to 127.0.0.1, or set allow_anonymous (PSEPHOS_GATEWAY_ALLOW_ANONYMOUS=true)"

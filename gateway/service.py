@@ -27,6 +27,7 @@ from gateway.elections.upkeep import Upkeep
 from gateway.health.catching_up import CatchUp
 from gateway.health.cause import Diagnosis
 from gateway.health.conditions import Concerns
+from gateway.health.fingerprints import fingerprints
 from gateway.health.level import Health
 from gateway.health.waits import Waits
 from gateway.outbox.disk import FileLock
@@ -119,6 +120,8 @@ class Gateway:
             CallKind(self.chain, lambda: self.elections.rules, state.elections.find, self.address)
         )
         self.callbacks = Callbacks(config.callbacks, lambda: not self.pool.verdict.may_confirm())
+        shared = {"master.secret": secret, "callback.secret": self.callbacks.secret}
+        self.fingerprints = fingerprints(shared, self.domain.genesis_hash)
         self.publications = Publications(config.publications, self.domain)
         self.anchors = AnchorService(
             self.outbox,
@@ -153,6 +156,7 @@ class Gateway:
         )
         self.overload = Overload(lambda: self.waits.decide_on_hurry())
         self.concerns = Concerns(
+            config,
             self.pool,
             self.follower,
             self.membership,

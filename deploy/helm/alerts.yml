@@ -132,6 +132,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is at level {{ $value }}: its journal's disk has failed"
+      - alert: PsephosSecretsDiffer
+        expr: count by (secret) (count by (secret, fingerprint) (psephos_gateway_secret_info)) > 1
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            the gateways have different files {{ $labels.secret }}. Overwriting a master secret strands its elections:
+            finish those first, and keep a copy
       - alert: PsephosJournalLoss
         expr: psephos_gateway_journal_loss == 1
         labels: {severity: critical}

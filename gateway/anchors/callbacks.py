@@ -61,7 +61,7 @@ class Callbacks:
         self._is_in_doubt = is_in_doubt
         self._http = _make_client() if config.hosts else None
         self._hosts = frozenset(config.hosts)
-        self._secret = read_or_make_secret(config.secret, "the callbacks' secret") if self._hosts else b""
+        self.secret = read_or_make_secret(config.secret, "the callbacks' secret") if self._hosts else b""
         self._open: dict[bytes, Callback] = {}  # those that have not ended, by batch id
         self._ended = {status: OrderedDict[bytes, Ended]() for status in KEPT}  # the oldest first
         self._by_host: Counter[str] = Counter()  # number of open callbacks to each host
@@ -292,7 +292,7 @@ class Callbacks:
         import httpx
 
         data = json.dumps(body).encode()
-        headers = {"content-type": "application/json", "psephos-signature": sign(self._secret, data, int(time.time()))}
+        headers = {"content-type": "application/json", "psephos-signature": sign(self.secret, data, int(time.time()))}
         try:
             target = httpx.URL(url)
             own = self._config.headers.get(f"{target.host}:{target.port or _PORTS[target.scheme]}", {})

@@ -8,6 +8,7 @@ from gateway.health.catching_up import CATCHING_UP
 from gateway.health.level import LEVELS
 from gateway.messages import responses
 from serving.monitoring.conditions import Code, Condition
+from serving.version import VERSION
 
 _LEVEL = number("max_level", (1, 4), 4, "the highest level of degradation that counts as ready")
 _NOT_READY = {"ready": False, "status": "not_ready", "level": 5, "meaning": LEVELS[5], "journal_depth": 12}
@@ -25,8 +26,17 @@ _REPLIES = {
 async def health(request: web.Request) -> Json[responses.HealthResponse]:
     """Answer 200, to show that the process is running."""
     gateway = request.app[GATEWAY]
-    height = gateway.follower.head.header.number
-    return respond({"status": "ok", "service": "psephos-gateway", "name": gateway.config.name, "height": height})
+    shown: responses.HealthResponse = {
+        "status": "ok",
+        "service": "psephos-gateway",
+        "name": gateway.config.name,
+        "height": gateway.follower.head.header.number,
+        "version": VERSION,
+        "genesis_hash": "0x" + gateway.domain.genesis_hash.hex(),
+        "address": "0x" + gateway.address.hex(),
+        "fingerprints": gateway.fingerprints,
+    }
+    return respond(shown)
 
 
 @operation("GET /ready", "open", "operation", _REPLIES, _LEVEL, admission=Admission.HEALTH)

@@ -63,11 +63,17 @@ DELIVERY_LEFT = Metric(
     "while an election has waited unusually long.",
     ("gateway",),
 )
+FINGERPRINT = Metric(
+    "psephos_gateway_secret_info",
+    "gauge",
+    "Always 1; the labels name a shared secret that is in use, and an HMAC under it.",
+    ("secret", "fingerprint"),
+)
 
 METRICS = (
     *COMMON, LEVEL, HEIGHT, HEAD_TIME, UP, TAKING_PART, LATENCY, VALIDATOR_HEIGHT, DEPTH, BYTES, AGE, DURABLE, RECORDS,
     FINALITY, FAILED_ANCHORS, IN_FLIGHT, IN_FLIGHT_AGE, CALLBACKS, FAILED_CALLBACKS, PUBLISHED, CONNECTIONS, HTTP,
-    HTTP_FAILED, OVERLOADED, FORK_DETECTED, CAUSE, REJECTED, DELIVERY_LEFT, LOSS,
+    HTTP_FAILED, OVERLOADED, FORK_DETECTED, CAUSE, REJECTED, DELIVERY_LEFT, LOSS, FINGERPRINT,
 )  # fmt: skip
 
 
@@ -76,6 +82,8 @@ async def fill(page: Page, gateway: Gateway, calls: Calls, guard: ConnectionGuar
     head = gateway.follower.head.header
     now_s = time.time()
     page.put(INFO, 1, VERSION, "gateway", gateway.config.name, "0x" + gateway.address.hex())
+    for secret, fingerprint in gateway.fingerprints.items():
+        page.put(FINGERPRINT, 1, secret, fingerprint)
     page.put(LEVEL, gateway.health.level())
     cause = gateway.diagnosis.cause()
     for known_cause in CAUSES:

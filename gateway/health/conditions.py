@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from chain.contracts.elections.storage import Election
 from chain.election.state import ElectionState
 from chain.finality import quorum
+from gateway.config import GatewayConfig
 from gateway.elections.ballots import BallotKind
 from gateway.elections.deadlines import OverdueGateway, find_overdue, find_own_overdue
 from gateway.elections.endings import Endings
@@ -27,6 +28,11 @@ OVERLOADED = Condition(
     "this gateway is overloaded: requests come faster than its CPU can take them, so it answers some with "
     "`overloaded`. Add a gateway or CPU, and let callers obey `Retry-After`",
 )
+NO_API_KEYS = Condition(
+    Code.NO_API_KEYS,
+    "this gateway is behind a proxy and has no API keys, so everybody whom the proxy admits can vote and cancel "
+    "elections: add a key (run `psephos api-key`), and restart it",
+)
 
 
 class Concerns:
@@ -34,6 +40,7 @@ class Concerns:
 
     def __init__(
         self,
+        config: GatewayConfig,
         pool: Pool,
         follower: Follower,
         membership: Membership,
@@ -45,6 +52,7 @@ class Concerns:
         journal: Journal,
         state: VerifiedState,
     ) -> None:
+        self._config = config
         self._overload = overload
         self._pool = pool
         self._follower = follower
@@ -61,6 +69,8 @@ class Concerns:
         """The conditions that hold now. This asks no validator."""
         found = [OVERLOADED] if self._overload.is_on else []
         found += self._loss.conditions() + self._ballots.conditions() + self._write_failures()
+        if self._config.trusted_proxies and not self._config.api_keys:
+            found.append(NO_API_KEYS)
         if not self._membership.allows():
             message = (
                 "this gateway is not voted in, so it cannot anchor, and casts ballots only where it is a registrar: "

@@ -766,6 +766,24 @@ class AnchorResponse(Response):
     refused: Annotated[RefusedAnchor | None, Field(description="null if this gateway knows of none", examples=[None])]
 
 
+class AnchorEvent(Response):
+    """The body of a callback: an anchor is completed, or has failed."""
+
+    event: Annotated[Literal["anchor.completed", "anchor.failed"], Field(examples=["anchor.completed"])]
+    anchor_id: Uuid
+    batch_id: BatchId
+    merkle_root: MerkleRoot
+    product_count: Annotated[int, Field(examples=[250])]
+    algorithm: Annotated[str, Field(examples=["rfc6962-sha256"])]
+    status: Annotated[Literal["completed", "failed"], Field(examples=["completed"])]
+    transaction_id: OptionalHash
+    block_number: OptionalHeight
+    block_hash: OptionalHash
+    error: Annotated[str | None, Field(examples=[None])]
+    job_id: Uuid
+    network: NotRequired[Annotated[str, Field(description="the public chain, if `anchors.completed` is `published`")]]
+
+
 class AnchorRetried(Response):
     """Confirms that a failed anchor or callback will be tried again."""
 
@@ -977,6 +995,16 @@ class HealthResponse(Response):
     service: Annotated[str, Field(examples=["psephos-gateway"])]
     name: Annotated[str, Field(examples=["gateway"])]
     height: Height
+    version: Annotated[str, Field(description="the release of Psephos", examples=["2.1.0"])]
+    genesis_hash: BlockHash
+    address: Annotated[str, Field(description="the gateway's account", examples=[ADDRESS])]
+    fingerprints: Annotated[
+        dict[str, str],
+        Field(
+            description="an HMAC under each shared secret that is in use; it must be the same at all gateways",
+            examples=[{"master.secret": "5f0c2a9be1d47733", "callback.secret": "c81e04d6a2b95f10"}],
+        ),
+    ]
 
 
 class ConditionResponse(Response):

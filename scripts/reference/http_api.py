@@ -40,6 +40,7 @@ def render() -> str:
         parts += [f"## {tag['name'].capitalize()}", prose(tag["description"]), table(("call", "purpose"), rows)]
         for method, path, call in calls:
             parts += _call(method, path, call, named)
+    parts += _callback(document["webhooks"]["anchor"]["post"], named)
     parts += ["## Types", "These are the JSON objects that the calls name."]
     for name, schema in named.items():
         if "properties" in schema:
@@ -68,6 +69,17 @@ def _call(method: str, path: str, call: Schema, named: Schema) -> Iterator[str]:
         yield f"**The request's body.** {prose(body['description'])}"
         for member in objects_in(body["content"]["application/json"]["schema"], named):
             yield _fields(member, named)
+
+
+def _callback(call: Schema, named: Schema) -> Iterator[str]:
+    content = call["requestBody"]["content"]["application/json"]
+    yield "## The callback"
+    yield prose(f"{call['summary']}. {call['description']}")
+    yield f"**The request's body** ({_linked(type_in_words(content['schema'], named))}):"
+    yield block("json", _json(content["example"]))
+    headers = [(f"`{header['name']}`", prose(header["description"])) for header in call["parameters"]]
+    yield table(("header", "description"), headers)
+    yield table(("your status", "effect"), [(key, reply["description"]) for key, reply in call["responses"].items()])
 
 
 def _responses(call: Schema, named: Schema) -> Iterator[str]:

@@ -37,6 +37,7 @@ class Code(StrEnum):
     DECRYPTION_REFUSED = "decryption-refused"
     # Gateways
     OVERLOADED = "overloaded"
+    NO_API_KEYS = "no-api-keys"
     NOT_VOTED_IN = "not-voted-in"
     VALIDATOR_NOT_LISTED = "validator-not-listed"
     VALIDATOR_LISTED_TWICE = "validator-listed-twice"
@@ -47,7 +48,13 @@ class Code(StrEnum):
     LAGGING = "lagging"
     BLOCKS_MISSING = "blocks-missing"
     RECOVERY_POINTS_DIFFER = "recovery-points-differ"
-    # `psephos status`, about a gateway
+    # `psephos status`, which compares what the processes say
+    UNREACHABLE = "unreachable"
+    NOT_READY = "not-ready"
+    GENESIS_DIFFERS = "genesis-differs"
+    RELEASES_DIFFER = "releases-differ"
+    SECRETS_DIFFER = "secrets-differ"
+    BOOTNODE_UNREACHABLE = "bootnode-unreachable"
     VALIDATOR_UNREACHABLE = "validator-unreachable"
 
 

@@ -124,6 +124,9 @@ def test_gateway_without_api_keys_listens_only_on_loopback() -> None:
 
     for local in ("127.0.0.1:1", "[::1]:1", "localhost:1", "127.8.9.1:1"):
         check_exposure(config(local))
+        with pytest.raises(ConfigError, match=r"trusted_proxies is set.*api-key"):
+            check_exposure(config(local, trusted_proxies=["127.0.0.1"]))
+        check_exposure(config(local, trusted_proxies=["127.0.0.1"], allow_anonymous=True))
     for open_ in ("0.0.0.0:1", "[::]:1", "192.168.0.7:1", "gateway:1"):
         with pytest.raises(ConfigError, match="api-key"):
             check_exposure(config(open_))

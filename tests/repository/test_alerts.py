@@ -20,6 +20,8 @@ FREE = 'psephos_disk_free_bytes{instance="a",what="chain"}'
 CHAIN = 'psephos_leveldb_files_bytes{instance="a"}'
 LEFT = 'psephos_gateway_delivery_left_seconds{gateway="0x01"}'
 LATE = 'psephos_gateway_rejected_ballots_total{reason="too-late"}'
+SECRET = 'psephos_gateway_secret_info{{instance="{}",secret="{}",fingerprint="{}"}}'
+ONE_GATEWAY = {SECRET.format("a", "master", "01"): "1x90", SECRET.format("a", "callback", "02"): "1x90"}
 
 
 # In promtool's notation, `5x90` repeats a value for 90 minutes, and `_` is a missing sample.
@@ -28,6 +30,8 @@ LATE = 'psephos_gateway_rejected_ballots_total{reason="too-late"}'
     [
         ("PsephosMemoryHigh", {MEMORY: f"{769 * MIB}x90"}, True),
         ("PsephosMemoryHigh", {MEMORY: f"{767 * MIB}x90"}, False),
+        ("PsephosSecretsDiffer", ONE_GATEWAY | {SECRET.format("b", "master", "03"): "1x90"}, True),
+        ("PsephosSecretsDiffer", ONE_GATEWAY | {SECRET.format("b", "master", "01"): "1x90"}, False),
         ("PsephosDiskLow", {CHAIN: f"{50 * GIB}x90", FREE: f"{51 * GIB}x90"}, True),  # a backup still fits
         ("PsephosDiskLow", {CHAIN: f"{50 * GIB}x90", FREE: f"{53 * GIB}x90"}, False),
         ("PsephosDeliveryOverdue", {LEFT: "_x80 600-60x10"}, True),

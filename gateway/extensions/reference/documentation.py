@@ -15,7 +15,7 @@ from gateway.api.common import GATEWAY
 from gateway.api.operations import Admission, Operation, Parameter, Reply, adapter_of, example_of, operation
 from gateway.extensions.reference.docs_page import page, with_url, without_front_page
 from gateway.messages.problems import Problem
-from gateway.messages.responses import ProblemDocument
+from gateway.messages.responses import AnchorEvent, ProblemDocument
 from serving.version import VERSION
 
 DOCUMENTATION: web.AppKey["Documentation"] = web.AppKey("documentation")
@@ -38,6 +38,14 @@ _WAIT = Parameter(
     {"type": "string"},
     "wait=5",
     "`wait=SECONDS`: how long to wait for finality, including any queue; other preferences are ignored (RFC 7240)",
+    where="header",
+)
+_SIGNATURE = Parameter(
+    "Psephos-Signature",
+    {"type": "string", "pattern": "^t=[0-9]+,v1=[0-9a-f]{64}$"},
+    "t=1750000000,v1=" + "5f" * 32,
+    "`t=SECONDS,v1=HEX`, with the HMAC-SHA-256 of `SECONDS.BODY`. The key is the 32 bytes whose hex digits follow `0x` "
+    "in the gateway's `callback.secret`. Refuse a Unix time that is more than five minutes from yours",
     where="header",
 )
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
@@ -103,8 +111,9 @@ def openapi(operations: Sequence[Operation], *, body_bytes_max: int) -> dict[str
     replies = [reply for operation in operations for reply in operation.replies.values()]
     models = [reply.model for reply in replies if not isinstance(reply.model, Mapping)]
     bodies = [operation.body for operation in operations if operation.body is not None]
+    models += [AnchorEvent, ProblemDocument, *bodies]
     keys, components = TypeAdapter.json_schemas(
-        [(model, "validation", adapter_of(model)) for model in dict.fromkeys([*models, ProblemDocument, *bodies])],
+        [(model, "validation", adapter_of(model)) for model in dict.fromkeys(models)],
         ref_template=_REFERENCE,
         schema_generator=_ForClients,
     )
@@ -126,6 +135,7 @@ def openapi(operations: Sequence[Operation], *, body_bytes_max: int) -> dict[str
         "servers": [{"url": "/"}],
         "tags": [{"name": name, "description": text} for name, text in _TAGS.items()],
         "paths": paths,
+        "webhooks": {"anchor": {"post": _callback(schemas)}},
         "components": {
             "schemas": {name: _describe_defaults(schema) for name, schema in components["$defs"].items()},
             "securitySchemes": {
@@ -174,6 +184,23 @@ def _operation(route: Operation, schemas: _Schemas, body_bytes_max: int) -> dict
         known["content"] |= problem["content"]
     shown["responses"] = dict(sorted(shown["responses"].items()))
     return shown
+
+
+def _callback(schemas: _Schemas) -> dict[str, Any]:
+    """The request that a gateway sends to an anchor's `callback_url`."""
+    content = {"schema": schemas[AnchorEvent], "example": example_of(AnchorEvent)}
+    return {
+        "operationId": "anchors_callback",
+        "tags": ["anchors"],
+        "summary": "The gateway POSTs an anchor's outcome to its `callback_url`",
+        "description": "Verify the signature before you trust the body. The same callback may arrive twice.",
+        "parameters": [_parameter(_SIGNATURE) | {"required": True}],
+        "requestBody": {"required": True, "content": {"application/json": content}},
+        "responses": {
+            "2XX": {"description": "The callback is delivered."},
+            "default": {"description": "The gateway sends it again, by default for three days."},
+        },
+    }
 
 
 def _parameter(parameter: Parameter) -> dict[str, Any]:

@@ -15,8 +15,10 @@ from aiohttp import web
 
 from gateway.anchors.callbacks import KEPT, next_pause_s, sign
 from gateway.api.anchors import anchor_of
+from gateway.api.operations import adapter_of
 from gateway.config import CallbacksConfig
 from gateway.messages.requests import AnchorBody
+from gateway.messages.responses import AnchorEvent
 from psephos.helpers.rewinding import rewind_gateway
 from serving.disk.keyfiles import SecretError, read_secret
 from tests.support.gateway.network import Network, gateway_files, until
@@ -55,6 +57,7 @@ class Backend:
         wanted = hmac.new(KEY, fields["t"].encode() + b"." + body, hashlib.sha256).hexdigest()
         assert hmac.compare_digest(wanted, fields["v1"])
         assert abs(time.time() - int(fields["t"])) < 60
+        assert adapter_of(AnchorEvent).validate_json(body, extra="forbid"), "openapi.json describes it"
         if self.refuse > 0:
             self.refuse -= 1
             return web.Response(status=500)
