@@ -54,8 +54,9 @@ class Bootnode:
         """Read the genesis and the stored table. Raises OSError, ConfigError."""
         genesis = load_genesis(config.genesis)
         self._config = config
+        self._domain = domain_of(genesis)
         self._table = RecordTable(
-            domain_of(genesis),
+            self._domain,
             reserved={*genesis.validators, *map(parse_address, config.allow)},
             open_seats=config.limits.open_seats,
             record_life_s_max=config.limits.record_life_s_max,
@@ -151,7 +152,15 @@ class Bootnode:
         return _json(200, {"new": is_new, "records": len(self._table)})
 
     async def _get_health(self, _request: web.Request) -> web.Response:
-        return _json(200, {"status": "ok", "name": self._config.name, "records": len(self._table), "conditions": []})
+        health = {
+            "status": "ok",
+            "name": self._config.name,
+            "version": VERSION,
+            "genesis_hash": "0x" + self._domain.genesis_hash.hex(),
+            "records": len(self._table),
+            "conditions": [],
+        }
+        return _json(200, health)
 
     def _encoded(self) -> bytes:
         if self._listing is None:

@@ -44,6 +44,7 @@ from node.monitoring.warnings import (
     describe_overdue,
     describe_side,
     describe_slow_disk,
+    describe_unreached,
     fork_advice,
     list_slow_links,
     list_warnings,
@@ -472,14 +473,15 @@ class Service:
         found = list_warnings(error_s, self.address, twins, ahead_s if is_behind else 0)
         if (upgrade := self.chain.upgrade) is not None and upgrade.version > NEWEST:
             found.append(Condition(Code.UPGRADE_NEEDED, describe_upgrade(upgrade)))
-        status = self.consensus()
+        status = self._status_with_current_heads()
         folder = self._config.guard.parent
         if status.blocking:
             found.append(Condition(Code.TOO_FEW_SIGNERS, self._describe_guards()))
         if status.claims:
-            found.append(self._with_names(Condition(Code.GUARD_HELD_UP, describe_claims(status, folder))))
+            claims = describe_claims(status, self.address, folder)
+            found.append(Condition(Code.GUARD_HELD_UP, self._unreached_first(claims)))
         if overdue := describe_overdue(status, self.address, folder, monotonic_ms()):
-            found.append(self._with_names(Condition(Code.BLOCK_OVERDUE, overdue)))
+            found.append(Condition(Code.BLOCK_OVERDUE, self._unreached_first(overdue)))
         if doubters := self._runtime.doubters():
             found.append(Condition(Code.GUARD_DOUBTED, describe_doubters(doubters)))
         if rejection := self._describe_rejection():
@@ -518,7 +520,21 @@ class Service:
         return sum(height <= self.chain.head.number + 1 for height in heads)
 
     def _describe_guards(self) -> str:
-        return describe_guards(self.consensus(), self.address, self._config.guard.parent)
+        status = self._status_with_current_heads()
+        return self._unreached_first(describe_guards(status, self.address, self._config.guard.parent))
+
+    def _status_with_current_heads(self) -> consensus.EngineStatus:
+        """The engine's status without the heads of lost peers, since those may have gone on."""
+        status = self.consensus()
+        connected = {peer.address for peer in self.peers()}
+        return replace(status, heads={peer: head for peer, head in status.heads.items() if peer in connected})
+
+    def _unreached_first(self, problem: str) -> str:
+        """Begin a problem's description with its likeliest cause: the validators out of reach, if there are any."""
+        connected = {self.address, *(peer.address for peer in self.peers())}
+        if unreached := [validator for validator in self.chain.next_validators if validator not in connected]:
+            problem = f"{describe_unreached(unreached, self.bootnodes())}; {problem}"
+        return NameAccounts(self.chain.genesis.names).add_names(problem)
 
     def _log_quorum_change(self) -> None:
         """Log when a quorum of validators becomes reachable, and when that quorum is lost."""
@@ -582,6 +598,10 @@ class Service:
         """The open sessions."""
         return self._network.peers()
 
+    def bootnodes(self) -> dict[str, bool]:
+        """Whether each bootnode responds, by its URL."""
+        return self._network.bootnodes()
+
     def syncing(self) -> Syncing | None:
         """The progress of catching up; None when no peer is known to be more than one block ahead."""
         highest = self._runtime.syncer.credible_height(self.chain.next_validators)
@@ -620,7 +640,7 @@ class Service:
         total = len(self.chain.next_validators)
         if count < needed:
             unreachable = f"only {count} of {total} validators are reachable, but a quorum needs {needed}"
-            return False, self._describe_rejection() or unreachable
+            return False, self._describe_rejection() or self._unreached_first(unreachable)
         if self._is_observer and self._count_caught_up_with() < needed:
             return False, f"catching up: at height {self.chain.head.number}"
         if (point := self._runtime.awaited_recovery) is not None:
@@ -629,7 +649,7 @@ class Service:
         if status.blocking:
             return False, self._describe_guards()
         if self._config.sign and self.address in self.chain.next_validators and not status.signs:
-            return False, (
+            return False, self._unreached_first(
                 "the sign guard is lost: this node signs nothing until other validators have reported a safe height"
                 if status.guard_lost or status.is_resuming
                 else f"not signing yet: the other validators must report their status, and block {status.guard_floor} "

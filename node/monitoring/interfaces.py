@@ -56,6 +56,9 @@ class NodePort(Protocol):
 
     def peers(self) -> list[PeerInfo]: ...
 
+    def bootnodes(self) -> dict[str, bool]:
+        """Whether each bootnode responds, by its URL."""
+
     def syncing(self) -> Syncing | None:
         """The progress of syncing; None when no peer is known to be more than one block ahead."""
 

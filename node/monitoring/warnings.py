@@ -6,7 +6,7 @@ GET /ready shows the current problems.
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from chain.finality import quorum
+from chain.finality import quorum, tolerance
 from node.consensus.events import EngineStatus
 from node.consensus.link_quality import Link
 from node.consensus.resumption import ROUNDS_NEAR
@@ -61,6 +61,21 @@ def describe_slow_disk(sync_s: float) -> str:
     return f"this machine's disk is slow, so blocks take longer: {disk_figure(sync_s)}"
 
 
+def describe_unreached(validators: Sequence[bytes], bootnodes: Mapping[str, bool]) -> str:
+    """Name the `validators` that this node is not connected to. `bootnodes` says whether each URL responds."""
+    names = [f"0x{validator.hex()}" for validator in validators]
+    names += [f"the bootnode {url}" for url, is_up in bootnodes.items() if not is_up]
+    advice = "if they run, check the firewalls and `advertise` on both sides"
+    if not any(bootnodes.values()):
+        advice += ", and list a running bootnode in `bootnodes`"
+    return f"this node cannot reach {', '.join(names)} ({advice})"
+
+
+def _absent(status: EngineStatus, own: bytes) -> list[bytes]:
+    """The other validators whose heads this node does not know."""
+    return [validator for validator in status.validators if validator != own and validator not in status.heads]
+
+
 def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
     """Explain that sign guards keep the chain from advancing (`status.blocking`), and what to do about it.
 
@@ -69,9 +84,7 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
     count = len(status.validators)
     names = ", ".join("this validator" if validator == own else f"0x{validator.hex()}" for validator in status.blocking)
     problem = f"too few validators can sign (a quorum is {quorum(count)} of {count}): sign guards hold back {names}"
-    absent = ", ".join(
-        f"0x{validator.hex()}" for validator in status.validators if validator != own and validator not in status.heads
-    )
+    absent = ", ".join(f"0x{validator.hex()}" for validator in _absent(status, own))
     if status.guard_height > status.height:
         advice = (
             f"This validator has signed at height {status.guard_height}, but no peer has a block above "
@@ -86,11 +99,12 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
     elif status.is_resuming and absent:
         advice = (
             f"This validator was resumed, and waits for {absent}, which may have newer blocks. If that is gone for "
-            f"good, stop this validator, and run {_resume_above(status, folder)}"
+            f"good, stop this validator, and run {_resume_above(status, own, folder)}"
         )
     else:
+        stop = f"Leave the validators running, and connect {absent} first. Only if that is impossible, stop"
         advice = (
-            f"{f'Start {absent}. If that does not help, stop' if absent else 'Stop'} all validators, run "
+            f"{stop if absent else 'Stop'} all validators, run "
             f"`psephos guard resume {shell_word(folder if own in status.blocking else 'FOLDER')} --yes` on each one "
             "that lost its guard, and start them all again"
         )
@@ -100,7 +114,7 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
     )
 
 
-def describe_claims(status: EngineStatus, folder: Path) -> str:
+def describe_claims(status: EngineStatus, own: bytes, folder: Path) -> str:
     """Name the peers whose word alone holds back the resumed guard in `folder` (`status.claims`), and the way on."""
     claims = " and ".join(
         f"0x{peer.hex()} claims {f'round {round_}' if height == status.height else f'block {height - 1}'}"
@@ -110,7 +124,7 @@ def describe_claims(status: EngineStatus, folder: Path) -> str:
         f"the resumed sign guard waits, because {claims}, which too few validators confirm. If that lasts, read "
         f"docs/guides/restore-network.md#when-one-validator-holds-up-a-restore. "
         "To go on without that peer, stop this validator, "
-        f"and run {_resume_above(status, folder)}"
+        f"and run {_resume_above(status, own, folder)}"
     )
 
 
@@ -124,7 +138,9 @@ def describe_overdue(status: EngineStatus, own: bytes, folder: Path, now_ms: int
         round_ = status.rounds.get(validator, status.round)
         where = "" if round_ == status.round else f" (last heard in round {round_})"
         names.append("this validator" if validator == own else f"0x{validator.hex()}{where}")
-    if status.is_guard_recovering:
+    if status.is_guard_recovering and not _knows_head(status, own):
+        advice = "This validator's sign guard lets it sign only once it has heard from the others, and has caught up"
+    elif status.is_guard_recovering:
         advice = (
             "This validator's sign guard lets it sign nothing. If the others cannot go on without it, see "
             f"`psephos guard resume {shell_word(folder)} --above {status.height - 1}`"
@@ -138,8 +154,17 @@ def describe_overdue(status: EngineStatus, own: bytes, folder: Path, now_ms: int
     )
 
 
-def _resume_above(status: EngineStatus, folder: Path) -> str:
-    return f"`psephos guard resume {shell_word(folder)} --above {status.height - 1} --yes`"
+def _knows_head(status: EngineStatus, own: bytes) -> bool:
+    """Whether all validators have reported their heads, and no more are ahead of this node than may lie."""
+    ahead_count = sum(status.heads.get(validator, 0) >= status.height for validator in status.validators)
+    return not _absent(status, own) and ahead_count <= tolerance(len(status.validators))
+
+
+def _resume_above(status: EngineStatus, own: bytes, folder: Path) -> str:
+    command = f"psephos guard resume {shell_word(folder)} --above"
+    if _knows_head(status, own):
+        return f"`{command} {status.height - 1} --yes`"
+    return f"`{command} HEIGHT --yes`, where HEIGHT is the highest head of all validators and gateways"
 
 
 def describe_doubters(peers: Sequence[bytes]) -> str:

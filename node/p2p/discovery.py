@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import random
+import re
 import time
 from collections.abc import Callable, Sequence
 
@@ -71,6 +72,10 @@ class Discovery:
         self._wakeup = asyncio.Event()
         self._failing: set[str] = set()
         self._announced: set[str] = set()  # the bootnodes that have accepted a record from this process
+
+    def bootnodes(self) -> dict[str, bool]:
+        """For each bootnode's URL, without any password in it: False if the last request has failed."""
+        return {re.sub("//[^/]*@", "//", url): url not in self._failing for url in self._bootnodes}
 
     def wake(self) -> None:
         """Query the bootnodes again soon, because a peer has disconnected and may return at another endpoint."""

@@ -194,6 +194,10 @@ class PeerNetwork:
         """The open sessions, ordered by address."""
         return [connection.info() for _, connection in sorted(self._peers.items())]
 
+    def bootnodes(self) -> dict[str, bool]:
+        """Whether each bootnode responds, by its URL."""
+        return self._discovery.bootnodes()
+
     def rejected_by(self) -> set[bytes]:
         """The peers that can be reached, but close each connection once they know this node's address."""
         return self._dialer.rejected_by - self._peers.keys()

@@ -26,6 +26,7 @@ from chain.signing import SigningKey
 from serving.admission.fairness import CLIENT, FairLock
 from serving.http.connections import SWEEP_S
 from serving.http.server import LINGERING_S
+from serving.version import VERSION
 
 KEY = SigningKey(b"\x01" * 32)
 GENESIS = Genesis(chain_id=7770, timestamp=1, validators=(KEY.address,))
@@ -192,7 +193,8 @@ async def test_bootnode_cannot_be_used_for_traffic_amplification(url: str) -> No
 
 async def test_health_and_unknown_paths(url: str) -> None:
     for path in ("/health", "/ready"):
-        assert await get(url, path) == (200, {"status": "ok", "name": "bootnode", "records": 0, "conditions": []})
+        about = {"name": "bootnode", "version": VERSION, "genesis_hash": "0x" + DOMAIN.genesis_hash.hex()}
+        assert await get(url, path) == (200, {"status": "ok", "records": 0, "conditions": []} | about)
     assert (await get(url, "/elsewhere"))[0] == 404
     async with aiohttp.ClientSession() as client, client.delete(f"{url}/records") as response:
         assert response.status == 405

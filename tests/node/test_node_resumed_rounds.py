@@ -186,7 +186,7 @@ async def test_a_claim_that_all_are_told_is_named_and_one_command_goes_on(
     assert not await restore.goes_on()
     assert restore.first_rounds() == [0, 0, 0]
     assert set(status_of(restore.three[0]).blocking) == {node.address for node in restore.three}
-    concern = describe_claims(status_of(restore.three[0]), FOLDER)
+    concern = describe_claims(status_of(restore.three[0]), restore.three[0].address, FOLDER)
     assert f"0x{restore.fourth.address.hex()} claims {told}" in concern
     assert f"`psephos guard resume validator --above {HEAD} --yes`" in concern
     restore.restart(*restore.three, above=HEAD)

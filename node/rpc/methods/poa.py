@@ -67,6 +67,7 @@ _STATUS = record(
         )
     ),
     peerCount=QUANTITY,
+    bootnodes=list_of(record("bootnode", url=STRING, reachable=BOOLEAN)),
     mempool=QUANTITY,
     ballots=QUANTITY,
     anchors=QUANTITY,
@@ -177,6 +178,7 @@ class PoaMethods(MethodGroup):
                 for peer in peers
             ],
             "peerCount": quantity(len(peers)),
+            "bootnodes": [{"url": url, "reachable": is_up} for url, is_up in self._node.bootnodes().items()],
             "mempool": quantity(len(self._node.mempool)),
             "ballots": quantity(chain.ballots_count),
             "anchors": quantity(count_anchors(chain)),

@@ -1,10 +1,20 @@
 """The warnings that a node reports to its operator: plain sentences with the relevant numbers, each reported once."""
 
 import logging
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
-from node.monitoring.warnings import describe_failed_round, list_warnings
+from node.consensus.events import EngineStatus
+from node.monitoring.warnings import (
+    describe_claims,
+    describe_failed_round,
+    describe_guards,
+    describe_overdue,
+    describe_unreached,
+    list_warnings,
+)
 from serving.monitoring.conditions import ConditionLog
 
 OWN, OTHER = b"\x11" * 20, b"\x22" * 20
@@ -33,3 +43,24 @@ def test_failed_round_description_names_the_round_and_its_proposer(step: str) ->
     sentence = describe_failed_round(step, 3, OTHER)
     assert f"0x{OTHER.hex()}" in sentence
     assert "round 3" in sentence
+
+
+@pytest.mark.parametrize(
+    ("heads", "is_known"), [((), False), ((69, 69), False), ((137, 137, 137), False), ((69, 69, 69), True)]
+)
+def test_a_restored_validator_suggests_only_a_height_that_it_knows(heads: tuple[int, ...], is_known: bool) -> None:
+    peers = (OTHER, b"\x33" * 20, b"\x44" * 20)
+    reported = dict(zip(peers, heads, strict=False))
+    lost = EngineStatus(70, 0, "waiting", OWN, (OWN, *peers), None, False, True, 0, {}, reported, None, due_since_ms=0)
+    folder = Path("validator")
+    assert ("--above 69" in describe_overdue(lost, OWN, folder, 60_000)) == is_known
+    assert ("--above 69" in describe_claims(lost, OWN, folder)) == is_known
+    assert "--above 69" not in describe_guards(replace(lost, is_resuming=True), OWN, folder)
+    assert ("Leave the validators running" in describe_guards(lost, OWN, folder)) == (len(heads) < 3)
+
+
+def test_a_node_without_a_bootnode_is_told_to_list_one() -> None:
+    told = describe_unreached([OTHER], {"http://a": False})
+    assert told.startswith(f"this node cannot reach 0x{OTHER.hex()}, the bootnode http://a ")
+    assert "list a running bootnode" in told
+    assert "list a running bootnode" not in describe_unreached([OTHER], {"http://a": False, "http://b": True})

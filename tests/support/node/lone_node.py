@@ -154,6 +154,9 @@ class LoneNode:
             for n, key in enumerate(self._keys[1:], 1)
         ]
 
+    def bootnodes(self) -> dict[str, bool]:
+        return {"http://127.0.0.1:30300": True}
+
     def syncing(self) -> Syncing | None:
         return self.progress
 

@@ -88,6 +88,7 @@ async def test_status_counts_final_ballots_and_anchors(rpc: Caller, node: LoneNo
         "blockTimeMs": "0x0",
         "overdueMs": "0x0",
         "slowWriteMs": "0x0",
+        "bootnodes": [{"url": "http://127.0.0.1:30300", "reachable": True}],
         "recoveries": [],
         "peers": [
             {
