@@ -18,6 +18,9 @@ they are, and `supervisor.py` watches them for `psephos up`. `fault_injection.py
 `compose.py` acts on containers instead of processes, behind the same interface: `control.py`.
 `neighbours.py` does the part of that which is possible from inside a container.
 
+For a network on other hosts, `production.py` renders the files of nginx and Prometheus. `survey.py` finds its processes
+by asking them, and `findings.py` compares what they say.
+
 `view.py`, `welcome.py` and `terminal.py` draw what `up` and `status` show, and `console.py` makes every command's
 console. `ports.py` finds free ports and the holders of others, and `lan.py` this machine's
 address in the local network.

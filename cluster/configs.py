@@ -2,7 +2,7 @@
 
 import json
 
-from cluster.network import LOCAL, NetworkLayout, Process
+from cluster.network import ANYWHERE, LOCAL, NetworkLayout, Process
 from serving.http.hosts import is_address
 
 METRICS_PORT = 9700  # the port of the first process on a host; the next process uses the next port
@@ -75,7 +75,7 @@ state = "verified.json"       # caches the last verified head and tallies, for u
 bind = {bind}                 # the HTTP API
 hosts = {hosts}                    # host names that callers without an API key may use, in addition to IP addresses,
                               # localhost and names without a dot (containers)
-{drain}
+{drain}{proxy}
 [elections]
 auto_create = {auto_create}            # an unknown election is created on its first ballot: for development only
 
@@ -88,12 +88,20 @@ wait_s = 2.0                  # how long requests without `Prefer: wait=SECONDS`
 
 {callbacks}{monitoring}{validators}"""
 
-# Only for containers. Elsewhere the default is right, and operators append this table themselves.
+_PROXY = """\
+trusted_proxies = ["127.0.0.1"]   # nginx on this host. With this setting, the gateway needs API keys
+
+[pages]
+url = {url}   # the public address, for printed links
+"""
+
+# Written only if it differs from the default, so that operators can append this table themselves.
 _CALLBACKS = """\
 [callbacks]
 secret = {secret}   # signs callbacks; all gateways of a network share it
-
+{hosts}
 """
+_CALLBACK_HOSTS = "hosts = {}   # the hosts that a callback_url may name\n"
 
 _MONITORING = """\
 [log]
@@ -126,15 +134,17 @@ def _listen(process: Process, port: int) -> str:
     return _text(f"{process.bind}:{port}")
 
 
-def _monitoring(network: NetworkLayout, process: Process) -> str:
-    """The tables [log] and [metrics].
+def metrics_port(network: NetworkLayout, process: Process) -> int:
+    """The port of a process's metrics. Local networks use port 0, which picks any free port."""
+    if process.host == LOCAL and not network.open_metrics:
+        return 0
+    return METRICS_PORT + [other for other in network if other.host == process.host].index(process)
 
-    The host of the metrics is loopback, except in containers. Local networks use port 0, which picks any free port.
-    """
-    host = process.bind if network.containers else LOCAL
-    neighbours = [other for other in network if other.host == process.host]
-    port = 0 if process.host == LOCAL else METRICS_PORT + neighbours.index(process)
-    return _MONITORING.format(metrics=_text(f"{host}:{port}"))
+
+def _monitoring(network: NetworkLayout, process: Process) -> str:
+    """The tables [log] and [metrics]. Metrics stay on loopback, except in containers, or if they were opened."""
+    host = ANYWHERE if network.containers or network.open_metrics else LOCAL
+    return _MONITORING.format(metrics=_text(f"{host}:{metrics_port(network, process)}"))
 
 
 def _shared(network: NetworkLayout, process: Process) -> dict[str, str]:
@@ -184,12 +194,15 @@ def _gateway(network: NetworkLayout, process: Process) -> str:
         for validator in network.of_kind("validator")
     )
     secrets = secrets_folder(network, process)
+    hosts = _CALLBACK_HOSTS.format(json.dumps(network.callback_hosts)) if network.callback_hosts else ""
+    callbacks = _CALLBACKS.format(secret=_text(f"{secrets}callback.secret"), hosts=hosts)
     return _COMMON.format(prefix="PSEPHOS_GATEWAY", example="PSEPHOS_GATEWAY_BATCH__GATHER_MS") + _GATEWAY.format(
         **_shared(network, process),
         key=_text(f"{secrets}gateway.key"),
         secret=_text(f"{secrets}master.secret"),
         auto_create="true" if network.dev else "false",
-        callbacks=_CALLBACKS.format(secret=_text(f"{secrets}callback.secret")) if network.containers else "",
+        proxy=_PROXY.format(url=_text(process.public_url)) if process.public_url else "",
+        callbacks=callbacks if network.containers or hosts else "",
         validators=validators,
     )
 

@@ -21,7 +21,8 @@ from serving.experiments.link_faults import READ_EVERY_MS
 
 STOP_GRACE_S = 10.0
 
-State = Literal["running", "paused", "stopped", "not answering"]  # the last: either of the two before, or cut off
+# The last two may be paused, stopped or cut off: a container, and a process on a host of its own.
+State = Literal["running", "paused", "stopped", "not answering", "unreachable"]
 
 
 def read_if_any(file: Path) -> bytes | None:

@@ -18,6 +18,7 @@ from chain.hexes import parse_data
 from chain.rules import NEWEST
 from cluster.configs import render, secrets_folder
 from cluster.network import CONFIG_FILES, FILE, NODES, NetworkLayout, Process, ProcessKind, dump
+from cluster.production import production_files
 from gateway import config as gateway_config
 from node import config as node_config
 from node.rpc.methods.common.dev_accounts import COUNT, MNEMONIC, derive
@@ -181,6 +182,8 @@ def create(
         if process.kind == "validator" or (process.kind == "observer" and network.dev):
             (folder / GUARD_FILE).unlink(missing_ok=True)
             create_guard(folder / GUARD_FILE, domain, bytes.fromhex(process.address[2:]))
+    for path, text in production_files(network).items():
+        write_atomically(data_dir / path, text)
     write_atomically(data_dir / "genesis.json", document)
     write_atomically(unfinished, dump(network))
     rename(unfinished, data_dir / FILE)

@@ -68,6 +68,7 @@ class Process:
     `port` is its HTTP port, which serves JSON-RPC on validators and observers.
     `p2p_port` is the p2p port of a validator or observer, and 0 for other processes.
     `address` is its account (0x-hex). It is empty for the bootnode, which has no account.
+    `public_url` is that of the proxy in front of a gateway, if there is one.
     """
 
     name: str
@@ -77,11 +78,12 @@ class Process:
     port: int
     p2p_port: int = 0
     address: str = ""
+    public_url: str = ""
 
     @property
     def url(self) -> str:
         """The base URL of the process's HTTP port, for other processes and for people."""
-        return f"http://{self.host}:{self.port}"
+        return self.public_url or f"http://{self.host}:{self.port}"
 
     @property
     def ports(self) -> tuple[int, ...]:
@@ -104,6 +106,8 @@ class NetworkLayout:
     genesis_hash: str = ""
     containers: bool = False
     block_time_s: float = 0  # unless 0: the fixed time between blocks
+    callback_hosts: tuple[str, ...] = ()  # the hosts that gateways may send callbacks to
+    open_metrics: bool = False  # whether other hosts can read the metrics
 
     def __iter__(self) -> Iterator[Process]:
         return iter(self.processes)
@@ -188,6 +192,10 @@ def local_network(
 
 def dump(network: NetworkLayout) -> str:
     """The text of cluster.json."""
+    processes = [asdict(process) for process in network]
+    # Release 2.0.0 refuses a process with a field that it does not know, so these URLs have a place of their own.
+    urls = {process["name"]: url for process in processes if (url := process.pop("public_url"))}
+    optional = {"publicUrls": urls, "callbackHosts": network.callback_hosts, "openMetrics": network.open_metrics}
     document = {
         "format": FORMAT,
         "chainId": network.chain_id,
@@ -196,7 +204,8 @@ def dump(network: NetworkLayout) -> str:
         "blockIntervalMs": network.block_interval_ms,
         "blockTimeS": network.block_time_s,
         "containers": network.containers,
-        "processes": [asdict(process) for process in network],
+        "processes": processes,
+        **{key: value for key, value in optional.items() if value},
     }
     return json.dumps(document, indent=2) + "\n"
 
@@ -206,14 +215,17 @@ def parse(text: str, source: Path) -> NetworkLayout:
     try:
         document: dict[str, Any] = json.loads(text)
         check_format(document["format"], f"the network in {source.parent}")
+        urls = dict(document.get("publicUrls", {}))
         return NetworkLayout(
             chain_id=int(document["chainId"]),
             dev=bool(document["dev"]),
             block_interval_ms=int(document["blockIntervalMs"]),
             block_time_s=float(document["blockTimeS"]),
-            processes=tuple(Process(**process) for process in document["processes"]),
+            processes=tuple(Process(**one, public_url=urls.get(one["name"], "")) for one in document["processes"]),
             genesis_hash=str(document["genesisHash"]),
             containers=bool(document["containers"]),
+            callback_hosts=tuple(document.get("callbackHosts", ())),
+            open_metrics=bool(document.get("openMetrics")),
         )
     except (ValueError, KeyError, TypeError) as error:
         raise CommandError(f"{source} is damaged ({error!r}): restore it, or choose another --data-dir") from None

@@ -1,25 +1,45 @@
 """Checks the health of a network's processes, all at the same time and with a short timeout."""
 
+import re
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import httpx
 
-from chain.errors import CommandError
+from chain.errors import CommandError, describe
 from chain.finality import quorum
 from cluster.fault_injection import LinkFault
-from cluster.network import NODES, NetworkLayout, Process
+from cluster.network import NODES, NetworkLayout, Process, ProcessKind
 from cluster.processes import POLL_S, ProcessTable
 from serving.experiments.link_faults import delay_ms
 from serving.monitoring.conditions import Code, Condition, has_code, read_conditions
 from serving.network.authorities import HTTPS
+from serving.network.fetching import CONNECTING_S, fetch
+from serving.network.link_estimate import SLOWEST_ROUND_TRIP_S
+from serving.text.bounded_json import parse_json
 
 TIMEOUT_S = 1.0
+REMOTE_TIMEOUT_S = CONNECTING_S + SLOWEST_ROUND_TRIP_S
+RESPONSE_BYTES_MAX = 1 << 20
+RESPONSE_VALUES_MAX = 20_000
+LISTED_MAX = 100  # of the validators, gateways or bootnodes that a process names
+UNNAMED_RELEASE = "2.0.0"  # its gateways and bootnodes name no release, and no older one may run beside ours
+
+
+@dataclass(frozen=True, slots=True)
+class Link:
+    """A validator as another process sees it. The `address` (0x-hex) and the p2p `endpoint` are empty if unknown."""
+
+    name: str
+    address: str
+    is_up: bool = True
+    endpoint: str = ""
+    problem: str = ""  # why a gateway finds that it takes no part in consensus
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +57,14 @@ class Health:
     anchors: int | None = None
     level: int | None = None
     conditions: tuple[Condition, ...] = ()  # `detail` includes their messages
+    reason: str = ""  # why it is not ready, or why records wait at a gateway
+    cause: str = ""  # a gateway's code for why records wait
+    address: str = ""
+    genesis_hash: str = ""
+    release: str = UNNAMED_RELEASE
+    fingerprints: Mapping[str, str] = field(default_factory=dict)  # of a gateway's secrets
+    links: tuple[Link, ...] = ()  # a node's peers
+    bootnodes: Mapping[str, bool] = field(default_factory=dict)  # whether a node reaches each URL
 
     @property
     def is_serving(self) -> bool:
@@ -55,13 +83,13 @@ def _number(value: object) -> int | None:
 class Prober:
     """Keeps one connection to each process; `close` it at the end."""
 
-    def __init__(self) -> None:
+    def __init__(self, timeout_s: float = TIMEOUT_S) -> None:
         # Use a separate client for each probed process: threads that share a client can close each other's connections.
         # trust_env=False: requests to the processes must not go through a proxy that environment variables name.
         self._clients = defaultdict[str, httpx.Client](
-            lambda: httpx.Client(timeout=TIMEOUT_S, trust_env=False, verify=HTTPS)
+            lambda: httpx.Client(timeout=timeout_s, trust_env=False, verify=HTTPS)
         )
-        self._threads = ThreadPoolExecutor(max_workers=10, thread_name_prefix="probe")
+        self._threads = ThreadPoolExecutor(max_workers=LISTED_MAX, thread_name_prefix="probe")
 
     def close(self) -> None:
         """Close the connections."""
@@ -75,55 +103,83 @@ class Prober:
         clients = [self._clients[p.name] for p in wanted]
         return dict(zip((p.name for p in wanted), self._threads.map(self._ask, clients, wanted), strict=True))
 
-    def validators(self, node: Process) -> set[str]:
-        """The addresses (0x-hex) of the next height's validators, as a node names them; empty if it does not."""
+    def members(self, node: Process) -> dict[ProcessKind, set[str]]:
+        """The addresses (0x-hex) of the validators and of the gateways, as a node names them; empty if it does not."""
+        told = {}
         with suppress(httpx.HTTPError):
-            return set(self._call(self._clients[node.name], node, "poa_getValidators", 10 * TIMEOUT_S).get("next", ()))
-        return set()
+            told = _call(self._clients[node.name], node, "poa_getValidators")
+        return {
+            "validator": set(_items(told, "next", str)[:LISTED_MAX]),
+            "gateway": set(_items(told, "gateways", str)[:LISTED_MAX]),
+        }
 
-    def validators_lost_by(self, gateway: Process) -> list[str]:
-        """The names of the validators that a gateway does not reach; empty if it does not say so in public."""
-        with suppress(httpx.HTTPError, KeyError, TypeError):
-            listed = _object(self._clients[gateway.name].get(f"{gateway.url}/api/network"))["validators"]
-            return [str(one["name"]) for one in listed if one["status"] == "unreachable"]
-        return []
+    def links_of(self, gateway: Process) -> tuple[Link, ...]:
+        """A gateway's links to the current validators; empty if it does not show them in public."""
+        told = self._read(gateway, "/api/network")
+        links = [
+            Link(_text(one, "name"), _text(one, "address"), one.get("status") != "unreachable", "", _text(one, "why"))
+            for one in _items(told, "validators", dict)[:LISTED_MAX]
+            if one.get("decides")
+        ]
+        # A URL that has never responded has no address. If all validators are accounted for, it leads to none.
+        known = [link for link in links if link.address]
+        return tuple(known if len({link.address for link in known}) == told.get("deciding") else links)
+
+    def is_voted_out(self, member: Process, gateway: Process) -> bool:
+        """Whether `gateway` says in public that the account of `member` is no longer a validator or gateway."""
+        roles = self._read(gateway, f"/api/addresses/{member.address}").get("roles")
+        return isinstance(roles, list) and member.kind not in roles
+
+    def _read(self, process: Process, path: str) -> dict[str, Any]:
+        with suppress(httpx.HTTPError):
+            return _request(self._clients[process.name], process.url + path)[1]
+        return {}
 
     def _ask(self, client: httpx.Client, process: Process) -> Health:
         try:
-            healthy = client.get(f"{process.url}/health")
-            ready = client.get(f"{process.url}/ready")
-            status = self._call(client, process, "poa_status") if process.kind in NODES and healthy.is_success else {}
+            code, about = _request(client, f"{process.url}/health")
+            if code != httpx.codes.OK:
+                return Health(detail=f"GET /health answers {code}")
+            code, told = _request(client, f"{process.url}/ready")
+            status = _call(client, process, "poa_status") if process.kind in NODES else {}
         except httpx.TimeoutException:
             return Health(detail="no answer in time")
-        except httpx.HTTPError:
-            return Health(detail="no connection")
-        told = _object(ready)
-        detail = "" if ready.is_success else str(told.get("detail") or told.get("reason") or "not ready")
-        if told.get("cause") and told.get("level") not in (1, 2):  # a gateway at which records wait
-            detail = str(told.get("meaning"))
-        conditions = read_conditions(told)
-        messages = [detail, *(condition.message for condition in conditions)]
-        detail = "; ".join(dict.fromkeys(filter(None, messages)))
-        return Health(
-            healthy=healthy.is_success,
-            ready=ready.is_success,
-            detail=detail,
-            height=_number(status.get("height")),
-            round=_number(status.get("round")),
-            peers=_number(status.get("peerCount")),
-            mempool=_number(status.get("mempool")),
-            ballots=_number(status.get("ballots")),
-            anchors=_number(status.get("anchors")),
-            level=_number(told.get("level")),
-            conditions=conditions,
-        )
+        except httpx.HTTPError as error:
+            return Health(detail=describe(error) if "SSL" in str(error) else "no connection")
+        return _health(about, told, status, is_ready=code == httpx.codes.OK)
 
-    def _call(
-        self, client: httpx.Client, process: Process, method: str, timeout_s: float = TIMEOUT_S
-    ) -> dict[str, Any]:
-        call = {"jsonrpc": "2.0", "id": 1, "method": method, "params": []}
-        result = _object(client.post(process.url, json=call, timeout=timeout_s)).get("result")
-        return result if isinstance(result, dict) else {}
+
+def _health(about: dict[str, Any], told: dict[str, Any], status: dict[str, Any], *, is_ready: bool) -> Health:
+    """Read the responses to /health (`about`), to /ready (`told`), and to a node's `poa_status`."""
+    reason = "" if is_ready else _text(told, "detail") or _text(told, "reason") or _text(told, "meaning") or "not ready"
+    if told.get("level") in (3, 4, 5):  # a gateway at which records wait
+        reason = _text(told, "meaning")
+    conditions = read_conditions(told)
+    messages = [reason, *(condition.message for condition in conditions)]
+    release = re.sub("^psephos/|/.*", "", _text(status, "clientVersion")) or _text(about, "version")
+    fingerprints = _object(about.get("fingerprints"))
+    peers = _items(status, "peers", dict)
+    return Health(
+        healthy=True,
+        ready=is_ready,
+        detail="; ".join(dict.fromkeys(filter(None, messages))),
+        height=_number(status.get("height")),
+        round=_number(status.get("round")),
+        peers=_number(status.get("peerCount")),
+        mempool=_number(status.get("mempool")),
+        ballots=_number(status.get("ballots")),
+        anchors=_number(status.get("anchors")),
+        level=_number(told.get("level")),
+        conditions=conditions,
+        reason=reason,
+        cause=_text(told, "cause"),
+        address=_text(status, "address") or _text(about, "address"),
+        genesis_hash=_text(status, "genesisHash") or _text(about, "genesis_hash"),
+        release=release or UNNAMED_RELEASE,
+        fingerprints={name: _text(fingerprints, name) for name in fingerprints},
+        links=tuple(Link(_text(one, "name"), _text(one, "address"), True, _text(one, "endpoint")) for one in peers),
+        bootnodes={_text(one, "url"): bool(one.get("reachable")) for one in _items(status, "bootnodes", dict)},
+    )
 
 
 def can_sign(network: NetworkLayout, health: Mapping[str, Health], faults: list[LinkFault]) -> bool:
@@ -135,10 +191,10 @@ def can_sign(network: NetworkLayout, health: Mapping[str, Health], faults: list[
     nodes = network.of_kind(*NODES)
     ready = [node for node in nodes if health.get(node.name, Health()).ready]
     absent = {node.address for node in nodes if node not in ready}
-    with closing(Prober()) as prober:
+    with closing(Prober(REMOTE_TIMEOUT_S)) as prober:
         for node in ready:
             cut_off = {other.address for other in nodes if delay_ms(faults, node.name, other.name) is None}
-            validators = prober.validators(node)
+            validators = prober.members(node)["validator"]
             if validators and len(validators - absent - cut_off) >= quorum(len(validators)):
                 return True
     return False
@@ -159,9 +215,30 @@ def wait_for_start(
             time.sleep(POLL_S)
 
 
-def _object(response: httpx.Response) -> dict[str, Any]:
+def _request(client: httpx.Client, url: str, body: object = None) -> tuple[int, dict[str, Any]]:
+    """The status and the JSON object of the response to a GET, or to a POST of `body`. Raises httpx.HTTPError."""
     try:
-        document = response.json()
-    except ValueError:
-        return {}
-    return document if isinstance(document, dict) else {}
+        code, content = fetch(client, "GET" if body is None else "POST", url, RESPONSE_BYTES_MAX, body)
+    except (UnicodeError, OverflowError) as error:  # a peer has named an impossible host or port
+        raise httpx.ConnectError(str(error)) from None
+    with suppress(ValueError):
+        return code, _object(parse_json(content, RESPONSE_VALUES_MAX))
+    return code, {}
+
+
+def _call(client: httpx.Client, node: Process, method: str) -> dict[str, Any]:
+    _, response = _request(client, node.url, {"jsonrpc": "2.0", "id": 1, "method": method, "params": []})
+    return _object(response.get("result"))
+
+
+def _object(value: object) -> dict[str, Any]:
+    return value if isinstance(value, dict) else {}
+
+
+def _text(document: dict[str, Any], key: str) -> str:
+    return value if isinstance(value := document.get(key), str) else ""
+
+
+def _items(document: dict[str, Any], key: str, kind: type) -> list[Any]:
+    items = document.get(key)
+    return [item for item in items if isinstance(item, kind)] if isinstance(items, list) else []

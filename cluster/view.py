@@ -55,13 +55,19 @@ def status_line(network: NetworkLayout, health: Mapping[str, Health], states: Ma
     return line
 
 
-def status_table(rows: list[dict[str, object]], data_dir: Path) -> Table:
-    """The table of `psephos status`; folders and logs are shown relative to the data directory."""
+def plain(value: object) -> str:
+    """A value for the terminal. It may come from another host, so control characters are replaced."""
+    return "–" if value is None else "".join(letter if letter.isprintable() else "?" for letter in str(value))
+
+
+def status_table(rows: list[dict[str, object]], data_dir: Path | None) -> Table:
+    """The table of `psephos status`, with folders and logs relative to `data_dir`. That is None for other hosts."""
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
-    for heading in ("name", "pid", "height", "health", "url", "p2p", "folder", "log"):
-        table.add_column(heading, overflow="fold")
+    keys = ["name", "height", "health", "url", "release"]
+    if data_dir is not None:
+        keys = ["name", "pid", "height", "health", "url", "p2p", "data_dir", "log"]
+    for key in keys:
+        table.add_column("folder" if key == "data_dir" else key, overflow="fold")
     for row in rows:
-        cells = [row["name"], row["pid"], row["height"], row["health"], row["url"], row["p2p"]]
-        cells += [str(row[path]).removeprefix(f"{data_dir}/") for path in ("data_dir", "log")]
-        table.add_row(*(Text("–" if cell is None else str(cell)) for cell in cells))  # a [table] is no markup
+        table.add_row(*(Text(plain(row[key]).removeprefix(f"{data_dir}/")) for key in keys))  # a [table] is no markup
     return table

@@ -1,9 +1,15 @@
 """`psephos api-key`: makes an API key for a caller of a gateway."""
 
 import argparse
+import json
+import stat
 import sys
+from pathlib import Path
 
+from chain.errors import CommandError
+from cluster.network import CONFIG_FILES, require
 from gateway.access import new_api_key
+from serving.disk.files import write_atomically
 
 SCOPES = ("vote", "organise", "anchor", "read", "admin")
 EXAMPLES = ("psephos api-key shop --scope vote --scope read", "psephos api-key chess-club --scope organise")
@@ -16,16 +22,35 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("name", metavar="NAME", help="the caller's name; public, as the organiser of its elections")
     parser.add_argument("--scope", action="append", choices=SCOPES, required=True, help="a permission; may be repeated")
+    parser.add_argument(
+        "--data-dir", type=Path, metavar="D", help="add those lines to each gateway.toml in this network's folder"
+    )
 
 
 def run(options: argparse.Namespace) -> int:
-    """Print the key on standard output, and the lines for gateway.toml on standard error."""
+    """Print the key on standard output. The lines for gateway.toml go to standard error, or into the files."""
+    if not (options.name.isprintable() and 1 <= len(options.name) <= 64):
+        raise CommandError(f"NAME {options.name!r}: expected 1 to 64 printable characters")
     key, digest = new_api_key()
-    scopes = ", ".join(f'"{scope}"' for scope in dict.fromkeys(options.scope))
+    name = json.dumps(options.name, ensure_ascii=False)
+    scopes = json.dumps(list(dict.fromkeys(options.scope)))
+    lines = f'[[api_keys]]\nname = {name}\nsha256 = "{digest}"\nscopes = {scopes}'
+    if options.data_dir is None:
+        note = f"Add its hash to gateway.toml:\n{lines}"
+    else:
+        files = ", ".join(map(str, _add_to_gateways(options.data_dir, lines)))
+        note = f"Its hash is now in {files}. A gateway reads its file when it starts"
     print(key)
-    print(
-        "# The key is shown only once. Add its hash to gateway.toml:\n"
-        f'[[api_keys]]\nname = "{options.name}"\nsha256 = "{digest}"\nscopes = [{scopes}]',
-        file=sys.stderr,
-    )
+    print(f"# The key is shown only once. {note}", file=sys.stderr)
     return 0
+
+
+def _add_to_gateways(data_dir: Path, lines: str) -> list[Path]:
+    """Append `lines` to the configuration of each gateway, and return the files. Raises CommandError or OSError."""
+    paths = [data_dir / gateway.name / CONFIG_FILES["gateway"] for gateway in require(data_dir).of_kind("gateway")]
+    if not paths:
+        raise CommandError(f"--data-dir {data_dir}: this network has no gateway")
+    texts = {path: path.read_text() for path in paths}  # if one is missing, none is changed
+    for path, text in texts.items():
+        write_atomically(path, f"{text}\n{lines}\n", mode=stat.S_IMODE(path.stat().st_mode))
+    return paths

@@ -2,11 +2,15 @@
 
 import argparse
 import re
+from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
 from chain.address import parse_address
 from chain.errors import CommandError, as_command_error
-from cluster.network import ANYWHERE, NetworkLayout, Ports, Process, ProcessKind, load
+from cluster.network import ANYWHERE, LOCAL, NetworkLayout, Ports, Process, ProcessKind, load
+from cluster.production import NGINX_FILE, PROMETHEUS_FILE
+from gateway.config import parse_callback_host
 from psephos.commands.init import write_network
 from psephos.helpers.newnetwork import (
     add_closed_options,
@@ -15,6 +19,7 @@ from psephos.helpers.newnetwork import (
     read_interval_ms,
     with_block_time,
 )
+from serving.text.shell import shell_word
 
 EXAMPLES = ('psephos genesis --validator "$A@host-1" --validator "$B@host-2" --gateway "$C@host-3" --bootnode host-1',)
 
@@ -23,14 +28,32 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Writes one folder per process, without keys. Copy the contents of each folder to the process's host, into "
         "the folder where `psephos keys new` made its key. Copy a validator's sign guard only once: a second copy "
-        "would erase the record of what the validator has signed in the meantime."
+        "would erase the record of what the validator has signed in the meantime. docs/guides/production.md has "
+        "all steps."
     )
     add_network_options(parser)
     add_closed_options(parser)
     member: dict[str, Any] = {"action": "append", "metavar": "ADDRESS@HOST", "default": []}
     parser.add_argument("--validator", required=True, help="a validator; may be repeated", **member)
     parser.add_argument("--gateway", help="a gateway; may be repeated", **member)
-    parser.add_argument("--bootnode", action="append", metavar="HOST", default=[], help="a bootnode's host")
+    parser.add_argument("--bootnode", action="append", metavar="HOST", default=[], help="a bootnode's host; give two")
+    parser.add_argument(
+        "--public-url",
+        action="append",
+        metavar="URL",
+        default=[],
+        help="put a gateway behind nginx at this https URL; give one for each --gateway, in the same order",
+    )
+    parser.add_argument(
+        "--callback-host",
+        action="append",
+        metavar="HOST[:PORT]",
+        default=[],
+        help="a host that may get callbacks; may be repeated",
+    )
+    parser.add_argument(
+        "--open-metrics", action="store_true", help="let a Prometheus on another host read the metrics, without a key"
+    )
     parser.add_argument("--dev", action="store_true", help="fund the development accounts; never for real elections")
 
 
@@ -52,13 +75,76 @@ def run(options: argparse.Namespace) -> int:
     addresses = [process.address for process in processes if process.address]
     if len(set(addresses)) != len(addresses):
         raise CommandError("an address is given twice: each validator and each gateway must have its own key")
-    interval_ms = read_interval_ms(options)
-    network = with_block_time(
-        options, NetworkLayout(read_chain_id(options), options.dev, interval_ms, tuple(processes))
+    with as_command_error(ValueError, prefix="--callback-host: "):
+        for host in options.callback_host:
+            parse_callback_host(host)
+    network = NetworkLayout(
+        read_chain_id(options),
+        options.dev,
+        read_interval_ms(options),
+        _behind_proxies(processes, options.public_url),
+        callback_hosts=tuple(options.callback_host),
+        open_metrics=options.open_metrics,
     )
-    for process in write_network(options, network, keys=False):
-        print(f"  copy {options.data_dir / process.name} to {process.host} (into the key's folder, if it has a key)")
+    network = write_network(options, with_block_time(options, network), keys=False)
+    for step in _next_steps(options, network):
+        print(f"  {step}")
+    for warning in _warnings(options, network):
+        print(warning)
     return 0
+
+
+def _behind_proxies(processes: list[Process], urls: list[str]) -> tuple[Process, ...]:
+    """Give each gateway its public URL, and let it listen on loopback only. Raises CommandError."""
+    gateways = [process for process in processes if process.kind == "gateway"]
+    urls = [_parse_public_url(url) for url in urls]
+    if urls and not len(set(urls)) == len(urls) == len(gateways):
+        raise CommandError(
+            f"--public-url {', '.join(urls)}: expected a different URL for each --gateway ({len(gateways)})"
+        )
+    changed = {one: replace(one, bind=LOCAL, public_url=url) for one, url in zip(gateways, urls, strict=False)}
+    return tuple(changed.get(process, process) for process in processes)
+
+
+def _parse_public_url(text: str) -> str:
+    """The URL as a browser writes its origin: in lower case, and without the default port. Raises CommandError."""
+    found = re.fullmatch(r"(https://[a-z0-9.-]+(?::([0-9]{1,5}))?)/?", text.lower())
+    if not found or not 1 <= int(found[2] or 443) <= 65535:
+        raise CommandError(f"--public-url {text}: expected https://NAME or https://NAME:PORT, without a path")
+    return found[1].removesuffix(":443")
+
+
+def _next_steps(options: argparse.Namespace, network: NetworkLayout) -> Iterator[str]:
+    folder = options.data_dir
+    if network.gateway is not None:
+        yield f"first give all gateways an API key: `psephos api-key NAME --scope vote --data-dir {shell_word(folder)}`"
+    for process in network:
+        yield f"copy {folder / process.name} to {process.host} (into the key's folder, if it has a key)"
+        if process.public_url:
+            yield f"give {folder / process.name / NGINX_FILE} to nginx on {process.host}, for {process.public_url}"
+    if (folder / PROMETHEUS_FILE).exists():
+        yield f"give {folder / PROMETHEUS_FILE} to Prometheus"
+
+
+def _warnings(options: argparse.Namespace, network: NetworkLayout) -> Iterator[str]:
+    if len(network.of_kind("gateway")) > 1:
+        yield (
+            "note: all gateways need the same master.secret and callback.secret. Copy both from the first gateway's "
+            "folder before you make another gateway's key, or else now, before the first start. "
+            "`psephos status` compares them"
+        )
+    if len({bootnode.host for bootnode in network.of_kind("bootnode")}) < 2:
+        yield (
+            "warning: fewer than two hosts have a bootnode. While no bootnode runs, a validator that is new, or "
+            "restored at a new address, finds no peers. For production, give --bootnode twice"
+        )
+    if not options.closed:
+        yield (
+            "warning: without --closed, anybody who reaches a node's JSON-RPC can store data in the chain, for free "
+            "and for good. This cannot be changed later"
+        )
+    if options.public_url and not network.open_metrics:
+        yield "warning: without --open-metrics, the metrics stay on loopback, so Prometheus cannot reach its targets"
 
 
 def _parse_process(kind: ProcessKind, number: int | None, text: str, default: int) -> Process:

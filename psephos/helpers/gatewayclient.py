@@ -3,6 +3,7 @@
 import argparse
 import re
 import time
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +11,7 @@ import httpx
 
 from chain.errors import CommandError, as_command_error, describe
 from cluster.network import require
+from cluster.probe import REMOTE_TIMEOUT_S, Prober
 from cluster.processes import ProcessTable
 from serving.network.authorities import HTTPS
 from serving.network.fetching import fetch
@@ -121,7 +123,12 @@ def find_gateway(options: argparse.Namespace) -> GatewayClient:
     gateway = network.gateway
     if gateway is None:
         raise CommandError(f"{options.data_dir} has no gateway: name one with --gateway")
-    (advice,) = table.advice(network, [gateway]) or [f"{table.command_line(f'logs {gateway.name}')} may show why"]
+    advice = "; ".join(table.advice(network, [gateway])) or f"{table.command_line(f'logs {gateway.name}')} may show why"
     if table.state(gateway.name) == "paused":  # it would accept the connection, and never answer
         raise CommandError(advice)
+    if table.state(gateway.name) == "stopped":  # somebody else may have started it, or another network's on its port
+        with closing(Prober(REMOTE_TIMEOUT_S)) as prober:
+            found = prober.ask([gateway])[gateway.name].genesis_hash
+        if found not in (network.genesis_hash, ""):
+            raise CommandError(f"{gateway.url} belongs to another network than {options.data_dir}: {advice}")
     return GatewayClient(gateway.url, key, f"{advice}. Or name a gateway with --gateway")

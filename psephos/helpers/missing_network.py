@@ -7,6 +7,7 @@ from pathlib import Path
 from chain.errors import CommandError
 from cluster.compose import ROOT, VERBS, ComposeProject
 from cluster.network import NetworkLayout
+from psephos.helpers.target import find_configs
 from serving.text.shell import shell_word
 
 
@@ -21,6 +22,9 @@ def advice_without_network(options: argparse.Namespace) -> str:
         return (
             f"{missing}, and this container has only one process: {f'give {ways}' if ways else f'outside, {outside}'}"
         )
+    if configs := find_configs(options.data_dir):
+        instead = f"give {ways}" if ways else "use `systemctl`, or `psephos status`"
+        return f"{missing}, but this host has a process of one, in {next(iter(configs)).resolve().parent}: {instead}"
     if options.data_dir == Path("data"):
         try:
             project = ComposeProject()

@@ -1,13 +1,17 @@
 """The options that name the running network on which a command acts: --data-dir, or --compose."""
 
 import argparse
+import os
 from pathlib import Path
 
 from cluster.compose import ComposeProject
 from cluster.control import Control
 from cluster.neighbours import Neighbours, is_compose_volume
-from cluster.network import NetworkLayout, require
+from cluster.network import CONFIG_FILES, FILE, NetworkLayout, ProcessKind, require
 from cluster.processes import ProcessTable
+
+UNITS_FOLDER = Path("/srv/psephos")  # where the units of deploy/systemd keep the processes' folders
+_KINDS: tuple[ProcessKind, ...] = ("validator", "gateway", "bootnode")  # one for each name of a configuration file
 
 
 def add_target(parser: argparse.ArgumentParser) -> None:
@@ -29,3 +33,18 @@ def open_target(options: argparse.Namespace) -> tuple[NetworkLayout, Control]:
         neighbours = Neighbours(network)
         return neighbours.network(), neighbours
     return network, ProcessTable(options.data_dir)
+
+
+def find_configs(data_dir: Path) -> dict[Path, ProcessKind]:
+    """The configuration files in `data_dir`, or in its folders `validator`, `observer`, `gateway` and `bootnode`.
+
+    If `data_dir` is the default and does not exist, this looks in the current folder, and then in UNITS_FOLDER.
+    A network's folder has none, in this sense.
+    """
+    is_unnamed = data_dir == Path("data") and not data_dir.exists()
+    for folder in (Path(), UNITS_FOLDER) if is_unnamed else (data_dir,):
+        paths = {folder / inner / CONFIG_FILES[kind]: kind for kind in _KINDS for inner in ("", *CONFIG_FILES)}
+        found = {path: kind for path, kind in paths.items() if os.path.isfile(path)}
+        if found and not any(folder.glob(f"{FILE}*")):
+            return found
+    return {}

@@ -1,0 +1,86 @@
+"""Renders the configuration of the programs around a production network: nginx and Prometheus."""
+
+import json
+from urllib.parse import urlsplit
+
+from cluster.configs import metrics_port
+from cluster.network import COMMANDS, NetworkLayout, Process
+
+NGINX_FILE = "nginx.conf"  # in a gateway's folder
+PROMETHEUS_FILE = "prometheus.yml"  # in the network's folder
+
+_NGINX = """\
+# Written by psephos, for /etc/nginx/conf.d/ on the gateway's host.
+map $http_upgrade ${upstream}_connection {{ default upgrade; "" ""; }}
+upstream {upstream} {{ server {bind}; keepalive 64; }}
+
+server {{
+    listen {port} ssl;
+    server_name {name};
+    ssl_certificate /etc/ssl/psephos/chain.pem;
+    ssl_certificate_key /etc/ssl/psephos/key.pem;
+    ssl_protocols TLSv1.2 TLSv1.3;
+    access_log off;                     # addresses, times and queries could link voters to ballots
+    error_log /dev/null;                # an error of any level quotes the address and the query, too
+    client_max_body_size 8m;
+    location / {{
+        proxy_pass http://{upstream};
+        proxy_http_version 1.1;
+        proxy_set_header Host $http_host;
+        proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
+        proxy_set_header Upgrade $http_upgrade;
+        proxy_set_header Connection ${upstream}_connection;
+        proxy_request_buffering off;    # else large bodies, with their voter ids, are written to disk
+        proxy_read_timeout 330s;        # above the longest `Prefer: wait`
+    }}
+}}
+"""
+
+_PROMETHEUS = """\
+# Written by psephos. Keep the jobs' names: the alerts select by them.
+global:
+  scrape_interval: 15s
+  evaluation_interval: 15s
+
+rule_files: [alerts.yml]  # deploy/helm/alerts.yml of the checkout, beside this file
+
+alerting:
+  alertmanagers:
+    - static_configs:
+        - targets: ["localhost:9093"]
+
+scrape_configs:
+"""
+
+_JOB = """\
+  - job_name: psephos-{command}
+    static_configs:
+      - targets: {targets}
+"""
+
+
+def render_nginx(gateway: Process) -> str:
+    """The `server` that serves a gateway at its `public_url`."""
+    url = urlsplit(gateway.public_url)
+    return _NGINX.format(
+        upstream="psephos_" + gateway.name.replace("-", "_"),  # two gateways may share an nginx
+        bind=f"{gateway.bind}:{gateway.port}",
+        port=url.port or 443,
+        name=url.hostname,
+    )
+
+
+def render_prometheus(network: NetworkLayout) -> str:
+    """A configuration in which each process is a target."""
+    jobs: dict[str, list[str]] = {}
+    for process in network:
+        jobs.setdefault(COMMANDS[process.kind], []).append(f"{process.host}:{metrics_port(network, process)}")
+    return _PROMETHEUS + "".join(_JOB.format(command=name, targets=json.dumps(job)) for name, job in jobs.items())
+
+
+def production_files(network: NetworkLayout) -> dict[str, str]:
+    """The texts by their paths in the network's folder. There are none without public URLs or open metrics."""
+    files = {f"{process.name}/{NGINX_FILE}": render_nginx(process) for process in network if process.public_url}
+    if files or network.open_metrics:
+        files[PROMETHEUS_FILE] = render_prometheus(network)
+    return files

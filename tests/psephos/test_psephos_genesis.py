@@ -1,0 +1,64 @@
+"""`psephos genesis` writes all settings of a production network, and warns of what it would lack."""
+
+import json
+from pathlib import Path
+
+import pytest
+import yaml  # type: ignore[import-untyped]
+
+from cluster.network import require
+from gateway.access import hash_api_key
+from gateway.config import load_config
+from tests.support.cluster.organiser import in_process
+
+MEMBERS = f"--validator 0x{'11' * 20}@a --gateway 0x{'22' * 20}@b --gateway 0x{'33' * 20}@c --bootnode a"
+URLS = "--public-url https://One.example:443/ --public-url https://two.example:8443"
+
+
+def genesis(folder: Path, options: str, code: int = 0) -> str:
+    return in_process(None, "genesis", f"--data-dir={folder}", *f"{MEMBERS} {options}".split(), code=code)
+
+
+@pytest.mark.parametrize(("option", "metrics"), [("--open-metrics", "0.0.0.0:9700"), ("", "127.0.0.1:9700")])
+def test_gateways_are_ready_for_their_proxies(tmp_path: Path, option: str, metrics: str) -> None:
+    printed = genesis(tmp_path, f"{URLS} --callback-host shop.example:9000 --bootnode d --closed {option}")
+    assert printed.count("warning:") == (not option)
+    key = in_process(None, "api-key", 'the "shop"', "--scope=vote", f"--data-dir={tmp_path}").split()[0]
+    for name, url in (("gateway-1", "https://one.example"), ("gateway-2", "https://two.example:8443")):
+        config = load_config(tmp_path / name / "gateway.toml")
+        assert (config.bind, str(*config.trusted_proxies)) == ("127.0.0.1:8000", "127.0.0.1/32")
+        assert config.pages.url == require(tmp_path).named(name).url == url
+        assert (config.callbacks.hosts, config.metrics.bind) == (("shop.example:9000",), metrics)
+        assert [(one.name, one.sha256) for one in config.api_keys] == [('the "shop"', hash_api_key(key))]
+    assert "listen 8443 ssl;" in (tmp_path / "gateway-2/nginx.conf").read_text()
+    jobs = yaml.safe_load((tmp_path / "prometheus.yml").read_text())["scrape_configs"]
+    assert {job["job_name"]: job["static_configs"][0]["targets"] for job in jobs} == {
+        "psephos-bootnode": ["a:9700", "d:9700"],
+        "psephos-node": ["a:9701"],
+        "psephos-gateway": ["b:9700", "c:9700"],
+    }
+
+
+def test_without_the_options_it_warns_and_writes_what_the_last_release_reads(tmp_path: Path) -> None:
+    printed = genesis(tmp_path, "")
+    for words in ("same master.secret and callback.secret", "give --bootnode twice", "cannot be changed later"):
+        assert words in printed
+    assert {path.suffix for path in tmp_path.rglob("*.*")} == {".json", ".toml"}
+    process = json.loads((tmp_path / "cluster.json").read_text())["processes"][-1]
+    assert list(process) == ["name", "kind", "bind", "host", "port", "p2p_port", "address"]
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("--public-url https://a", "a different URL for each --gateway (2)"),
+        ("--public-url https://a --public-url https://a:443", "a different URL"),
+        ("--public-url http://a", "--public-url http://a: expected https://"),
+        ("--public-url https://a/votes", "without a path"),
+        ("--public-url https://a:70000", "expected https://"),
+        ("--callback-host https://a/hook", "--callback-host: "),
+    ],
+)
+def test_a_bad_option_writes_nothing(tmp_path: Path, options: str, message: str) -> None:
+    assert message in genesis(tmp_path, options, code=1)
+    assert not any(tmp_path.iterdir())
