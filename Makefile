@@ -19,7 +19,7 @@ help:
 	@echo "make test-wheels   client and server as wheels in empty environments, and examples/ under faults"
 	@echo "make test-pages    the web pages in a real browser (needs chromium)"
 	@echo "make test-evm      all of Ethereum's public state tests, and random contracts compared with its specification: half a minute"
-	@echo "make test-netns    partitions between real processes (needs root, ip and iptables)"
+	@echo "make test-netns    partitions, and 'Going to production' (needs root, ip, iptables, nginx and prometheus)"
 	@echo "make test-power    cut the power of real processes and after commands (needs FUSE; SHORT=1 for a part)"
 	@echo "make test-upgrade  upgrade a running network of release 1.4.0, go back, and upgrade it again (needs git)"
 	@echo "make test-kubernetes  the Helm chart on a real cluster, while pods and hosts die (needs kubectl and helm)"
@@ -71,7 +71,7 @@ test-all: environment-dev
 
 test-clients: environment-dev
 	.venv/bin/python -m tests.clients.run $(if $(SHORT),--short)
-	.venv/bin/pytest tests/clients/test_clients_guide.py tests/connectors/test_connectors_anvil.py $(TESTS)
+	.venv/bin/pytest tests/clients/test_clients_*.py tests/connectors/test_connectors_anvil.py $(TESTS)
 
 test-wheels: environment-dev
 	.venv/bin/pytest -m wheels tests/client $(TESTS)
