@@ -10,7 +10,7 @@
 #   docker compose down                               stops all services and keeps the chain; `down -v` deletes it
 #
 # Each process's folder is a separate volume, so that each container sees only its own key. Ports are published on this
-# machine only. This is a development network (funded accounts, elections created on demand). docs/guides/several-hosts.md
+# machine only. This is a development network (funded accounts, elections created on demand). docs/guides/production.md
 # describes how to create a production network. This file needs Compose 2.24.4 or later.
 
 x-hardened: &hardened

@@ -22,7 +22,7 @@ from tests.support.readers.publishing import KEY
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
 
 WITHIN_S = 180
-HOSTS = ("host-1", "host-2", "host-3")
+HOSTS = ("host-1", "host-2", "host-3", "host-4")
 UNITS = {"validator": "node", "publisher": "publish"}
 OPEN, SECRET, RANKED, BRIEF = 1, 2, 3, 4  # the last is created and closed in the lost blocks
 TREES = ["ash", "birch", "elm"]
@@ -37,12 +37,15 @@ class Disaster:
         self.processes: dict[Line, subprocess.Popen[bytes]] = {}
         self.records: list[str] = []
         self.numbers: dict[str, str] = {}  # what stands for the manual's examples
-        in_process(None, "init", *cluster.up_arguments[1:], "--dev")
+        cluster.validators = len(HOSTS)
+        in_process(None, "init", *cluster.up_arguments[1:], "--dev", "--gateways", "2")
         for host in HOSTS:
             (folder / host).mkdir()
             (folder / host / "validator").symlink_to(cluster.data_dir / f"validator-{host[-1]}")
-        (publisher := folder / "host-4" / "publisher").mkdir(parents=True)
-        (folder / "host-4" / "gateway").symlink_to(cluster.data_dir / "gateway")
+        (publisher := folder / "host-5" / "publisher").mkdir(parents=True)
+        (folder / "host-5" / "gateway").symlink_to(cluster.data_dir / "gateway")
+        (folder / "host-6").mkdir()
+        (folder / "host-6" / "gateway").symlink_to(cluster.data_dir / "gateway-2")
         (publisher / "publisher.key").write_text("0x" + KEY.secret.hex())
         (publisher / "publisher.key").chmod(0o600)
         (publisher / "publish.toml").write_text(
@@ -74,6 +77,10 @@ class Disaster:
                 self.processes[host, verb] = process
             case ["psephos", *words]:
                 return in_process(None, *words)
+            case ["systemctl", "start", unit]:
+                name = unit.removeprefix("psephos-")
+                verb = UNITS.get(name, name)
+                self._run(host, f"psephos {verb} --config {name}/{verb}.toml &")
             case ["systemctl", "stop", unit]:
                 name = unit.removeprefix("psephos-")
                 self.processes[host, UNITS.get(name, name)].terminate()
@@ -85,7 +92,7 @@ class Disaster:
         return ""
 
     def logs(self, verb: str, pattern: str) -> None:
-        file = self.folder / "host-4" / f"{verb}.log"
+        file = self.folder / "host-5" / f"{verb}.log"
         until(lambda: bool(re.search(pattern, file.read_text())), WITHIN_S, f"{verb} logs {pattern}")
 
     def take(self, voter: str, *elections: int) -> None:
@@ -100,7 +107,7 @@ class Disaster:
 
     def settle(self) -> None:
         until(lambda: not self.api.get("/ready").json()["journal_depth"], WITHIN_S, "nothing is pending")
-        self.cluster.catch_up(WITHIN_S, 1, 2, 3)
+        self.cluster.catch_up(WITHIN_S, 1, 2, 3, 4)
 
     def is_published(self) -> bool:
         return self.api.get(f"/v1/anchor/{self.records[-1]}/receipt?checkpoint=published").status_code == 200
@@ -114,7 +121,7 @@ class Disaster:
 
     def mirrored(self, name: str) -> int:
         query = "SELECT (SELECT count(*) FROM ballots) + (SELECT count(*) FROM anchors)"
-        with suppress(sqlite3.Error), closing(sqlite3.connect(self.folder / "host-4" / name)) as database:
+        with suppress(sqlite3.Error), closing(sqlite3.connect(self.folder / "host-5" / name)) as database:
             return int(database.execute(query).fetchone()[0])
         return 0
 
@@ -139,7 +146,7 @@ def before_the_loss(disaster: Disaster, publish: Line) -> list[str]:
     disaster.take("early", OPEN, SECRET, RANKED)
     disaster.settle()
     disaster.run(commands("Backing up the chain")[0])
-    for host in HOSTS[:2]:
+    for host in set(HOSTS) - {"host-3"}:
         shutil.copytree(disaster.folder / "host-3" / "backups", disaster.folder / host / "backups")
     kept, brief = len(disaster.records), Organiser(cluster, BRIEF).create()
     for voter in ("ada", "bo"):
@@ -159,23 +166,23 @@ def while_it_runs(disaster: Disaster) -> None:
     assert api.vote(voter_id="ada", transaction_id="ada", choice=2).json()["status"] == "pending"
     disaster.take("meanwhile", OPEN, RANKED)
     for name in ("gateway", "publisher"):
-        assert "is running" in in_process(None, "rewind", str(disaster.folder / "host-4" / name), "--yes", code=1)
+        assert "is running" in in_process(None, "rewind", str(disaster.folder / "host-5" / name), "--yes", code=1)
     disaster.logs("publish", "It needs the new file")  # it has read genesis.json before the point was added
 
 
 @pytest.mark.parametrize("in_time", [True, False], ids=["gateway stopped in time", "gateway left running"])
 def test_no_acknowledged_record_is_lost(disaster: Disaster, in_time: bool) -> None:
     page, cluster = commands("When the newest blocks are lost"), disaster.cluster
-    stop, stop_nodes, ask, restore, tell_readers = page[:2], page[2:5], page[5], page[6:10], page[10]
-    start_nodes, rewind, start, mirror = page[11:15], page[15:18], page[18:21], page[21:]
+    stop, stop_nodes, ask, restore, tell_readers = page[:3], page[3:7], page[7], page[8:12], page[12:14]
+    start_nodes, rewind, start, mirror = page[14:19], page[19:23], page[23:27], page[27:]
     disaster.run(("host-1", f"psephos bootnode --config {cluster.data_dir}/bootnode/bootnode.toml &"))
-    disaster.run(*start_nodes, *start[:2], ("host-4", mirror[1][1].replace("votes-2", "votes")))
-    lost = before_the_loss(disaster, start[2])
+    disaster.run(*start_nodes, *start[:3], ("host-5", mirror[1][1].replace("votes-2", "votes")))
+    lost = before_the_loss(disaster, start[3])
 
     disaster.run(*stop * in_time, *stop_nodes)
     decrypted = disaster.decrypted()
     disaster.choose_point(ask)
-    disaster.run(*((host, line) for host in HOSTS for _, line in restore), tell_readers, *start_nodes)
+    disaster.run(*((host, line) for host in HOSTS for _, line in restore), *tell_readers, *start_nodes)
     if not in_time:
         while_it_runs(disaster)
         disaster.run(*stop)

@@ -18,7 +18,7 @@ from tests.support.cluster.deployment import BATCH, WITHIN_S, Start, deploy, vot
 from tests.support.cluster.organiser import Organiser, in_process
 from tests.support.cluster.processes import ENVIRONMENT, Cluster, run, until
 from tests.support.docs.documents import section
-from tests.support.docs.manual import commands
+from tests.support.docs.manual import backup_command, commands
 
 TABLE = section("Files that matter")
 ROWS = re.findall(r"^\| (`.*?) \| (.*?) \| \**(back it up|made anew|never restore)", TABLE, re.MULTILINE)
@@ -69,14 +69,14 @@ def use_everything(cluster: Cluster, folder: Path, start: Start) -> None:
 
 
 def restore(folder: Path, process: str, section: str, host: Path) -> None:
-    """Leave in `folder` only what the section's commands copy. That must be all that the table says to back up."""
+    """Leave in `folder` only what a backup and a section restore. That must be all that the table says to back up."""
     host.mkdir()
     old = folder.rename(host / folder.name.removesuffix("-1"))
-    for _, line in commands(section):
-        if not line.startswith("psephos"):
-            run(["sh", "-c", line], host)
-    (host / "restored").rename(folder)
-    for path in old.iterdir():
+    run(["sh", "-c", f"{backup_command()} > {host.name}.tgz"], host)
+    lost = old.rename(host / "lost")
+    run(["sh", "-c", commands(section)[0][1]], host)
+    old.rename(folder)
+    for path in lost.iterdir():
         if path.name != "chain" and (what := advice(process, path.name)) != "made anew":
             assert (folder / path.name).exists() == (what == "back it up"), path.name
 
@@ -100,8 +100,8 @@ def test_the_table_has_every_file_and_what_it_backs_up_is_enough(
 
     cluster.verb("down")
     restore(folders["node"], "node", "Backup and restore", tmp_path / "host-3")
-    restore(folders["gateway"], "gateway", "Restoring a gateway", tmp_path / "host-4")
-    (tmp_path / "host-3/validator/chain").rename(folders["node"] / "chain")  # it has no peers to fetch that from
+    restore(folders["gateway"], "gateway", "Restoring a gateway", tmp_path / "host-5")
+    (tmp_path / "host-3/lost/chain").rename(folders["node"] / "chain")  # it has no peers to fetch that from
     in_process(None, "guard", "resume", str(folders["node"]), "--yes")
     (folders["gateway"] / "master.secret").rename(tmp_path / "forgotten")
     refused = cluster.psephos("gateway", "--config", str(folders["gateway"] / "gateway.toml"), check=False).stderr

@@ -1,5 +1,6 @@
 """Follows the guides word for word: several hosts (a folder each), an upgrade, a new key, and a restored backup."""
 
+import json
 import re
 import shlex
 import shutil
@@ -13,14 +14,16 @@ import httpx
 import pytest
 
 from serving.monitoring.conditions import Code, has_code, read_conditions
+from tests.support.cluster.organiser import in_process
 from tests.support.cluster.processes import ENVIRONMENT, command, free_ports, until, until_it_succeeds
-from tests.support.docs.manual import commands
+from tests.support.docs.manual import backup_command, commands, script
 from tests.support.harness.system import needs_loopback_addresses
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(280)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 
 ELECTION = 12
-BACKGROUND = {"node", "bootnode", "gateway"}
+VALIDATORS = ("host-1", "host-2", "host-3", "host-4")
+GATEWAYS = ("host-5", "host-6")
 
 
 class Hosts:
@@ -52,37 +55,32 @@ class Hosts:
         return self.with_test_ports(text).replace("127.0.0.1:", f"{_address(host)}:")
 
     def with_test_ports(self, text: str) -> str:
-        """Replace the document's ports in `text` with the test's ports."""
+        """Replace the document's hosts and ports in `text` with those of the test."""
+        text = re.sub(r"host-(\d)(?=[:\"])", r"127.0.0.\1", text)
         for usual in (8000, 8001, 30303, 30300):
             text = text.replace(f":{usual}", f":{self.port(usual)}")
         return text
 
     def run(self, host: str, line: str) -> str:
         """Run one command of the document; return its output."""
-        for address in self.addresses if "0x…" in line else ():
-            line = line.replace("0x…", address, 1)
-        words = shlex.split(line.removesuffix("&"))
-        if words[:2] == ["scp", "-p"]:
-            return self._copy_files(host, words[2:-1], words[-1])
+        words = shlex.split(line)
         if words[0] == "scp":
-            return self._copy(words[-2], words[-1])
-        if words[0] == "psephos" and words[1] in BACKGROUND:
-            return self.start(host, words[1], words[-1])
+            origin, target = re.findall(r"host-\d", line)
+            for name in re.findall(r"[\w.]+(?=[,}])", line):
+                self._copy(self.folder_of(origin) / "gateway" / name, target, "gateway")
+            return ""
         if words[0] == "systemctl":
-            return self.stop(host, "gateway" if words[-1] == "psephos-gateway" else "node")
+            folder = words[-1].removeprefix("psephos-")
+            verb = "node" if folder == "validator" else folder
+            return self.stop(host, verb) if words[1] == "stop" else self.start(host, verb, f"{folder}/{verb}.toml")
         if words[0] == "git":
             return "there is nothing newer"
         if words[0] == "curl":
-            until_it_succeeds(shlex.split(self.for_host(line, host)), 60)
+            until_it_succeeds(shlex.split(self.for_host(line, host)), 120)
             return ""
-        assert words[0] in ("psephos", "mkdir", "cp", "mv"), f"a command that no test knows: {line}"
-        line = self.for_host(line, host)
-        # The genesis command names hosts: replace each name by the host's test address and port.
-        line = re.sub(r"@host-(\d)", rf"@127.0.0.\1:{self.port(30303)}", line)
-        line = line.replace(f"@127.0.0.4:{self.port(30303)}", f"@127.0.0.4:{self.port(8000)}")
-        line = line.replace("--bootnode host-1", f"--bootnode 127.0.0.1:{self.port(30300)}")
+        line = self.for_host(line, host).replace("/srv/psephos/", "")
         done = subprocess.run(
-            ["sh", "-c", line.replace("psephos", shlex.join(command()), 1)],
+            ["sh", "-c", line],
             cwd=self.folder_of(host),
             env=ENVIRONMENT,
             capture_output=True,
@@ -93,26 +91,53 @@ class Hosts:
         assert done.returncode == 0, f"{host}$ {line}: {done.stdout}{done.stderr}"
         if line.startswith("psephos keys new"):
             self.addresses.append(done.stdout.strip())
-        if line.startswith("psephos api-key"):
-            self.key = done.stdout.split()[0]
         return done.stdout
 
-    def _copy(self, source: str, target: str) -> str:
-        host, folder = target.split(":")
-        shutil.copytree(self.folder_of("anywhere") / source, self.folder_of(host) / folder, dirs_exist_ok=True)
-        for path in (self.folder_of(host) / folder).glob("*.toml"):
-            text = path.read_text()
-            text = re.sub(r"127\.0\.0\.1:97\d\d", "127.0.0.1:0", text)  # serve metrics on any free port
-            path.write_text(self.with_test_ports(text).replace("0.0.0.0", _address(host)))
-        return ""
+    def _copy(self, source: Path, host: str, folder: str) -> None:
+        """Copy a file to a host. A configuration gets that host's address, and its metrics any free port."""
+        (self.folder_of(host) / folder).mkdir(exist_ok=True)
+        copy = Path(shutil.copy2(source, self.folder_of(host) / folder))
+        if copy.suffix == ".toml":
+            text = self.with_test_ports(re.sub(r':970\d"', ':0"', copy.read_text()))
+            copy.write_text(re.sub(r'(?m)^bind = "[\d.]+', f'bind = "{_address(host)}', text))
 
-    def _copy_files(self, origin: str, names: list[str], target: str) -> str:
-        host, folder = target.split(":")
-        for name in names:
-            copy = Path(shutil.copy2(self.folder_of(origin) / name, self.folder_of(host) / folder))
-            if copy.suffix == ".toml":  # where a real host has 0.0.0.0
-                copy.write_text(copy.read_text().replace(_address(origin), _address(host)))
-        return ""
+    def go_live(self) -> None:
+        """Build the network of "Going to production", without nginx. tests/netns runs that page word for word."""
+        members = []
+        for host in VALIDATORS + GATEWAYS:
+            kind = "gateway" if host in GATEWAYS else "validator"
+            for secret in self.folder.glob("host-5/gateway/*.secret"):
+                self._copy(secret, host, kind)
+            folder = self.folder_of(host) / kind
+            self.addresses.append(in_process(None, "keys", "new", f"--folder={folder}", f"--kind={kind}").strip())
+            members.append(f"--{kind}={self.addresses[-1]}@{host}")
+        (configure,) = script("4. Write the configuration")
+        self.run("admin", configure.replace('"${members[@]}"', " ".join(members)))
+        self.key = (self.folder / "admin/api.key").read_text().strip()
+        network = self.folder / "admin/network"
+        layout = json.loads((network / "cluster.json").read_text())
+        for process in layout["processes"]:
+            for file in (network / process["name"]).iterdir():
+                self._copy(file, process["host"], process["kind"])
+            self.run(process["host"], f"systemctl start psephos-{process['kind']}")
+            process |= {"host": _address(process["host"]), "port": self.port(process["port"])}
+        (network / "cluster.json").write_text(json.dumps(layout | {"publicUrls": {}}))
+        for host in GATEWAYS:
+            self.run(host, "curl -fsS http://127.0.0.1:8000/ready?max_level=1")
+
+    def status_finds(self, codes: set[str], *options: str) -> dict[str, Any]:
+        """Wait until `status`, from the folder of `genesis`, has only these findings. Returns its rows by name."""
+        told: dict[str, Any] = {}
+
+        def is_settled() -> bool:
+            told.update(
+                json.loads(self.run("admin", f"psephos status --json --data-dir network {' '.join(options)}; :"))
+            )
+            return {finding["code"] for finding in told["findings"]} - {"slow-disk", "slow-link"} == codes
+
+        until(is_settled, 90, f"status finds {codes}")
+        assert told["has_quorum"]
+        return {row["name"]: row for row in told["processes"]}
 
     def start(self, host: str, verb: str, config: str) -> str:
         """Start a process in the background."""
@@ -150,18 +175,18 @@ class Hosts:
         body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": list(parameters)}
         return self.http.post(f"http://{_address(host)}:{self.port(8001)}", json=body).json()["result"]
 
-    def get(self, path: str, host: str = "host-4") -> Any:
+    def get(self, path: str, host: str = "host-5") -> Any:
         """A gateway's JSON response to a request with the backend's API key."""
         url = f"http://{_address(host)}:{self.port(8000)}{path}"
         return self.http.get(url, headers={"authorization": f"Bearer {self.key}"}).json()
 
-    def post(self, path: str, document: dict[str, object], host: str = "host-4") -> httpx.Response:
+    def post(self, path: str, document: dict[str, object], host: str = "host-5") -> httpx.Response:
         """Send a request to the gateway, with the backend's API key."""
         headers = {"authorization": f"Bearer {self.key}", "prefer": "wait=20"}
         url = f"http://{_address(host)}:{self.port(8000)}{path}"
         return self.http.post(url, json=document, headers=headers, timeout=30)
 
-    def vote(self, host: str = "host-4") -> None:
+    def vote(self, host: str = "host-5") -> None:
         """Cast one more voter's ballot, which must become final."""
         self._voters += 1
         ballot = {"election_id": ELECTION, "voter_id": f"voter-{self._voters}", "choice": self._voters % 2}
@@ -202,7 +227,7 @@ def signs(hosts: Hosts, address: str) -> None:
 
 @needs_loopback_addresses
 def test_operations_guide_works_on_several_hosts(hosts: Hosts) -> None:
-    follow(hosts, "Several hosts")
+    hosts.go_live()
     election = {"election_id": ELECTION, "title": "Operations", "options": ["a", "b"], "kinds": "open"}
     created = hosts.post("/api/elections", election)
     assert created.is_success, created.text
@@ -223,6 +248,7 @@ def test_operations_guide_works_on_several_hosts(hosts: Hosts) -> None:
     assert new in hosts.call("host-1", "poa_getValidators")["next"]
     assert old not in hosts.call("host-1", "poa_getValidators")["next"]
     signs(hosts, new)
+    assert hosts.status_finds(set())["validator-2"]["address"] == new
 
     follow(hosts, "Backing up the chain")  # its head is sealed by a validator that genesis does not name
     signs(hosts, hosts.addresses[2])
@@ -230,37 +256,36 @@ def test_operations_guide_works_on_several_hosts(hosts: Hosts) -> None:
     hosts.stop("host-3", "node", signal.SIGKILL)
     hosts.vote()
     (hosts.folder_of("host-3") / "node.log").unlink()
-    *restore, look = commands("Backup and restore")
-    for host, line in restore:
-        hosts.run(host, line)
+    hosts.run("host-3", f"{backup_command()} > host-3.tgz && rm -r validator")
+    follow(hosts, "Backup and restore")
     signs(hosts, hosts.addresses[2])
     assert "is lost or out of date" in hosts.log("host-3")
     assert "signs above height" in hosts.log("host-3")
     hosts.stop("host-3", "node")
-    assert "LOST" not in hosts.run(*look)
+    assert "LOST" not in hosts.run("host-3", "psephos guard show validator")
     roll_back(hosts)
     assert hosts.call("host-1", "poa_getEvidence", "0x0", "latest") == []
 
 
 def roll_back(hosts: Hosts) -> None:
     """Restart host-3's validator from an old copy of its folder. It must notice that its sign guard is outdated."""
-    folder = hosts.folder_of("host-3") / "restored"
+    folder = hosts.folder_of("host-3") / "validator"
     shutil.copytree(folder, hosts.folder_of("host-3") / "backup")
-    hosts.run("host-3", "psephos node --config restored/node.toml &")
+    hosts.run("host-3", "systemctl start psephos-validator")
     signs(hosts, hosts.addresses[2])
     hosts.stop("host-3", "node", signal.SIGKILL)
     folder.rename(hosts.folder_of("host-3") / "gone")
     (hosts.folder_of("host-3") / "backup").rename(folder)
     (hosts.folder_of("host-3") / "node.log").unlink()
-    hosts.run("host-3", "psephos node --config restored/node.toml &")
+    hosts.run("host-3", "systemctl start psephos-validator")
     signs(hosts, hosts.addresses[2])
     assert "is lost or out of date" in hosts.log("host-3"), hosts.log("host-3")
 
 
 @needs_loopback_addresses
 def test_a_whole_network_is_restored(hosts: Hosts) -> None:
-    """Two validators come back from an old backup. The newest blocks are only on the one that is started last."""
-    follow(hosts, "Several hosts")
+    """Three validators come back from an old backup. The newest blocks are only on the one that is started last."""
+    hosts.go_live()
     hosts.post("/api/elections", {"election_id": ELECTION, "title": "Restore", "options": ["a", "b"], "kinds": "open"})
     hosts.vote()
     hosts.stop("host-3", "node", signal.SIGKILL)
@@ -269,6 +294,7 @@ def test_a_whole_network_is_restored(hosts: Hosts) -> None:
         hosts.vote()
     head = hosts.call("host-1", "eth_getBlockByNumber", "latest", False)
     hosts.stop("host-2", "node", signal.SIGKILL)
+    hosts.stop("host-4", "node", signal.SIGKILL)
 
     def restore(host: str) -> None:
         folder = hosts.folder_of(host) / "validator"
@@ -276,25 +302,25 @@ def test_a_whole_network_is_restored(hosts: Hosts) -> None:
         shutil.rmtree(folder / "chain")
         shutil.copytree(backup, folder / "chain")
 
-    for host in ("host-2", "host-3"):
+    for host in VALIDATORS[1:]:
         restore(host)
         hosts.start(host, "node", "validator/node.toml")
-    for host, is_lost in (("host-1", False), ("host-2", True), ("host-3", True)):
-        says_too_few_sign(hosts, host, is_lost=is_lost)
+    for host in VALIDATORS:
+        says_too_few_sign(hosts, host, is_lost=host != "host-1")
 
     lines = commands("Restoring a whole network")
-    for host, line in lines[:3]:
+    for host, line in lines[:4]:
         hosts.run(host, line)
-    restore("host-2")
-    restore("host-3")
+    for host in VALIDATORS[1:]:
+        restore(host)
     (hosts.folder_of("host-1") / "validator" / "guard").unlink()
-    for host, line in lines[3:]:
-        if (host, line.split()[1]) == ("host-1", "node"):
+    for host, line in lines[4:]:
+        if (host, line.split()[1]) == ("host-1", "start"):
             until(lambda: "which may have newer blocks" in hosts.log("host-2"), 60, "host-2 waits for host-1")
         hosts.run(host, line)
-    for address in hosts.addresses[:3]:
+    for address in hosts.addresses[:4]:
         signs(hosts, address)
-    for host in ("host-1", "host-2", "host-3"):
+    for host in VALIDATORS:
         assert hosts.call(host, "eth_getBlockByNumber", head["number"], False)["hash"] == head["hash"]
         assert hosts.call(host, "poa_getEvidence", "0x0", "latest") == []
 
@@ -318,9 +344,9 @@ def test_a_gateway_is_added_and_retired(hosts: Hosts) -> None:
     """Both happen in the middle of an election, and the second while a validator is dead."""
 
     def is_voted_in() -> bool:
-        return not has_code(read_conditions(hosts.get("/ready", "host-5")), Code.NOT_VOTED_IN)
+        return not has_code(read_conditions(hosts.get("/ready", "host-7")), Code.NOT_VOTED_IN)
 
-    follow(hosts, "Several hosts")
+    hosts.go_live()
     election = {"election_id": ELECTION, "title": "Gateways", "options": ["a", "b"], "kinds": "open"}
     hosts.post("/api/elections", election).raise_for_status()
     hosts.vote()
@@ -329,13 +355,16 @@ def test_a_gateway_is_added_and_retired(hosts: Hosts) -> None:
             until(lambda: not is_voted_in(), 60, "the new gateway says that it needs the vote")
         hosts.run(host, line.replace("0xNEW", hosts.addresses[-1]))
     until(is_voted_in, 60, "the new gateway has seen the vote")
-    hosts.vote("host-5")
+    hosts.vote("host-7")
     second_vote = {"election_id": ELECTION, "voter_id": "voter-1", "choice": 0}
-    assert hosts.post("/api/votes/submit", second_vote, "host-5").status_code == 409, "it has the same master secret"
+    assert hosts.post("/api/votes/submit", second_vote, "host-7").status_code == 409, "it has the same master secret"
+    assert "not asked" in hosts.status_finds(set())[hosts.addresses[-1]]["health"]
+    url = f"http://127.0.0.7:{hosts.port(8000)}"
+    assert hosts.status_finds(set(), "--gateway", url)[url]["address"] == hosts.addresses[-1]
 
-    hosts.stop("host-3", "node", signal.SIGKILL)
+    hosts.stop("host-4", "node", signal.SIGKILL)
     look, stop, look_again, *votes = commands("Retiring a gateway")
-    hosts.post("/api/elections", election | {"election_id": 13, "voter_key": "random"}, "host-5").raise_for_status()
+    hosts.post("/api/elections", election | {"election_id": 13, "voter_key": "random"}, "host-7").raise_for_status()
     assert "1 random keys, of the elections 13" in hosts.run(*look)
     hosts.post("/api/elections/13/close", {}).raise_for_status()
     until(lambda: "holds no pending" in hosts.run(*look), 60, "the gateway has erased the key")
@@ -348,3 +377,12 @@ def test_a_gateway_is_added_and_retired(hosts: Hosts) -> None:
     results = f"/api/votes/results?election_id={ELECTION}"
     until(lambda: hosts.get(results)["delivery"] == "complete", 60, "the result does not wait for the retired gateway")
     assert hosts.get(results)["total"] == 3
+
+    assert hosts.status_finds({"unreachable", "validator-unreachable"})["validator-4"]["state"] == "unreachable"
+    hosts.stop("host-6", "gateway", signal.SIGKILL)
+    keys = " ".join(f"--key ../{host}/validator/node.key" for host in VALIDATORS[:3])
+    for kind, address in (("gateways", hosts.addresses[5]), ("validators", hosts.addresses[3])):
+        hosts.run("host-1", f"psephos {kind} propose remove {address} --yes --rpc http://127.0.0.1:8001 {keys}")
+    assert not {"validator-4", "gateway-2"} & hosts.status_finds(set()).keys()
+    hosts.run("admin", f"sed -i.old 's/: {hosts.port(8001)},/: 1,/g' network/cluster.json")  # as behind a firewall
+    assert not {"validator-4", "gateway-2"} & hosts.status_finds(set()).keys()

@@ -1,4 +1,4 @@
-"""The units in deploy/systemd, and the recipe for HTTPS in docs/guides/https.md, with the real tools."""
+"""The units in deploy/systemd, and nginx's servers for a gateway and for JSON-RPC, with the real tools."""
 
 import contextlib
 import re
@@ -14,6 +14,8 @@ from urllib.parse import urlsplit
 import aiohttp
 import pytest
 
+from cluster.network import Process
+from cluster.production import render_nginx
 from psephos.cli import build_parser
 from serving.http.connections import ConnectionGuard, GuardedConnection
 from tests.support.cluster.processes import ROOT, free_ports, until
@@ -22,7 +24,7 @@ from tests.support.gateway.network import Network, key_for
 from tests.support.harness.system import needs_loopback_addresses
 
 UNITS = sorted((ROOT / "deploy" / "systemd").glob("*.service"))
-RECIPE = (ROOT / "docs/guides/https.md").read_text()
+RECIPE = (ROOT / "docs/reference/hosts.md").read_text()
 
 
 def tool(name: str) -> str:
@@ -64,7 +66,9 @@ def nginx(folder: Path, gateway_url: str, rpc_url: str) -> Iterator[int]:
     names = "subjectAltName=DNS:vote.example,DNS:rpc.example"
     subprocess.run([tool("openssl"), *request.split(), names], cwd=folder, check=True, capture_output=True)
     port = free_ports(1)
-    site = block("nginx").replace("listen 443", f"listen 127.0.0.1:{port}").replace("/etc/ssl/psephos", str(folder))
+    gateway = Process("gateway", "gateway", "127.0.0.1", "host-5", 8000, public_url="https://vote.example")
+    site = render_nginx(gateway) + block("nginx")
+    site = site.replace("listen 443", f"listen 127.0.0.1:{port}").replace("/etc/ssl/psephos", str(folder))
     site = site.replace("127.0.0.1:8000", urlsplit(gateway_url).netloc).replace(
         "127.0.0.1:8001", urlsplit(rpc_url).netloc
     )

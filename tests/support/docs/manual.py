@@ -1,12 +1,24 @@
 """Reads the commands of the operator's manual, for the tests that follow them."""
 
 import re
+import shlex
 
-from tests.support.docs.documents import section
+from tests.support.docs.documents import ROOT, section
 
 
 def commands(title: str) -> list[tuple[str, str]]:
     """Return (host, command) for each shell prompt in the section `title`. Joins continued lines, drops comments."""
     fences = "\n".join(re.findall(r"^```\n(.*?)^```$", section(title), re.MULTILINE | re.DOTALL)).replace("\\\n", " ")
-    found = re.findall(r"^(host-\d|anywhere)\$ +(.*)$", fences, re.MULTILINE)
+    found = re.findall(r"^(host-\d|admin)\$ +(.*)$", fences, re.MULTILINE)
     return [(host, re.sub(r"\s{2,}#.*", "", line).strip()) for host, line in found]
+
+
+def script(title: str) -> list[str]:
+    """The blocks of commands, without prompts, in the section `title`."""
+    return re.findall(r"(?ms)^```sh\n(.*?)^```$", section(title))
+
+
+def backup_command() -> str:
+    """The command of "Going to production" that writes an archive of a host's current folder to standard output."""
+    (line,) = re.findall(r"ls -d .* -(?=')", section("8. Make a backup"))
+    return str(line).replace("/opt/psephos", shlex.quote(str(ROOT)))
