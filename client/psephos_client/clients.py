@@ -14,7 +14,7 @@ import threading
 import time
 import warnings
 import weakref
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
 from email.utils import parsedate_to_datetime
 from functools import partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast
@@ -24,7 +24,19 @@ import httpx
 from psephos_client import calls, overloads
 from psephos_client.connections import IDLE_S_MAX, Connections
 from psephos_client.groups import TaskGroups, ThreadGroups
-from psephos_client.pool import Gateway, NoResponse, Pause, Pool, Response, Send, Share, Steps, check_seconds
+from psephos_client.pool import (
+    Gateway,
+    Lane,
+    NoResponse,
+    Pause,
+    Pool,
+    Response,
+    Send,
+    Share,
+    Step,
+    Steps,
+    check_seconds,
+)
 from psephos_client.responses import ChangedElection, ElectionChanged
 
 Arguments = ParamSpec("Arguments")
@@ -32,6 +44,8 @@ T = TypeVar("T")
 SomeAsyncClient = TypeVar("SomeAsyncClient", bound="AsyncClient")  # Python 3.10 lacks `Self`
 _FinalChange = Coroutine[Any, Any, ChangedElection]
 _AnyChange = Coroutine[Any, Any, ElectionChanged]
+_Sender = Callable[[Send], Response | NoResponse]
+_AsyncSender = Callable[[Send], Awaitable[Response | NoResponse]]
 
 log = logging.getLogger("psephos_client")  # it has no NullHandler, so warnings reach stderr unless logging is set up
 
@@ -113,30 +127,28 @@ class _Base:
 class _Wait:
     """An attempt's wait for a free connection, for which its gateway gets no blame."""
 
-    def __init__(self, step: Send, clock: Callable[[], float]) -> None:
-        self._step = step
+    def __init__(self, gateway: Gateway, left_s: float, clock: Callable[[], float]) -> None:
+        self._gateway = gateway
         self._clock = clock
-        self._failures = step.gateway.failures
-        self._began_s = clock()
-        self._waited_s = 0.0
-        self.limit_s = (step.end_s - self._began_s) / 2  # the rest is for the request, or for another gateway
+        self._failures = gateway.failures
+        self._ended_s: float | None = None  # stays None if there is no need to wait
+        self.limit_s = left_s / 2  # the rest is for the request, or for another gateway
+        self.unsent: NoResponse | None = None  # why the request is not to be sent
 
-    def end(self, *, has_slot: bool) -> NoResponse | None:
-        """Return why the request is not to be sent; None if it is."""
-        self._waited_s = self._clock() - self._began_s
-        if self._step.gateway.failures > self._failures:
-            return NoResponse("it has just failed to answer other calls", was_sent=False, is_own=True)
-        if not has_slot:
-            return NoResponse("all of this client's connections to it were in use", was_sent=False, is_own=True)
-        return None
+    def end(self, *, has_slot: bool) -> None:
+        self._ended_s = self._clock()
+        if self._gateway.failures > self._failures:
+            self.unsent = NoResponse("it has just failed to answer other calls", was_sent=False, is_own=True)
+        elif not has_slot:
+            self.unsent = NoResponse("all of this client's connections to it were in use", was_sent=False, is_own=True)
 
-    def excuse(self, result: Response | NoResponse) -> Response | NoResponse:
+    def excuse(self, step: Send, result: Response | NoResponse) -> Response | NoResponse:
         """Add the wait to the attempt's result. If the call's time has run out, the wait may be the cause."""
-        if not self._waited_s:
+        if self._ended_s is None:
             return result
-        if isinstance(result, NoResponse) and self._clock() >= self._step.end_s:
+        if isinstance(result, NoResponse) and self._clock() >= step.end_s:
             return result._replace(is_own=True)
-        return result._replace(waited_s=self._waited_s)
+        return result._replace(waited_until_s=self._ended_s)
 
 
 def _check_url(index: int, text: str) -> str:
@@ -168,12 +180,12 @@ def _check_headers(headers: Mapping[str, str]) -> Mapping[str, str]:
     return headers
 
 
-def _log_step(method: str, step: Send | Pause) -> None:
+def _log_step(method: str, step: Step) -> None:
     """Log a retry or a failover. The line names the method and not the path, which may hold ids and a choice.
 
     It is a warning if the gateway gives no response or is left, but only once until that gateway succeeds again.
     """
-    if not isinstance(step, Send) or step.after is None:
+    if isinstance(step, Pause) or step.after is None:
         return
     gateway, what = step.after
     is_left = gateway is not step.gateway
@@ -326,7 +338,8 @@ class Client(_Base):
             weakref.finalize(self, _close_idle, pid, connections)  # for a client that is never closed
         return cast("Connections[_Transport]", self._connections[pid])
 
-    def _run(self, method: str, steps: Steps[T]) -> T:
+    def _run(self, method: str, steps: Steps[T], send: _Sender | None = None) -> T:
+        """Carry out steps. Each attempt waits for a slot, unless the caller has one, and passes its `send`."""
         result: object = None
         with contextlib.closing(steps):
             while True:
@@ -334,29 +347,39 @@ class Client(_Base):
                     step = steps.send(result)
                 except StopIteration as end:
                     return cast("T", end.value)
+                _log_step(method, step)
                 if isinstance(step, Share):
-                    result = self._groups_of_process(ThreadGroups).share(step, partial(self._run, method))
+                    run = partial(self._run_shared, method, step)
+                    result = self._groups_of_process(ThreadGroups).share(step, run)
+                elif isinstance(step, Send):
+                    result = (send or self._send)(step)
                 else:
-                    _log_step(method, step)
-                    result = self._take(step)
+                    time.sleep(step.seconds)
+                    result = None
 
-    def _take(self, step: Send | Pause) -> Response | NoResponse | None:
-        if isinstance(step, Pause):
-            time.sleep(step.seconds)
-            return None
+    def _run_shared(self, method: str, first: Share, steps: Steps[T]) -> T:
+        with self._slot(first.gateway, Lane.VOTES, first.left_s) as send:
+            return self._run(method, steps, send)
+
+    def _send(self, step: Send) -> Response | NoResponse:
+        with self._slot(step.gateway, step.request.lane, step.end_s - self._clock()) as send:
+            return send(step)
+
+    @contextlib.contextmanager
+    def _slot(self, gateway: Gateway, lane: Lane, left_s: float) -> Iterator[_Sender]:
+        """Wait for a slot. Yields a function that makes an attempt in it, or says why the wait was in vain."""
         connections = self._of_this_process()
-        wait = _Wait(step, self._clock)
+        wait = _Wait(gateway, left_s, self._clock)
         turn = threading.Event()
         try:
-            connections.enter(step.gateway, turn, is_long_poll=step.request.is_long_poll)
+            connections.enter(gateway, turn, lane)
             if not turn.is_set():
-                if not connections.serves_this_thread(step.gateway):  # else the call pauses, and tries again
+                if not connections.serves_this_thread(gateway):  # else the call pauses, and tries again
                     turn.wait(wait.limit_s)
-                if unsent := wait.end(has_slot=turn.is_set()):
-                    return unsent
-            return wait.excuse(self._exchange(connections, step))
+                wait.end(has_slot=turn.is_set())
+            yield lambda step: wait.unsent or wait.excuse(step, self._exchange(connections, step))
         finally:
-            for transport in connections.leave(step.gateway, turn):
+            for transport in connections.leave(gateway, turn):
                 transport.close()
 
     def _exchange(self, connections: Connections[_Transport], step: Send) -> Response | NoResponse:
@@ -452,17 +475,29 @@ class AsyncClient(_Base):
 
     async def _of_this_loop(self) -> _AsyncConnections:
         owner = os.getpid(), asyncio.get_running_loop()
-        if owner not in self._connections:
-            for pid, loop in list(self._connections):
-                if loop.is_closed():  # as after each `asyncio.run`
-                    self._connections.pop((pid, loop), None)
-            connections = _AsyncConnections(self._pool.gateways, self._clock)
-            closer = _close_with_the_loop(connections)
-            self._connections[owner] = connections, closer
-            await anext(closer)
-        return cast("_AsyncConnections", self._connections[owner][0])
+        if kept := self._connections.get(owner):
+            return cast("_AsyncConnections", kept[0])
+        self._forget_old_loops()
+        connections = _AsyncConnections(self._pool.gateways, self._clock)
+        closer = _close_with_the_loop(connections)
+        self._connections[owner] = connections, closer, threading.get_ident()
+        await anext(closer)
+        return connections
 
-    async def _run(self, method: str, steps: Steps[T]) -> T:
+    def _forget_old_loops(self) -> None:
+        """Drop the connections of closed event loops, and of stopped ones whose thread has ended or has a new loop.
+
+        Some programs make a loop for each call, and never close it. The garbage collector frees such a loop with its
+        sockets once we let go of it. If a dropped loop does run again, it closes its old connections, and opens others.
+        """
+        other_threads = {thread.ident for thread in threading.enumerate()} - {threading.get_ident()}
+        for (pid, loop), (_, _, thread) in self._connections.copy().items():
+            is_left = pid == os.getpid() and thread not in other_threads and not loop.is_running()
+            if is_left or loop.is_closed():
+                self._connections.pop((pid, loop), None)
+
+    async def _run(self, method: str, steps: Steps[T], send: _AsyncSender | None = None) -> T:
+        """Carry out steps. Each attempt waits for a slot, unless the caller has one, and passes its `send`."""
         result: object = None
         with contextlib.closing(steps):
             while True:
@@ -470,29 +505,45 @@ class AsyncClient(_Base):
                     step = steps.send(result)
                 except StopIteration as end:
                     return cast("T", end.value)
+                _log_step(method, step)
                 if isinstance(step, Share):
-                    result = await self._groups_of_process(TaskGroups).share(step, partial(self._run, method))
+                    run = partial(self._run_shared, method, step)
+                    result = await self._groups_of_process(TaskGroups).share(step, run)
+                elif isinstance(step, Send):
+                    result = await (send or self._send)(step)
                 else:
-                    _log_step(method, step)
-                    result = await self._take(step)
+                    await asyncio.sleep(step.seconds)
+                    result = None
 
-    async def _take(self, step: Send | Pause) -> Response | NoResponse | None:
-        if isinstance(step, Pause):
-            await asyncio.sleep(step.seconds)
-            return None
+    async def _run_shared(self, method: str, first: Share, steps: Steps[T]) -> T:
+        async with self._slot(first.gateway, Lane.VOTES, first.left_s) as send:
+            return await self._run(method, steps, send)
+
+    async def _send(self, step: Send) -> Response | NoResponse:
+        async with self._slot(step.gateway, step.request.lane, step.end_s - self._clock()) as send:
+            return await send(step)
+
+    @contextlib.asynccontextmanager
+    async def _slot(self, gateway: Gateway, lane: Lane, left_s: float) -> AsyncIterator[_AsyncSender]:
+        """Wait for a slot. Yields a function that makes an attempt in it, or says why the wait was in vain."""
         connections = await self._of_this_loop()
-        wait = _Wait(step, self._clock)
+        wait = _Wait(gateway, left_s, self._clock)
         turn = asyncio.Event()
+
+        async def send(step: Send) -> Response | NoResponse:
+            if wait.unsent:
+                return wait.unsent
+            result = await _within(step.end_s - self._clock(), self._exchange(connections, step))
+            return wait.excuse(step, result or _no_response(TimeoutError()))
+
         try:
-            connections.enter(step.gateway, turn, is_long_poll=step.request.is_long_poll)
+            connections.enter(gateway, turn, lane)
             if not turn.is_set():
                 await _within(wait.limit_s, turn.wait())
-                if unsent := wait.end(has_slot=turn.is_set()):
-                    return unsent
-            result = await _within(step.end_s - self._clock(), self._exchange(connections, step))
-            return wait.excuse(result or _no_response(TimeoutError()))
+                wait.end(has_slot=turn.is_set())
+            yield send
         finally:
-            await _close_all(connections.leave(step.gateway, turn))
+            await _close_all(connections.leave(gateway, turn))
 
     async def _exchange(self, connections: _AsyncConnections, step: Send) -> Response | NoResponse:
         transport = connections.borrow(step.gateway) or httpx.AsyncHTTPTransport(

@@ -4,16 +4,18 @@ Nothing here does I/O. A client waits for its attempt's turn, opens a connection
 are handed back to it.
 """
 
+import itertools
 import threading
-from collections import OrderedDict, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Sequence
-from typing import Generic, Protocol, TypeVar
+from typing import Generic, NamedTuple, Protocol, TypeVar
 
-from psephos_client.pool import Gateway
+from psephos_client.pool import Gateway, Lane
 
 Connection = TypeVar("Connection")
 
 CONNECTIONS_MAX = 128  # to all gateways together: half of the files that a process on macOS may open
+SPARE_MAX = 4  # to each gateway, which votes and long polls leave to other calls
 IDLE_MAX = 4  # to a gateway with which no attempt is under way
 IDLE_S_MAX = 30  # a gateway closes an idle connection after 75 s
 
@@ -24,22 +26,26 @@ class Turn(Protocol):
     def set(self) -> None: ...
 
 
+class _Attempt(NamedTuple):
+    number: int  # in the order of arrival
+    thread: int
+    lane: Lane
+
+
 class _OfGateway(Generic[Connection]):
     """The attempts and the idle connections of one gateway."""
 
     def __init__(self) -> None:
-        # These three have the id of each attempt's thread.
-        self.waiting = OrderedDict[Turn, int]()
-        self.waiting_polls = OrderedDict[Turn, int]()
-        self.active: dict[Turn, int] = {}
-        self.active_polls = set[Turn]()  # a subset of `active`
+        self.waiting = {lane: OrderedDict[Turn, _Attempt]() for lane in Lane}
+        self.active: dict[Turn, _Attempt] = {}
+        self.active_counts = Counter[Lane]()
         self.idle = deque[tuple[float, Connection]]()  # each with the time at which it expires, oldest first
 
     def forget(self, turn: Turn) -> None:
-        self.waiting.pop(turn, None)
-        self.waiting_polls.pop(turn, None)
-        self.active.pop(turn, None)
-        self.active_polls.discard(turn)
+        for queue in self.waiting.values():
+            queue.pop(turn, None)
+        if attempt := self.active.pop(turn, None):
+            self.active_counts[attempt.lane] -= 1
 
 
 class Connections(Generic[Connection]):
@@ -49,21 +55,23 @@ class Connections(Generic[Connection]):
     in the order of their arrival. With a `threading.Semaphore`, a busy thread could keep the waiting ones out for ever.
 
     Long polls have a queue of their own, and get at most half of the slots. Otherwise many calls that wait for a result
-    would hold up all votes, and also the call that closes their election.
+    would hold up all votes, and also the call that closes their election. A vote holds its slot until the next block.
+    So votes and long polls together leave a few slots free, and a read need not wait for that block.
     """
 
     def __init__(self, gateways: Sequence[Gateway], clock: Callable[[], float]) -> None:
         self._of = {gateway: _OfGateway[Connection]() for gateway in gateways}
         self._slots = max(CONNECTIONS_MAX // len(gateways), 1)
+        self._spare = min(SPARE_MAX, self._slots // 4)
+        self._numbers = itertools.count()
         self._clock = clock
         self._lock = threading.RLock()  # a signal's handler may close the client while its thread holds this
 
-    def enter(self, gateway: Gateway, turn: Turn, *, is_long_poll: bool = False) -> None:
+    def enter(self, gateway: Gateway, turn: Turn, lane: Lane = Lane.OTHER) -> None:
         """Ask for a slot. `turn` is set at once if one is free, and otherwise later."""
         with self._lock:
             own = self._of[gateway]
-            queue = own.waiting_polls if is_long_poll else own.waiting
-            queue[turn] = threading.get_ident()
+            own.waiting[lane][turn] = _Attempt(next(self._numbers), threading.get_ident(), lane)
             self._admit(own)
 
     def serves_this_thread(self, gateway: Gateway) -> bool:
@@ -72,7 +80,7 @@ class Connections(Generic[Connection]):
         Greenlets have the same thread if gevent has not patched `threading`. Then one that waits would stop the others.
         """
         with self._lock:
-            return threading.get_ident() in self._of[gateway].active.values()
+            return threading.get_ident() in [attempt.thread for attempt in self._of[gateway].active.values()]
 
     def leave(self, gateway: Gateway, turn: Turn) -> list[Connection]:
         """Free the slot, or stop waiting for one. Returns the connections to close: expired and surplus ones."""
@@ -88,16 +96,21 @@ class Connections(Generic[Connection]):
             return needless
 
     def _admit(self, own: _OfGateway[Connection]) -> None:
-        while len(own.active) < self._slots:
-            if own.waiting_polls and len(own.active_polls) < self._slots / 2:
-                turn, thread = own.waiting_polls.popitem(last=False)
-                own.active_polls.add(turn)
-            elif own.waiting:
-                turn, thread = own.waiting.popitem(last=False)
-            else:
-                return
-            own.active[turn] = thread
+        while len(own.active) < self._slots and (queue := self._next_queue(own)):
+            turn, attempt = queue.popitem(last=False)
+            own.active[turn] = attempt
+            own.active_counts[attempt.lane] += 1
             turn.set()
+
+    def _next_queue(self, own: _OfGateway[Connection]) -> OrderedDict[Turn, _Attempt] | None:
+        """The queue whose first attempt gets a free slot. It is empty or None if no attempt may have that slot."""
+        polls = own.active_counts[Lane.LONG_POLL]
+        if polls + own.active_counts[Lane.VOTES] >= self._slots - self._spare:
+            return own.waiting[Lane.OTHER]
+        if own.waiting[Lane.LONG_POLL] and polls < self._slots / 2:
+            return own.waiting[Lane.LONG_POLL]
+        queues = filter(None, (own.waiting[Lane.VOTES], own.waiting[Lane.OTHER]))
+        return min(queues, key=lambda queue: next(iter(queue.values())).number, default=None)
 
     def borrow(self, gateway: Gateway) -> Connection | None:
         """Take the idle connection that was used last, so that surplus ones expire. Returns None if none is idle."""

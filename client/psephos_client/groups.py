@@ -1,7 +1,8 @@
 """Carries out the step `Share`: gathers the votes of concurrent threads or tasks, and hands each its result.
 
-The first caller opens a group, and yields to those that are ready to run, for as long as more of them join. There is no
-timer, and no waiting for a request in flight: that lasts until finality, so blocks would be half as full.
+The first caller opens a group, and yields to those that are ready to run, for as long as more of them join. The group
+then stays open until it has a connection. While a connection is free, there is no timer, and no waiting for a request
+in flight: that lasts until finality, so blocks would be half as full.
 """
 
 import asyncio
@@ -9,6 +10,7 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Hashable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Generic, TypeVar
 
 from psephos_client.pool import NoResponse, SendAlone, Share, SharedResult, Steps
@@ -48,9 +50,11 @@ class _Group(Generic[Done]):
             count = len(self.votes)
             yield
 
-    def send(self) -> Steps[Results]:
+    def send(self, close: Callable[[], None]) -> Steps[Results]:
+        """The steps of the request. A client begins them once it has a connection, so only then is `close` called."""
+        close()
         self.is_sent = True
-        return self.first.send(self.votes)
+        return (yield from self.first.send(self.votes))
 
     def result(self, position: int) -> SharedResult:
         """If the sender was interrupted, as by `gevent.Timeout`, there are no results, and the others go on alone."""
@@ -65,15 +69,14 @@ class ThreadGroups:
         self._open: dict[Hashable, _Group[threading.Event]] = {}
 
     def share(self, step: Share, run: Callable[[Steps[Results]], Results]) -> SharedResult:
-        """Return this vote's result, by its deadline. `run` carries out steps."""
+        """Return this vote's result, by its deadline. `run` waits for a connection, and carries out steps on it."""
         own = _Group(step, threading.Event(), threading.get_ident())
         try:
             group, position = self._join(step, own)
             if group is own:
                 for _ in group.while_growing():
                     time.sleep(YIELD_S)
-                self._close(group)
-                group.results = run(group.send())
+                group.results = run(group.send(partial(self._close, group)))
             elif not group.done.wait(step.left_s):
                 return _TIMED_OUT
             return group.result(position)
@@ -105,7 +108,7 @@ class TaskGroups:
         self._open: dict[Hashable, _Group[asyncio.Task[None]]] = {}
 
     async def share(self, step: Share, run: Callable[[Steps[Results]], Awaitable[Results]]) -> SharedResult:
-        """Return this vote's result, by its deadline. `run` carries out steps."""
+        """Return this vote's result, by its deadline. `run` waits for a connection, and carries out steps on it."""
         key = asyncio.get_running_loop(), step.key
         group = self._open.get(key)
         if group is None or not group.has_room:
@@ -131,8 +134,7 @@ class TaskGroups:
             await asyncio.sleep(0)  # an eager task starts before `group` is set
             for _ in group.while_growing():
                 await asyncio.sleep(0)
-            self._close(key, group)
-            group.results = await run(group.send())
+            group.results = await run(group.send(partial(self._close, key, group)))
 
         group = _Group(step, asyncio.create_task(send()))
         return group

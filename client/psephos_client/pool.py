@@ -8,7 +8,7 @@ import json
 import math
 from collections.abc import Callable, Generator, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
-from enum import IntEnum
+from enum import Enum, IntEnum, auto
 from itertools import accumulate
 from typing import Any, NamedTuple, TypeVar
 
@@ -122,6 +122,14 @@ class Pool:
         return [] if election_id is None else [one for one in self.key_claims.copy() if one.election_id == election_id]
 
 
+class Lane(Enum):
+    """The queue in which an attempt waits for a connection. The first two kinds may hold a connection for long."""
+
+    LONG_POLL = auto()  # asks the gateway for more than the usual wait
+    VOTES = auto()
+    OTHER = auto()
+
+
 class Request(NamedTuple):
     """A request for any gateway. `path` has the query, and `wait_s` is how long the gateway may wait for finality.
 
@@ -138,9 +146,10 @@ class Request(NamedTuple):
     takes_file: bool = False
 
     @property
-    def is_long_poll(self) -> bool:
-        """Whether it asks the gateway for more than the usual wait, and so may hold a connection for long."""
-        return self.wait_s > GATEWAY_WAIT_S
+    def lane(self) -> Lane:
+        if self.wait_s > GATEWAY_WAIT_S:
+            return Lane.LONG_POLL
+        return Lane.VOTES if self.path in ("/api/votes/submit", "/api/votes/batch") else Lane.OTHER
 
 
 class Setback(NamedTuple):
@@ -174,7 +183,7 @@ class Response(NamedTuple):
     content: bytes
     retry_after_s: float = 0.0
     media_type: str = ""
-    waited_s: float = 0.0  # for a free connection
+    waited_until_s: float = -math.inf  # for a free connection
 
 
 class NoResponse(NamedTuple):
@@ -183,7 +192,7 @@ class NoResponse(NamedTuple):
     reason: str
     was_sent: bool
     is_own: bool = False  # the cause lies in this client, so it says nothing about the gateway
-    waited_s: float = 0.0  # for a free connection
+    waited_until_s: float = -math.inf  # for a free connection
 
     @property
     def what(self) -> str:
@@ -223,14 +232,17 @@ SharedResult = GatewayResponse | NoResponse | SendAlone
 class Share(NamedTuple):
     """A step: join the concurrent calls that have the same `key`, and wait at most `left_s` for this vote's result.
 
-    The first of them sets the group's `votes_max`, and its `send` makes the attempt for all.
+    The first of them sets the group's `votes_max`, and its `send` makes the attempt for all, once a connection to
+    `gateway` is free.
     """
 
+    gateway: Gateway
     key: Hashable
     vote: bytes
     votes_max: int
     left_s: float
     send: Callable[[Sequence[bytes]], "Steps[list[SharedResult]]"]
+    after: Setback | None = None  # as in `Send`
 
 
 Step = Send | Share | Pause
@@ -291,7 +303,7 @@ class Call:
         if isinstance(response, NoResponse) and response.is_own:
             return response
         now_s = self.pool.clock()
-        took_s = now_s - began_s - result.waited_s
+        took_s = now_s - max(began_s, result.waited_until_s)
         gateway.note_delay(took_s - excused_s)
         if isinstance(response, GatewayResponse) and not response.is_foreign:
             gateway.note_response(now_s, response)

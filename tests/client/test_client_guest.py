@@ -18,8 +18,8 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from psephos_client import AsyncClient, Client, OutcomeUnknown, connections
-from psephos_client.connections import CONNECTIONS_MAX, IDLE_MAX, IDLE_S_MAX, Connections
-from psephos_client.pool import IDLE_TIMEOUT_S_MIN, Gateway
+from psephos_client.connections import CONNECTIONS_MAX, IDLE_MAX, IDLE_S_MAX, SPARE_MAX, Connections
+from psephos_client.pool import IDLE_TIMEOUT_S_MIN, Gateway, Lane
 from tests.support.gateway.network import until
 from tests.support.harness.fake_time import on_fake_time
 
@@ -134,13 +134,25 @@ def test_attempts_get_slots_in_the_order_of_their_arrival() -> None:
     assert [turn.is_set() for turn in (*turns[-4:], again)] == [True, False, True, False, False]
 
 
+def test_votes_and_long_polls_leave_slots_to_other_calls_which_overtake_no_vote() -> None:
+    gateway = Gateway("a")
+    pool = Connections[str]([gateway], lambda: 0)
+    turns = {lane: [threading.Event() for _ in range(CONNECTIONS_MAX)] for lane in Lane}
+    for lane in Lane:
+        for turn in turns[lane]:
+            pool.enter(gateway, turn, lane)
+    pool.leave(gateway, turns[Lane.VOTES][0])
+    half = CONNECTIONS_MAX // 2
+    assert [sum(turn.is_set() for turn in turns[lane]) for lane in Lane] == [half, half - SPARE_MAX + 1, SPARE_MAX]
+
+
 def test_long_polls_get_half_of_the_slots_however_many_others_wait() -> None:
     gateway = Gateway("a")
     pool = Connections[str]([gateway], lambda: 0)
     others = [threading.Event() for _ in range(2 * CONNECTIONS_MAX)]
     polls = [threading.Event() for _ in range(CONNECTIONS_MAX)]
     for turn in (*others, *polls):
-        pool.enter(gateway, turn, is_long_poll=turn in polls)
+        pool.enter(gateway, turn, Lane.LONG_POLL if turn in polls else Lane.OTHER)
     pool.leave(gateway, polls[0])  # it waits no longer
     for turn in (*others[:CONNECTIONS_MAX], polls[1]):
         pool.leave(gateway, turn)
@@ -294,6 +306,33 @@ async def test_one_client_serves_many_event_loops_and_each_closes_its_connection
         for _ in range(2):
             await asyncio.gather(*(asyncio.to_thread(asyncio.run, client.get_election(1)) for _ in range(3)))
             assert server.open_count == 0
+
+
+LOOPS_THAT_ARE_NEVER_CLOSED = """
+import asyncio, gc, psutil, sys, threading
+from psephos_client import AsyncClient
+client = AsyncClient(sys.argv[1])
+lasting = asyncio.new_event_loop()
+lasting.run_until_complete(client.get_election(1))
+before = psutil.Process().num_fds()
+def vote():
+    asyncio.new_event_loop().run_until_complete(client.submit_choice("v", 1, 0, "t"))
+for _ in range(50):
+    vote()
+    (thread := threading.Thread(target=vote)).start()
+    thread.join()
+lasting.run_until_complete(client.get_election(1))
+gc.collect()
+print(psutil.Process().num_fds() - before)
+"""
+
+
+@pytest.mark.slow
+async def test_event_loops_that_are_never_closed_keep_a_bounded_number_of_files() -> None:
+    async with serve() as server:
+        output, errors = await run_python(LOOPS_THAT_ARE_NEVER_CLOSED, server.url)
+    assert int(output) <= 0
+    assert not errors
 
 
 @pytest.mark.parametrize("is_made_before", [False, True])

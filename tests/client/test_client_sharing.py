@@ -195,6 +195,36 @@ async def test_votes_do_not_wait_for_a_request_in_flight() -> None:
     assert requests == [["a", "b"], ["c", "d"]]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("fails_over", [False, True])
+@on_fake_time
+async def test_votes_that_arrive_one_by_one_keep_up_with_slow_blocks(
+    fails_over: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("psephos_client.connections.CONNECTIONS_MAX", 16)
+    began_s = time.monotonic()
+
+    async def next_block(_: list[str]) -> None:
+        await asyncio.sleep(4 - (time.monotonic() - began_s) % 4)
+
+    async def fail_later(ids: list[str]) -> web.Response | None:
+        await next_block(ids)
+        return web.Response(status=502) if fails_over and time.monotonic() > began_s + 22 else None
+
+    async with (
+        serving(fail_later) as (first, _),
+        serving(next_block) as (second, _),
+        AsyncClient([one._pool.gateways[0].url for one in (first, second)]) as client,
+    ):
+        votes = []
+        for number in range(800):
+            votes.append(start(client, number))
+            await asyncio.sleep(0.05)
+        _, waiting = await asyncio.wait(votes, timeout=20)
+        await asyncio.gather(*votes)
+    assert not waiting
+
+
 @pytest.mark.parametrize("vote_s", [0.05, 0.2])
 @on_fake_time
 async def test_votes_that_are_slow_to_encrypt_never_time_out(vote_s: float) -> None:
@@ -296,11 +326,18 @@ async def test_shared_votes_fail_over_at_once_if_a_proxy_gets_no_response() -> N
     async def time_out(_: list[str]) -> web.Response:
         return web.Response(status=504)
 
-    async with serving(time_out) as (first, requests), serving() as (second, _):
-        async with AsyncClient([one._pool.gateways[0].url for one in (first, second)]) as client:
-            await asyncio.gather(start(client, "a"), start(client, "b"))
-        assert client._pool.paces["1"].votes < SHARED_VOTES_FIRST
-    assert requests == [["a", "b"]]
+    async def note_limit(_: list[str]) -> None:
+        limits.append(client._pool.paces["1"].votes)
+
+    limits: list[float] = []
+    async with (
+        serving(time_out) as (first, requests),
+        serving(note_limit) as (second, moved),
+        AsyncClient([one._pool.gateways[0].url for one in (first, second)]) as client,
+    ):
+        await asyncio.gather(start(client, "a"), start(client, "b"))
+    assert limits[0] < SHARED_VOTES_FIRST
+    assert requests == moved == [["a", "b"]]
 
 
 @on_fake_time
@@ -361,6 +398,26 @@ async def test_threads_share_a_request(monkeypatch: pytest.MonkeyPatch) -> None:
     assert list(map(len, requests)) == [8]
 
 
+async def test_threads_that_wait_for_a_connection_share_the_next_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("psephos_client.connections.CONNECTIONS_MAX", 1)
+
+    def waiting() -> int:
+        return sum(len(group.votes) for one in client._groups.values() for group in list(one._open.values()))
+
+    async def hold_the_first(ids: list[str]) -> None:
+        if ids == ["a"]:
+            for count, id_ in enumerate("bcd", 1):
+                later.append(asyncio.create_task(asyncio.to_thread(client.submit_choice, "v", 1, 0, id_)))
+                await until(lambda: waiting() == count, "the vote waits")  # noqa: B023
+
+    later: list[asyncio.Task[Any]] = []
+    async with serving(hold_the_first) as (other, requests):
+        with Client(other._pool.gateways[0].url) as client:
+            await asyncio.to_thread(client.submit_choice, "v", 1, 0, "a")
+            await asyncio.gather(*later)
+    assert requests == [["a"], ["b", "c", "d"]]
+
+
 GREENLETS = """
 from gevent import monkey; monkey.patch_all(thread={patches_threads})
 import gevent, sys
@@ -390,11 +447,12 @@ def share(left_s: float) -> Share:
         yield from ()
         return [GatewayResponse(200, {})] * len(votes)
 
-    return Share("key", b"", 100, left_s, send)
+    return Share(Gateway("a"), "key", b"", 100, left_s, send)
 
 
 def test_the_others_go_on_alone_if_the_sending_thread_is_interrupted(monkeypatch: pytest.MonkeyPatch) -> None:
-    def interrupt(_: object) -> Any:
+    def interrupt(steps: Steps[Any]) -> Any:
+        next(steps, None)
         raise Interrupted
 
     gathering = groups.ThreadGroups()
