@@ -14,7 +14,9 @@ class TableLimitsConfig(Table):
     open_seats: int = Field(
         default=256, ge=0, le=768, description="maximum number of records of nodes not in genesis or in `allow`"
     )
-    record_life_s_max: int = Field(default=7 * 24 * 3600, ge=60, description="maximum record lifetime, in seconds")
+    record_life_s_max: int = Field(
+        default=7 * 24 * 3600, ge=60, description="maximum record lifetime, in seconds; less than 7,200 is raised"
+    )
 
 
 class BootnodeConfig(Settings):

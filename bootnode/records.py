@@ -12,6 +12,7 @@ from merkle import rlp
 from merkle.keccak import keccak256
 
 RECORD_TAG = b"psephos:record:1"
+RECORD_LIFE_S = 3_600  # of the records that our nodes sign
 ENDPOINTS_MAX = 4
 NAME_CHARACTERS_MAX = 64
 URL_CHARACTERS_MAX = 256

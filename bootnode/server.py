@@ -13,7 +13,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from bootnode.config import BootnodeConfig, load_config
-from bootnode.records import RECORD_DOCUMENT_BYTES_MAX, RECORD_VALUES_MAX
+from bootnode.records import RECORD_DOCUMENT_BYTES_MAX, RECORD_LIFE_S, RECORD_VALUES_MAX
 from bootnode.table import InvalidRecordTable, OutdatedRecord, RecordTable
 from chain.address import parse_address
 from chain.errors import OperatorError, PeerError
@@ -29,7 +29,7 @@ from serving.network.endpoint import parse_bind
 from serving.process.logs import Format, configure
 from serving.process.stopping import StopSignal
 from serving.process.tasks import in_thread, supervise, wait_at_most
-from serving.settings import ConfigError, load_genesis, make_folders, with_sources
+from serving.settings import ConfigError, at_least, load_genesis, make_folders, with_sources
 from serving.text.bounded_json import BadDocument, parse_json
 from serving.version import VERSION
 
@@ -59,7 +59,12 @@ class Bootnode:
             self._domain,
             reserved={*genesis.validators, *map(parse_address, config.allow)},
             open_seats=config.limits.open_seats,
-            record_life_s_max=config.limits.record_life_s_max,
+            record_life_s_max=at_least(
+                "limits.record_life_s_max",
+                config.limits.record_life_s_max,
+                2 * RECORD_LIFE_S,
+                "the record of a node whose clock is ahead",
+            ),
         )
         self._announcements: Counter[str] = Counter(new=0, known=0, outdated=0, refused=0)
         self._listings = 0

@@ -6,7 +6,7 @@ import logging
 import time
 from typing import cast
 
-from chain.genesis import BLOCK_BYTES_MAX, Genesis, domain_of
+from chain.genesis import Genesis, domain_of
 from chain.signing import SigningKey
 from gateway.access import Gatekeeper
 from gateway.anchors.callbacks import Callbacks
@@ -40,7 +40,7 @@ from light.following.follower import Follower
 from light.following.loss_watch import LossWatch
 from light.following.overrides import load_overrides
 from light.following.pool import Pool, ValidatorNode
-from light.following.rpc_client import RpcClient
+from light.following.rpc_client import RpcClient, block_response_bytes
 from light.reading.reads import ChainReader
 from light.reading.recount import Auditor
 from light.reading.state import VerifiedState, load_state
@@ -56,7 +56,6 @@ log = logging.getLogger(__name__)
 
 NEW_NETWORK_S = 45.0
 FIRST_PROBE_S = 1.0
-RESPONSE_BLOCKS_MAX = 8  # a validator's response may be as long as this many full blocks
 CONNECTIONS_MAX = 256
 LATE_LOOKUPS_MAX = 16  # limit on concurrent lookups for votes that are late or repeated. Addresses take turns
 # The fraction of a CPU core for Merkle tree requests. It is small, since callers can build trees themselves.
@@ -81,11 +80,10 @@ class Gateway:
         names = {validator.rpc_url: validator.name for validator in config.validators}
         relays = Relays(Switch(config.faults_file, key.address), config.name, names) if config.faults_file else None
         # Parsing takes several times a response's size. By default, this limit equals a validator's for its responses.
-        response_bytes_max = RESPONSE_BLOCKS_MAX * max(genesis.block_bytes_max, BLOCK_BYTES_MAX)
         self._rpc = RpcClient(
             connections_max=CONNECTIONS_MAX,
             hosts=len(config.validators),
-            response_bytes_max=response_bytes_max,
+            response_bytes_max=block_response_bytes(genesis),
             relays=relays,
         )
         self.pool = self._make_pool(config)

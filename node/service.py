@@ -55,6 +55,7 @@ from node.p2p.events import FrameReceived, PeerEvent, PeerInfo
 from node.p2p.kinds import FrameKind
 from node.p2p.membership import AdmittedPeers
 from node.p2p.network import PeerNetwork
+from node.rpc.floors import with_floors
 from node.rpc.server import Operators, RpcServer
 from node.runtime.commit_height import highest_commit_height
 from node.runtime.inbox import GossipInbox, Inbox, InboxFull
@@ -306,11 +307,12 @@ class Service:
         """The node's JSON-RPC listeners. Raises SecretError when the operators' secret cannot be used."""
         rpc = self._config.rpc
         operators = self._config.rpc.operators
-        connections_max = fit_connections(rpc.limits.connections_max, files_spare=FILES_SPARE, floor=64)
+        limits = with_floors(rpc.limits, self.chain.genesis)
+        connections_max = fit_connections(limits.connections_max, files_spare=FILES_SPARE, floor=64)
         return RpcServer(
             self,
             parse_bind(rpc.bind),
-            replace(rpc.limits, connections_max=connections_max),
+            replace(limits, connections_max=connections_max),
             hosts=rpc.hosts,
             cors_origins=rpc.cors_origins,
             dev_accounts=rpc.dev_accounts,

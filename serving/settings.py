@@ -5,6 +5,7 @@ An environment variable can override any key. For example, `PSEPHOS_NODE_RPC__BI
 
 import dataclasses
 import json
+import logging
 import os
 import re
 import tomllib
@@ -24,6 +25,8 @@ from serving.http.cors import parse_origin
 from serving.http.hosts import parse_host
 from serving.network.endpoint import parse_bind, parse_endpoint
 from serving.process.logs import Format, Level
+
+log = logging.getLogger(__name__)
 
 NAME_CHARACTERS_MAX = 64
 _SECRET_TABLES = frozenset(("api_keys", "headers"))  # error messages never show values from these tables
@@ -131,6 +134,7 @@ def _variables_of(table: Any, prefix: str) -> Iterator[tuple[str, Any]]:
 
 
 Model = TypeVar("Model", bound=Settings)
+Number = TypeVar("Number", int, float)
 Part = TypeVar("Part", bound=BaseModel)
 
 
@@ -189,6 +193,13 @@ def _check_genesis_format(path: Path) -> None:
         if type(found) is not int:
             raise ConfigError(f"the genesis file {path}: 'format' is {found!r:.100}; expected {FORMAT}")
         check_format(found, f"the genesis file {path}")
+
+
+def at_least(name: str, value: Number, floor: Number, need: str) -> Number:
+    """The `value` of the setting `name`; or, with a warning, the `floor` that `need` (like "one block") takes."""
+    if value < floor:
+        log.warning("%s = %s is too low for %s, so %s is used. Set at least that value", name, value, need, floor)
+    return max(value, floor)
 
 
 def make_folders(part: BaseModel) -> None:

@@ -8,7 +8,7 @@ from chain.finality import quorum
 from gateway.messages.responses import Cause
 from gateway.outbox.delivery import Delivery
 from gateway.outbox.journal import Journal
-from gateway.outbox.sender import Sender
+from gateway.outbox.sender import RESEND_S_MAX, Sender
 from light.following.follower import Follower
 from light.following.pool import Pool, Validator
 from serving.monitoring.conditions import Code, Condition
@@ -82,12 +82,29 @@ class Diagnosis:
         if cause == "undecided" and (overdue_s := self._overdue_s()) >= OVERDUE_IF_STALLED_S:
             message = f"the validators' next block has been due for {overdue_s:.0f} s"
             found.append(Condition(Code.BLOCK_OVERDUE, message))
+        if cause in ("lagging", "undelivered", "too_large"):
+            found += self._limits_met()
         if write_s := self._journal.writes.slow_s():
             message = f"this gateway's disk is slow: {disk_figure(write_s)}"
             found.append(Condition(Code.SLOW_DISK, message))
         for validator in self._pool.validators:
             if validator.reachable:
                 found += self._slow_at(validator)
+        return found
+
+    def _limits_met(self) -> list[Condition]:
+        """The validators' recent refusals that name a setting. A call that is still needed is repeated in that time."""
+        since_s = time.monotonic() - 2 * RESEND_S_MAX
+        found = []
+        for validator in self._pool.validators:
+            name = validator.node.node_id
+            for method, refusal in validator.limit_refusals.items():
+                if refusal.at_s >= since_s:
+                    message = (
+                        f"this gateway needs {method}, but {name} {refusal.words}. "
+                        "If this lasts, raise that setting, and restart the validator"
+                    )
+                    found.append(Condition(Code.VALIDATOR_LIMIT, message, f"of {name} for {method}"))
         return found
 
     def _answering(self) -> list[Validator]:

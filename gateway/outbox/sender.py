@@ -46,7 +46,7 @@ BROADCAST_DELAY_S = 0.1
 # with two blocks, that is far more than a lone transaction takes
 STALLED_S = 5.0
 STALLED_ROUND_TRIPS = 4
-_TRANSIENT_CODES = (-32603, -32005, -32029)  # -32603: internal error; the others: a limit was exceeded
+_TRANSIENT_CODES = (-32603, -32002, -32005, -32029)  # -32603: internal error; the others: a limit was exceeded
 # How a closed network refuses a sender. That says nothing about the transaction: `set_exclusion` acts on the proof.
 _NOT_AUTHORIZED = "sender account not authorized"
 _NONCE = attrgetter("transaction.nonce")
@@ -516,7 +516,7 @@ class Sender:
                 await asyncio.sleep(LINGER_S if len(self._in_flight) < BUSY_COUNT else LINGER_BUSY_S)
 
     def _note_too_large(self, validator: Validator, due: Sequence[_Sent], failure: RequestTooLarge) -> None:
-        """Halve the requests to a validator that has refused one for its size, as a proxy before it may.
+        """Halve the requests to a validator that has refused one for its size, by its own limits or a proxy's.
 
         A transaction that is too large even alone is sent again after its back-off, since an operator can raise the
         limit. Meanwhile, the other validators may take the transaction.

@@ -12,7 +12,7 @@ from cluster.network import NetworkLayout, Process
 from laboratory.chaos.load import Load
 from laboratory.heights import TracedHeights
 from laboratory.record import HeightSample
-from light.following.rpc_client import RpcClient, RpcFailure, ValidatorRefusal, hex_int
+from light.following.rpc_client import RpcClient, RpcFailure, ValidatorRefusal, hex_int, in_parts
 from light.following.traces import HEIGHTS_KEPT
 from serving.process.interpreter import resident_bytes
 
@@ -101,7 +101,7 @@ class NetworkSampler:
     async def _traces(self, validator: Process, heights: range) -> None:
         """Fetch traces now: a validator soon forgets them, and may be killed."""
         calls = [("poa_getTrace", (hex(height),)) for height in heights]
-        for response in await self._rpc.batch(validator.url, calls, TIMEOUT_S):
+        for response in await in_parts(lambda part: self._rpc.batch(validator.url, part, TIMEOUT_S), calls):
             if isinstance(response, dict):
                 self.traces.add(validator.address.lower(), response)
 

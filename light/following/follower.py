@@ -22,6 +22,7 @@ from light.following.rpc_client import (
     RESPONSE_BYTES_MAX,
     RpcFailure,
     ValidatorRefusal,
+    halving,
     hex_bytes,
     hex_int,
     hex_list,
@@ -420,14 +421,17 @@ class Follower:
     async def _get_items(
         self, validator: Validator, height: int, count: int, transfer: Transfer | None = None
     ) -> list[Any]:
-        transfer = transfer or Transfer()
-        parameters = (hex(height), hex(count), hex(int(transfer.wait_s * 1000)))
-        response = await self._pool.call(validator, "poa_getBlocks", parameters, transfer)
-        if not isinstance(response, list) or len(response) > count:
-            raise NotProven(f"did not answer poa_getBlocks with a list of at most {count} blocks")
-        if response:
-            validator.link.block_bytes = max(transfer.received_bytes // len(response), 1)
-        return response
+        async def ask(wanted: int) -> list[Any]:
+            own = transfer if transfer and wanted == count else Transfer()  # after a refusal, there are blocks
+            parameters = (hex(height), hex(wanted), hex(int(own.wait_s * 1000)))
+            response = await self._pool.call(validator, "poa_getBlocks", parameters, own)
+            if not isinstance(response, list) or len(response) > wanted:
+                raise NotProven(f"did not answer poa_getBlocks with a list of at most {wanted} blocks")
+            if response:
+                validator.link.block_bytes = max(own.received_bytes // len(response), 1)
+            return response
+
+        return await halving(ask, count)
 
 
 def _portion(validator: Validator) -> int:

@@ -79,6 +79,7 @@ SLOW_MS = 1_000.0
 READ_ROUND_TRIPS = 6  # for a few calls, one after the other
 REVERTED = 3  # the JSON-RPC error code for a reverted contract call
 _PRUNED = "historical state"  # how the error for a deleted state begins, as in geth
+_NAMES_A_SETTING = (" in [rpc.limits])", " in [mempool])")  # how a node's errors about its limits end
 FORKED = "has another history"
 OWN_ERROR = "could not be checked, because of an internal error in this process (see its log)"
 ADDRESS_BYTES = 20
@@ -162,6 +163,14 @@ class ClockReading:
         return max(since_boot_s() - self.received_s, abs(time.time() - self.received_at)) >= CLOCK_INTERVAL_S
 
 
+@dataclass(frozen=True, slots=True)
+class LimitRefusal:
+    """A refusal that names one of a validator's settings. `words` follow the validator's name. `at_s` is monotonic."""
+
+    words: str
+    at_s: float
+
+
 @dataclass(eq=False)
 class Validator:
     """A validator's last observed state. `latency_ms` is the duration of the last successful probe."""
@@ -189,6 +198,19 @@ class Validator:
     faults: int = 0  # how often this validator served an invalid block, or withheld a block
     lacks: bool = False  # it does not have all the blocks that this process remembers: see `loss_watch`
     is_forked: bool = False  # it even has another certified block in the place of one, so it is only probed
+    limit_refusals: dict[str, LimitRefusal] = field(default_factory=dict)  # by method, if its last call met a limit
+
+    def note_outcome(self, method: str, outcome: object) -> None:
+        """Remember whether a call's result or error shows a limit. What readers ask for holds up no record."""
+        if is_for_reader():
+            return
+        if isinstance(outcome, RequestTooLarge):
+            setting = " (see body_bytes_max in [rpc.limits], and the limit of any proxy)" if outcome.status else ""
+            self.limit_refusals[method] = LimitRefusal(f"{outcome}{setting}", time.monotonic())
+        elif isinstance(outcome, ValidatorRefusal) and outcome.message.endswith(_NAMES_A_SETTING):
+            self.limit_refusals[method] = LimitRefusal(f"refused a request: {outcome.message!a}", time.monotonic())
+        else:
+            self.limit_refusals.pop(method, None)
 
     @property
     def stays_silent(self) -> bool:
@@ -462,17 +484,24 @@ class Pool:
         so whoever needs one asks through `first` or `each`.
         """
         transfer = transfer or Transfer(is_short=method in SHORT_RESPONSES)
-        with self._calling(validator, transfer) as idle_timeout_s:
-            return await self._rpc.call(validator.node.rpc_url, method, parameters, idle_timeout_s, transfer)
+        with self._calling(validator, method, transfer) as idle_timeout_s:
+            result = await self._rpc.call(validator.node.rpc_url, method, parameters, idle_timeout_s, transfer)
+        validator.note_outcome(method, result)
+        return result
 
     async def batch(self, validator: Validator, requests: Sequence[Request]) -> list[Any]:
         """Send a batch of calls to one validator, and return the results. See `RpcClient.batch`. Raises RpcFailure."""
+        if not requests:
+            return []
+        first_method, _ = requests[0]
         transfer = Transfer(is_short=all(method in SHORT_RESPONSES for method, _ in requests))
-        with self._calling(validator, transfer) as idle_timeout_s:
-            return await self._rpc.batch(validator.node.rpc_url, requests, idle_timeout_s, transfer)
+        with self._calling(validator, first_method, transfer) as idle_timeout_s:
+            results = await self._rpc.batch(validator.node.rpc_url, requests, idle_timeout_s, transfer)
+        validator.note_outcome(first_method, results[0])
+        return results
 
     @contextlib.contextmanager
-    def _calling(self, validator: Validator, transfer: Transfer) -> Iterator[float]:
+    def _calling(self, validator: Validator, method: str, transfer: Transfer) -> Iterator[float]:
         """Count and measure a call, and note its failure. Yields its idle timeout in seconds."""
         link = validator.link
         # In an outage, the probes' timeout backs off, to find a link that has become slow. Other calls fail fast.
@@ -482,8 +511,9 @@ class Pool:
         link.begin(transfer)
         try:
             yield idle_timeout_s + self._work_s
-        except RequestTooLarge:
-            raise  # the validator works, and takes smaller requests
+        except (RequestTooLarge, ValidatorRefusal) as refusal:
+            validator.note_outcome(method, refusal)
+            raise  # the validator works, and takes other requests
         except RpcFailure as failure:
             # Anybody can make a gateway ask for something slow or large, so only the probes judge that.
             if not (isinstance(failure, (IdleTimeout, TooManyBytes)) and is_for_reader()):

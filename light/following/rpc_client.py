@@ -7,8 +7,8 @@ import logging
 import re
 import uuid
 from binascii import unhexlify
-from collections.abc import Awaitable, Iterable, Sequence
-from typing import Any, cast
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Any, TypeVar, cast
 from urllib.parse import urlsplit
 from weakref import WeakKeyDictionary
 
@@ -16,6 +16,7 @@ import aiohttp
 import orjson
 
 from chain.errors import NotAdmitted, describe, short_repr
+from chain.genesis import BLOCK_BYTES_MAX, Genesis
 from light.following.call_meter import IDLE_TIMEOUT_S_MIN, UPLOAD_BYTES_MIN, Transfer
 from serving.admission.fairness import Allowance, FairLock
 from serving.admission.reads import is_for_reader
@@ -39,7 +40,10 @@ class IdleTimeout(RpcFailure):
 
 
 class RequestTooLarge(RpcFailure):
-    """A server, or a proxy before it, has refused an upload for its size (RFC 9110, section 15.5.14)."""
+    """A server, or a proxy before it, has refused a request for its size, or for the size of the response.
+
+    The refusal is the status 413 (RFC 9110, section 15.5.14), or a JSON-RPC error. The caller asks for half as much.
+    """
 
 
 class TooManyBytes(RpcFailure):
@@ -67,6 +71,7 @@ class ValidatorRefusal(RuntimeError):
 
 
 RESPONSE_BYTES_MAX = 256 << 20  # limits the memory that an untrusted server's response can take
+RESPONSE_BLOCKS_MAX = 8  # with its receipts and in hex, a block of small transactions takes several times its size
 RESPONSE_VALUES_MAX = 1_000_000  # the same for its JSON values: as many as there are hashes in 64 MiB
 # Of all responses that are arriving from one server: for a gateway's readers, and for all else. One response always
 # fits.
@@ -75,9 +80,11 @@ ARRIVING_BYTES = 128 << 20
 SMALL_RESPONSE_BYTES = 64 << 10  # less than a connection's buffer holds anyway
 MESSAGE_CHARS_MAX = 500  # error messages are truncated to this length before they are logged or shown
 Request = tuple[str, Sequence[object]]
+T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
+_TOO_LARGE = re.compile("(batch |response )?too large")  # how the errors of our nodes and of geth begin
 _QUANTITY = re.compile(r"0x[0-9a-fA-F]{1,64}", re.ASCII)
 
 
@@ -237,7 +244,7 @@ class RpcClient:
                 raise _LeftUnread from None
             self._invalidate_connections(url)
             raise RpcFailure(_without_address(describe(error), url)) from None
-        if status == 413 and len(body) >= UPLOAD_BYTES_MIN:  # a server that refuses even a small call is out of order
+        if status == 413:
             raise RequestTooLarge(f"refused a request of {len(body)} bytes as too large (status 413)", status)
         if status != 200:
             raise RpcFailure(f"returned status {status}", status)
@@ -348,7 +355,34 @@ def _outcome(response: dict[str, Any]) -> Any:
         return ValidatorRefusal(-32603, str(error)[:MESSAGE_CHARS_MAX])
     code = error.get("code")
     message = str(error.get("message", ""))[:MESSAGE_CHARS_MAX]
+    if _TOO_LARGE.match(message):
+        raise RequestTooLarge(f"refused a request: {message!a}")
     return ValidatorRefusal(code if type(code) is int else -32603, message, error.get("data"))
+
+
+def block_response_bytes(genesis: Genesis) -> int:
+    """The size of response that a network's nodes and gateways allow, so that any single block fits."""
+    return RESPONSE_BLOCKS_MAX * max(genesis.block_bytes_max, BLOCK_BYTES_MAX)
+
+
+async def halving(ask: Callable[[int], Awaitable[T]], count: int) -> T:
+    """Ask for `count` items, and for half as many after each RequestTooLarge. Raises that error for a single item."""
+    while count > 1:
+        with contextlib.suppress(RequestTooLarge):
+            return await ask(count)
+        count //= 2
+    return await ask(count)
+
+
+async def in_parts(send: Callable[[Sequence[Request]], Awaitable[list[Any]]], requests: Sequence[Request]) -> list[Any]:
+    """The results of a batch, which `send` gets in parts if it is too large. Raises like `halving`."""
+    results: list[Any] = []
+    count = len(requests)
+    while len(results) < len(requests):
+        part = await halving(lambda size: send(requests[len(results) :][:size]), count)
+        results.extend(part)
+        count = len(part)
+    return results
 
 
 async def gather_responses(calls: Iterable[Awaitable[Any]]) -> list[Any]:

@@ -28,7 +28,7 @@ from light.checking.receipt_check import check_paper, leaf_data, log_contract, l
 from light.checking.records import ELECTIONS_ABI, Ballot
 from light.following.follower import Follower
 from light.following.pool import Pool, StatePruned, Validator
-from light.following.rpc_client import as_list, field_of, hex_bytes, hex_int, hex_list
+from light.following.rpc_client import as_list, field_of, halving, hex_bytes, hex_int, hex_list
 from light.reading.reads import ChainReader, ChainRecord, proof_parameters
 from merkle.log import (
     EMPTY_ROOT,
@@ -254,7 +254,7 @@ class Logs:
 
         async def ask(validator: Validator) -> list[Leaf]:
             wanted = min(count, LEAVES_MAX, state.size - first)
-            response = await self._ask(validator, "poa_getLogLeaves", election, first, wanted, state.height)
+            response = await fetch_leaves(self._pool, validator, election, first, wanted, hex(state.height))
             leaves = [
                 Leaf(
                     hex_int(field_of(item, "index")),
@@ -293,7 +293,7 @@ class Logs:
     ) -> tuple[list[bytes], list[bytes]]:
         """Fetch up to `count` leaves that follow `before`, prove that the log continues with them, and hash them."""
         log = hex(election)
-        page = await self._pool.call(validator, "poa_getLogLeaves", (log, hex(before.size), hex(count), "latest"))
+        page = await fetch_leaves(self._pool, validator, election, before.size, count)
         leaves = [hex_bytes(field_of(item, "leaf")) for item in as_list(page)]
         if not 0 < len(leaves) <= count:
             raise NotProven(f"it does not serve the ballots from {before.size} on")
@@ -420,8 +420,7 @@ class Logs:
 
     async def _ask(self, validator: Validator, method: str, election: int | None, *numbers: int) -> Any:
         """Call a method whose parameters are a log and some numbers. The response is unchecked."""
-        log = "anchors" if election is None else hex(election)
-        return await self._pool.call(validator, method, (log, *map(hex, numbers)))
+        return await self._pool.call(validator, method, (_log_name(election), *map(hex, numbers)))
 
     # -- methods that let the pool choose the validators -----------------------------------------------------------
 
@@ -463,3 +462,17 @@ def _require_at_most(name: str, value: int, most: int) -> int:
     if value > most:
         raise OutOfRange(f"'{name}' is {value}, but may be at most {most} here")
     return value
+
+
+def _log_name(election: int | None) -> str:
+    return "anchors" if election is None else hex(election)
+
+
+async def fetch_leaves(
+    pool: Pool, validator: Validator, election: int | None, first: int, count: int, block: str = "latest"
+) -> Any:
+    """One validator's unchecked page of up to `count` leaves, from the index `first` on. Raises like `Pool.call`."""
+    log = _log_name(election)
+    return await halving(
+        lambda size: pool.call(validator, "poa_getLogLeaves", (log, hex(first), hex(size), block)), count
+    )

@@ -55,7 +55,16 @@ from light.checking.records import ANCHORS_ABI, ELECTIONS_ABI, Anchor, Ballot, L
 from light.following.barrier import ReadBarrier
 from light.following.follower import BLOCKS_MAX, HEAD_WAIT_S, Follower
 from light.following.pool import REVERTED, NewerElection, NoValidator, Pool, Validator
-from light.following.rpc_client import RpcFailure, ValidatorRefusal, as_list, field_of, hex_bytes, hex_int, hex_list
+from light.following.rpc_client import (
+    RpcFailure,
+    ValidatorRefusal,
+    as_list,
+    field_of,
+    hex_bytes,
+    hex_int,
+    hex_list,
+    in_parts,
+)
 from light.following.verdict import FinalityVerdict
 from light.reading.contents import accepted_ballots, read_anchored
 from light.reading.definitions import ProvenElection, ProvenSlots, ProvenTally, read_election, read_tally
@@ -370,7 +379,7 @@ class ChainReader:
             return [
                 not isinstance(response, ValidatorRefusal)
                 and _decoded(ELECTIONS_ABI, _BY_RECORD, hex_bytes(response))[0]
-                for response in await self._pool.batch(validator, requests)
+                for response in await in_parts(partial(self._pool.batch, validator), requests)
             ]
 
         told = await self._pool.first_proof("which elections have the ballot", ask)

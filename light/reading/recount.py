@@ -43,6 +43,7 @@ from light.following.rpc_client import RpcFailure, hex_int
 from light.following.walk import Rotation, Walk
 from light.reading.contents import accepted_ballots, read_cast, read_roll_change
 from light.reading.definitions import ProvenElection, ProvenTally
+from light.reading.logs import fetch_leaves
 from light.reading.reads import ChainReader
 from merkle.log import Frontier, leaf_hash
 from serving.admission.fairness import Allowance
@@ -418,7 +419,7 @@ class Auditor:
         """Fetch and check the blocks that hold the log's ballots from `first` on. Returns how many, and those."""
         count = min(LEAVES_AT_ONCE, tally.log_size - first)
         blocks = list[FinalBlock]()
-        page = await self._pool.call(validator, "poa_getLogLeaves", (hex(id_), hex(first), hex(count), "latest"))
+        page = await fetch_leaves(self._pool, validator, id_, first, count)
         try:
             heights = sorted({hex_int(leaf["blockNumber"]) for leaf in page[:count]})
         except (KeyError, TypeError):

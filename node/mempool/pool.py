@@ -453,6 +453,8 @@ class Mempool:
         total = self._counts[rank]
         total_bytes = self._bytes_counts[rank]
         if rank is Rank.MEMBER:
+            if count and transaction.nonce == sender.nonce:
+                return  # the member's later transactions may have filled the mempool, and they all wait for this one
             total = len(self._by_hash)
             total_bytes = self.bytes_count
         elif rank is Rank.NEW:

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from bootnode.records import RECORD_LIFE_S
 from node.p2p.dialplan import DialPolicy
 from node.p2p.session import SessionLimits
 
@@ -29,4 +30,4 @@ class NetworkPolicy:
     announce_cap_ms: int = 30_000
     bootnode_ms_max: int = 10_000
     """Time limit for the connection to a bootnode, which takes up to three round trips, and its idle timeout."""
-    record_life_s: int = 3_600
+    record_life_s: int = RECORD_LIFE_S

@@ -39,7 +39,7 @@ from serving.admission.fairness import CLIENT, FairLock
 
 PASS_BYTES = 4 << 20
 _TASK_BYTES = 16 << 10  # what a message costs whatever its size: a task, its frames and an HTTP request
-_BODY_COPIES = 3  # a message exists as bytes, as parsed JSON, and as decoded arguments
+BODY_COPIES = 3  # a message exists as bytes, as parsed JSON, and as decoded arguments
 
 
 class Shed(RpcError):
@@ -147,7 +147,7 @@ class Holder:
         self.client = CLIENT.get()
         self.is_trusted = is_trusted
         self.is_urgent = is_urgent
-        self.bytes_count = _TASK_BYTES + _BODY_COPIES * body_bytes
+        self.bytes_count = _TASK_BYTES + BODY_COPIES * body_bytes
         self.result_bytes = 0  # of the current call, as far as `encoded` has seen it
         self.result_bytes_max = math.inf
 

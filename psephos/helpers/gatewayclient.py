@@ -4,6 +4,7 @@ import argparse
 import re
 import time
 from contextlib import closing
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
@@ -80,9 +81,18 @@ class GatewayClient:
             response["repeated"] = False  # we have repeated it, not the user
         return response
 
+    def _fetch(self, method: str, path: str, body: dict[str, Any] | None) -> tuple[int, bytes]:
+        """Wait out the gateway's rate limit. Otherwise a command with more requests than a burst could never finish."""
+        end_s = time.monotonic() + WAIT_S
+        while True:
+            status, content = fetch(self._http, method, self.url + path, RESPONSE_BYTES_MAX, body)
+            if status != HTTPStatus.TOO_MANY_REQUESTS or time.monotonic() >= end_s:
+                return status, content
+            time.sleep(AGAIN_S)
+
     def _ask(self, method: str, path: str, body: dict[str, Any] | None) -> dict[str, Any]:
         try:
-            status, content = fetch(self._http, method, self.url + path, RESPONSE_BYTES_MAX, body)
+            status, content = self._fetch(method, path, body)
             response = parse_json(content, RESPONSE_VALUES_MAX)
         except httpx.HTTPError as error:
             raise GatewayError(f"no answer from {self.url} ({describe(error)}): {self._advice}", 0) from None

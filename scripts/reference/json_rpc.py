@@ -163,6 +163,10 @@ shared fairly among IP addresses. These three limits are soft: when one is reach
 any address that uses less than an equal share. Long reads from different addresses take turns. Reads that cannot pause
 (`eth_call` with a lot of gas, `eth_getProof` for many slots) run in a thread, one at a time.
 
+Gateways and mirrors split what a node refuses as too large. If a limit is too low even for a single block, transaction
+or poll, the node raises it when it starts, and logs a warning with the value that it uses. For example,
+`body_bytes_max` is at least 2 MiB. `response_bytes_max` is at least its default, and at least eight full blocks.
+
 | setting | default | |
 |---|---|---|
 """

@@ -46,6 +46,7 @@ class Code(StrEnum):
     ELECTION_KEY_MISSING = "election-key-missing"
     CANNOT_WRITE = "cannot-write"
     LAGGING = "lagging"
+    VALIDATOR_LIMIT = "validator-limit"
     BLOCKS_MISSING = "blocks-missing"
     RECOVERY_POINTS_DIFFER = "recovery-points-differ"
     # `psephos status`, which compares what the processes say

@@ -1,13 +1,18 @@
-"""Validators, or proxies before them, that refuse large requests with the status 413."""
+"""Validators, or proxies before them, that refuse requests or responses as too large."""
 
 import asyncio
 import base64
+import uuid
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from gateway.config import BatchConfig, ValidatorCallsConfig
 from gateway.outbox.sender import SIZE_LIMIT_S
+from node.rpc.dispatch import Dispatcher
+from node.rpc.jsonrpc import RpcError
+from node.rpc.limits import Limits
 from tests.support.gateway.network import until
 from tests.support.gateway.two_gateways import Site, two_sites
 from tests.support.harness.fake_time import on_fake_time
@@ -34,6 +39,72 @@ async def pile_up(site: Site, name: str, count: int = 100) -> None:
     assert response.json()["summary"]["pending"] == count
     await asyncio.sleep(1)
     site.reach(3)
+
+
+async def limits_met(site: Site) -> str:
+    conditions = (await site.api.get("/ready")).json()["conditions"]
+    return " ".join(one["message"] for one in conditions if one["code"] == "validator-limit")
+
+
+@pytest.mark.parametrize("limit", [{"batch_items_max": 100}, {"batch_items_max": 1}, {"json_values_max": 300}], ids=str)
+@on_fake_time
+async def test_a_backlog_of_anchors_passes_a_nodes_limit(tmp_path: Path, limit: dict[str, Any]) -> None:
+    async with two_sites(tmp_path) as (network, site, _):
+        await network.serve_with(Limits(**limit), site.proxies)
+        await start(site)
+        await site.cut_off()
+        for number in range(1, 121):
+            anchor = {"batch_id": str(uuid.UUID(int=number)), "merkle_root": "ab" * 32, "product_count": 1}
+            (await site.api.post("/v1/anchor", anchor)).raise_for_status()
+        await site.catch_up()
+        assert (await site.api.get("/log/anchors/head")).json()["log"]["size"] == 120
+        assert await site.gateway.chain.reported_elections_with(dict.fromkeys(range(120), bytes(32))) == []
+
+
+@on_fake_time
+async def test_blocks_and_leaves_are_read_in_smaller_pages(tmp_path: Path) -> None:
+    async with two_sites(tmp_path) as (network, site, reader):
+        await network.serve_with(Limits(response_bytes_max=LIMIT_BYTES), reader.proxies)
+        await start(site)
+        await reader.start()
+        await reader.catch_up()
+        await reader.cut_off()
+        for name in "abcde":
+            await pile_up(site, name, 10)
+            await site.catch_up()
+        await reader.catch_up()
+        assert 1 < len((await reader.api.get("/log/1/leaves", **{"from": 0})).json()["leaves"]) < 51
+
+
+@on_fake_time
+async def test_a_block_that_is_too_large_alone_is_a_condition_that_names_the_setting(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with two_sites(tmp_path) as (network, site, _):
+        await network.serve_with(Limits(response_bytes_max=LIMIT_BYTES), site.proxies)
+        await start(site)
+        await pile_up(site, "voter")
+        await asyncio.sleep(15)
+        assert "response_bytes_max" in await limits_met(site)
+        assert "response_bytes_max" in caplog.text
+        await network.serve_with(Limits(), site.proxies)
+        await site.catch_up()
+        assert not await limits_met(site)
+
+
+@pytest.mark.parametrize("error", [(-32002, "request timed out"), (-32003, "response too large")], ids=str)
+@on_fake_time
+async def test_no_ballot_is_rejected_because_of_a_nodes_limit(tmp_path: Path, error: tuple[int, str]) -> None:
+    async def refuse(*_: object) -> None:
+        raise RpcError(*error)
+
+    async with two_sites(tmp_path) as (network, site, _):
+        await start(site)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Dispatcher, "_call_bulk", refuse)
+            assert (await site.api.vote("second", wait=20)).json()["status"] == "pending"
+        await site.catch_up()
+        assert network.node.chain.ballots_count == 2
 
 
 @on_fake_time
@@ -100,6 +171,7 @@ async def test_a_transaction_that_is_too_large_alone_waits_and_is_named(
         ready = (await site.api.get("/ready")).json()
         assert (ready["level"], ready["cause"], ready["journal_depth"]) == (3, "too_large", 100)
         assert "It had one transaction" in caplog.text
+        assert "body_bytes_max" in await limits_met(site)
 
         for proxy in site.proxies:
             proxy.body_bytes_max = LIMIT_BYTES

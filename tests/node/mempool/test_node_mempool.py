@@ -41,6 +41,15 @@ def test_add_drops_the_senders_stale_transactions_after_missed_blocks() -> None:
     assert [transaction.nonce for transaction in select(mempool, accounts)] == [9, 10]
 
 
+def test_a_members_later_transactions_cannot_keep_out_the_one_that_they_wait_for() -> None:
+    accounts = Accounts()
+    mempool = pool(transactions_max=1)
+    mempool.members = frozenset([GATEWAY.address])
+    for nonce in (2, 0):
+        mempool.add(make(GATEWAY, nonce), state=accounts)
+    assert "transactions_max" in refusal(mempool, make(GATEWAY, 1), accounts)
+
+
 def test_refusals_are_worded_as_geth_does() -> None:
     accounts = Accounts(balance=100_000)
     accounts.nonces[RICH.address] = 5

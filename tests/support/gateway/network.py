@@ -35,6 +35,7 @@ from gateway.outbox.journal import open_journal
 from gateway.outbox.segments import Segments
 from gateway.server import make_app, make_server
 from gateway.service import Gateway
+from node.rpc.limits import Limits
 from node.rpc.server import RpcServer
 from portal.mount import PORTAL
 from serving.http.accepting import stop_listening
@@ -114,6 +115,8 @@ class ValidatorProxy:
             headers = {"X-Request-Id": request.headers.get("X-Request-Id", "")}
             async with self._client.post(self.behind, json=document, headers=headers) as response:
                 rpc_responses = await response.json() if isinstance(document, list) else [await response.json()]
+        if isinstance(rpc_responses, dict):  # the whole batch was refused
+            return web.json_response(rpc_responses)
         for call, rpc_response in zip(calls, rpc_responses, strict=True):
             if call["method"] == "poa_status":
                 assert "result" in rpc_response, rpc_response
@@ -280,6 +283,13 @@ class Network:
         host, port = await self._restored[-1].start()
         for number in validators:
             self.proxies[number].behind = f"http://{host}:{port}"
+
+    async def serve_with(self, limits: Limits, proxies: Iterable[ValidatorProxy]) -> None:
+        """Let these proxies lead to a server that has other limits."""
+        self._restored.append(RpcServer(self.node, ("127.0.0.1", 0), limits))
+        host, port = await self._restored[-1].start()
+        for proxy in proxies:
+            proxy.behind = f"http://{host}:{port}"
 
     def go_on(self, count: int) -> None:
         """Make blocks that no other history has."""
