@@ -27,6 +27,7 @@ from node.storage.leveldb import DatabaseError
 from serving.disk.files import SHARED, delete, make_folder, rename, write_atomically
 from serving.disk.keyfiles import create_key
 from serving.settings import ConfigError, load_genesis
+from serving.text.encoding import as_utf8
 
 KEY_FILES = {"validator": "node.key", "observer": "node.key", "gateway": "gateway.key"}
 SHARED_SECRETS = ("master.secret", "callback.secret")  # the files that are the same at all gateways of a network
@@ -73,7 +74,7 @@ def join(folder: Path, kind: str, address: str, genesis_file: Path) -> None:
     """
     with as_command_error(OSError, ConfigError, prefix="--genesis: "):
         domain = domain_of(load_genesis(genesis_file))
-        document = genesis_file.read_bytes()
+        document = as_utf8(genesis_file.read_bytes())
     write_atomically(folder / "genesis.json", document)
     if kind == "validator":
         create_guard(folder / GUARD_FILE, domain, bytes.fromhex(address[2:]))
@@ -236,7 +237,7 @@ def _change_values(path: Path, old: str, new: str) -> str:
         return new
     pairs = zip(map(_setting, old.splitlines()), map(_setting, new.splitlines()), strict=True)
     changes = {before: after for before, after in pairs if before != after}
-    lines = path.read_text().splitlines(keepends=True)
+    lines = as_utf8(path.read_bytes()).decode().replace("\r\n", "\n").splitlines(keepends=True)
     found = {_setting(line) for line in lines}
     if edited := changes.keys() - found:
         if found.issuperset(changes.values()):

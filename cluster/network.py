@@ -9,6 +9,7 @@ from typing import Any, Literal
 from chain.errors import CommandError
 from chain.formats import FORMAT, check_format
 from serving.disk.files import exists
+from serving.text.encoding import as_utf8
 
 FILE = "cluster.json"
 VALIDATORS_MAX = 7
@@ -238,7 +239,7 @@ def load(data_dir: Path) -> NetworkLayout | None:
     """
     source = data_dir / FILE
     if exists(source):
-        return parse(source.read_text(), source)
+        return parse(as_utf8(source.read_bytes()).decode(), source)
     if not data_dir.exists():
         return None
     if not data_dir.is_dir():

@@ -12,6 +12,7 @@ from pydantic import TypeAdapter, ValidationError
 from chain.errors import CommandError, short_repr
 from laboratory.plan import ANY_PROCESS, KINDS, LIES, NAMES_EXPECTED, Fault, Hardware, LinkQuality, Plan, Runner
 from serving.experiments.link_faults import LINK_KINDS, is_one_side
+from serving.text.encoding import as_utf8
 
 SHIPPED = {path.stem: path for path in sorted(Path(__file__).with_name("plans").glob("*.toml"))}
 SIMULATED_RATE_MAX = 1_000
@@ -32,7 +33,7 @@ def read_plan(source: str, runner: Runner) -> Plan:
     """Read the file `source`, or else the shipped plan of that name. Raises PlanError."""
     path = Path(source) if Path(source).is_file() else SHIPPED.get(source, Path(source))
     try:
-        return parse_plan(path.read_text(encoding="utf-8-sig"), runner)
+        return parse_plan(as_utf8(path.read_bytes()).decode(), runner)
     except OSError as error:
         raise PlanError(f"--plan {source}: {error.strerror}; expected a file, or one of {', '.join(SHIPPED)}") from None
     except (PlanError, UnicodeDecodeError) as error:

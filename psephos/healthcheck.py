@@ -1,7 +1,7 @@
 """Health check for containers: `python -m psephos.healthcheck [CONFIG]` sends GET /health to a process.
 
 CONFIG is that process's configuration file; the default is the one in the current folder. The mirror and the publisher
-serve only metrics: for them, give that port instead. This module imports only the standard library,
+serve only metrics: for them, give that port instead. This module loads no third-party library,
 because it runs every few seconds beside each process.
 
 With `--when-ready`, it waits until the process of the current folder is ready for votes, and prints its host and port.
@@ -16,6 +16,8 @@ import time
 import tomllib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+
+from serving.text.encoding import as_utf8
 
 TIMEOUT_S = 3.0
 READY_WITHIN_S = 20.0
@@ -48,7 +50,7 @@ def endpoint(config: Path, environment: Mapping[str, str]) -> tuple[str, int]:
         raise Unhealthy(f"{config} is not one of {', '.join(BINDS)}")
     keys, variable, default = BINDS[config.name]
     try:
-        value: object = tomllib.loads(config.read_text(encoding="utf-8"))
+        value: object = tomllib.loads(as_utf8(config.read_bytes()).decode())
     except (OSError, ValueError) as error:
         raise Unhealthy(f"{config}: {error}") from None
     for key in keys:

@@ -25,6 +25,7 @@ from serving.http.cors import parse_origin
 from serving.http.hosts import parse_host
 from serving.network.endpoint import parse_bind, parse_endpoint
 from serving.process.logs import Format, Level
+from serving.text.encoding import as_utf8
 
 log = logging.getLogger(__name__)
 
@@ -141,7 +142,7 @@ Part = TypeVar("Part", bound=BaseModel)
 def load_settings(model: type[Model], path: Path) -> Model:
     """Read and check a configuration file. Returned paths are absolute. Raises ConfigError or FormatError."""
     try:
-        document: dict[str, Any] = tomllib.loads(path.read_text(encoding="utf-8"))
+        document: dict[str, Any] = tomllib.loads(as_utf8(path.read_bytes()).decode())
     except FileNotFoundError:
         if os.path.ismount(path.parent):
             raise ConfigError(f"there is no configuration file {path}. {LOST_VOLUME}") from None

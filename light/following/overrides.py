@@ -5,13 +5,14 @@ from pathlib import Path
 
 from chain.override import FILE_BYTES_MAX, Override, OverrideError, parse_overrides
 from light.checking.validator_sets import check_overrides
+from serving.text.encoding import read_utf8
 
 
 def read_overrides(path: Path) -> tuple[Override, ...]:
     """Read the overrides in a file. Checks their form, not their signatures. Raises OverrideError."""
     try:
         with path.open("rb") as file:
-            return parse_overrides(file.read(FILE_BYTES_MAX + 1))
+            return parse_overrides(read_utf8(file, FILE_BYTES_MAX))
     except OSError as error:
         raise OverrideError(f"cannot read the override file {path}: {error.strerror}") from None
     except OverrideError as error:

@@ -9,7 +9,7 @@ from chain.signing import SigningKey
 from cluster.creation import KEY_FILES, finish_gateway, join, new_keys
 from psephos.helpers.output import add_json, result
 from serving.disk.files import SHARED, make_folder
-from serving.disk.keyfiles import SecretError, describe_key, key_text, load_key, read_password, store_key
+from serving.disk.keyfiles import SecretError, describe_key, key_text, load_key, read_new_password, store_key
 
 # File name patterns for our key files, geth's keystores, and exported keystores.
 KEY_PATTERNS = ("*.key", "UTC--*", "*.keystore.json")
@@ -75,7 +75,7 @@ def open_key(path: Path, password_file: Path | None) -> SigningKey:
 
 
 def _password(path: Path | None) -> bytes | None:
-    return None if path is None else read_password(path)
+    return None if path is None else read_new_password(path)
 
 
 def _new(options: argparse.Namespace) -> int:

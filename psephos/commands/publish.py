@@ -13,8 +13,9 @@ from connectors.publish.preflight import check_endpoints
 from connectors.publish.service import publish
 from gateway.outbox.disk import FileLock, InUse
 from psephos.helpers.follow import add_source_options, open_source, source_words
+from psephos.helpers.gatewayclient import api_key_in
 from psephos.helpers.output import Document, add_json, result
-from serving.disk.keyfiles import create_key, load_key, read_password, read_private
+from serving.disk.keyfiles import create_key, load_key, read_new_password, read_private
 from serving.process.logs import configure
 from serving.process.stopping import run_until_stopped
 from serving.settings import load_settings, make_folders, with_sources
@@ -52,7 +53,8 @@ def run(options: argparse.Namespace) -> int:
                 document |= asyncio.run(_check(config, "0x" + key.address.hex()))
                 return 0 if document["valid"] else 1
         lock = FileLock(config.key, "a key")
-        api_key = None if config.api_key is None else read_private(config.api_key, "the API key").decode().strip()
+        file = config.api_key
+        api_key = None if file is None else api_key_in(file, read_private(file, "the API key"), "api_key")
         source = open_source(options)
         configure("publisher", config.log.level, options.log_format or config.log.format)
         uvloop.run(run_until_stopped(publish(config, key, source, api_key, source_words(options))))
@@ -70,7 +72,7 @@ def run(options: argparse.Namespace) -> int:
 def _load_or_make_key(config: PublishConfig) -> SigningKey:
     if config.key.exists():
         return load_key(config.key, config.key_password_file, what="the publisher's key")
-    password = None if config.key_password_file is None else read_password(config.key_password_file)
+    password = None if config.key_password_file is None else read_new_password(config.key_password_file)
     key = create_key(config.key, password)
     print(f"created the key {config.key}: fund its account 0x{key.address.hex()} on {config.network}")
     return key

@@ -28,6 +28,7 @@ from psephos.helpers.rewinding import RewindResult, rewind_gateway
 from serving.disk.keyfiles import load_key
 from serving.monitoring.forks import Forks
 from serving.settings import load_settings
+from serving.text.encoding import as_utf8
 from serving.text.plural import counted
 from serving.text.shell import shell_word
 
@@ -104,7 +105,7 @@ def _configuration(given: Path) -> tuple[str, Path]:
         (kind, path)
         for path in files
         for kind, mark in marks.items()
-        if path.stem != "client" and re.search(mark, path.read_text(errors="replace"), re.MULTILINE)
+        if path.stem != "client" and re.search(mark, as_utf8(path.read_bytes()).decode(errors="replace"), re.MULTILINE)
     ]
     if len(found) != 1:
         raise CommandError(

@@ -17,6 +17,7 @@ from cluster.processes import ProcessTable
 from serving.network.authorities import HTTPS
 from serving.network.fetching import fetch
 from serving.text.bounded_json import parse_json
+from serving.text.encoding import as_utf8
 
 WAIT_S = 30
 FINAL_WITHIN_S = 600  # while the network works, a change may wait so long behind a backlog on slow links
@@ -106,11 +107,11 @@ class GatewayClient:
         return response
 
 
-def api_key_in(file: Path, content: bytes) -> str:
-    """The API key in the content of --api-key-file. Raises CommandError, which never shows the content."""
-    key = content.decode("utf-8-sig", "replace").strip()
+def api_key_in(file: Path, content: bytes, named_by: str = "--api-key-file") -> str:
+    """The API key in the content of its file. Raises CommandError, which never shows the content."""
+    key = as_utf8(content).decode(errors="replace").strip()
     if not re.fullmatch("[ -~]+", key):
-        raise CommandError(f"--api-key-file {file}: expected only the key, as one line of ASCII characters")
+        raise CommandError(f"{named_by} {file}: expected only the key, as one line of ASCII characters")
     return key
 
 

@@ -16,12 +16,12 @@ from typing import IO
 
 from chain.errors import CommandError
 from light.checking.strictjson import loads
+from serving.text.encoding import encoding_of
 
 LINE_CHARS_MAX = 16 << 20
 ARRAY_BYTES_MAX = 1 << 30
 FORMAT_BY_SUFFIX = {".jsonl": "jsonl", ".ndjson": "jsonl", ".json": "json", ".csv": "csv", ".tsv": "csv"}
 _SEPARATOR_LINE = re.compile(r"sep=([,;\t|])(?:\r\n?|\n)")  # tells Excel the delimiter of the lines below
-_UTF16 = (b"\xff\xfe", b"\xfe\xff")
 
 
 @dataclass(slots=True)
@@ -45,7 +45,7 @@ class LeafFile:
         if kind != "csv" and (self.column, self.header, self.delimiter) != (None, None, None):
             raise CommandError("--column, --header and --delimiter are only for CSV")
         with open(self.path, "rb") as file:
-            encoding = self.encoding or ("utf-16" if file.peek(2)[:2] in _UTF16 else "utf-8")
+            encoding = self.encoding or encoding_of(file.peek(2))
             if encoding.lower() in ("utf-8", "utf8"):
                 encoding = "utf-8-sig"  # removes a byte order mark, which is not part of the first product
             try:

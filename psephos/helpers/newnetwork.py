@@ -159,9 +159,13 @@ def read_alloc(options: argparse.Namespace, *, has_evm: bool) -> Alloc:
         document = json.loads(options.alloc.read_bytes())
         accounts = document.get("alloc", document) if isinstance(document, dict) else document
         for account in accounts.values() if isinstance(accounts, dict) else ():
-            if isinstance(account, dict):  # Besu's files often have these two
-                account.pop("privateKey", None)
-                account.pop("comment", None)
+            if isinstance(account, dict):
+                for name in (
+                    "privateKey",
+                    "comment",
+                    "secretKey",
+                ):  # Besu's files may have the first two, geth's the last
+                    account.pop(name, None)
         return parse_alloc(accounts, has_evm=has_evm)
 
 

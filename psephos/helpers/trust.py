@@ -11,6 +11,7 @@ from chain.genesis import domain_of
 from light.checking.product import ProductReceipt, TreeProof, parse_any
 from light.checking.receipt import DOCUMENT_BYTES_MAX
 from serving.settings import load_genesis
+from serving.text.encoding import read_utf8
 
 
 def add_trust_options(parser: argparse.ArgumentParser) -> None:
@@ -39,9 +40,9 @@ def read_document(path: Path) -> bytes:
     """Read a document, truncating it if it is too large. The path `-` means standard input. Raises CommandError."""
     try:
         if str(path) == "-":
-            return sys.stdin.buffer.read(DOCUMENT_BYTES_MAX + 1)
+            return read_utf8(sys.stdin.buffer, DOCUMENT_BYTES_MAX)
         with open(path, "rb") as file:
-            return file.read(DOCUMENT_BYTES_MAX + 1)
+            return read_utf8(file, DOCUMENT_BYTES_MAX)
     except OSError as error:
         raise CommandError(f"{path} cannot be read: {error.strerror or error}") from None
 

@@ -25,6 +25,7 @@ from serving.disk.keystore import (
     parse_keystore,
     parse_password,
 )
+from serving.text.encoding import as_utf8
 from serving.text.shell import shell_word
 
 log = logging.getLogger(__name__)
@@ -50,6 +51,9 @@ def read_private(path: Path, what: str, hint: str = "", *, whole: bool = False) 
         with open(descriptor, "rb") as file:
             status = os.fstat(descriptor)
             mode = stat.S_IMODE(status.st_mode)
+            content = file.read(-1 if whole else KEYSTORE_BYTES_MAX + 1)
+            if not as_utf8(content).strip(b"\r\n"):  # an empty password, as in /dev/null, is no secret
+                return content
             if mode & 0o007 or (mode & 0o070 and not _is_own_group(status.st_gid)):
                 raise SecretError(
                     f"{what} {path} is open to others: mode {mode:04o}, not 0600; run: chmod 600 {shell_word(path)}"
@@ -58,7 +62,7 @@ def read_private(path: Path, what: str, hint: str = "", *, whole: bool = False) 
                 log.warning(
                     "%s %s has mode %04o, not 0600; accepted, since no other user is in its group", what, path, mode
                 )
-            return file.read(-1 if whole else KEYSTORE_BYTES_MAX + 1)
+            return content
     except FileNotFoundError:
         if not hint and os.path.ismount(path.parent):
             hint = ": if its volume was lost, restore it from a backup (docs/guides/compose.md#a-lost-volume)"
@@ -119,7 +123,7 @@ def random_scalar() -> int:
 
 def _parse_secret(content: bytes, path: Path, what: str) -> bytes:
     try:
-        secret = bytes.fromhex(content.decode("ascii").strip().removeprefix("0x"))
+        secret = bytes.fromhex(as_utf8(content).decode("ascii").strip().lower().removeprefix("0x"))
     except ValueError:
         secret = b""
     if len(secret) != SECRET_BYTES:
@@ -127,10 +131,22 @@ def _parse_secret(content: bytes, path: Path, what: str) -> bytes:
     return secret
 
 
-def read_password(path: Path) -> bytes:
-    """The first line of a password file. Raises SecretError."""
+def read_new_password(path: Path) -> bytes:
+    """The first line of a password file, to encrypt a key with. Raises SecretError, also if that line is empty."""
+    password = _read_passwords(path)[0]
+    if not password:
+        raise SecretError(f"the password file {path}: its first line is empty, expected a password to encrypt the key")
+    return password
+
+
+def _read_passwords(path: Path) -> list[bytes]:
+    """The first line of a password file: as text in UTF-8, and then as the bytes in the file, if these differ.
+
+    geth, and our releases up to 2.0.0, take even a byte order mark for a part of the password.
+    """
+    content = read_private(path, "the password file")
     try:
-        return parse_password(read_private(path, "the password file"))
+        return list(dict.fromkeys(map(parse_password, (as_utf8(content), content))))
     except KeystoreError as error:
         raise SecretError(f"the password file {path}: {error}") from None
 
@@ -165,25 +181,29 @@ def key_text(key: SigningKey, password: bytes | None = None) -> str:
 def load_key(path: Path, password_file: Path | None = None, *, what: str = "the key file") -> SigningKey:
     """Read a key file. Raises SecretError if the file is missing, is not private, or holds no valid key.
 
-    Only a keystore needs `password_file`. `what` describes the file in error messages, which never show its content.
+    Only a keystore needs `password_file`, unless its password is empty. `what` describes the file in error messages,
+    which never show its content.
     """
-    content = read_private(path, what, _KEY_HINT)
+    content = as_utf8(read_private(path, what, _KEY_HINT))
     if not looks_like_keystore(content):
         secret = _parse_secret(content, path, what)
         try:
             return SigningKey(secret)
         except ValueError:
             raise SecretError(f"{what} {path} holds 64 hexadecimal digits that are not a valid secp256k1 key") from None
-    if password_file is None:
-        raise SecretError(f"{what} {path} is a keystore: set key_password_file to the file that holds its password")
-    password = read_password(password_file)
+    passwords = [b""] if password_file is None else _read_passwords(password_file)
     log.info("opening the keystore %s, which takes a second or two …", path)
-    try:
-        key = open_keystore(content, password)
-    except KeystoreError as error:
-        raise SecretError(f"the keystore {path}: {error}") from None
-    log.info("opened: account 0x%s", key.address.hex())
-    return key
+    for password in passwords:
+        try:
+            key = open_keystore(content, password)
+        except KeystoreError as error:
+            fault = f"the keystore {path}: {error}"
+        else:
+            log.info("opened: account 0x%s", key.address.hex())
+            return key
+    if password_file is None:
+        fault = f"{what} {path} is a keystore: name the file with its password in key_password_file, or --password-file"
+    raise SecretError(fault)
 
 
 def describe_key(path: Path) -> tuple[str, str]:
@@ -191,7 +211,7 @@ def describe_key(path: Path) -> tuple[str, str]:
 
     A keystore's address is read from the file without verification. The field is optional, so the address may be empty.
     """
-    content = read_private(path, "the key file", _KEY_HINT)
+    content = as_utf8(read_private(path, "the key file", _KEY_HINT))
     if not looks_like_keystore(content):
         return "0x" + load_key(path).address.hex(), "hex"
     try:

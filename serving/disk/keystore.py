@@ -76,8 +76,8 @@ def open_keystore(content: bytes, password: bytes) -> SigningKey:
 
 
 def parse_password(content: bytes) -> bytes:
-    """Return the first line of a password file, as geth does. Raises KeystoreError if the line is empty or too long."""
+    """Return the first line of a password file, as geth does. Raises KeystoreError if the line is too long."""
     password = content.split(b"\n", 1)[0].rstrip(b"\r")
-    if not 0 < len(password) <= PASSWORD_BYTES_MAX:
-        raise KeystoreError(f"expected a password of 1 to {PASSWORD_BYTES_MAX} bytes on the first line")
+    if len(password) > PASSWORD_BYTES_MAX:
+        raise KeystoreError(f"expected a password of at most {PASSWORD_BYTES_MAX} bytes on the first line")
     return password

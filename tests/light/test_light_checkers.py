@@ -106,7 +106,7 @@ def with_changed_shape(path: Path) -> Iterator[tuple[str, bytes]]:
     yield "a name twice", text.replace('"version"', '"version": 1, "version"', 1).encode()
     yield "a fraction", text.replace('"version": 1', '"version": 1.0', 1).encode()
     yield "an exponent", text.replace('"version": 1', '"version": 1e0', 1).encode()
-    yield "a mark", b"\xef\xbb\xbf" + text.encode()
+    yield "two marks", b"\xef\xbb\xbf" * 2 + text.encode()
     yield "capital letters", text.replace("a", "A").encode()
     for where, value in leaves(document):
         if "seals" in where:

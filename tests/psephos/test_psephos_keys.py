@@ -106,3 +106,34 @@ def test_exposed_or_missing_key_file_is_reported(
     assert main(["keys", "list", str(tmp_path / "nowhere")]) == 1
     assert main(["keys", "import", str(tmp_path / "nowhere")]) == 1
     assert "nowhere does not exist; `psephos keys new` makes one" in capsys.readouterr().err
+
+
+def save_keystore(folder: Path, password: str, encoding: str = "utf-8") -> Path:
+    path = folder / "keystore.json"
+    path.write_text(json.dumps(Account.encrypt(SECRET, password, kdf="pbkdf2", iterations=1)), encoding)
+    path.chmod(0o600)
+    return path
+
+
+@pytest.mark.parametrize("empty", [b"", b"\n", "\r\n".encode("utf-16")])
+def test_an_empty_password_opens_a_keystore_and_never_encrypts_one(tmp_path: Path, empty: bytes) -> None:
+    keystore = str(save_keystore(tmp_path, ""))
+    (file := tmp_path / "empty").write_bytes(empty)
+    for name, options in {"with": ["--password-file", str(file)], "without": []}.items():
+        assert main(["keys", "import", keystore, "--folder", str(tmp_path / name), *options]) == 0
+        assert load_key(tmp_path / name / "node.key").secret == SECRET
+    assert main(["keys", "new", "--folder", str(tmp_path), "--password-file", str(file)]) == 1
+    assert main(["keys", "export", keystore, "--stdout", "--new-password-file", str(file)]) == 1
+    assert not (tmp_path / "node.key").exists()
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_keys_and_passwords_may_come_from_windows(tmp_path: Path, hex_key: Path, password: Path, encoding: str) -> None:
+    hex_key.write_text(f"0X{SECRET.hex().upper()}\r\n", encoding)
+    password.write_text("Sésame\r\n", encoding)
+    assert load_key(hex_key).secret == load_key(save_keystore(tmp_path, "Sésame", encoding), password).secret == SECRET
+
+
+def test_a_keystore_still_opens_whose_password_began_with_its_files_mark(tmp_path: Path, password: Path) -> None:
+    password.write_text("sesame\n", "utf-8-sig")
+    assert load_key(save_keystore(tmp_path, "\ufeffsesame"), password).secret == SECRET

@@ -27,7 +27,7 @@ const word = (value) => toBeHex(value, 32)
 
 // Document schemas, called forms here. Every field must occur exactly once, and unknown fields are refused.
 // Each value has only one valid encoding.
-const [data, hash, address] = [/^0x([0-9a-f]{2})*$/, /^0x[0-9a-f]{64}$/, /^0x[0-9a-f]{40}$/]
+const [data, hash, address] = [/^0x[0-9a-f]*$/, /^0x[0-9a-f]{64}$/, /^0x[0-9a-f]{40}$/]
 const [quantity, decimal, plain, text] = [/^0x(0|[1-9a-f][0-9a-f]{0,63})$/, /^(0|[1-9][0-9]{0,77})$/, /^[0-9a-f]{64}$/, /^[^]*$/]
 const orNull = (form) => ({ orNull: form })
 const certificate = { round: Number, seals: [/^0x[0-9a-f]{130}$/] }
@@ -57,6 +57,8 @@ function checkForm(value, form, name) {
   if (form.orNull) return value === null || checkForm(value, form.orNull, name)
   if (form === answer) return checkForm(value && typeof value === 'object' && Object.values(value), [Number], name)
   if (form === Number) return must(Number.isSafeInteger(value) && value >= 0, `${name} is not a whole number`)
+  // A pattern that repeats a group, such as a pair of digits, overflows the stack on a huge field.
+  if (form === data && typeof value === 'string') must(value.length % 2 === 0, `${name} has an odd number of digits`)
   if (form instanceof RegExp) return must(typeof value === 'string' && form.test(value), `${name} has the wrong form`)
   must(value !== null && typeof value === 'object' && Array.isArray(value) === Array.isArray(form), `${name} has the wrong form`)
   if (Array.isArray(form)) return value.forEach((item, at) => checkForm(item, form[0], `${name}[${at}]`))
@@ -71,9 +73,10 @@ function read(bytes) {
   const document = JSON.parse(source)
   const names = (value) => value === null || typeof value !== 'object' ? 0
     : Object.values(value).reduce((sum, item) => sum + names(item), Array.isArray(value) ? 0 : Object.keys(value).length)
-  const strings = /"(?:[^"\\]|\\.)*"(\s*:)?/g
-  must([...source.matchAll(strings)].filter((found) => found[1]).length === names(document), 'an object has the same name twice')
-  must(!/\d[.eE]/.test(source.replace(strings, '')), 'a number has a fraction or an exponent')
+  const unescaped = source.replace(/\\./g, '')
+  const strings = /"[^"]*"(\s*:)?/g
+  must([...unescaped.matchAll(strings)].filter((found) => found[1]).length === names(document), 'an object has the same name twice')
+  must(!/\d[.eE]/.test(unescaped.replace(strings, '')), 'a number has a fraction or an exponent')
   checkForm(document, formOf(document), 'the document')
   return document
 }

@@ -40,7 +40,7 @@ ELECTIONS, ANCHORS, TRUSTEES = (b"psephos" + bytes(12) + bytes([last]) for last 
 
 # Document schemas, called forms here. Every field must occur exactly once, and unknown fields are refused.
 # Each value has only one valid encoding.
-DATA, HASH, ADDRESS = "0x([0-9a-f]{2})*", "0x[0-9a-f]{64}", "0x[0-9a-f]{40}"
+DATA, HASH, ADDRESS = "0x[0-9a-f]*", "0x[0-9a-f]{64}", "0x[0-9a-f]{40}"
 QUANTITY, DECIMAL, PLAIN, TEXT = "0x(0|[1-9a-f][0-9a-f]{0,63})", "0|[1-9][0-9]{0,77}", "[0-9a-f]{64}", r"[\s\S]*"
 CERTIFICATE = {"round": int, "seals": ["0x[0-9a-f]{130}"]}
 STATE = {
@@ -131,6 +131,8 @@ def check_form(value: Any, form: Any, name: str) -> None:
         must(type(value) is int and 0 <= value < 1 << 53, f"{name} is not a whole number")
     elif isinstance(form, str):
         must(isinstance(value, str) and re.fullmatch(form, value), f"{name} has the wrong form")
+        # A pattern that matched pairs of digits would need memory for each pair.
+        must(form != DATA or len(value) % 2 == 0, f"{name} has an odd number of digits")
     elif isinstance(form, list):
         must(isinstance(value, list), f"{name} is no list")
         for at, item in enumerate(value):
@@ -450,10 +452,12 @@ def verify_receipt(data: bytes, genesis_hash: str, checkpoint: str | None = None
 
 def main(file: str, genesis_hash: str, checkpoint: str | None = None) -> None:
     with open(file, "rb") as opened:
-        try:
-            explain(opened.read(), genesis_hash, checkpoint, print)
-        except ValueError as error:
-            sys.exit(str(error))
+        data = opened.read()
+    encoding = "utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig"  # as Windows may have saved it
+    try:
+        explain(data.decode(encoding).encode(), genesis_hash, checkpoint, print)
+    except ValueError as error:
+        sys.exit(str(error))
     print("the receipt is valid")
 
 

@@ -26,6 +26,17 @@ export function joined(...parts) {
 /** @param {Uint8Array} bytes */
 export const base64Of = (bytes) => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(''))
 
+/** Decode a file as UTF-8, or as UTF-16 if it begins with that byte order mark. Returns null if it is neither.
+ * @param {Uint8Array} bytes */
+export function textOf(bytes) {
+  const encoding = { 0xfffe: 'utf-16le', 0xfeff: 'utf-16be' }[bytes[0] * 256 + bytes[1]] ?? 'utf-8'
+  try {
+    return new TextDecoder(encoding, { fatal: true }).decode(bytes)
+  } catch {
+    return null
+  }
+}
+
 /** @param {string} text */
 export const textBytes = (text) => new TextEncoder().encode(text)
 

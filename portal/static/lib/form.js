@@ -1,7 +1,9 @@
 // Strictly parses receipts and related documents. Refuses unknown fields, duplicate fields and non-canonical values.
 
+import { textOf } from './bytes.js'
+
 export const BYTES_MAX = 16 * 2 ** 20
-const data = /^0x([0-9a-f]{2})*$/,
+const data = /^0x[0-9a-f]*$/,
   hash = /^0x[0-9a-f]{64}$/,
   address = /^0x[0-9a-f]{40}$/
 const quantity = /^0x(0|[1-9a-f][0-9a-f]{0,63})$/,
@@ -90,6 +92,8 @@ function fit(value, form, name) {
   if (form.orNull) return value === null || fit(value, form.orNull, name)
   if (form.either) return fit(value, form.either[Array.isArray(value) ? 0 : 1], name)
   if (form === whole) return must(Number.isSafeInteger(value) && value >= 0, `${name} is not a whole number`)
+  // A pattern that repeats a group, such as a pair of digits, overflows the stack on a huge field.
+  if (form === data && typeof value === 'string') must(value.length % 2 === 0, `${name} has an odd number of digits`)
   if (form instanceof RegExp)
     return must(typeof value === 'string' && form.test(value), `${name} is written in another form`)
   must(
@@ -120,16 +124,17 @@ function names(value) {
 /** The document in a file. Throws an Error that says what is wrong with it. @param {Uint8Array} bytes */
 export function readDocument(bytes) {
   must(bytes.length <= BYTES_MAX, 'the file is too large: a receipt has at most 16 MiB')
-  let source, document
+  const source = textOf(bytes) ?? ''
+  let document
   try {
-    source = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes)
     document = JSON.parse(source)
   } catch {
     throw new Error('the file is not a receipt: it is not JSON')
   }
-  const strings = /"(?:[^"\\]|\\.)*"(\s*:)?/g
+  const unescaped = source.replace(/\\./g, '')
+  const strings = /"[^"]*"(\s*:)?/g
   let named = 0
-  const bare = source.replace(strings, (_, colon) => {
+  const bare = unescaped.replace(strings, (_, colon) => {
     if (colon) named++
     return ''
   })

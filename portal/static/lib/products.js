@@ -1,5 +1,6 @@
 // Reads the products of a batch from a text or CSV file, exactly as `psephos/helpers/leaffile.py` does.
 
+import { textOf } from './bytes.js'
 import { counted } from './dom.js'
 
 /**
@@ -15,17 +16,6 @@ const CELL_CHARS_MAX = 131_072 // the limit of Python's `csv`
 const SEPARATOR_LINE = /^sep=([,;\t|])(?:\r\n?|\n)/ // tells Excel the delimiter of the lines below
 const NAMES = /serial|seri[ea]|^sn$|^id$|[_ ]id$|product/i
 const HEADING = /^(serial([_ ]?(number|no\.?))?|sn|id)$/i // no product is called so
-
-/** Decode a file as UTF-8, or as UTF-16 if it begins with that byte order mark. Returns null if it is neither.
- * @param {Uint8Array} bytes */
-export function textOf(bytes) {
-  const encoding = { 0xfffe: 'utf-16le', 0xfeff: 'utf-16be' }[bytes[0] * 256 + bytes[1]] ?? 'utf-8'
-  try {
-    return new TextDecoder(encoding, { fatal: true }).decode(bytes)
-  } catch {
-    return null
-  }
-}
 
 /** Decode a file that older spreadsheets in western countries write (`--encoding cp1252`). @param {Uint8Array} bytes */
 export const westernTextOf = (bytes) => new TextDecoder('windows-1252').decode(bytes)

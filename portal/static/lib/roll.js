@@ -70,7 +70,8 @@ export const linksCsv = (slips, page) =>
 
 /** The inverse of `tableCsv`. Throws an Error that names the line. @param {string} text @returns {Row[]} */
 export function readTable(text) {
-  const [head = [], ...lines] = readCsv(text)
+  const [first = [], ...lines] = readCsv(text)
+  const head = first.map((column) => column.toLowerCase())
   if (!head.includes('credential')) throw new Error('This is not an organiser’s table: it has no column “credential”.')
   const further = head.filter((column) => column && ![...COLUMNS, ...OUR_COLUMNS].includes(column))
   return lines.map((line, at) => {

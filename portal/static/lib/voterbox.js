@@ -1,7 +1,7 @@
 // The form's box for the voters: takes a paste or a file, and shows the roll as it was understood.
 
 import { byId, count, counted, h, show } from './dom.js'
-import { textOf } from './products.js'
+import { textOf } from './bytes.js'
 import { readVoters, withColumns } from './voterlist.js'
 
 /** @import { Voter } from './voterlist.js' */

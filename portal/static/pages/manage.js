@@ -2,6 +2,7 @@
 // not voted.
 
 import { Refusal, ask, useApiKey } from '../lib/api.js'
+import { textOf } from '../lib/bytes.js'
 import { writeCsv } from '../lib/csv.js'
 import {
   button,
@@ -20,6 +21,7 @@ import {
 } from '../lib/dom.js'
 import { follow, throttle } from '../lib/live.js'
 import { isShuffled, paperOf, pathOf } from '../lib/paper.js'
+import { westernTextOf } from '../lib/products.js'
 import { ballotReader } from '../lib/recount.js'
 import { differences, entriesOf, keepTable, keptTable, readTable, slipName, tableCsv, weightsOf } from '../lib/roll.js'
 import { handOut, listSlips, makeSlips, sent } from '../lib/slips.js'
@@ -358,8 +360,11 @@ byId('missing').onclick = () =>
   save(`not-voted-${id}.csv`, writeCsv(withColumns(['number', 'name'], missing(), (row) => [row.number, row.name])))
 for (const name of ['find', 'only']) byId(name).oninput = showTable
 byId('file').onchange = async () => {
+  const [file] = box('file').files ?? []
+  if (!file) return
   try {
-    const rows = readTable((await box('file').files?.[0]?.text()) ?? ''),
+    const bytes = new Uint8Array(await file.arrayBuffer())
+    const rows = readTable(textOf(bytes) ?? westernTextOf(bytes)),
       weights = weightsOf(entries)
     if (!rows.some((row) => weights.has(row.credential)))
       throw new Error('None of its slips is on this roll: it belongs to another election.')

@@ -2,11 +2,12 @@
 
 import { Refusal, ask, pause, useApiKey } from '../lib/api.js'
 import { batchIdOf, treeOf } from '../lib/batch.js'
+import { textOf } from '../lib/bytes.js'
 import { byId, count, counted, h, link, moment, show, tell } from '../lib/dom.js'
 import { showLabels } from '../lib/labels.js'
 import { polled } from '../lib/live.js'
 import { addressLink } from '../lib/names.js'
-import { guessColumn, guessDelimiter, productsOf, rowsOf, textOf, westernTextOf } from '../lib/products.js'
+import { guessColumn, guessDelimiter, productsOf, rowsOf, westernTextOf } from '../lib/products.js'
 import { SAFE } from '../lib/tree.js'
 
 const BYTES_MAX = 32 * 2 ** 20

@@ -15,6 +15,7 @@ from psephos.commands.election.times import WHEN, date_text, parse_time
 from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
 from psephos.helpers.options import add_data_dir, same_network
 from psephos.helpers.output import printable
+from serving.text.encoding import as_utf8
 from serving.text.plural import counted
 
 _TYPES = {method: type_ for type_, methods in rules(NEWEST).methods.items() for method in methods if method}
@@ -122,5 +123,4 @@ def _given_fields(options: argparse.Namespace, now: float) -> dict[str, Any]:
 def _read_json(path: Path) -> Any:
     """Read a JSON file. Raises CommandError."""
     with as_command_error(OSError, ValueError, prefix=f"{path} cannot be read as JSON: "):
-        text = path.read_text(encoding="utf-8-sig")  # editors on Windows may add a byte order mark
-        return loads(text.encode(), bytes_max=FILE_BYTES_MAX)
+        return loads(as_utf8(path.read_bytes()), bytes_max=FILE_BYTES_MAX)

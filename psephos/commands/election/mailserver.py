@@ -10,6 +10,7 @@ from urllib.parse import unquote, urlsplit
 
 from chain.errors import CommandError, as_command_error
 from serving.http.hosts import is_loopback
+from serving.text.encoding import as_utf8
 
 VARIABLE = "PSEPHOS_SMTP_PASSWORD"
 TIMEOUT_S = 120
@@ -43,7 +44,7 @@ class MailServer:
         self._password = os.environ.get(VARIABLE)
         if password_file is not None:
             with as_command_error(OSError, prefix=f"--password-file {password_file} cannot be read: "):
-                self._password = password_file.read_bytes().decode("utf-8-sig", "replace").rstrip("\r\n")
+                self._password = as_utf8(password_file.read_bytes()).decode(errors="replace").rstrip("\r\n")
         if parts.username and not self._password:
             raise CommandError(f"--smtp names the user {self._user}: give a password in --password-file or {VARIABLE}")
         if self._password and not (self._user + self._password).isascii():

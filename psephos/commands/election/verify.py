@@ -146,7 +146,7 @@ def check_with_options(first: Entry, read: Read, options: argparse.Namespace) ->
 
 def ask_credential(uuid: str) -> int:
     """Read a voter's code or link, unseen or from standard input. Returns its secret key; raises CommandError."""
-    typed = getpass.getpass("your code: ") if sys.stdin.isatty() else sys.stdin.readline()
+    typed = getpass.getpass("your code: ") if sys.stdin.isatty() else sys.stdin.readline().removeprefix("\ufeff")
     with as_command_error(ValueError):
         return derive_credential(uuid, read_code(typed.rpartition("#")[2].strip()))
 

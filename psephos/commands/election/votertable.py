@@ -3,7 +3,6 @@
 The table has the same columns as the one that the organiser's page saves, so either can continue the other's work.
 """
 
-import codecs
 import csv
 import io
 import re
@@ -17,6 +16,7 @@ from chain.errors import CommandError, as_command_error
 from psephos.helpers.output import printable
 from serving.disk.files import write_atomically
 from serving.text.csv_escaping import inert, plain
+from serving.text.encoding import as_utf8
 
 Row = dict[str, str]
 
@@ -48,9 +48,8 @@ def further(row: Row) -> tuple[tuple[str, str], ...]:
 
 def read_text(path: Path) -> str:
     """Read a file in UTF-8, or in UTF-16 with a byte order mark. Raises OSError or ValueError."""
-    data = path.read_bytes()
     with suppress(UnicodeError):
-        text = data.decode("utf-16" if data[:2] in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE) else "utf-8-sig")
+        text = as_utf8(path.read_bytes()).decode()
         if "\0" not in text:
             return text
     raise ValueError('this is not a text in UTF-8. Save the table as "CSV UTF-8"')

@@ -98,7 +98,7 @@ def test_existing_key_is_not_overwritten(tmp_path: Path) -> None:
     ("password", "mode", "expected"),
     [
         (None, 0o600, "key_password_file"),
-        (b"", 0o600, "1 to 1024 bytes"),
+        (b"", 0o600, "the password is wrong"),
         (b"hunter2", 0o600, "the password is wrong"),
         (PASSWORD, 0o644, "chmod 600"),
     ],
@@ -117,8 +117,7 @@ def test_the_password_file_is_as_private_as_the_key(
 
 def test_only_the_first_line_is_the_password() -> None:
     assert parse_password(b"one two\r\nthree\n") == b"one two"
-    with pytest.raises(KeystoreError):
-        parse_password(b"\nthree\n")
+    assert parse_password(b"\nthree\n") == b""
     with pytest.raises(KeystoreError):
         parse_password(b"x" * 1025)
 
