@@ -50,6 +50,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--timeout-s", type=float, default=60.0, metavar="S", help="how long to wait for finality (default: 60)"
     )
+    parser.add_argument(
+        "--yes",
+        action="store_true",
+        help="anchor even products that are empty, repeated, or look damaged by a spreadsheet",
+    )
     add_data_dir(parser)
     add_gateway_options(parser, "anchor")
     add_json(parser)
@@ -65,7 +70,7 @@ def run(options: argparse.Namespace) -> int:
     check_files(options, links=links, labels=sheet)
     with closing(find_gateway(options)) as gateway:
         site = _site(gateway)
-        batch = build_tree(options, trees.algorithm(trees.RFC6962))
+        batch = build_tree(options, trees.algorithm(trees.RFC6962), is_careful=not options.yes)
         batch_id = batch_id_of(batch.root, name)
         anchor = _anchor(gateway, batch_id, batch, options.timeout_s)
     write_links(links, labels_of(batch, site, batch_id))

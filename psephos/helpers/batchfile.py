@@ -4,13 +4,16 @@ import argparse
 import json
 import sys
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from chain.errors import CommandError
 from light.checking.product import TreeProof, proof_document
 from merkle import trees
 from merkle.leaves import leaf_of
+from psephos.helpers.damage import damage_of
 from psephos.helpers.leaffile import LeafFile
 from psephos.helpers.progress import UpdateBar, progress
 from psephos.helpers.treefile import TreeFile, write_tree
@@ -73,13 +76,17 @@ def _tree_file(options: argparse.Namespace) -> Path:
     return Path(options.tree or f"{options.file}.tree")
 
 
-def build_tree(options: argparse.Namespace, how: trees.Algorithm) -> Batch:
+def build_tree(options: argparse.Namespace, how: trees.Algorithm, *, is_careful: bool = False) -> Batch:
     """Read the file, write its tree and any proofs, and tell standard error what was read.
 
-    Raises CommandError or OSError.
+    If it `is_careful`, it first refuses damaged and repeated products. Raises CommandError or OSError.
     """
     source = LeafFile(options.file, options.format, options.column, options.header, options.delimiter, options.encoding)
     tree = _tree_file(options)
+    if is_careful and (doubt := _damaged(source) or _repeated(source, how, tree.parent)):
+        raise CommandError(
+            f"{doubt}. Nothing was sent or written, since an anchor cannot be changed. If the list is right, add --yes"
+        )
     taken = _LeafReader(source)
     with progress("building", options.file.stat().st_size, of_file=True) as update_bar:
         hashes = map(how.leaf_hash, taken.leaves(update_bar))
@@ -88,11 +95,7 @@ def build_tree(options: argparse.Namespace, how: trees.Algorithm) -> Batch:
         else:
             level = list(hashes)
             size = len(level)
-            root = trees.root(how, level) if level else b""
-    if size == 0:
-        if how.safe:
-            tree.unlink()
-        raise CommandError(f"{options.file} holds no leaves")
+            root = trees.root(how, level)
     print(taken, file=sys.stderr)
     note = f"{counted(size, 'leaf', 'leaves')}, {how.name}" + (
         f"; tree in {tree}" if how.safe else f", unsafe: {how.weakness}"
@@ -108,6 +111,39 @@ def build_tree(options: argparse.Namespace, how: trees.Algorithm) -> Batch:
     return Batch(source, tree, size, root)
 
 
+def _place(source: LeafFile, index: int) -> str:
+    """Where the leaf is that was read last."""
+    return f"{source.path}, line {source.line}" if source.line else f"{source.path}, leaf {index}"
+
+
+def _damaged(source: LeafFile) -> str | None:
+    """The first damaged product with its line and its cure, and how many there are; None if there is none."""
+    damages = enumerate(map(damage_of, source.read(lambda _: None)))
+    found = (f"{_place(source, index)}: {damage}" for index, damage in damages if damage)
+    first = next(found, None)
+    more = sum(1 for _ in found)
+    return f"{first}. {counted(more, 'more product looks', 'more products look')} damaged" if more else first
+
+
+def _repeated(source: LeafFile, how: trees.Algorithm, folder: Path) -> str | None:
+    """Like `_damaged`, for products that occur twice. A temporary tree in `folder` keeps the memory bounded."""
+    with (
+        TemporaryDirectory(dir=folder) as scratch,
+        progress("checking", source.path.stat().st_size, of_file=True) as bar,
+    ):
+        path = Path(scratch, "tree")
+        write_tree(path, map(how.leaf_hash, _LeafReader(source).leaves(bar)))
+        with TreeFile(path) as tree:
+            count, first = tree.count_duplicates()
+    if first is None:
+        return None
+    product = next(islice(source.read(lambda _: None), first, None))
+    return (
+        f"{_place(source, first)}: {_short(leaf_of(product))} is the same as an earlier product "
+        f"({counted(count, 'repeat')} in all). Check the column, and that no spreadsheet has rounded long numbers"
+    )
+
+
 class _LeafReader:
     """Passes the leaves of a file to the tree, and remembers the first and the last one to show them to the user."""
 
@@ -117,7 +153,8 @@ class _LeafReader:
         self.first_empty: int | None = None
 
     def leaves(self, update_bar: UpdateBar) -> Iterator[bytes]:
-        """Yield the data of each leaf. Raises CommandError that names an invalid leaf."""
+        """Yield the data of each leaf. Raises CommandError that names an invalid leaf, or if there is none."""
+        number = -1
         for number, value in enumerate(self._source.read(lambda done: update_bar(completed=done))):
             try:
                 self._last = leaf_of(value)
@@ -128,6 +165,8 @@ class _LeafReader:
             if not self._last and self.first_empty is None:
                 self.first_empty = number
             yield self._last
+        if number < 0:
+            raise CommandError(f"{self._source.path} holds no leaves")
 
     def __str__(self) -> str:
         heading = {None: "", True: "the first line is a heading; ", False: "no heading; "}[self._source.header]

@@ -34,6 +34,7 @@ class LeafFile:
     header: bool | None = None
     delimiter: str | None = None
     encoding: str | None = None
+    line: int = 0  # of the leaf that was read last; 0 in a JSON array
 
     def read(self, watch: Callable[[int], None]) -> Iterator[object]:
         """Yield each leaf as a string or another JSON value.
@@ -53,7 +54,9 @@ class LeafFile:
                     yield from self._array(file, encoding)
                     return
                 lines = _Lines(file, encoding, watch)
-                yield from self._rows(lines) if kind == "csv" else self._lines(lines, kind)
+                for leaf in self._rows(lines) if kind == "csv" else self._lines(lines, kind):
+                    self.line = lines.number
+                    yield leaf
             except (UnicodeError, LookupError) as error:
                 hint = "give the file's encoding, such as --encoding latin-1 or utf-16-le"
                 raise CommandError(f"{self.path} cannot be read as text: {error}; {hint}") from None

@@ -15,7 +15,7 @@ from psephos.commands.election import codes as votercodes
 from psephos.helpers.gatewayclient import GatewayClient
 from serving.disk import files
 from tests.support.cluster.organiser import Organiser, in_process
-from tests.support.cluster.processes import Cluster
+from tests.support.cluster.processes import ENVIRONMENT, Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -108,7 +108,7 @@ def test_voters_of_a_spreadsheet_get_one_slip_each(secretary: Secretary) -> None
     assert zoe["link"] == f"https://vote.example/v/{secretary.id}#{zoe['code']}"
     assert Path("slips.csv").stat().st_mode & 0o777 == 0o600
     assert "2 slips already" in secretary.codes(*options, "slips.csv")
-    assert "would have two slips" in secretary.codes(*options, "again.csv", code=1)
+    assert "There is nobody to add" in secretary.codes(*options, "again.csv", code=1)
     Path("more.csv").write_text("Name;Mail\nCy;c@example.org\nDi;C@example.org\nEd;b@example.org\n")
     told = secretary.codes("--voters", "more.csv", "--out", "more-slips.csv")
     for warning in ("line 3: the address 'c@example.org' is in line 2", "slip 2 (=Bo) has the address of 'Ed'"):
@@ -137,3 +137,37 @@ def test_no_slips_are_made_for_a_roll_that_cannot_be_shuffled(secretary: Secreta
     assert "'Bo' has the weight 2" in secretary.codes("--voters", "voters.csv", "--out", "slips.csv", code=1)
     assert "at most 10,000" in secretary.codes("--count", "10001", "--out", "slips.csv", code=1)
     assert [path.name for path in Path().iterdir()] == ["voters.csv"]
+
+
+def test_a_list_with_late_members_or_a_doubt_changes_nothing(secretary: Secretary) -> None:
+    def load(names: list[str], out: str, *more: str, code: int = 0) -> str:
+        Path("voters.csv").write_text("\n".join(names))
+        return secretary.codes("--voters", "voters.csv", "--out", out, *more, code=code)
+
+    members = [f"Member {number}" for number in range(45)]
+    load(members[:30], "slips.csv")
+    told = load(members, "late.csv", code=1)
+    assert all(words in told for words in ("30 of 45 voters have slips", "only the 15 new voters", "'Member 44'"))
+    assert "revoke" not in told
+    assert "none of the roll's 30 voters" in load(members[30:], "late.csv", "--table", "other.csv", code=1)
+    assert "add --yes" in load(["Ann", "Total"], "late.csv", "--revoke", "1", "--freeze", code=1)
+    assert secretary.show()["roll"] == {"voters": 30, "weight": 30, "frozen": False}
+    load(["Ann", "Total"], "late.csv", "--freeze", "--yes")
+
+
+def test_a_command_waits_out_the_gateways_rate_limit(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(votercodes, "ENTRIES_PER_CALL_MAX", 1)
+    cluster.environment = ENVIRONMENT | {"PSEPHOS_GATEWAY_RATES": '{"client_per_s": 0.5, "client_burst": 1}'}
+    cluster.up()
+    assert "holds 3 slips" in Secretary(cluster).codes("--count", "3", "--out", "slips.csv")
+
+
+def test_options_that_look_like_other_options_numbers_get_a_warning(secretary: Secretary) -> None:
+    for names, is_misleading in {"1 2 3 4 5": True, "0 1 2": False, "10 20": False}.items():
+        secretary.id += 1
+        options = ("--title", "Stars", "--kind", "open", *(f"--option={name}" for name in names.split()))
+        for _ in range(2):
+            assert ("numbered from 0" in secretary.run("create", *options)) == is_misleading

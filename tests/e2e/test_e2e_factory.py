@@ -8,6 +8,7 @@ import pytest
 
 from merkle import trees
 from psephos.helpers.labels import batch_id_of
+from tests.support.cluster.organiser import in_process
 from tests.support.cluster.processes import ENVIRONMENT, ROOT, Cluster, run, with_cluster_ports
 from tests.support.gateway.network import key_for
 
@@ -61,3 +62,24 @@ def test_a_batch_is_anchored_once_whatever_fails(
     cluster.http.post(f"{cluster.gateway_url}/v1/anchor", json=body, headers={"X-API-Key": admin}).raise_for_status()
     assert "another --name" in cluster.psephos(*keyed, check=False).stderr
     assert "other" not in links.read_text()
+
+
+def test_a_damaged_list_is_neither_sent_nor_overwrites_anything(running: Cluster, tmp_path: Path) -> None:
+    def state() -> object:
+        outputs = {path.name: path.read_bytes() for path in tmp_path.iterdir() if path != file}
+        return outputs, running.http.get(f"{running.gateway_url}/v1/anchors/stats").json()["total"]
+
+    file = tmp_path / "batch.csv"
+    file.write_text("serial,model\n12E4567,a\n")
+    anchor = ("anchor", str(file), "--column", "serial")
+    in_process(running, *anchor)
+    before = state()
+    file.write_text("serial,model\n")
+    assert "no leaves" in in_process(running, *anchor, "--yes", code=1)
+    for cell, cure in {"": "Fill it in", "12E4567": "Check the column", "4.00638E+12": "as text"}.items():
+        file.write_text(f"serial,model\n12E4567,a\n{cell},b\nlast,c\n")
+        told = in_process(running, *anchor, code=1)
+        assert all(words in told for words in ("line 3", cure, "--yes"))
+    assert state() == before
+    in_process(None, "merkle", "build", *anchor[1:])
+    assert "3 products anchored" in in_process(running, *anchor, "--yes")

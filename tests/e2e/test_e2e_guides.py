@@ -71,7 +71,7 @@ def test_links_and_reminders_are_mailed(network: Cluster, folder: Path) -> None:
     (block,) = blocks_under("Sending mail")
     with mailbox(authenticator=lambda *_: AuthResult(success=True), auth_require_tls=False) as box:
         block = block.replace("smtps://mail.example", box.url).replace("https://vote.example", network.gateway_url)
-        run_block(block, network, folder)
+        run_block(block.replace("password.txt", "password.txt --yes"), network, folder)  # these links are local
     assert [to for to, _ in box.got] == ["bo@club.example"] * 2
 
 

@@ -6,6 +6,7 @@ import ssl
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -45,7 +46,7 @@ def create_with_links(running: Cluster) -> str:
 
 
 def words(id_: str, url: str, file: Path | str = LINKS) -> list[str]:
-    return ["election", "mail", id_, str(file), "--smtp", url, "--from", "The Club <club@example.org>"]
+    return ["election", "mail", id_, str(file), "--smtp", url, "--from", "The Club <club@example.org>", "--yes"]
 
 
 def test_each_voter_gets_her_link_once_and_then_a_reminder(running: Cluster, id_: str) -> None:
@@ -57,6 +58,7 @@ def test_each_voter_gets_her_link_once_and_then_a_reminder(running: Cluster, id_
         with appending(Path(f"{LINKS}.sent")) as note:
             note(b"torn")
             assert "another command" in in_process(None, *mail, code=1)
+        assert "add --yes" in in_process(None, *mail[:-1], code=1), "the links open only on this computer"
         assert not box.got
         LINKS.write_text(right.replace("m1@", "nobody@").replace("m2@", "thief@example.org m2@"))
         assert "23 sent, 2 refused" in in_process(None, *mail, code=1)
@@ -129,6 +131,27 @@ def test_what_the_server_puts_off_is_left_for_the_next_run_and_holds_up_nobody(i
         assert box.got[-1][0] == ADDRESSES[7]
         box.put_off = {}
         in_process(None, *mail)
+    assert sorted(to for to, _ in box.got) == sorted(ADDRESSES)
+
+
+@pytest.mark.parametrize("stage", ["MAIL", "RCPT", "DATA"])
+def test_a_refusal_of_the_sender_stops_the_run_and_blames_no_address(id_: str, stage: str) -> None:
+    replies = {
+        "550 5.4.5 Daily user sending limit exceeded": 1,
+        "554 5.7.1 Relay access denied": 3,
+        "550 5.1.0 Sender address rejected: User unknown": 3,
+        "550 Too many messages this hour": 3,
+    }
+    with mailbox() as box:
+        for reply, attempts in replies.items():
+            box.before_reply = partial(box.refusals.update, {stage: reply})
+            box.refused_count = 0
+            told = in_process(None, *words(id_, box.url), code=1)
+            assert box.refused_count == attempts
+            assert all(part in told for part in (reply, "1 sent, 0 refused", "Try later"))
+            box.refusals.clear()
+        box.before_reply = lambda: None
+        in_process(None, *words(id_, box.url))
     assert sorted(to for to, _ in box.got) == sorted(ADDRESSES)
 
 

@@ -156,7 +156,7 @@ def test_club_meets_by_the_command_line(
     kill()
     assert "voted" in run("codes", id_, "--table", table, "--revoke", "1", code=1)
     voters = codes[:13] + slips("another.csv", "--revoke", "Member 40")
-    voters += slips("late.csv", "--voters", str(tmp_path / "new.csv"), "--freeze")
+    voters += slips("late.csv", "--voters", str(tmp_path / "new.csv"), "--freeze", "--yes")
     run("extend", id_, "--closes", "2h")
     assert club.show()["closes_at"] >= shown["closes_at"] + 3600
     last, *_ = cast(club, [on_device(shown, *one) for one in zip(voters, BALLOTS, strict=True)])

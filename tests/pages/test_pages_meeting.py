@@ -53,7 +53,7 @@ def load_spreadsheet(page: Page) -> None:
 def mailed(file: Path, link: str, *options: str) -> dict[str, str]:
     """Send mail from a file that a page has saved. Returns the texts by their addresses."""
     with mailbox() as box:
-        id_, server = page_of(link).rpartition("/")[2], ("--smtp", box.url, "--from", "secretary@club.example")
+        id_, server = page_of(link).rpartition("/")[2], ("--smtp", box.url, "--from", "secretary@club.example", "--yes")
         in_process(None, "election", "mail", id_, str(file), *server, "--gateway", link.partition("/v/")[0], *options)
     return dict(box.got)
 

@@ -74,9 +74,13 @@ def test_a_factory_registers_products_and_a_customer_checks_one(
     file = tmp_path / "fixed.csv"
     file.write_bytes("\r\n".join(rows[:2] + rows[3:]).encode("utf-8-sig"))
     page.get_by_label("List of products").set_input_files(file)
-    expect(page.get_by_text("1 of them is the same as an earlier one")).to_be_visible()
+    expect(page.get_by_text("Line 6: 'K-2' is the same as an earlier product")).to_be_visible()
     expect(page.get_by_text("Left out as the heading")).to_be_visible()
     page.get_by_label("Name of the batch").fill(name)
+    page.get_by_role("button", name="Anchor the batch").click()
+    expect(page.get_by_label("anchor it anyway")).to_be_focused()
+    assert not [one for one in sent if "/v1/anchor" in one]
+    page.get_by_label("anchor it anyway").check()
     page.get_by_role("button", name="Anchor the batch").click()
     expect(page.get_by_text("Anchored, and final: 4 products")).to_be_visible()
     assert not [one for one in sent if "Kettles" in one or "K-2" in one]
@@ -86,7 +90,7 @@ def test_a_factory_registers_products_and_a_customer_checks_one(
     expect(page.locator(".label").filter(has_text=name)).to_have_count(4)
     expect(page.get_by_role("heading")).to_have_count(0)
 
-    options = ("--delimiter", ";", "--column", "Seriennummer", "--name", name, "--json")
+    options = ("--delimiter", ";", "--column", "Seriennummer", "--name", name, "--json", "--yes")
     anchor = json.loads(network.verb("anchor", str(file), *options))
     table = Path(anchor["links"]).read_text()
     assert table == Path(saved.value.path()).read_text("utf-8-sig").replace('"K;1"', "K;1")

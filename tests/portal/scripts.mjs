@@ -7,7 +7,7 @@ import { newCode, readCode } from '../../portal/static/lib/codes.js'
 import { readCsv, writeCsv } from '../../portal/static/lib/csv.js'
 import { sha256 } from '../../portal/static/lib/hashes.js'
 import { readPaper } from '../../portal/static/lib/paper.js'
-import { guessColumn, guessDelimiter, listsIn, productsOf, rowsOf } from '../../portal/static/lib/products.js'
+import { damageOf, guessColumn, guessDelimiter, listsIn, productsOf, rowsOf } from '../../portal/static/lib/products.js'
 import { modulesOf } from '../../portal/static/lib/qr.js'
 import { readLeaf, sumsOf } from '../../portal/static/lib/recount.js'
 import { percentage, resultOf } from '../../portal/static/lib/result.js'
@@ -37,6 +37,7 @@ const jobs = {
     return resultOf(read, sumsOf(read, ballots, weights), [...weights.values()].reduce((a, b) => a + b, 0), cancelled)
   },
   products: ({ file, reading }) => productsOf([...rowsOf(textOf(Buffer.from(file, 'hex')), reading.delimiter)], reading),
+  damage: ({ cells }) => damageOf(cells),
   lists: ({ file }) => [...listsIn(Buffer.from(file, 'hex'))],
   guess: ({ name, text }) => guessColumn([...rowsOf(text, guessDelimiter(name, text))], guessDelimiter(name, text)),
   labels({ products, name }) {

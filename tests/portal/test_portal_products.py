@@ -12,6 +12,7 @@ from chain.errors import CommandError
 from merkle import trees
 from merkle.leaves import leaf_of
 from psephos.helpers.batchfile import add_file_options, build_tree
+from psephos.helpers.damage import damage_of
 from psephos.helpers.labels import batch_id_of, labels_of
 from psephos.helpers.leaffile import LeafFile
 from psephos.helpers.treefile import TreeFile
@@ -113,3 +114,23 @@ def test_page_and_command_make_the_same_links_and_no_beginning_of_one_names_a_pr
     cut = [one[:end] for one in fragments for end in range(len(one))]
     whole, parts = run({"job": "fragments", "fragments": fragments}, {"job": "fragments", "fragments": cut})
     assert (whole["made"], set(parts["made"])) == (products, {None})
+
+
+def test_page_and_command_find_the_same_damage() -> None:
+    damaged = [
+        "4.00638E+12",
+        "4,00638E+12",
+        " 4e+12",
+        "4.00638E12",
+        "",
+        "\xa0",
+        "#N/A",
+        "#DIV/0!",
+        "####",
+        ["a", "1E+15"],
+    ]
+    sound = ["12E4567", "1E5", "4006381333931", "1.5", "7E-12", "A4.1E+12", "#12", ["a", ""]]
+    products = [*damaged, *sound]
+    page = run(*({"job": "damage", "cells": one if isinstance(one, list) else [one]} for one in products))
+    assert [one["made"] for one in page] == list(map(damage_of, products))
+    assert list(filter(damage_of, products)) == damaged

@@ -97,6 +97,11 @@ def test_lists_are_read_or_refused_with_their_line() -> None:
                 assert str(read).startswith(f"Line {REFUSED[text]}: "), text
 
 
+def test_a_fault_of_many_lines_is_counted() -> None:
+    assert "3 of 3 lines are refused" in by_command("Name;Votes\nAnn;1.00\nBo;2.00\nCy;1.00")
+    assert "2 of 4 lines are refused" in by_command("Ann\nBo\n" * 2)
+
+
 def test_a_column_of_shares_is_refused_with_both_ways_out() -> None:
     refusal = by_command("Name;Shares\nAnn;900\nBo;50\nCy;50")
     assert all(words in refusal for words in ("'Shares'", "head it 'votes'", "add a column 'votes'"))

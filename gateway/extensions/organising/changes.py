@@ -70,6 +70,33 @@ async def create(
     definition = elections.definition_of(body, organiser_for(caller, elections.rules))
     key = await elections.random_key(id_) if body.voter_key == "random" else elections.keys.derived(id_)
     definition = replace(definition, key_check=key.check)
+    shown, is_new = await _create(gateway, body, definition, wait_s, caller)
+    _add_warning(shown, _misleading_number(definition))
+    return shown, is_new
+
+
+def _misleading_number(definition: Definition) -> str | None:
+    """A warning if one option's name is another option's number, as with the options "1" to "5"."""
+    for question in definition.questions:
+        for name in question.names:
+            if name.isdecimal() and int(name) < len(question.names) and (counted := question.names[int(name)]) != name:
+                return (
+                    f'options are numbered from 0, so the number {int(name)} in a vote counts for "{counted}", not for '
+                    f'"{name}": to choose an option by its name, send the name as a string'
+                )
+    return None
+
+
+def _add_warning(shown: responses.ElectionChanged, warning: str | None) -> None:
+    if warning:
+        shown["warning"] = "; ".join(filter(None, (shown.get("warning"), warning)))
+
+
+async def _create(
+    gateway: Gateway, body: ElectionBody, definition: Definition, wait_s: float, caller: ApiKeyConfig | None
+) -> tuple[responses.ElectionChanged, bool]:
+    elections = gateway.elections
+    id_ = body.election_id
     with contextlib.suppress(NoValidator):  # if no validator answers, the chain refuses a duplicate later
         if await elections.get(id_, fresh=True) is not None:
             return await _existing(gateway, body, definition, caller), False  # in doubt, this raises NoValidator
@@ -214,10 +241,8 @@ async def change_roll(
         named = {"field": fields[place]} if isinstance(place, int) and place < len(fields) else {}
         raise _refusal(gateway, await gateway.elections.require(id_), refusal, **named)
     shown = await _changed(gateway, id_, entry)
-    if election.definition.kinds != "sealed" and (
-        warning := _rare_weights(await _weights(gateway, entry, id_, weights))
-    ):
-        shown["warning"] = "; ".join(filter(None, (shown.get("warning"), warning)))
+    if election.definition.kinds != "sealed":
+        _add_warning(shown, _rare_weights(await _weights(gateway, entry, id_, weights)))
     return shown
 
 

@@ -62,7 +62,10 @@ def _change(shown: responses.ElectionChanged, status: int = 200) -> Json[respons
     waits=True,
 )
 async def create(request: web.Request) -> Json[responses.ElectionChanged]:
-    """Create an election. The status is 201 if it is final, 202 if it is pending, and 200 if it already exists."""
+    """Create an election. The status is 201 if it is final, 202 if it is pending, and 200 if it already exists.
+
+    The response has a `warning` if one option's name is another option's number, as with the options "1" to "5".
+    """
     gateway = request.app[GATEWAY]
     body = await read_body(request, ElectionBody)
     shown, is_new = await changes.create(gateway, body, wait_s(request.headers, gateway), _caller(request))

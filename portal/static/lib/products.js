@@ -14,6 +14,8 @@ export const DELIMITERS = [',', ';', '\t', '|']
 const BLANK = /^[\t-\r\x1c- \x85\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000]*$/ // Python's white space
 const CELL_CHARS_MAX = 131_072 // the limit of Python's `csv`
 const SEPARATOR_LINE = /^sep=([,;\t|])(?:\r\n?|\n)/ // tells Excel the delimiter of the lines below
+const ROUNDED = /^-?\d([.,]\d+E\+?|E\+)\d+$/i // like 4.00638E+12 or 4E+12; 12E4567 is a serial
+const FAILED = /^#(N\/A|NV|[A-Z/0]+[!?]|##+)$/ // a formula's error, or a column that was too narrow
 const NAMES = /serial|seri[ea]|^sn$|^id$|[_ ]id$|product/i
 const HEADING = /^(serial([_ ]?(number|no\.?))?|sn|id)$/i // no product is called so
 
@@ -73,6 +75,45 @@ export function productsOf(rows, reading) {
   }
   if (!products.length) throw new Error('The file holds no products.')
   return products
+}
+
+/** What is wrong with a product's cells, and the cure; else null. `psephos/helpers/damage.py` says the same.
+ * @param {string[]} cells */
+export function damageOf(cells) {
+  if (BLANK.test(cells.join(''))) return "the product's cell is empty. Fill it in, or delete the line"
+  for (const text of cells.map((cell) => cell.trim())) {
+    if (ROUNDED.test(text))
+      return (
+        `'${text.slice(0, 80)}' looks like a number that a spreadsheet has rounded. ` +
+        'Format the column as text, enter or import the true numbers again, and save the file'
+      )
+    if (FAILED.test(text))
+      return `'${text.slice(0, 80)}' looks like a spreadsheet's error. Correct the cell, and save the file`
+  }
+  return null
+}
+
+/** Why a list should not be anchored as it is, with the first such line; else null.
+ * @param {string[]} products as `productsOf` gives them @param {Row[]} rows @param {Reading} reading */
+export function doubtAbout(products, rows, { header, column }) {
+  const damaged = [],
+    repeated = [],
+    seen = new Set()
+  for (const [at, product] of products.entries()) {
+    const { cells, line } = rows[at + Number(header)],
+      damage = damageOf(column === null ? cells : [product])
+    if (damage) damaged.push(`Line ${line}: ${damage}.`)
+    if (seen.has(product)) repeated.push(`Line ${line}: '${product.slice(0, 80)}' is the same as an earlier product`)
+    seen.add(product)
+  }
+  if (damaged.length > 1)
+    return `${damaged[0]} ${counted(damaged.length - 1, 'more product looks', 'more products look')} damaged.`
+  if (damaged.length) return damaged[0]
+  if (!repeated.length) return null
+  return (
+    `${repeated[0]} (${counted(repeated.length, 'repeat')} in all). ` +
+    'Check the column, and that no spreadsheet has rounded long numbers.'
+  )
 }
 
 /**

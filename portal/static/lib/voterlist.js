@@ -15,6 +15,7 @@ const HEADING = new RegExp(
 const COLUMNS = new Map(OUR_COLUMNS.map((name) => [name, `voter_${name}`]))
   .set('votes', 'weight')
   .set('e-mail', 'email')
+const CHECK_THE_WHOLE = 'first check the columns and their format, and that no part of the list is there twice'
 const NAME_COLUMNS = 'Name the columns in a first line, like: name, votes, email'
 // As spreadsheets show numbers: 900, 1,500.5, 1 500, 12.5 %, $50 or 125/1000. A date or a phone number is none.
 const NUMBER = /^[-$€£]? ?(\d{1,3}([ .,'’]\d{3})+|\d+)([.,/]\d+)? ?[%‰$€£]?$/
@@ -71,14 +72,22 @@ export function readVoters(text) {
     seen = new Map(hasHeading ? [['name', head.line]] : []) // a repeated heading is no voter
   /** @type {Map<number, Voter>} */
   const byLine = new Map()
+  const faults = []
   for (const { line, cells } of lines) {
-    const voter = voterOf(line, columns, cells, hasWeights && (isTable || cells.length > 1)),
-      key = nameKey(voter.name)
-    if (seen.has(key))
-      throw errorAt(line, `'${voter.name}' is in line ${seen.get(key)} too. Give two people different names`)
-    seen.set(key, line)
-    byLine.set(line, voter)
+    try {
+      const voter = voterOf(line, columns, cells, hasWeights && (isTable || cells.length > 1)),
+        key = nameKey(voter.name)
+      if (seen.has(key))
+        throw errorAt(line, `'${voter.name}' is in line ${seen.get(key)} too. Give two people different names`)
+      seen.set(key, line)
+      byLine.set(line, voter)
+    } catch (error) {
+      faults.push(/** @type {Error} */ (error).message)
+    }
   }
+  if (faults.length > 1)
+    throw new Error(`${faults[0]} In all, ${faults.length} of ${lines.length} lines are refused: ${CHECK_THE_WHOLE}.`)
+  if (faults.length) throw new Error(faults[0])
   const voters = [...byLine.values()]
   if (isTable && !hasWeights) refuseUnreadNumbers(head, columns, voters)
   return { voters, warnings: [...totals(byLine), ...sharedAddresses(byLine)] }

@@ -3,11 +3,11 @@
 import { Refusal, ask, pause, useApiKey } from '../lib/api.js'
 import { batchIdOf, treeOf } from '../lib/batch.js'
 import { textOf } from '../lib/bytes.js'
-import { byId, count, counted, h, link, moment, show, tell } from '../lib/dom.js'
+import { byId, counted, h, link, moment, show, tell } from '../lib/dom.js'
 import { showLabels } from '../lib/labels.js'
 import { polled } from '../lib/live.js'
 import { addressLink } from '../lib/names.js'
-import { guessColumn, guessDelimiter, productsOf, rowsOf, westernTextOf } from '../lib/products.js'
+import { doubtAbout, guessColumn, guessDelimiter, productsOf, rowsOf, westernTextOf } from '../lib/products.js'
 import { SAFE } from '../lib/tree.js'
 
 const BYTES_MAX = 32 * 2 ** 20
@@ -22,6 +22,7 @@ const list = { text: '', isWestern: false, rows: [], products: null }
  */
 async function trying(step) {
   list.products = null
+  byId('preview').replaceChildren()
   byId('notice').hidden = byId('help').hidden = true
   try {
     await step()
@@ -69,17 +70,11 @@ function split() {
 /** Show what will be anchored. */
 function preview() {
   const column = field('column').value ? Number(field('column').value) : null
-  const products = productsOf(list.rows, {
-    delimiter: field('delimiter').value,
-    header: field('header').checked,
-    column,
-  })
-  const repeats = products.length - new Set(products).size,
+  const reading = { delimiter: field('delimiter').value, header: field('header').checked, column }
+  const products = productsOf(list.rows, reading),
     shown = (/** @type {string} */ text) => h('code', {}, text.slice(0, 80))
   const doubts = [
-    repeats &&
-      `${count(repeats)} of them ${repeats === 1 ? 'is' : 'are'} the same as an earlier one. Is this the right column?`,
-    products.includes('') && 'A product has no text: its cell is empty.',
+    doubtAbout(products, list.rows, reading),
     list.isWestern && 'The file is not in UTF-8, so it was read as Windows-1252. Check letters with accents.',
   ].filter(Boolean)
   show(
@@ -100,6 +95,13 @@ function preview() {
       ],
     ),
     doubts.map((words) => h('p', {}, words)),
+    doubts.length > 0 &&
+      h(
+        'label',
+        { class: 'choice' },
+        h('input', { type: 'checkbox', required: true }),
+        h('span', {}, 'The list is right as it is: anchor it anyway'),
+      ),
   ).className = `notice ${doubts.length ? 'warn' : 'good'}`
   list.products = products
 }

@@ -92,6 +92,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="void a slip that has not voted: its number, name or credential. With --out alone, make another for it",
     )
     parser.add_argument("--freeze", action="store_true", help="end all changes to the roll, for good")
+    parser.add_argument("--yes", action="store_true", help="with --freeze: go on despite warnings about new voters")
     parser.add_argument("--missing", action="store_true", help="list the slips that have not voted")
     add_json(parser)
     add_gateway_options(parser)
@@ -190,6 +191,11 @@ async def proven_roll(options: argparse.Namespace, id_: int) -> AsyncIterator[Pr
 
 def require_equal(table: dict[str, Slip], weights: dict[str, int], path: Path) -> None:
     """Raise a CommandError that lists the differences between a proven roll and the table, if there are any."""
+    if len(weights) > 1 and weights.keys().isdisjoint(table):
+        raise CommandError(
+            f"none of the roll's {len(weights):,} voters is in {path}: name this election's table with --table. If you "
+            "have not added these voters, ask the gateway's operator who did, or cancel the election"
+        )
     if found := differences(table, weights):
         more = len(found) - DIFFERENCES_SHOWN_MAX
         lines = "".join(f"\n  ✗ {line}" for line in found[:DIFFERENCES_SHOWN_MAX] + [f"and {more:,} more"] * (more > 0))
@@ -212,6 +218,7 @@ class _Clerk:
         self._path = path
         self._table = table
         self._id = roll.election.id
+        self._has_warned = False
         self._marks = {"election": str(self._id), "network": network_mark(roll.source.domain.genesis_hash)}
 
     async def work(self) -> Document:
@@ -222,6 +229,8 @@ class _Clerk:
         wanted = self._wanted(void, is_begun=bool(begun))
         if begun and wanted and _listed(wanted) != _listed(list(begun.values())):
             raise CommandError(f"{options.out} is taken by the slips of other voters: name a new file with --out")
+        if options.out and not begun:
+            self._check_voters(wanted, void)  # first, since a revocation cannot be undone
         await self._revoke(void)
         if options.out:
             await self._add(begun or self._make_slips(wanted))
@@ -307,6 +316,7 @@ class _Clerk:
         if options.voters:
             listed = read_voters(options.voters)
             print("\n".join(voter_lines(listed)), flush=True)
+            self._has_warned = bool(listed.warnings)
             return listed.voters
         if options.count:
             return [{"name": "", "weight": "1"}] * int(options.count)
@@ -314,22 +324,34 @@ class _Clerk:
             raise CommandError("--out needs --count, --voters or --revoke, which say whom the slips are for")
         return [{"name": slip.name, "weight": str(slip.weight), **dict(slip.more)} for slip in dict.fromkeys(void)]
 
-    def _make_slips(self, voters: Sequence[Row]) -> dict[str, Row]:
-        """Check that the voters can be added, and write their codes to disk."""
-        roll = self._roll
-        site = self._options.site
-        if roll.election.is_frozen or roll.election.state not in VOTING:
+    def _check_voters(self, voters: Sequence[Row], void: Sequence[Slip]) -> None:
+        """Check that the voters can be added once the `void` slips are revoked, and warn. Raises CommandError."""
+        election = self._roll.election
+        if election.is_frozen or election.state not in VOTING:
             raise CommandError(f"no voter can be added to election {self._id}: its roll is frozen, or it has ended")
-        require_equal(self._table, roll.weights, self._path)
-        held = [one.name for one in self._table.values() if not one.revoked]
-        names = Counter(map(name_key, [row["name"] for row in voters] + held))
-        if twice := next((row["name"] for row in voters if row["name"] and names[name_key(row["name"])] > 1), None):
-            raise CommandError(
-                f"{twice!r} would have two slips: --revoke the first one, or give two people different names"
-            )
-        self._check_limits(voters)
+        held = [slip for slip in self._table.values() if not slip.revoked and slip not in void]
+        _require_new(voters, [slip for slip in held if not slip.pending])
+        weights = [slip.weight for slip in held] + [int(row["weight"]) for row in voters]
+        self._check_limits(voters, weights)
         if self._options.voters:
-            self._warn_of_held_addresses(voters)
+            self._warn_of_held_addresses(voters, held)
+        counts = Counter(weights)
+        if len(counts) > 1 and min(counts.values()) < RARE_BELOW:
+            self._warn("some weights are rare. The result can reveal how the voters with these weights chose")
+        if self._has_warned and self._options.freeze and not self._options.yes:
+            raise CommandError(
+                "nothing was changed, since no slip can be revoked after --freeze. Check the warnings above, and "
+                "correct the list. If it is right, add --yes"
+            )
+
+    def _warn(self, warning: str) -> None:
+        self._has_warned = True
+        print(printable(f"Warning: {warning}."), flush=True)
+
+    def _make_slips(self, voters: Sequence[Row]) -> dict[str, Row]:
+        """Write the voters' codes to disk, if the roll equals the table."""
+        site = self._options.site
+        require_equal(self._table, self._roll.weights, self._path)
         rows = []
         for number, voter in enumerate(voters, self._next_number()):
             code = write_code(secrets.randbelow(CODES))
@@ -339,27 +361,27 @@ class _Clerk:
         write_rows(self._unchecked, list(rows[0]), rows)
         return self._by_credential(rows)
 
-    def _check_limits(self, voters: Sequence[Row]) -> None:
-        """Raise CommandError if these voters would take the roll beyond its limits on size and weight."""
-        roll = self._roll
-        weight = sum(roll.weights.values()) + sum(int(row["weight"]) for row in voters)
-        if weight > WEIGHT_MAX or len(roll.weights) + len(voters) > VOTERS_MAX:
+    def _check_limits(self, voters: Sequence[Row], weights: Sequence[int]) -> None:
+        """Raise CommandError if these voters would take the roll beyond its limits. It would then have `weights`."""
+        if sum(weights) > WEIGHT_MAX or len(weights) > VOTERS_MAX:
             raise CommandError(f"a roll has at most {VOTERS_MAX:,} voters and the weight {WEIGHT_MAX:,} in all")
-        if (most := roll.election.stored.voters_max) is not None:
+        if (most := self._roll.election.stored.voters_max) is not None:
             rule = f"election {self._id} ranks or scores in secret, so"
-            if other := next((row for row in voters if int(row["weight"]) != 1), None):
-                raise CommandError(f"{other['name']!r} has the weight {other['weight']}: {rule} each weight must be 1")
-            if (size := len(roll.weights) + len(voters)) > most:
+            if heavy := [row for row in voters if int(row["weight"]) != 1]:
+                raise CommandError(
+                    f"{rule} each weight must be 1, but the list has {counted(len(heavy), 'other weight')}. "
+                    f"{heavy[0]['name']!r} has the weight {heavy[0]['weight']}. Remove the weights from the list"
+                )
+            if (size := len(weights)) > most:
                 raise CommandError(f"the roll would have {size:,} voters: {rule} it can have at most {most:,}")
 
-    def _warn_of_held_addresses(self, voters: Sequence[Row]) -> None:
-        held = [slip for slip in self._table.values() if not slip.revoked]
+    def _warn_of_held_addresses(self, voters: Sequence[Row], held: Sequence[Slip]) -> None:
         holders = {address: slip for slip in held for address in addresses_in(dict(slip.more).values())}
         for voter in voters:
             for address in addresses_in(dict(further(voter)).values()):
                 if holder := holders.get(address):
                     warning = f"{holder} has the address of '{voter['name']}', {address}. Its reader can vote for both"
-                    print(printable(f"Warning: {warning}."), flush=True)
+                    self._warn(warning)
 
     async def _add(self, rows: dict[str, Row]) -> None:
         """Steps 2 to 5 of the module's docstring. Each does nothing if an earlier command has done it."""
@@ -393,9 +415,6 @@ class _Clerk:
         print(f"✓ {out} holds {counted(len(slips), 'slip')}{advice}.")
         may = "cast or replace" if roll.election.definition.revote else "cast"
         print(f"  Whoever has a code can {may} its ballot. Hand the slips out, then destroy the file.")
-        weights = Counter(roll.weights.values())
-        if len(weights) > 1 and min(weights.values()) < RARE_BELOW:
-            print("  Warning: some weights are rare. The result can reveal how the voters with these weights chose.")
 
     async def _show_missing(self) -> list[Document]:
         voted = await self._roll.voted()
@@ -403,6 +422,33 @@ class _Clerk:
         missing = [slip for slip in slips if slip.credential not in voted]
         print(f"{len(missing):,} of {len(slips):,} have not voted" + "".join(f"\n  {slip}" for slip in missing))
         return [{"slip": slip.number, "name": slip.name, "weight": slip.weight} for slip in missing]
+
+
+def _require_new(voters: Sequence[Row], held: Sequence[Slip]) -> None:
+    """Raise CommandError if any of these voters has a slip, as when a list is loaded again with late members."""
+    taken = {name_key(slip.name) for slip in held}
+    old: list[str] = []
+    new: list[str] = []
+    for name in filter(None, (row["name"] for row in voters)):
+        (old if name_key(name) in taken else new).append(name)
+        taken.add(name_key(name))
+    if not old:
+        return
+    advice = "There is nobody to add."
+    if new:
+        advice = (
+            f"To add only the {counted(len(new), 'new voter')}, give --voters a file with just the heading and their "
+            f"lines: {_some(new, DIFFERENCES_SHOWN_MAX)}."
+        )
+    raise CommandError(
+        f"{len(old):,} of {counted(len(voters), 'voter')} {'has a slip' if len(old) == 1 else 'have slips'} already "
+        f"({_some(old, 3)}), so nothing was changed. {advice} If two people share a name, give them different names"
+    )
+
+
+def _some(names: Sequence[str], count_max: int) -> str:
+    more = len(names) - count_max
+    return ", ".join(map(repr, names[:count_max])) + f" and {more:,} more" * (more > 0)
 
 
 def _listed(rows: Sequence[Row]) -> list[tuple[str | None, str | None]]:

@@ -72,6 +72,8 @@ def run(options: argparse.Namespace) -> int:
     print(f"✓ election {id_} is created: {printable(made['title'])}")
     if made.get("repeated"):
         print("  It existed already, so this command has changed nothing. A further election needs another ID.")
+    if made.get("warning"):
+        print(f"  Warning: {printable(made['warning'])}")
     if made["opens_at"]:
         print(f"  Its opening: {date_text(made['opens_at'])}")
     print(f"  Its end: {date_text(made['closes_at'])}")

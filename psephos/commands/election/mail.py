@@ -22,7 +22,7 @@ from chain.secret.codes import public_credential, read_code
 from chain.secret.group import point_text
 from psephos.commands.election.codes import UNCHECKED, read_election_id
 from psephos.commands.election.letters import Letter, address_of, message_of
-from psephos.commands.election.mailserver import VARIABLE, MailServer, TryLater
+from psephos.commands.election.mailserver import VARIABLE, MailServer, QuotaReached, TryLater
 from psephos.commands.election.verify import network_mark
 from psephos.commands.election.voterlist import addresses_in
 from psephos.commands.election.votertable import Row, read_rows, read_table
@@ -66,6 +66,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--site", metavar="URL", help="the URL of the voting site, if FILE has codes but no links")
     parser.add_argument("--dry-run", action="store_true", help="show one message, and send nothing")
+    parser.add_argument("--yes", action="store_true", help="send despite warnings about links or shared addresses")
     add_gateway_options(parser, "read")
     parser.add_argument(
         "--data-dir", type=Path, metavar="D", help="the network's folder (default: the links' site, or else ./data)"
@@ -91,11 +92,16 @@ def run(options: argparse.Namespace) -> int:
         if options.remind:
             letters = _not_voted(gateway, id_, letters)
     letters = list({letter.mark: letter for letter in _with_address(letters)}.values())
-    for warning in _warnings(letters):
+    warnings = list(_warnings(letters))
+    for warning in warnings:
         print(printable(f"! Warning: {warning}"), flush=True)
     compose = partial(message_of, election=election, sender=sender)
     if options.dry_run:
         is_complete = _show(letters, compose)
+    elif warnings and not options.yes:
+        raise CommandError(
+            f"nothing is sent, since mail cannot be recalled. Correct what the warnings name in {path}, or add --yes"
+        )
     else:
         with closing(MailServer(options.smtp, options.password_file, sender.addr_spec)) as server:
             is_complete = _send(server, letters, compose, Path(f"{path}.sent"))
@@ -289,7 +295,7 @@ def _send(server: MailServer, letters: Sequence[Letter], compose: Compose, notes
         due = _due(letters, notes)
         for done, letter in enumerate(due):
             if put_off_in_a_row == PUT_OFF_IN_A_ROW_MAX:
-                print(f"Stopped: the mail server has put off {put_off_in_a_row} messages in a row.")
+                print(f"Stopped: the mail server has not taken {put_off_in_a_row} messages in a row.")
                 break
             update_bar(completed=done, total=len(due))
             if done % REPORT_EVERY == 0:
@@ -297,6 +303,10 @@ def _send(server: MailServer, letters: Sequence[Letter], compose: Compose, notes
             try:
                 refusal = server.send(compose(letter))
                 put_off_in_a_row = 0
+            except QuotaReached as reply:
+                note(_PUT_OFF + letter.mark)
+                print(printable(f"Stopped: you have reached the mail server's quota, which often lasts a day: {reply}"))
+                break
             except TryLater as reply:
                 note(_PUT_OFF + letter.mark)
                 print(printable(f"! {letter.name} <{letter.email}> is left for the next run: {reply}"), flush=True)
@@ -322,7 +332,8 @@ def _send(server: MailServer, letters: Sequence[Letter], compose: Compose, notes
     if refused:
         print("  Correct the addresses in the file, and repeat the command: it sends only what is missing.")
     if left:
-        print("  The mail server cannot take all now. Try later: the same command sends only what is missing.")
+        print("  The mail server does not take all now. Try later: the same command sends only what is missing.")
+        print("  If its reply is about the sender, check --smtp and --from. You can also go on with another server.")
     if letters and not due:
         print(f"  To send them once more, delete {notes}.")
     return sent == len(due)

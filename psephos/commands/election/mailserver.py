@@ -1,6 +1,7 @@
 """The organiser's connection to a mail server (SMTP, RFC 5321)."""
 
 import os
+import re
 import smtplib
 import ssl
 from contextlib import suppress
@@ -18,10 +19,20 @@ MESSAGES_PER_CONNECTION = 20  # many servers hang up after some dozens
 _PORTS = {"smtps": 465, "smtp": 587}
 _NOT_ADMITTED = 530  # this reply is about the session, not about an address
 _TEMPORARY = range(400, 500)
+_QUOTA = re.compile(r"\d+ #?5\.4\.5\b")  # how Gmail and others say that the sender has reached the day's limit
+# A reply that blames the recipient: by its enhanced status code (RFC 3463, 3.2 and 3.3; RFC 7505), or in usual words.
+_OF_THE_ADDRESS = re.compile(
+    r"\d+ #?5\.(1\.([1-46]|10)|2\.[12])\b|(no such|unknown|invalid) (user|recipient|mailbox)|user unknown",
+    re.IGNORECASE,
+)
 
 
 class TryLater(Exception):
-    """The server cannot take a message now, but may later. The exception's text is the server's reply."""
+    """The server does not take a message now, and does not blame the address. The text is the server's reply."""
+
+
+class QuotaReached(TryLater):
+    """The server takes no more messages of this sender for now."""
 
 
 class MailServer:
@@ -70,19 +81,24 @@ class MailServer:
         return self._smtp
 
     def send(self, message: EmailMessage) -> str | None:
-        """Send a message with one recipient. Returns why the server refuses it, or None.
+        """Send a message with one recipient. Returns why the server refuses the address, or None.
 
         Raises TryLater, or OSError if no message can be sent.
         """
+        smtp = None
         try:
             smtp = self._smtp if self._smtp and self._messages % MESSAGES_PER_CONNECTION else self._connect()
             self._messages += 1
             return _refusal_of(smtp, message)
         except smtplib.SMTPResponseException as error:
-            if error.smtp_code not in _TEMPORARY:
+            reply = _reply(error.smtp_code, error.smtp_error)
+            if _QUOTA.match(reply):
+                raise QuotaReached(reply) from None
+            is_admitted = smtp is not None and error.smtp_code != _NOT_ADMITTED
+            if not is_admitted and error.smtp_code not in _TEMPORARY:
                 raise
             self.close()  # the server may have ended the session, or never have begun it
-            raise TryLater(_reply(error.smtp_code, error.smtp_error)) from None
+            raise TryLater(reply) from None
 
     def close(self) -> None:
         """End the connection, if there is one."""
@@ -94,22 +110,19 @@ class MailServer:
 
 
 def _refusal_of(smtp: smtplib.SMTP, message: EmailMessage) -> str | None:
-    """Send a message. Returns a refusal that is for good and only of this message, and raises any other."""
-    text: bytes | str
+    """Send a message. Returns a refusal that is for good and only of its address, and raises any other."""
     try:
         smtp.send_message(message)
     except smtplib.SMTPNotSupportedError:
         return "the server takes only addresses in ASCII"
     except smtplib.SMTPRecipientsRefused as error:
         code, text = next(iter(error.recipients.values()))
-    except smtplib.SMTPDataError as error:
-        code = error.smtp_code
-        text = error.smtp_error
-    else:
-        return None
-    if code in _TEMPORARY or code == _NOT_ADMITTED:
-        raise smtplib.SMTPResponseException(code, text)
-    return _reply(code, text)
+        reply = _reply(code, text)
+        # Postfix refuses even the sender only now: "Sender address rejected: User unknown".
+        if code in _TEMPORARY or "sender" in reply.lower().split() or not _OF_THE_ADDRESS.search(reply):
+            raise smtplib.SMTPResponseException(code, text) from None
+        return reply
+    return None
 
 
 def _reply(code: int, text: bytes | str) -> str:

@@ -20,6 +20,7 @@ _HEADING = re.compile(
 _COLUMNS = {"votes": "weight", "e-mail": "email"} | {
     name: f"voter_{name}" for name in (*TABLE_COLUMNS, *SLIP_COLUMNS) if name not in ("name", "weight")
 }
+_CHECK_THE_WHOLE = "first check the columns and their format, and that no part of the list is there twice"
 _NAME_COLUMNS = "Name the columns in a first line, like: name, votes, email"
 # As spreadsheets show numbers: 900, 1,500.5, 1 500, 12.5 %, $50 or 125/1000. A date or a phone number is none.
 _NUMBER = re.compile("[-$€£]? ?([0-9]{1,3}([ .,'’][0-9]{3})+|[0-9]+)([.,/][0-9]+)? ?[%‰$€£]?")
@@ -62,11 +63,19 @@ def parse_voters(text: str) -> VoterList:
         has_weights = any(any(cells[1:2]) for _, cells in lines)
     voters: dict[int, Row] = {}  # by line
     seen = {"name": first} if has_heading else {}  # a repeated heading is no voter
+    faults = []
     for line, cells in lines:
-        voter = _voter(line, columns, cells, needs_weight=has_weights and (is_table or len(cells) > 1))
+        try:
+            voter = _voter(line, columns, cells, needs_weight=has_weights and (is_table or len(cells) > 1))
+        except ValueError as error:
+            faults.append(str(error))
+            continue
         if (other := seen.setdefault(name_key(voter["name"]), line)) != line:
-            raise ValueError(f"line {line}: '{voter['name']}' is in line {other} too. Give two people different names")
+            faults.append(f"line {line}: '{voter['name']}' is in line {other} too. Give two people different names")
         voters[line] = voter
+    if faults:
+        whole = f". In all, {len(faults)} of {len(lines)} lines are refused: {_CHECK_THE_WHOLE}"
+        raise ValueError(faults[0] + whole * (len(faults) > 1))
     if is_table and not has_weights:
         _refuse_unread_numbers(first, head, columns, list(voters.values()))
     return VoterList(list(voters.values()), [*_totals(voters), *_shared_addresses(voters)])

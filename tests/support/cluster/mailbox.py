@@ -14,6 +14,7 @@ class Mailbox:
     """`got` has each message's recipient and text. Addresses that begin with `nobody` are refused.
 
     `put_off` has the temporary reply for some addresses, and `asked` each address that a client has named.
+    `refusals` has the reply to every command MAIL, RCPT or DATA.
     """
 
     def __init__(self) -> None:
@@ -23,17 +24,29 @@ class Mailbox:
         self.put_off: dict[str, str] = {}
         self.asked: list[str] = []
         self.before_reply: Callable[[], object] = lambda: None
+        self.refusals: dict[str, str] = {}
+        self.refused_count = 0
+
+    def _refusal(self, command: str) -> str | None:
+        self.refused_count += command in self.refusals
+        return self.refusals.get(command)
+
+    async def handle_MAIL(self, _server: Any, _session: Any, envelope: Any, address: str, _options: Any) -> str:  # noqa: N802
+        envelope.mail_from = address
+        return self._refusal("MAIL") or "250 OK"
 
     async def handle_RCPT(self, _server: Any, _session: Any, envelope: Any, address: str, _options: Any) -> str:  # noqa: N802
         self.asked.append(address)
-        if address in self.put_off:
-            return self.put_off[address]
+        if reply := self._refusal("RCPT") or self.put_off.get(address):
+            return reply
         if address.startswith("nobody"):
             return "550 no such user"
         envelope.rcpt_tos.append(address)
         return "250 OK"
 
     async def handle_DATA(self, _server: Any, _session: Any, envelope: Any) -> str:  # noqa: N802
+        if reply := self._refusal("DATA"):
+            return reply
         text = message_from_bytes(envelope.content, policy=policy.default).get_content()
         self.got += [(address, text) for address in envelope.rcpt_tos]
         self.before_reply()
