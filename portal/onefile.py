@@ -3,7 +3,7 @@
 import base64
 import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 _IMPORT = re.compile(r"^import \{\s([^}]*)\s\} from '\.(?:\./lib)?/(\w+)\.js'\n", re.MULTILINE)
 _EXPORT = re.compile(r"^export ((?:async )?(?:function\*?|const|class) (\w+))", re.MULTILINE)
@@ -31,20 +31,24 @@ def bundle_script(name: str, sources: Mapping[str, str]) -> str:
     return "".join(done.values())
 
 
-def bundle_page(title: str, content: str, style: str, script: str, facts: Mapping[str, str]) -> tuple[str, str]:
-    """Return the page's HTML and its Content-Security-Policy. The policy allows only the inline style and script."""
+def bundle_page(
+    title: str, content: str, style: str, scripts: Sequence[str], facts: Mapping[str, str]
+) -> tuple[str, str]:
+    """Return the page's HTML and its Content-Security-Policy. The policy allows only the inline style and scripts."""
     policy = (
-        f"default-src 'none'; script-src {_digest(script)}; style-src {_digest(style)}; img-src data:; "
-        "base-uri 'none'; form-action 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+        f"default-src 'none'; script-src {' '.join(map(_digest, scripts))}; style-src {_digest(style)}; "
+        "img-src data:; base-uri 'none'; form-action 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
     )
     named = "".join(f'<meta name="{name}" content="{value}">\n' for name, value in facts.items())
+    modules = "".join(f'<script type="module">{script}</script>\n' for script in scripts)
     page = (
         '<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">\n'
         f'<meta http-equiv="Content-Security-Policy" content="{policy}">\n'
         '<meta name="viewport" content="width=device-width, initial-scale=1">\n'
         f'{named}<title>{title} · Psephos</title>\n<link rel="icon" href="data:,">\n'
         f"<style>{style}</style>\n</head>\n<body>\n"
-        f'<main>\n{content}</main>\n<script type="module">{script}</script>\n</body>\n</html>\n'
+        '<main>\n<noscript><p class="notice warn">This page needs JavaScript.</p></noscript>\n'
+        f"{content}</main>\n{modules}</body>\n</html>\n"
     )
     return page, policy
 

@@ -28,5 +28,6 @@ def checker(domain: Domain) -> tuple[bytes, str]:
     facts = {"genesis": "0x" + domain.genesis_hash.hex()}
     if domain.recoveries:
         facts["recoveries"] = " ".join(f"{point.height}:{point.timestamp}" for point in domain.recoveries)
-    page, policy = bundle_page(title, content, sources["lib/base.css"], bundle_script("pages/check", sources), facts)
+    scripts = sources["lib/failure.js"], bundle_script("pages/check", sources)
+    page, policy = bundle_page(title, content, sources["lib/base.css"], scripts, facts)
     return page.encode(), policy

@@ -216,7 +216,8 @@ def test_the_form_keeps_its_work_and_voters_are_warned_of_weights(network: Clust
     unfold(form)
     names.fill(voters)
     link = create(form, "Where?", [], 3, secret=True)[0]
-    expect(form.get_by_text("Phones cannot open")).to_be_visible()
+    expect(form.locator("#notice").get_by_text("Phones cannot open")).to_be_visible()
+    expect(form.locator("#summary")).to_contain_text("Phones cannot open")
     for place in (form.locator(".slip").first, open_page(link).locator("#form")):
         expect(place).to_contain_text(ENGLISH["unequal_weights"])
 

@@ -4,6 +4,7 @@ import json
 import re
 import shlex
 import subprocess
+import time
 from contextlib import suppress
 
 import pytest
@@ -135,3 +136,10 @@ def test_an_unknown_path_gets_a_page_that_leads_on(network: Cluster, open_page: 
     page.get_by_role("searchbox").fill("1")
     page.get_by_role("searchbox").press("Enter")
     expect(page.get_by_role("link", name="Election “Demo”")).to_be_visible()
+
+
+def test_an_election_opens_by_time_on_the_front_page(network: Cluster, open_page: OpenPage) -> None:
+    page = open_page(network.gateway_url)
+    election = {"election_id": 8_101, "title": "Soon", "options": ["x"], "opens_at": int(time.time()) + 15}
+    network.http.post(f"{network.gateway_url}/api/elections", json=election).raise_for_status()
+    expect(page.locator("#elections li", has_text="Soon").locator(".tag")).to_have_text("open", timeout=60_000)

@@ -1,5 +1,7 @@
 // Calls the gateway's HTTP API, and turns failures into readable errors.
 
+import { tabStore } from './storage.js'
+
 /**
  * @template {string} P
  * @typedef {import('responses').Response<'get', P>} Got - The type of the response to a GET request for the path P.
@@ -41,10 +43,10 @@ export class Refusal extends Error {
 }
 
 /** This tab's API key. The browser forgets the key when the tab is closed. */
-export const apiKey = () => sessionStorage.getItem(KEY)
+export const apiKey = () => tabStore.get(KEY)
 
 /** Set this tab's API key. An empty string removes the key. @param {string} key */
-export const useApiKey = (key) => (key ? sessionStorage.setItem(KEY, key) : sessionStorage.removeItem(KEY))
+export const useApiKey = (key) => (key ? tabStore.set(KEY, key) : tabStore.remove(KEY))
 
 /**
  * The gateway's response to a GET, or to a POST if there is a `body`. Throws Refusal.

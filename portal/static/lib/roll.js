@@ -4,6 +4,7 @@
 import { ask } from './api.js'
 import { readCsv, writeCsv } from './csv.js'
 import { pathOf } from './paper.js'
+import { browserStore } from './storage.js'
 import { OUR_COLUMNS, withColumns } from './voterlist.js'
 
 /** @import { Voter } from './voterlist.js' */
@@ -92,16 +93,24 @@ export function readTable(text) {
 
 /** The table that this browser keeps for an election, or null. @param {string} uuid */
 export function keptTable(uuid) {
-  const text = localStorage.getItem(`table ${uuid}`)
+  const text = browserStore.get(`table ${uuid}`)
   return text ? readTable(text) : null
 }
 
-/** Keep a table in this browser. Returns false if there is no room. @param {string} uuid @param {Row[]} table */
-export function keepTable(uuid, table) {
-  try {
-    localStorage.setItem(`table ${uuid}`, tableCsv(table))
-    return true
-  } catch {
-    return false
-  }
+/** Keep a table in this browser, or else until the page is left. @param {string} uuid @param {Row[]} table */
+export const keepTable = (uuid, table) => browserStore.set(`table ${uuid}`, tableCsv(table))
+
+/** Whether the table is gone when the page is left. @param {string} uuid */
+export const isTableUnsaved = (uuid) => browserStore.isUnsaved(`table ${uuid}`)
+
+/** Whether this browser could keep a table of these voters. @param {Voter[]} voters */
+export function canKeepTable(voters) {
+  const rows = voters.map((voter, number) => ({ ...voter, number, credential: '0'.repeat(64), revoked: false }))
+  const fits = browserStore.set('trial', tableCsv(rows))
+  browserStore.remove('trial')
+  return fits
 }
+
+export const TABLE_NOT_KEPT =
+  'This browser cannot keep your table of voters: its storage is blocked or full. Press “Save the table” before you ' +
+  'leave this page. Without the table, you cannot replace a lost slip, or see who has not voted.'

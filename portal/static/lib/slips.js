@@ -8,7 +8,8 @@ import { settle } from './live.js'
 import { pathOf } from './paper.js'
 import { forPhones } from './advice.js'
 import { qr } from './qr.js'
-import { entriesOf, linksCsv, tableCsv, weightsOf } from './roll.js'
+import { TABLE_NOT_KEPT, entriesOf, isTableUnsaved, linksCsv, tableCsv, weightsOf } from './roll.js'
+import { browserStore } from './storage.js'
 import { areUnequal, reader, secrecy } from './texts.js'
 
 /** @import { Paper } from './paper.js' */
@@ -114,7 +115,7 @@ export async function patiently(read) {
  */
 function slipDrawer(paper, site, mark, end, isUnequal) {
   const { id, uuid, definition } = paper,
-    contact = localStorage.getItem(`contact ${uuid}`)
+    contact = browserStore.get(`contact ${uuid}`)
   const text = reader(definition.texts),
     line = (/** @type {string} */ words) => h('span', { dir: 'auto' }, words)
   const notes = () => [
@@ -162,7 +163,7 @@ const siteOf = (network) => network.pages_url || location.origin
  * A warning's title and text if slips lead to this computer alone; else null.
  * @param {import('./api.js').Network} network @returns {[string, string] | null}
  */
-function reachWarning(network) {
+export function reachWarning(network) {
   if (!/^((.+\.)?localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/.test(new URL(siteOf(network)).hostname)) return null
   return [
     'Phones cannot open these links: the slips lead to this computer alone.',
@@ -181,14 +182,16 @@ export async function handOut(heading, paper, slips, table) {
     isUnequal = areUnequal(await requireListed(id, slips))
   const [network, election] = await patiently(() => Promise.all([ask('/api/network'), ask(pathOf(id))])),
     site = siteOf(network)
-  const taken = (/** @type {() => void} */ take) => () => {
-    askBeforeLeaving(false)
+  const unsaved = new Set(isTableUnsaved(paper.uuid) ? ['codes', 'table'] : ['codes'])
+  const taken = (/** @type {string} */ what, /** @type {() => void} */ take) => () => {
+    unsaved.delete(what)
+    askBeforeLeaving(unsaved.size > 0)
     take()
   }
   const links = () => linksCsv(slips, `${site}/v/${id}`)
   const print = button(
     slips.length > 1 ? 'Print the slips' : 'Print the slip',
-    taken(() => window.print()),
+    taken('codes', () => window.print()),
     { disabled: true },
   )
   askBeforeLeaving(true)
@@ -210,19 +213,24 @@ export async function handOut(heading, paper, slips, table) {
       print,
       button(
         'Save the links (CSV)',
-        taken(() => save(`links-${id}-from-${slips[0].row.number}.csv`, links())),
+        taken('codes', () => save(`links-${id}-from-${slips[0].row.number}.csv`, links())),
       ),
     ),
     h(
       'p',
       {},
-      'Your table says who has which slip, and holds no code. This browser keeps it. Save it, too: ' +
-        'you need it to void a lost slip, and to see who has not voted.',
+      'Your table says who has which slip, and holds no code. ',
+      unsaved.has('table')
+        ? h('strong', {}, TABLE_NOT_KEPT)
+        : 'This browser keeps it. Save it, too: you need it to void a lost slip, and to see who has not voted.',
     ),
     h(
       'p',
       { class: 'row' },
-      button('Save the table (CSV)', () => save(`table-${id}.csv`, tableCsv(table))),
+      button(
+        'Save the table (CSV)',
+        taken('table', () => save(`table-${id}.csv`, tableCsv(table))),
+      ),
     ),
   )
   const warning = reachWarning(network)

@@ -88,9 +88,8 @@ const fill = (id, load) =>
   load().catch((error) => {
     show(id, h('li', { class: 'bad' }, error.message))
   })
-const newRecords = throttle(async () => {
-  await Promise.all([fill('latest', latest), fill('elections', elections)])
-})
+const newRecords = throttle(() => fill('latest', latest))
+const newStates = throttle(() => fill('elections', elections))
 
 onPress('try', tryVoting)
 ask('/api/network').then(
@@ -101,10 +100,12 @@ ask('/api/network').then(
   () => {},
 ) // #state says if the gateway is away
 newRecords()
+newStates()
 follow({
   network: showState,
   away: showUnreachable,
   blocks(news) {
     if (news.some((one) => !one.empty) || news.length > 1) newRecords()
+    newStates() // an election that opens or ends by time causes only an empty block
   },
 })

@@ -23,7 +23,19 @@ import { follow, throttle } from '../lib/live.js'
 import { isShuffled, paperOf, pathOf } from '../lib/paper.js'
 import { westernTextOf } from '../lib/products.js'
 import { ballotReader } from '../lib/recount.js'
-import { differences, entriesOf, keepTable, keptTable, readTable, slipName, tableCsv, weightsOf } from '../lib/roll.js'
+import {
+  TABLE_NOT_KEPT,
+  canKeepTable,
+  differences,
+  entriesOf,
+  isTableUnsaved,
+  keepTable,
+  keptTable,
+  readTable,
+  slipName,
+  tableCsv,
+  weightsOf,
+} from '../lib/roll.js'
 import { handOut, listSlips, makeSlips, sent } from '../lib/slips.js'
 import { deliveryTag, stateTag, turnoutOf } from '../lib/turnout.js'
 import { addressesIn, nameKey, withColumns } from '../lib/voterlist.js'
@@ -115,8 +127,7 @@ const call = (what, body, done) => sent(`${path}/${what}`, body).then(() => tell
 /** @param {Row[]} rows */
 function setTable(rows) {
   table = rows
-  // an outdated copy must not come back
-  if (!keepTable(paper.uuid, rows)) localStorage.removeItem(`table ${paper.uuid}`)
+  keepTable(paper.uuid, rows)
 }
 
 /**
@@ -215,6 +226,9 @@ function showTable() {
     own = new Set(table.map((row) => row.credential))
   show(
     'compared',
+    mayChange &&
+      (table.length ? isTableUnsaved(paper.uuid) : !canKeepTable([])) &&
+      h('p', { class: 'notice warn' }, h('span', {}, TABLE_NOT_KEPT)),
     found.length
       ? h(
           'div',

@@ -21,8 +21,9 @@ import {
 import { questionEditor } from '../lib/editor.js'
 import { isShuffled, paperOf, pathOf } from '../lib/paper.js'
 import { decidedBy, questionBox } from '../lib/questions.js'
-import { keepTable } from '../lib/roll.js'
-import { handOut, listSlips, makeSlips, patiently, sent } from '../lib/slips.js'
+import { TABLE_NOT_KEPT, canKeepTable, keepTable } from '../lib/roll.js'
+import { handOut, listSlips, makeSlips, patiently, reachWarning, sent } from '../lib/slips.js'
+import { browserStore, tabStore } from '../lib/storage.js'
 import { ENGLISH, reader, whoCanRead } from '../lib/texts.js'
 import { listWarnings, voterBox } from '../lib/voterbox.js'
 import { WEIGHT_MAX } from '../lib/voterlist.js'
@@ -55,6 +56,8 @@ const listed = voterBox(field('names'))
 const editors = []
 /** @type {import('../lib/paper.js').Trustees | null} */
 let trustees = null
+/** @type {import('../lib/api.js').Network | null} */
+let network = null
 // What exists already, so that a second try after a refusal makes neither a second election nor other codes.
 let madeId = 0
 /** @type {import('../lib/slips.js').Slip[] | null} */
@@ -170,7 +173,7 @@ function addQuestion(isMotion, given) {
 /** Keep what is in the form in this browser, until the election is created. */
 function keepDraft() {
   const boxes = DRAFTED.map(field).map((box) => [box.name, box.type === 'checkbox' ? box.checked : box.value])
-  localStorage.setItem(
+  browserStore.set(
     DRAFT,
     JSON.stringify({ boxes: Object.fromEntries(boxes), questions: editors.map((one) => one.read()) }),
   )
@@ -194,10 +197,10 @@ function fill({ boxes, questions }) {
 }
 
 function restoreDraft() {
-  const kept = localStorage.getItem(DRAFT)
+  const kept = browserStore.get(DRAFT)
   if (!kept) return
   const discard = button('Discard the draft', () => {
-    localStorage.removeItem(DRAFT)
+    browserStore.remove(DRAFT)
     location.assign(location.pathname)
   })
   tell('', 'Your draft is back.', 'It keeps no voters’ names or weights: please enter those again. ', discard)
@@ -229,6 +232,8 @@ function review() {
     weight = all.reduce((sum, voter) => sum + voter.weight, 0),
     least = one.ballots_min ?? 0
   const warnings = [
+    all.length > 0 && !canKeepTable(all) && TABLE_NOT_KEPT,
+    all.length > 0 && network && reachWarning(network)?.join(' '),
     new Set(all.map((voter) => voter.weight)).size > 1 &&
       'Voters have different numbers of votes. A rare number can show, even in the sums alone, how its voter chose.',
     one.kinds === 'secret' && NO_AUDIT,
@@ -288,22 +293,22 @@ async function isTaken(id) {
  */
 async function begin(body) {
   if (await isTaken(body.election_id)) return false
-  sessionStorage.setItem(ATTEMPT, JSON.stringify(body))
+  tabStore.set(ATTEMPT, JSON.stringify(body))
   try {
     if (!(await ask('/api/elections', { body, wait: 0 })).repeated) return true
   } catch (error) {
     if (error instanceof Refusal && error.isPassing) return true // it may have arrived
-    sessionStorage.removeItem(ATTEMPT)
+    tabStore.remove(ATTEMPT)
     throw error
   }
-  sessionStorage.removeItem(ATTEMPT)
+  tabStore.remove(ATTEMPT)
   return false
 }
 
 /** Create the election, and return its id, which is the next free number. It is never that of an equal election. */
 async function create() {
   const election = wanted(),
-    attempt = sessionStorage.getItem(ATTEMPT),
+    attempt = tabStore.get(ATTEMPT),
     bodyOf = (/** @type {number} */ id) => ({ election_id: id, ...election }),
     isRetry = (/** @type {number} */ id) => attempt === JSON.stringify(bodyOf(id))
   const tried = JSON.parse(attempt ?? '{}').election_id,
@@ -312,7 +317,7 @@ async function create() {
     try {
       if (!isRetry(id) && !(await begin(bodyOf(id)))) continue
       const made = await sent('/api/elections', bodyOf(id))
-      sessionStorage.removeItem(ATTEMPT)
+      tabStore.remove(ATTEMPT)
       if (!made.roll?.voters) return id // else the first response was lost, and somebody else was faster
     } catch (error) {
       if (!(error instanceof Refusal) || error.code !== 'election-exists') throw error
@@ -325,14 +330,14 @@ async function createAndHandOut() {
   tell('', 'The network is creating the election …')
   byId('notice').scrollIntoView()
   madeId ||= await create()
-  localStorage.removeItem(DRAFT)
+  browserStore.remove(DRAFT)
   const id = madeId,
     manage = `/elections/${id}/manage`
   if (field('sealed').checked) return location.assign(manage)
   const paper = await patiently(() => paperOf(id))
   slips ??= await makeSlips(paper.uuid, voters(), 1)
   const table = slips.map((slip) => slip.row)
-  localStorage.setItem(`contact ${paper.uuid}`, field('contact').value.trim())
+  browserStore.set(`contact ${paper.uuid}`, field('contact').value.trim())
   keepTable(paper.uuid, table)
   await listSlips(id, slips)
   await handOut(`Election ${id} is ready: ${paper.definition.title}`, paper, slips, table)
@@ -410,3 +415,4 @@ addQuestion(false)
 restoreDraft()
 trustees = await ask('/api/trustees').catch(() => null)
 update()
+network = await ask('/api/network').catch(() => null)

@@ -27,6 +27,7 @@ import { qr } from '../lib/qr.js'
 import { answerLines, questionBox } from '../lib/questions.js'
 import { entriesOf, weightsOf } from '../lib/roll.js'
 import { networkMark } from '../lib/slips.js'
+import { tabStore } from '../lib/storage.js'
 import { areUnequal, reader, secrecy } from '../lib/texts.js'
 
 /** @import { Paper } from '../lib/paper.js' */
@@ -307,11 +308,11 @@ async function showCounted({ body, tracker }, found) {
 const keptAs = ({ uuid }, code) => `ballot ${publicCredentials(uuid, [code])[0]}`
 
 /** The encrypted ballot that this tab has sent for a code. @param {string} name @returns {Ballot | null} */
-const keptBallot = (name) => JSON.parse(sessionStorage.getItem(name) ?? 'null')
+const keptBallot = (name) => JSON.parse(tabStore.get(name) ?? 'null')
 
 /** Keep a ballot in this tab, unless it is open and so shows its marks. @param {string} name @param {Ballot} ballot */
 function keepBallot(name, ballot) {
-  if ('encrypted_vote' in ballot.body) sessionStorage.setItem(name, JSON.stringify(ballot))
+  if ('encrypted_vote' in ballot.body) tabStore.set(name, JSON.stringify(ballot))
 }
 
 /**
@@ -348,7 +349,7 @@ async function cast(ballot, name) {
       tell('bad', said('not_taken'), said('code_unknown'))
     else tell('bad', said('not_taken'), h('span', { lang: 'en' }, error.message))
   }
-  sessionStorage.removeItem(name)
+  tabStore.remove(name)
 }
 
 /**
@@ -397,4 +398,7 @@ async function main() {
 
 useNoNewsWords((since) => [h('strong', {}, said('no_news', { time: since.toLocaleTimeString(text.lang) }))])
 addEventListener('hashchange', () => location.hash && startAnew()) // a second link to this page loads nothing by itself
-main()
+main().catch((error) => {
+  tell('bad', said('cannot_tell')) // in the voter's language, and in place of "it goes on by itself"
+  throw error
+})

@@ -1,0 +1,69 @@
+"""The pages in browsers that lack a feature: they work without it, or say that they have failed."""
+
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from tests.support.cluster.processes import Cluster
+from tests.support.pages.browser import OpenPage
+from tests.support.pages.election_pages import COUNTED, SLOW_MS, confirm, create, downloaded, page_of, vote
+
+pytestmark = pytest.mark.pages
+
+BOTH = "for (const name of ['localStorage', 'sessionStorage']) Object.defineProperty(window, name, %s)"
+STORAGES = {
+    "blocked": BOTH % "{ get() { throw new DOMException('Access is denied', 'SecurityError') } }",
+    "missing": BOTH % "{ value: null }",  # as in Android's WebView
+    "full": "Storage.prototype.setItem = () => { throw new DOMException('Full', 'QuotaExceededError') }",
+}
+NOT_KEPT = "This browser cannot keep your table"
+ASKS_BEFORE_LEAVING = "!dispatchEvent(new Event('beforeunload', { cancelable: true }))"
+
+
+@pytest.mark.parametrize("storage", STORAGES)
+def test_an_election_is_held_without_storage(
+    network: Cluster, open_page: OpenPage, tmp_path: Path, storage: str
+) -> None:
+    def visit(url: str) -> Page:
+        page = open_page(f"{network.gateway_url}/check")
+        page.add_init_script(STORAGES[storage])
+        page.goto(url)
+        return page
+
+    form = visit(f"{network.gateway_url}/elections/new")
+    link, _ = create(form, "Which?", ["ash", "elm"], 2, secret=True)
+    for part in ("#summary", "#done"):
+        expect(form.locator(part)).to_contain_text(NOT_KEPT)
+    assert form.evaluate(ASKS_BEFORE_LEAVING)
+    (table := tmp_path / "table.csv").write_text(downloaded(form, "Save the table").read_text(), "utf-16")
+    assert not form.evaluate(ASKS_BEFORE_LEAVING)
+
+    voter = visit(link)
+    vote(voter, "ash")
+    expect(voter.get_by_text(COUNTED)).to_be_visible(timeout=SLOW_MS)
+    expect(visit(page_of(link)).get_by_role("heading", name="Which?")).to_be_visible()
+
+    manage = visit(page_of(link, "/manage"))
+    expect(manage.get_by_text("does not have your table")).to_be_visible()
+    manage.get_by_label("Load a table").set_input_files(table)
+    expect(manage.get_by_text(NOT_KEPT)).to_be_visible()
+    confirm(manage, "Replace slip 2")
+    expect(manage.get_by_text("Ready to print: slip 3")).to_be_visible()
+
+
+def test_an_unexpected_error_shows_a_message(network: Cluster, browser: Browser) -> None:
+    with browser.new_context(base_url=network.gateway_url) as window:
+        page = window.new_page()
+        failure = page.locator("#failure")
+        for path in ("/v/1", "/check.html"):
+            for script in ("void Promise.reject(new Error('odd'))", "setTimeout(() => { throw new Error('odd') })"):
+                page.goto(path)
+                page.evaluate(script)
+                expect(failure).to_contain_text("odd")
+        page.route("**/lib/ballot.js", lambda route: route.fulfill(body="new syntax!", content_type="text/javascript"))
+        page.goto("/v/1")
+        expect(failure).to_contain_text("SyntaxError")
+        page.route("**/lib/ballot.js", lambda route: route.abort())
+        page.goto("/v/1")
+        expect(failure).to_contain_text("could not be loaded")
