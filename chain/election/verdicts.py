@@ -11,6 +11,11 @@ from chain.election.definition import Definition
 from chain.election.question import Question
 from chain.election.result import QuestionResult, Result, Sums, result_of
 
+# Version 2 differs only for options without votes, and a sealed ballot may have a vote for any of them.
+_OLD_COUNT = (
+    "This election keeps the count of version 1 of the rules. Whom version 2 would elect depends on the sealed ballots."
+)
+
 
 def shown_result(definition: Definition, sums: Sums, roll_weight: int, *, cancelled: bool = False) -> Result:
     """`result_of`, without the verdicts that the sealed ballots could change. The arguments are the same.
@@ -27,7 +32,7 @@ def shown_result(definition: Definition, sums: Sums, roll_weight: int, *, cancel
     for question, counted in zip(definition.questions, result.questions, strict=True):
         is_comparable = question.is_summed and definition.kinds != "sealed"
         if is_comparable and _is_certain(definition, question, counted, sums, roll_weight):
-            questions.append(counted)
+            questions.append(counted._replace(note=counted.note and _OLD_COUNT))
         else:
             questions.append(counted.without_winners()._replace(passed=None, note=note))
     return result._replace(questions=tuple(questions))

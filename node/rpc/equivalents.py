@@ -1,4 +1,4 @@
-"""Names our equivalent of a consensus method of Besu, GoQuorum or geth that does not exist here."""
+"""Names our equivalent of another client's consensus or tracing method that does not exist here."""
 
 _GROUPS = ("qbft", "ibft", "istanbul", "clique")
 _VOTE = "votes are transactions here: run `psephos validators propose`"
@@ -29,11 +29,24 @@ _ADVICE = {
     "discard": _DISCARD,
     "discardValidatorVote": _DISCARD,
 }
+_TRACING = {  # the `trace_` methods of OpenEthereum, Erigon and Besu
+    "block": "debug_traceBlockByNumber",
+    "filter": "debug_traceBlockByNumber",
+    "replayBlockTransactions": "debug_traceBlockByNumber",
+    "get": "debug_traceTransaction",
+    "transaction": "debug_traceTransaction",
+    "replayTransaction": "debug_traceTransaction",
+    "call": "debug_traceCall",
+    "callMany": "debug_traceCall",
+    "rawTransaction": "debug_traceCall",
+}
 
 
 def advice_for(method: str) -> str | None:
-    """Say what to use instead of a missing method. Returns None unless it is in another client's consensus group."""
+    """Say what to use instead of a missing method. Returns None if we have nothing like it."""
     group, _, name = method.partition("_")
+    if group == "trace" and name in _TRACING:
+        return f"use {_TRACING[name]} with the tracer callTracer"
     if group not in _GROUPS:
         return None
     return _ADVICE.get(name, "see poa_getValidators, poa_consensus and the other poa_ methods in rpc.discover")

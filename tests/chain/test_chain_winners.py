@@ -11,7 +11,8 @@ from chain.election import methods
 from chain.election.box import Counted, LastBallots
 from chain.election.definition import Definition, InvalidDefinition, write_definition
 from chain.election.question import Option, Question
-from chain.election.result import QuestionResult, result_of
+from chain.election.result import QuestionResult, Sums, result_of
+from chain.election.verdicts import shown_result
 
 SCHULZE = {"type": "rank", "method": "schulze", "unranked": "last"}
 STV, STAR = {"type": "rank", "method": "stv"}, {"type": "score", "method": "star"}
@@ -94,3 +95,9 @@ def test_a_hurdle_without_a_meaning_is_refused(field: str, value: object, rule: 
     fields: dict[str, Any] = rule | {field: value}
     with pytest.raises(InvalidDefinition, match=rf"\.{field}: "):
         write_definition(asking(**fields))
+
+
+def test_the_note_on_version_2_names_no_winner_while_ballots_are_sealed() -> None:
+    (shown,) = shown_result(asking(1, seats=4), Sums((1, 0, 0, 0), 2, 2, 1, 1), 0).questions
+    assert shown.winners == tuple("ABCD")
+    assert str(shown.note).endswith("Whom version 2 would elect depends on the sealed ballots.")

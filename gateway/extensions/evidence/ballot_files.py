@@ -1,6 +1,6 @@
 """Writes the plain ballots of a question that ranks or scores as CSV or BLT, so that other programs can count them.
 
-Invalid ballots are left out. Both writers yield pieces of text, each of at most about `PIECE_CHARACTERS`.
+Invalid and sealed ballots are left out. Both writers yield pieces of text, each of at most about `PIECE_CHARACTERS`.
 """
 
 import csv
@@ -12,6 +12,7 @@ from chain.election.methods import preferences
 from chain.election.question import Question
 from chain.election.result import Rows
 from serving.text.csv_escaping import inert
+from serving.text.plural import counted
 
 PIECE_CHARACTERS = 1 << 14
 
@@ -32,10 +33,11 @@ def as_csv(question: Question, rows: Rows, *, weighted: bool) -> Iterator[str]:
             yield from (line * min(at_once, lines - done) for done in range(0, lines, at_once))
 
 
-def as_blt(question: Question, rows: Rows) -> Iterator[str]:
+def as_blt(question: Question, rows: Rows, sealed_count: int) -> Iterator[str]:
     """The format of Hill, Wichmann and Woodall (Algorithm 123, 1987), with "=" between options that tie.
 
     Blank ballots are left out. Scores become the order that they give, without the options that scored 0.
+    The title says how many ballots are sealed, if any are.
     """
     yield f"{len(question.options)} {question.seats}\n"
     for row, weight in rows.weights.items():
@@ -45,5 +47,6 @@ def as_blt(question: Question, rows: Rows) -> Iterator[str]:
             ]
             yield f"{weight} {' '.join(reversed(groups) if question.type == 'score' else groups)} 0\n"
     yield "0\n"
-    for text in (*question.names, question.title):  # the format cannot escape quotes or the ends of lines
+    remark = f" (without {counted(sealed_count, 'sealed ballot')})" if sealed_count else ""
+    for text in (*question.names, question.title + remark):  # the format cannot escape quotes or the ends of lines
         yield '"' + " ".join(text.replace('"', "'").split()) + '"\n'

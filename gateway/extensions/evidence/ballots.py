@@ -52,7 +52,8 @@ def install(app: web.Application) -> None:
 async def ballots(request: web.Request) -> web.StreamResponse:
     """Download the ballots that count in a question that ranks or scores, sorted and without their voters.
 
-    An open election gives its ballots so far. A secret one gives them once it is counted.
+    An open election gives its ballots so far. A secret one gives them once it is counted. Sealed ballots are left out:
+    the file's name in `Content-Disposition` then says how many, and so does the title in a BLT file.
     """
     gateway = request.app[GATEWAY]
     id_ = election_id_of(request.match_info["election_id"])
@@ -74,9 +75,11 @@ async def ballots(request: web.Request) -> web.StreamResponse:
     question = questions[numbers[place]]
     rows = _rows(counted)[place]
     tally = counted.found.tally
-    name = f"election-{id_}-question-{numbers[place]}.{format_}"
+    sealed_count = tally.sums.sealed_voters
+    remark = f"-without-{sealed_count}-sealed" if sealed_count else ""
+    name = f"election-{id_}-question-{numbers[place]}{remark}.{format_}"
     weighted = tally.sums.weight != tally.sums.voters
-    pieces = as_csv(question, rows, weighted=weighted) if format_ == "csv" else as_blt(question, rows)
+    pieces = as_csv(question, rows, weighted=weighted) if format_ == "csv" else as_blt(question, rows, sealed_count)
     leave_slot()
     if not request.app[DOWNLOADS].take(client := CLIENT.get()):
         raise Unavailable("busy", "Too many downloads of ballots are under way: ask again.")

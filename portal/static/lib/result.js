@@ -59,6 +59,8 @@ function noted(kept, today) {
   return { ...kept, note: then === now ? null : `This election keeps the count of version 1 of the rules. ${other}` }
 }
 
+const OLD_COUNT =
+  'This election keeps the count of version 1 of the rules. Whom version 2 would elect depends on the sealed ballots.'
 const UNDECIDED = { winners: [], tied: [], passed: null, unfilled: null, note: null }
 
 /**
@@ -250,7 +252,8 @@ export function resultOf({ questions, quorum, kinds, version }, sums, rollWeight
       const result = isSummed
         ? choiceResult(one, row, sums.weight - sums.sealedWeight, hasQuorum, decides, version)
         : methodResult(one, sums.rows[at], decides, version)
-      return isWithheld ? { ...result, note } : result
+      if (isWithheld) return { ...result, note }
+      return hasSealed && result.note ? { ...result, note: OLD_COUNT } : result
     }),
   }
 }

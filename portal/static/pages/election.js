@@ -217,6 +217,7 @@ function questionPart(question, at, result, isHidden, standing, caveat) {
         'The ballots, for any other program to count: ',
         file('csv'),
         question.type === 'rank' && [' or ', file('blt')],
+        standing.hasSealed && '. The sealed ballots are left out, and could change the outcome.',
       ),
   )
   const told = [outcome, caveat, warning].filter(Boolean).join(' ')

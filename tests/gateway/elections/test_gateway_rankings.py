@@ -80,7 +80,15 @@ async def test_weighted_ballots_that_were_replaced_or_sealed_do_not_count(networ
         heading = 'Ada,"Bo ""B"", Jr",\'=Cy,weight'
         assert await download(api, 0, "csv") == [heading, "0,0,0,2", "0,1,0,3", "1,7,7,6"]
         names = ['"Ada"', "\"Bo 'B', Jr\"", '"=Cy"']
-        assert await download(api, 0, "blt") == ["3 1", "3 2 0", "6 1 2=3 0", "0", *names, '"Chair"']
+        assert await download(api, 0, "blt") == [
+            "3 1",
+            "3 2 0",
+            "6 1 2=3 0",
+            "0",
+            *names,
+            '"Chair (without 1 sealed ballot)"',
+        ]
+        assert "-without-1-sealed.csv" in (await api.get("/api/elections/1/ballots")).headers["Content-Disposition"]
         assert (await download(api, 2, "blt"))[:3] == ["3 2", "3 2 0", "6 1 3 0"]
         assert (await download(api, 3, "blt"))[1:3] == ["3 2 3 0", "6 1 3 0"]
     for before, sealed in zip(decided["questions"], shown["questions"], strict=True):

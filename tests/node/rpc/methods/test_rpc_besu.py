@@ -66,6 +66,7 @@ async def test_pending_votes_are_this_nodes_open_votes_on_validators(rpc: Caller
     [
         ("qbft_proposeValidatorVote", "psephos validators propose"),
         ("istanbul_getValidators", "qbft_getValidatorsByBlockNumber"),
+        ("trace_block", "debug_traceBlockByNumber"),
         ("clique_proposals", "qbft_getPendingVotes"),
         ("qbft_somethingNew", "poa_"),
     ],
