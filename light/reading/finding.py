@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 from chain.finality import quorum, tolerance
@@ -19,7 +20,7 @@ from light.following.barrier import MayBeBehind, ReadBarrier
 from light.following.follower import HEAD_WAIT_S
 from light.following.hedging import TICK_S
 from light.following.pool import REVERTED, NoValidator, Pool, Validator
-from light.following.rpc_client import Request, RpcFailure, ValidatorRefusal, hex_int
+from light.following.rpc_client import Request, RpcFailure, ValidatorRefusal, hex_int, in_parts
 from serving.admission.reads import without_slot
 
 T = TypeVar("T")
@@ -96,7 +97,9 @@ class Lookup(Generic[T]):
     async def _ask(self, validator: Validator) -> int | None:
         """A validator's hint, or None after noting its denial. Raises RpcFailure or ValidatorRefusal."""
         # A node runs the calls of a batch in order. So it had stored this height when it looked for the item.
-        stored, response = await self._pool.batch(validator, [("eth_blockNumber", ()), self._request])
+        stored, response = await in_parts(
+            partial(self._pool.batch, validator), [("eth_blockNumber", ()), self._request]
+        )
         if not isinstance(response, ValidatorRefusal):
             if (height := self._read_height(response)) is not None:
                 return height

@@ -59,6 +59,7 @@ async def test_a_backlog_of_anchors_passes_a_nodes_limit(tmp_path: Path, limit: 
         await site.catch_up()
         assert (await site.api.get("/log/anchors/head")).json()["log"]["size"] == 120
         assert await site.gateway.chain.reported_elections_with(dict.fromkeys(range(120), bytes(32))) == []
+        assert (await site.api.get(f"/v1/anchor/{uuid.UUID(int=121)}")).status_code == 404
 
 
 @on_fake_time
