@@ -10,6 +10,7 @@ from chain.errors import CommandError
 from cluster.network import CONFIG_FILES, require
 from gateway.access import new_api_key
 from serving.disk.files import write_atomically
+from serving.text.encoding import as_utf8
 
 SCOPES = ("vote", "organise", "anchor", "read", "admin")
 EXAMPLES = ("psephos api-key shop --scope vote --scope read", "psephos api-key chess-club --scope organise")
@@ -50,7 +51,8 @@ def _add_to_gateways(data_dir: Path, lines: str) -> list[Path]:
     paths = [data_dir / gateway.name / CONFIG_FILES["gateway"] for gateway in require(data_dir).of_kind("gateway")]
     if not paths:
         raise CommandError(f"--data-dir {data_dir}: this network has no gateway")
-    texts = {path: path.read_text() for path in paths}  # if one is missing, none is changed
+    # If one file is missing, none is changed.
+    texts = {path: as_utf8(path.read_bytes()).decode() for path in paths}
     for path, text in texts.items():
         write_atomically(path, f"{text}\n{lines}\n", mode=stat.S_IMODE(path.stat().st_mode))
     return paths
