@@ -1,4 +1,4 @@
-"""Upgrades a running network of the real last release under load, goes back, and upgrades it again."""
+"""Upgrades a running network of the real last release under load, goes back, upgrades again, and changes the rules."""
 
 import re
 import secrets
@@ -24,13 +24,13 @@ from serving.version import VERSION
 from tests.e2e import client_tour
 from tests.support.cluster.kept_network import CHOOSE, TREES, done
 from tests.support.cluster.organiser import Organiser, in_process
-from tests.support.cluster.processes import ROOT, Cluster, until
+from tests.support.cluster.processes import Cluster, until
 from tests.support.cluster.releases import CHECKOUT, WITHIN_S, Release, Services, install_last_release
 from tests.support.readers.publishing import KEY
 
 pytestmark = [pytest.mark.upgrade, pytest.mark.timeout(1200)]
 
-LOAD, BACKEND, RANKED, EARLIER, LATER, LARGE = range(11, 17)
+LOAD, RANKED, EARLIER, LATER, LARGE = range(11, 16)
 SEALED_BYTES, SEALED_AT_ONCE = 4_000, 1_000
 LARGE_BLOCK_BYTES = 1 << 20
 VALIDATORS = ("validator-1", "validator-2", "validator-3")
@@ -73,7 +73,6 @@ class Upgrade:
         joins = "--genesis", data / "genesis.json", "--bootnode", f"http://127.0.0.1:{port + 15}"
         ports = "--rpc-port", port + 16, "--p2p-port", port + 18
         said = self.old.run("trustee", "init", "--folder", data / "trustee", *joins, *ports)
-        (folder / "confirmed").touch()
         (folder / "publisher.key").touch(0o600)
         (folder / "publisher.key").write_text("0x" + KEY.secret.hex())
         (folder / "publish.toml").write_text(
@@ -95,13 +94,9 @@ class Upgrade:
         self.old.run("trustees", "propose", *members, *where)
         wait("the trustees' key", lambda: "Key 2 is in force" in in_process(self.cluster, "trustees", "list"))
         wait("the gateway is ready", lambda: self.api.get("/ready?max_level=2").is_success)
-        for id_ in (LOAD, BACKEND):
-            done(self.api.post("/api/elections", election_id=id_, **CHOOSE), 201)
+        done(self.api.post("/api/elections", election_id=LOAD, **CHOOSE), 201)
         question = CHOOSE | {"type": "rank", "method": "schulze"}
         Organiser(self.cluster, RANKED).create(options=None, questions=[question])
-        program = ROOT / "tests/e2e/voting_backend.py"
-        self.services.lines["backend"] = program, data / "client.toml", BACKEND, folder / "confirmed"
-        self.services.start("backend", self.old)
 
     def acknowledge(self, path: str, **body: Any) -> httpx.Response:
         """Send a record until a gateway answers. It is never sent again, so nothing hides its loss."""
@@ -152,10 +147,6 @@ class Upgrade:
         with closing(sqlite3.connect(self.folder / file, timeout=WITHIN_S)) as database:
             return database.execute(query).fetchall()
 
-    def confirmed(self) -> int:
-        """The number of votes that the backend has confirmed."""
-        return len((self.folder / "confirmed").read_text().split())
-
     def await_work(self, name: str, release: Release) -> None:
         """Wait until a process that was just started does its work."""
         http, height = self.cluster.http, self.cluster.height(2)
@@ -171,9 +162,6 @@ class Upgrade:
         elif name == "publisher":
             files = self.folder / "publications"
             wait("a new block is published", lambda: any(int(one.stem) > height for one in files.glob("*.json")))
-        elif name == "backend":
-            before = self.confirmed()
-            wait("the backend votes", lambda: self.confirmed() > before)
         else:
             wait("the bootnode answers", lambda: http.get(f"{self.cluster.rpc_url(15)}/health").is_success)
 
@@ -252,6 +240,14 @@ class Upgrade:
         elections = [Organiser(self.cluster, id_) for id_ in self.delivering]
         wait("no election waits", lambda: all(election.results()["state"] == "closed" for election in elections))
 
+    def change_rules(self) -> None:
+        """Vote for version 3 of the rules, while elections of version 2 are open or delivering."""
+        say("the validators vote for version 3 of the rules")
+        wait("all validators are ready", lambda: in_process(self.cluster, "rules").count("  ready") == 3)
+        assert "decided" in in_process(self.cluster, "rules", "propose")
+        wait("the rules change", lambda: "version 3 of the rules is in force" in in_process(self.cluster, "rules"))
+        self.rank()
+
     def use_client(self, release: Release) -> None:
         """Hold an election and anchor a batch with the `psephos_client` of `release`."""
         say(f"the client of {release.name} calls the gateway of {self.services.releases['gateway'].name}")
@@ -297,9 +293,7 @@ class Upgrade:
 
     def check_counts(self) -> None:
         """Each acknowledged record counts once, on the chain and in the mirror."""
-        (self.folder / "confirmed.stop").touch()
-        assert self.services.running["backend"].wait(WITHIN_S) == 0
-        totals = {LOAD: self.votes, BACKEND: self.confirmed(), RANKED: self.rankings, EARLIER: 1, LATER: 1}
+        totals = {LOAD: self.votes, RANKED: self.rankings, EARLIER: 1, LATER: 1}
         totals |= self.small_elections
         anchors = self.anchors + self.client_anchors
         for id_, total in totals.items():
@@ -327,7 +321,6 @@ def test_a_running_network_is_upgraded_and_loses_nothing(cluster: Cluster, tmp_p
             network.hold(EARLIER)
             network.rank()
             network.keep_receipts()
-            network.await_work("backend", old)
 
             # Helm and compose keep no order, so each release meets the other one's validators.
             readers = "gateway", "mirror", "publisher"
@@ -337,12 +330,14 @@ def test_a_running_network_is_upgraded_and_loses_nothing(cluster: Cluster, tmp_p
             network.replace(old, *readers, *nodes)  # the whole network goes back
             network.use_client(CHECKOUT)
             network.replace(CHECKOUT, *nodes, *readers)  # in the order of docs/guides/upgrades.md
-            network.await_work("backend", old)
+            network.change_rules()
+            network.use_client(old)
             network.end_delivery()
             network.hold(LATER)
         network.check_counts()
+        assert [Organiser(cluster, id_).show()["rules_version"] for id_ in (LOAD, RANKED, LATER)] == [2, 2, 3]
         network.keep_receipts()
-        assert [name for name, one in network.services.running.items() if one.poll() is not None] == ["backend"]
+        assert [name for name, one in network.services.running.items() if one.poll() is not None] == []
     for command in network.documents:
         in_process(None, *command)
 

@@ -12,8 +12,8 @@ import pytest
 from tests.support.cluster.processes import ENVIRONMENT, ROOT
 from tests.support.harness.environments import BUILD, install
 
-LAST_RELEASE = "1.4.0"
-LAST_COMMIT = "1f727b2c862531bf2b23f0551ed724e14a1bdb2d"
+LAST_RELEASE = "2.0.0"
+LAST_COMMIT = "1476b7ee93aa7b500ed6e0357203c1dcbc34f63a"
 WITHIN_S = 180
 
 
