@@ -12,6 +12,7 @@ from dataclasses import replace
 from functools import lru_cache, partial
 from typing import NamedTuple, cast, get_args
 
+from chain.block import Header
 from chain.contracts.elections import storage
 from chain.election.content import Paper
 from chain.election.definition import Definition, InvalidDefinition, uuid_of, write_definition
@@ -305,6 +306,10 @@ class Elections:
         newest = await self._chain.barrier.wait()
         if newest.number <= absent_at:
             return None
+        return await self._chain.once_stored(partial(self._read_since, id_, newest))
+
+    async def _read_since(self, id_: int, newest: Header) -> ProvenElection | None:
+        """An election in this verified block, or in a later one. Unlike `get`, this never settles for an older copy."""
         if self.known(id_) is None and not await self._chain.has_election(id_, newest):
             return None
         if self._heights.get(id_, -1) < newest.number:
@@ -526,8 +531,9 @@ class Elections:
         head = self._chain.head
         is_at_head = tally is not None and tally.block_hash == head.hash and self._heights.get(id_) == head.number
         if tally is None or not (is_at_head and needs_barrier):  # without the barrier, only a read reveals an outage
+            read = partial(self._chain.election_and_tally, self.known(id_) or election)
             try:
-                election, tally = await self._chain.election_and_tally(self.known(id_) or election)
+                election, tally = await (self._chain.once_stored(read) if has_passed else read())
             except NoValidator:
                 if tally is None:
                     raise

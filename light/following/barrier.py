@@ -41,6 +41,9 @@ from serving.admission.reads import read_began_s, without_slot
 from serving.process.tasks import BackgroundTasks, wait_at_most
 
 WAIT_S_MAX = 30.0  # even while blocks keep arriving, since the height that a reader waits for may be invented
+# A question may take longer than a probe, by the usual pause between probes. So a busy validator that passes all its
+# probes does not fail the barrier.
+EXTRA_S = 0.5
 METHOD_NOT_FOUND = -32601
 
 
@@ -175,7 +178,6 @@ class ReadBarrier:
                 if isinstance(error, IdleTimeout):  # those who have come meanwhile need not sit out another timeout
                     readers |= queued
                     queued.clear()
-                    validator.link.slow_at_s = time.monotonic()  # their next calls begin with the others
             else:
                 for reader in readers:
                     reader.commit_heights[validator] = commit_height
@@ -191,8 +193,9 @@ class ReadBarrier:
         if not validator.reachable or validator.is_forked:
             raise (IdleTimeout if validator.is_silent else RpcFailure)(str(validator.last_error))
         try:
-            return hex_int(await self._pool.ask_briefly(validator, "poa_getCommitHeight"))
+            return hex_int(await self._pool.ask_briefly(validator, "poa_getCommitHeight", extra_s=EXTRA_S))
         except ValidatorRefusal as refusal:
             if refusal.code != METHOD_NOT_FOUND:
                 raise
-        return hex_int(await self._pool.ask_briefly(validator, "eth_blockNumber"))  # all that release 2.0.0 can tell
+        # Release 2.0.0 can only tell which blocks it has stored.
+        return hex_int(await self._pool.ask_briefly(validator, "eth_blockNumber", extra_s=EXTRA_S))

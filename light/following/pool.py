@@ -791,13 +791,18 @@ class Pool:
             validator.last_error = inactive_reason
         self._set(validator, ValidatorStatus.DEGRADED if is_degraded else ValidatorStatus.HEALTHY)
 
-    async def ask_briefly(self, validator: Validator, method: str, *parameters: object) -> Any:
-        """Make a call that takes no work, and has a short response. Its failure does not mark the validator."""
+    async def ask_briefly(self, validator: Validator, method: str, *parameters: object, extra_s: float = 0.0) -> Any:
+        """Make a call that takes no work, and has a short response. Its failure does not mark the validator.
+
+        The validator has the time that its link needs, and `extra_s` more.
+        """
         link = validator.link
         transfer = Transfer(is_short=True)
         link.begin(transfer)
         try:
-            return await self._rpc.call(validator.node.rpc_url, method, parameters, link.idle_timeout_s, transfer)
+            return await self._rpc.call(
+                validator.node.rpc_url, method, parameters, link.idle_timeout_s + extra_s, transfer
+            )
         finally:
             link.end(transfer)
 

@@ -54,6 +54,7 @@ from light.checking.proofs import (
 from light.checking.records import ANCHORS_ABI, ELECTIONS_ABI, Anchor, Ballot, Location
 from light.following.barrier import ReadBarrier
 from light.following.follower import BLOCKS_MAX, HEAD_WAIT_S, Follower
+from light.following.hedging import TICK_S
 from light.following.pool import REVERTED, NewerElection, NoValidator, Pool, Validator
 from light.following.rpc_client import (
     RpcFailure,
@@ -548,6 +549,20 @@ class ChainReader:
         """Like `tally`, with the election as it is in the same block. That needs no further proof."""
         header = self._follower.head.header
         return await self.read_once(("tally", known.id, header.hash), partial(self._tally, known, header))
+
+    async def once_stored(self, read: Callable[[], Awaitable[T]]) -> T:
+        """Await a `read` at the head, and repeat it for a while if it fails before a quorum has stored that block.
+
+        The barrier lets readers go on as soon as one validator has served the block. That one may then fail, or lie.
+        """
+        loop = asyncio.get_running_loop()
+        end_s = loop.time() + self.allow_s(HEAD_WAIT_S)
+        while 0 <= self._pool.quorum_height() < self.head.number and loop.time() < end_s:
+            with contextlib.suppress(NoValidator):
+                return await read()
+            async with without_slot():
+                await asyncio.sleep(TICK_S)
+        return await read()
 
     async def read_once(self, key: Hashable, read: Callable[[], Awaitable[T]]) -> T:
         """Await `read()`, or join the read with the same key that is under way ("single flight")."""

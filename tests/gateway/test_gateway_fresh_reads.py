@@ -400,3 +400,17 @@ async def test_a_gateway_that_lists_no_quorum_says_stale_and_why(tmp_path: Path,
         await world.gateway.pool.probe_all()
         assert await world.results() == (0, True)
         assert "It lists fewer than a quorum (3)" in (await world.reader.get("/ready")).text
+
+
+@pytest.mark.slow
+@on_fake_time
+async def test_neither_a_busy_moment_nor_a_block_without_proofs_makes_a_result_stale(tmp_path: Path) -> None:
+    async with replicas(tmp_path, 4) as world:
+        for host in world.hosts[1:]:
+            host.stores_after_s = 2
+        world.hosts[0].lies["eth_getProof"] = refuses(-32000)
+        await world.vote("ann")
+        assert await world.results() == (1, False)
+        for host in world.hosts:
+            host.one_way_s = 0.6
+        assert await world.results() == (1, False)
