@@ -532,8 +532,9 @@ class Elections:
         is_at_head = tally is not None and tally.block_hash == head.hash and self._heights.get(id_) == head.number
         if tally is None or not (is_at_head and needs_barrier):  # without the barrier, only a read reveals an outage
             read = partial(self._chain.election_and_tally, self.known(id_) or election)
+            reading = self._chain.once_stored(read) if has_passed else read()
             try:
-                election, tally = await (self._chain.once_stored(read) if has_passed else read())
+                election, tally = await reading
             except NoValidator:
                 if tally is None:
                     raise
