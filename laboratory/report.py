@@ -258,6 +258,8 @@ def show(console: Console, report: ReportDocument, folder: Path) -> None:
         say(f"… and {more} more in report.json", "red")
     if broken := _promises_that_are("broken", report):
         say(f"BROKEN: {broken}", "bold red")
+        if kept := _promises_that_are("kept", report):  # so that a slow run does not look like a loss of records
+            say(f"Kept: {kept}", "green")
     elif report["verdict"] == "interrupted":
         say("INTERRUPTED: no violation was seen until then", "bold yellow")
     else:

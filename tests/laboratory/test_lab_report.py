@@ -1,13 +1,16 @@
 """The report's judgement of handwritten records, and the heights that it keeps of a long run."""
 
+import io
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from rich.console import Console
 
 import laboratory
 from laboratory import page, report
+from laboratory.chaos.attacks.verdict import RULES
 from laboratory.chaos.record import ChaosRecord, measure_quorum
 from laboratory.heights import OPEN_MAX, TracedHeights
 from laboratory.history import BallotRequest, Violation
@@ -106,3 +109,15 @@ def test_the_time_after_the_last_sample_of_a_long_run_is_no_wait_for_a_block(mon
     made = report.make(record)
     assert made["longest_wait_for_a_block_s"] == 1
     assert "sampled until second 4" in made["notes"][0]
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_the_verdict_tells_a_slow_run_from_a_lost_record(is_lost: bool) -> None:
+    record = record_of("chaos")
+    record.attacks = [{"attack": "calldata"}]
+    record.violations = [Violation(report.BOUND + RULES["slow"], "")]
+    record.violations += [Violation("an acknowledged ballot is on each disk exactly once", "")] * is_lost
+    output = io.StringIO()
+    report.show(Console(file=output), report.make(record) | {"replay": ""}, Path())
+    (line,) = (line for line in output.getvalue().splitlines() if "No acknowledged record is lost" in line)
+    assert line.startswith("BROKEN" if is_lost else "Kept")
