@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import queue
+import threading
 import time
 
 import httpx
@@ -19,27 +21,50 @@ def fetch(client: httpx.Client, method: str, url: str, bytes_max: int, body: obj
     """
     sent = _encoded(body)
     limit_s = _idle_timeout_s(client, sent)
-    with client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as response:
-        download = _Download(response, bytes_max, limit_s)
-        for part in response.iter_bytes():
-            download.append(part)
-    return response.status_code, bytes(download.content)
+    outcomes = queue.SimpleQueue[tuple[int, bytes] | BaseException | None]()  # None reports progress
+
+    def receive() -> None:
+        try:
+            with client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as response:
+                download = _Download(response, bytes_max, limit_s)
+                outcomes.put(None)
+                for part in response.iter_bytes():
+                    download.append(part)
+                    outcomes.put(None)
+            outcomes.put((response.status_code, bytes(download.content)))
+        except BaseException as error:  # the caller's thread raises it
+            outcomes.put(error)
+
+    # httpx waits as long as headers trickle, and cannot be interrupted. An abandoned thread ends with the client,
+    # whose limit of connections bounds the number of such threads.
+    threading.Thread(target=receive, name="fetch", daemon=True).start()
+    outcome = None
+    while outcome is None:
+        try:
+            outcome = outcomes.get(timeout=CONNECTING_S + limit_s)
+        except queue.Empty:
+            raise httpx.ReadTimeout("timed out: the answer makes no progress") from None
+    if isinstance(outcome, BaseException):
+        raise outcome
+    return outcome
 
 
 async def fetch_async(
     client: httpx.AsyncClient, method: str, url: str, bytes_max: int, body: object = None
 ) -> tuple[int, bytes]:
-    """Like `fetch`, on the event loop. Also raises TimeoutError, if the response's headers trickle."""
+    """Like `fetch`, on the event loop. Also raises TimeoutError, if headers trickle, such as a chunk's."""
     sent = _encoded(body)
     limit_s = _idle_timeout_s(client, sent)
+    loop = asyncio.get_running_loop()
     async with (
-        asyncio.timeout(CONNECTING_S + limit_s) as for_headers,
+        asyncio.timeout(CONNECTING_S + limit_s) as for_progress,
         client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as response,
     ):
-        for_headers.reschedule(None)
+        for_progress.reschedule(loop.time() + CONNECTING_S + limit_s)
         download = _Download(response, bytes_max, limit_s)
         async for part in response.aiter_bytes():
             download.append(part)
+            for_progress.reschedule(loop.time() + CONNECTING_S + limit_s)
     return response.status_code, bytes(download.content)
 
 
