@@ -31,6 +31,7 @@ server {{
         proxy_set_header Upgrade $http_upgrade;
         proxy_set_header Connection ${upstream}_connection;
         proxy_request_buffering off;    # else large bodies, with their voter ids, are written to disk
+        proxy_max_temp_file_size 0;     # and so are large responses, with their voting codes
         proxy_read_timeout 330s;        # above the longest `Prefer: wait`
     }}
 }}

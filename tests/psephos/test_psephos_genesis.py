@@ -30,6 +30,7 @@ def test_gateways_are_ready_for_their_proxies(tmp_path: Path, option: str, metri
         assert config.pages.url == require(tmp_path).named(name).url == url
         assert (config.callbacks.hosts, config.metrics.bind) == (("shop.example:9000",), metrics)
         assert [(one.name, one.sha256) for one in config.api_keys] == [('the "shop"', hash_api_key(key))]
+    assert "proxy_max_temp_file_size 0;" in (tmp_path / "gateway-2/nginx.conf").read_text()
     assert "listen 8443 ssl;" in (tmp_path / "gateway-2/nginx.conf").read_text()
     jobs = yaml.safe_load((tmp_path / "prometheus.yml").read_text())["scrape_configs"]
     assert {job["job_name"]: job["static_configs"][0]["targets"] for job in jobs} == {
