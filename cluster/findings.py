@@ -115,7 +115,7 @@ def _problems(told: Health, genesis_hash: str) -> Iterator[tuple[str, str, str]]
 
 def _differences(survey: Survey) -> Iterator[Finding]:
     serving = {process.name: told for process, told in survey.serving("bootnode", *NODES, "gateway").items()}
-    if groups := _groups({name: told.release for name, told in serving.items()}):
+    if groups := _groups({name: told.release for name, told in serving.items() if told.release}):
         remedy = "Finish the upgrade, one process at a time: docs/guides/upgrades.md"
         yield Finding(Code.RELEASES_DIFFER, tuple(serving), f"their releases differ ({groups})", remedy)
     for secret, (effect, remedy) in _SECRETS.items():

@@ -109,6 +109,7 @@ class NetworkLayout:
     block_time_s: float = 0  # unless 0: the fixed time between blocks
     callback_hosts: tuple[str, ...] = ()  # the hosts that gateways may send callbacks to
     open_metrics: bool = False  # whether other hosts can read the metrics
+    names: tuple[tuple[str, str], ...] = ()  # addresses (0x-hex) and names of members, if `processes` may lack some
 
     def __iter__(self) -> Iterator[Process]:
         return iter(self.processes)

@@ -61,7 +61,7 @@ class Health:
     cause: str = ""  # a gateway's code for why records wait
     address: str = ""
     genesis_hash: str = ""
-    release: str = UNNAMED_RELEASE
+    release: str = UNNAMED_RELEASE  # empty if a node has refused `poa_status`
     fingerprints: Mapping[str, str] = field(default_factory=dict)  # of a gateway's secrets
     links: tuple[Link, ...] = ()  # a node's peers
     bootnodes: Mapping[str, bool] = field(default_factory=dict)  # whether a node reaches each URL
@@ -73,11 +73,11 @@ class Health:
 
 
 def _number(value: object) -> int | None:
-    """A JSON number or a 0x-hex quantity; None for anything else."""
+    """A JSON number or a 0x-hex quantity of at most 64 bits; None for anything else."""
     if isinstance(value, str):
         with suppress(ValueError):
-            return int(value, 0)
-    return value if type(value) is int else None
+            value = int(value, 0)
+    return value if type(value) is int and value.bit_length() <= 64 else None
 
 
 class Prober:
@@ -140,23 +140,29 @@ class Prober:
             code, about = _request(client, f"{process.url}/health")
             if code != httpx.codes.OK:
                 return Health(detail=f"GET /health answers {code}")
+            if about.get("status") != "ok":
+                return Health(detail="a server other than Psephos answers")
             code, told = _request(client, f"{process.url}/ready")
             status = _call(client, process, "poa_status") if process.kind in NODES else {}
         except httpx.TimeoutException:
             return Health(detail="no answer in time")
         except httpx.HTTPError as error:
             return Health(detail=describe(error) if "SSL" in str(error) else "no connection")
-        return _health(about, told, status, is_ready=code == httpx.codes.OK)
+        return _health(process.kind, about, told, status, is_ready=code == httpx.codes.OK)
 
 
-def _health(about: dict[str, Any], told: dict[str, Any], status: dict[str, Any], *, is_ready: bool) -> Health:
+def _health(
+    kind: ProcessKind, about: dict[str, Any], told: dict[str, Any], status: dict[str, Any], *, is_ready: bool
+) -> Health:
     """Read the responses to /health (`about`), to /ready (`told`), and to a node's `poa_status`."""
     reason = "" if is_ready else _text(told, "detail") or _text(told, "reason") or _text(told, "meaning") or "not ready"
     if told.get("level") in (3, 4, 5):  # a gateway at which records wait
         reason = _text(told, "meaning")
     conditions = read_conditions(told)
     messages = [reason, *(condition.message for condition in conditions)]
-    release = re.sub("^psephos/|/.*", "", _text(status, "clientVersion")) or _text(about, "version")
+    release = _text(about, "version") or UNNAMED_RELEASE
+    if kind in NODES:
+        release = re.sub("^psephos/|/.*", "", _text(status, "clientVersion"))
     fingerprints = _object(about.get("fingerprints"))
     peers = _items(status, "peers", dict)
     return Health(
@@ -175,7 +181,7 @@ def _health(about: dict[str, Any], told: dict[str, Any], status: dict[str, Any],
         cause=_text(told, "cause"),
         address=_text(status, "address") or _text(about, "address"),
         genesis_hash=_text(status, "genesisHash") or _text(about, "genesis_hash"),
-        release=release or UNNAMED_RELEASE,
+        release=release,
         fingerprints={name: _text(fingerprints, name) for name in fingerprints},
         links=tuple(Link(_text(one, "name"), _text(one, "address"), True, _text(one, "endpoint")) for one in peers),
         bootnodes={_text(one, "url"): bool(one.get("reachable")) for one in _items(status, "bootnodes", dict)},

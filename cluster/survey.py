@@ -38,6 +38,7 @@ class Survey:
         self.processes = {process.name: process for process in network}
         self.health: dict[str, Health] = {}
         self.validators: set[str] = set()
+        self._names = dict(network.names)
         self._prober = prober
 
     def ask(self, processes: Iterable[Process]) -> None:
@@ -80,7 +81,7 @@ class Survey:
         for kind, addresses in members.items():
             for address in sorted(addresses - {process.address for process in self.processes.values()}):
                 name = next((link.name for link in self._links() if link.address == address), "")
-                self._add(Process(name, kind, ANYWHERE, "", 0, address=address), address)
+                self._add(Process(self._names.get(address, name), kind, ANYWHERE, "", 0, address=address), address)
         for url in self._bootnode_urls():
             if url not in (process.url for process in self._of_kind("bootnode")):
                 bootnode = process_at("", "bootnode", url)

@@ -275,7 +275,7 @@ def _row(process: Process, state: State, survey: Survey) -> Row:
         "url": process.url if process.host else None,
         "p2p": f"{process.host}:{process.p2p_port}" if process.p2p_port else None,
         **dict.fromkeys(("pid", "data_dir", "config", "log", "metrics")),
-        "release": health.release if health.is_serving else None,
+        "release": health.release if health.is_serving and health.release else None,
         "height": health.height,
         "round": health.round,
         "peers": health.peers,

@@ -39,7 +39,9 @@ def read_own(configs: dict[Path, ProcessKind]) -> tuple[NetworkLayout, list[Proc
         own.append(process)
         if isinstance(config, GatewayConfig):
             others += [process_at(one.name, "validator", one.rpc_url) for one in config.validators]
-    domain = domain_of(load_genesis(next(iter(settings.values())).genesis))
+    genesis = load_genesis(next(iter(settings.values())).genesis)
+    domain = domain_of(genesis)
+    names = tuple(("0x" + address.hex(), name) for address, name in genesis.names.items())
     processes = {process.name: process for process in (*others, *own)}
     network = NetworkLayout(domain.chain_id, False, 0, tuple(processes.values()), "0x" + domain.genesis_hash.hex())
-    return network, own
+    return replace(network, names=names), own

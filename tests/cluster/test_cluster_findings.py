@@ -32,6 +32,7 @@ def survey() -> Iterator[Survey]:
         ({"fingerprints": {}}, []),
         ({"fingerprints": {"master.secret": "a", "callback.secret": "c"}}, ["secrets-differ"]),
         ({"genesis_hash": "0xbb", "fingerprints": {"master.secret": "c"}}, ["genesis-differs"]),
+        ({"release": ""}, []),
         ({"release": "9.0.0"}, ["releases-differ"]),
         ({"level": 2, "links": (CUT[0], *LINKS[1:])}, ["validator-unreachable"]),
         ({"level": 2, "links": ()}, ["validator-unreachable"]),

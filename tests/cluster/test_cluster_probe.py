@@ -19,7 +19,7 @@ def test_simultaneous_requests_never_share_a_client(monkeypatch: pytest.MonkeyPa
     def send(client: httpx.Client, request: httpx.Request, **_: object) -> httpx.Response:
         used.add((client, request.url.port))
         all_asking.wait()
-        return httpx.Response(200, json={})
+        return httpx.Response(200, json={"status": "ok"})
 
     monkeypatch.setattr(httpx.Client, "send", send)
     with closing(Prober()) as prober:
@@ -28,3 +28,23 @@ def test_simultaneous_requests_never_share_a_client(monkeypatch: pytest.MonkeyPa
     clients = {client for client, _ in used}
     assert len(clients) == len(used) == len(processes)
     assert all(client.is_closed for client in clients)
+
+
+def ask_a_node(monkeypatch: pytest.MonkeyPatch, response: object) -> Health:
+    """The health of a node that gives this response to every request."""
+    monkeypatch.setattr(httpx.Client, "send", lambda *_, **__: httpx.Response(200, json=response))
+    with closing(Prober()) as prober:
+        return prober.ask([Process("node", "validator", "127.0.0.1", "127.0.0.1", 8001)])["node"]
+
+
+def test_another_web_server_is_not_ready(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert ask_a_node(monkeypatch, "Welcome!") == Health(detail="a server other than Psephos answers")
+
+
+def test_a_number_that_is_too_long_to_print_is_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    health = ask_a_node(monkeypatch, {"status": "ok", "result": {"height": "0x" + "f" * 5000, "round": "0x2"}})
+    assert (health.height, health.round) == (None, 2)
+
+
+def test_a_node_that_refuses_the_call_has_no_known_release(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert ask_a_node(monkeypatch, {"status": "ok", "error": {"code": -32005}}).release == ""

@@ -34,6 +34,7 @@ def test_status_and_results(cluster: Cluster, tmp_path: Path) -> None:
             with chdir(cluster.data_dir / name):
                 rows = json.loads(in_process(None, "status", "--json"))["processes"]
                 assert {name, "validator-1"} <= {row["name"] for row in rows if row["ready"]}
+                assert "gateway" in {row["name"] for row in rows}, "the genesis names a member that is not asked"
                 assert "psephos up" not in in_process(None, "validators", "list", code=1)
 
     with chdir(cluster.data_dir / "validator-1"):
