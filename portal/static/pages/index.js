@@ -22,7 +22,10 @@ async function elections() {
         h('span', { class: `tag ${one.state === 'open' ? 'good' : ''}` }, one.state),
       ),
     )
-  show('elections', rows.length ? rows : h('li', { class: 'soft' }, 'There is none yet.'))
+  if (!rows.length) rows.push(h('li', { class: 'soft' }, 'There is none yet.'))
+  // Drawing the same list again after each block would take the keyboard's focus away.
+  const drawn = byId('elections').children
+  if (rows.length !== drawn.length || rows.some((row, at) => !row.isEqualNode(drawn[at]))) show('elections', rows)
 }
 
 /** The newest blocks that hold more than steps of the trustees' key ceremony. */
