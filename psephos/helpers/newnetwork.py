@@ -159,12 +159,8 @@ def read_alloc(options: argparse.Namespace, *, has_evm: bool) -> Alloc:
         document = json.loads(options.alloc.read_bytes())
         accounts = document.get("alloc", document) if isinstance(document, dict) else document
         for account in accounts.values() if isinstance(accounts, dict) else ():
-            if isinstance(account, dict):
-                for name in (
-                    "privateKey",
-                    "comment",
-                    "secretKey",
-                ):  # Besu's files may have the first two, geth's the last
+            if isinstance(account, dict):  # Besu's files may have the first two of these fields, and geth's the last
+                for name in ("privateKey", "comment", "secretKey"):
                     account.pop(name, None)
         return parse_alloc(accounts, has_evm=has_evm)
 

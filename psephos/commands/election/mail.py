@@ -334,6 +334,7 @@ def _send(server: MailServer, letters: Sequence[Letter], compose: Compose, notes
     if left:
         print("  The mail server does not take all now. Try later: the same command sends only what is missing.")
         print("  If its reply is about the sender, check --smtp and --from. You can also go on with another server.")
+        print("  If it refuses the same few voters each time, check their addresses, or give them their slips.")
     if letters and not due:
         print(f"  To send them once more, delete {notes}.")
     return sent == len(due)
