@@ -165,7 +165,9 @@ any address that uses less than an equal share. Long reads from different addres
 
 Gateways and mirrors split what a node refuses as too large. If a limit is too low even for a single block, transaction
 or poll, the node raises it when it starts, and logs a warning with the value that it uses. For example,
-`body_bytes_max` is at least 2 MiB. `response_bytes_max` is at least its default, and at least eight full blocks.
+`body_bytes_max` is at least 2 MiB. `response_bytes_max` cannot be lower than its default, or than eight times the
+genesis's `blockBytesMax`. A gateway fetches a block in one response, in hex and with its receipts, and a full block of
+plain transfers already takes more than 32 MiB.
 
 | setting | default | |
 |---|---|---|
