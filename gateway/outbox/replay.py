@@ -99,8 +99,8 @@ class Replay:
 
     `settlings` has the history (see `EventStream`) and the block of each SETTLED event, by its number. `orphans` are
     the numbers of those that name a record of a deleted segment. `first` is the oldest ACCEPTED event that is kept.
-    `sizes` has the bytes of each segment's events. `is_sealed`: whether the last frame is a seal. `torn_bytes` follow
-    it, and are no intact frame.
+    `sizes` has the bytes of each segment's events. `is_sealed`: whether the last frame is a seal that `END` knows of.
+    `torn_bytes` follow that frame, and are no intact frame.
 
     The replay of a `Selection` has only the selected records and their SETTLED events, and no orphans.
     """
@@ -212,7 +212,8 @@ class EventStream:
         replay.next_sequence = start.first_sequence
         replay.link = frames[-1][1] if frames else start.link
         replay.sizes[start.segment] = sum(len(body) for body, _ in frames)
-        replay.is_sealed = bool(frames) and frames[-1][0] == SEAL
+        has_seal = bool(frames) and frames[-1][0] == SEAL
+        replay.is_sealed = has_seal and end is not None and end.link == links[-2].hex()
         replay.torn_bytes = len(data) - replay.sizes[start.segment] - len(frames) * FRAME_OVERHEAD_BYTES
         highest: int | None = None
         for body, _ in frames:

@@ -335,3 +335,27 @@ def test_a_refused_revocation_stays_refused_or_is_named(tmp_path: Path, capsys: 
         assert main(["journal", "repair", str(tmp_path)]) == 0
         assert replay_folder(folder, DOMAIN, Disk()).records[CallKind.name, b"call"].pending == is_sent_again
         assert ("change the roll of election 7: add 0, revoke 1" in capsys.readouterr().out) == is_sent_again
+
+
+@pytest.mark.parametrize("end", ["older", "missing"])
+def test_a_start_makes_up_for_a_crash_between_a_seal_and_the_file_end(tmp_path: Path, end: str) -> None:
+    async def restart() -> None:
+        journal = open_journal(folder, tmp_path / "spool", DOMAIN)
+        journal.load()
+        journal.start(lambda _: None, lambda _: None)
+        await journal.stop()
+
+    segments = Segments(folder := tmp_path / "journal", DOMAIN, disk=Disk()).load()
+    for number in range(20):
+        segments.write([ballot_event(make_ballot(number), 1)], accepted=1, settled=())
+    older = (folder / END).read_bytes()
+    segments.seal()
+    segments.close()
+    (folder / END).unlink()
+    if end == "older":
+        (folder / END).write_bytes(older)
+    run_on_fake_time(restart())
+    path = folder / segment_name(0)
+    path.write_bytes(path.read_bytes()[:-512] + bytes(512))
+    with pytest.raises(JournalDamaged):
+        kept(folder)
