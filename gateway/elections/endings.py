@@ -16,8 +16,8 @@ from chain.election.state import ElectionState
 from chain.receipt import bloom_bits, decode_receipt
 from gateway.elections.known_loss import KnownLoss
 from gateway.elections.registry import CANCELLED_BITS, CLOSED_BITS, Elections, election_bits
-from gateway.messages.problems import Problem
-from gateway.outbox.entry import Entry, NotDurable
+from gateway.messages.problems import Problem, Unavailable
+from gateway.outbox.entry import Entry
 from gateway.outbox.membership import DECIDED_BITS
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import PendingTransaction, Sender
@@ -78,8 +78,8 @@ class Endings:
 
     `delivered` is a promise to accept no further ballot. It is given only when a verified block shows that voting has
     ended, which nothing can undo, and when that is saved. So neither a wrong clock nor a restart can break the promise,
-    and an extension always comes before it. A gateway that cannot write gives it all the same: otherwise one full disk
-    would make every election time out. A gateway with a `KnownLoss` does not give it.
+    and an extension always comes before it. A gateway whose disk or journal is full gives it all the same: otherwise
+    every election would time out. A gateway with a `KnownLoss` does not give it.
 
     Each election's end is read once, and again when it has come. A closing by hand shows in its block's bloom filter. A
     gateway that is new, or has missed many blocks, reads the ends of all elections, the newest first.
@@ -304,10 +304,10 @@ class Endings:
         if self._elections.pending_ballots(election.id):
             return
         call = election_call("delivered", election.id, election.closes_at)
-        entry = self._outbox.add(call)
         try:
+            entry = self._outbox.add(call)
             await entry.durable()
-        except NotDurable:  # the election stays due, so this is repeated until the chain shows the call
+        except Unavailable:  # the election stays due, so this is repeated until the chain shows the call
             self._offer(call)
         else:
             self._due[election.id] = entry

@@ -12,6 +12,7 @@ import pytest
 from chain.contracts.elections.records import CAST_BATCH
 from chain.errors import InvalidTransaction
 from chain.transaction import Transaction
+from gateway.config import LimitsConfig
 from gateway.outbox.marks import LOSS
 from psephos.helpers.rewinding import rewind_gateway
 from tests.support.chain.meeting import Meeting, verify
@@ -172,6 +173,20 @@ def test_a_sole_gateway_whose_key_is_gone_does_not_wait_for_ever(
         assert await conditions(second) == []
 
     play(tmp_path, scene)
+
+
+@on_two_gateways
+async def test_a_journal_that_is_full_of_held_votes_lets_other_elections_end(
+    network: Network, first: Site, second: Site
+) -> None:
+    await first.stop()
+    await create(second, 3, closes_at=int(time.time()) + 600, registrars=[second.address])
+    await start_without_keys(network, second)
+    await second.stop()
+    await second.start(limits=LimitsConfig(pending_max=5))
+    assert (await second.api.vote("no room", election_id=3)).json()["code"] == "journal-full"
+    sleep_all_hosts(600)
+    assert await outcome(second, 3) == ("complete", 0)
 
 
 def test_a_refused_ballot_keeps_only_its_election_from_complete(
