@@ -135,7 +135,7 @@ class BallotKind(Kind[Ballot]):
         paper = self._elections.paper(ballot.election) if ballot.kind == KIND_CHOICE else None
         return ballot if paper is None else completed(paper, ballot) or ballot
 
-    async def recorded(self, election: ProvenElection, ballot: Ballot) -> ChainRecord | None:
+    async def _recorded(self, election: ProvenElection, ballot: Ballot) -> ChainRecord | None:
         """This ballot in the log, or else its voter's ballot that counts; None if a quorum denies both.
 
         Raises NoValidator.
@@ -295,7 +295,8 @@ class BallotKind(Kind[Ballot]):
     def on_refused(self, entry: Entry[Ballot], refusal: Refusal) -> list[Step]:
         """The election's rules have not judged this ballot, so its result must not say `complete`.
 
-        No caller can provoke this: the gateway accepts a ballot only after the checks that validators make.
+        No voter can provoke this: the gateway accepts a ballot only after the checks that validators make. But if a
+        network has lowered its gas limit, all ballots of a secret election with many options may exceed it.
         """
 
         async def give_up() -> list[Step]:
@@ -495,7 +496,7 @@ class BallotKind(Kind[Ballot]):
 
         async def query() -> tuple[ChainRecord, Ballot, bool]:
             election = await self._election(ballot)
-            found = await self.recorded(election, ballot)
+            found = await self._recorded(election, ballot)
             if found is None or not isinstance(found.record, Ballot):
                 raise NoValidator("the ballot is in a final block, but no reachable validator has it")
             return found, found.record, same_ballot(found.record, ballot, revote=election.definition.revote)
@@ -510,7 +511,7 @@ class BallotKind(Kind[Ballot]):
         """Settle a refused ballot if the chain already has an identical ballot. Otherwise, reject it."""
         ballot = self.as_sent(entry.record)
         election = await self.queries.ask(partial(self._election, ballot))
-        on_chain = await self.queries.ask(partial(self.recorded, election, ballot))
+        on_chain = await self.queries.ask(partial(self._recorded, election, ballot))
         revote = election.definition.revote
         if on_chain is not None and same_ballot(on_chain.record, ballot, revote=revote):
             return self._settle_as_repeated(entry, on_chain)

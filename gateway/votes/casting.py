@@ -522,9 +522,13 @@ async def _find_recorded_ballot(gateway: Gateway, late: ElectionOver) -> Cast:
     """
     ballot = gateway.ballots.as_sent(late.ballot)
     revote = late.election.definition.revote
+    chain = gateway.chain
+    height = chain.head.number  # a `final` refusal needs no barrier: no later block can have a ballot of this election
     try:
         async with gateway.late_lookup_slots.borrow(1, None):
-            on_chain = await gateway.ballots.recorded(late.election, ballot)
+            on_chain = await chain.find_ballot(ballot.election, ballot.record_id, up_to=height) if revote else None
+            if not (on_chain and isinstance(on_chain.record, Ballot) and on_chain.record.nullifier == ballot.nullifier):
+                on_chain = await chain.find_current_ballot(late.election, ballot.nullifier, up_to=height)
     except NoValidator as error:
         detail = f"The election has ended, and no validator can confirm whether this ballot was recorded: {error}."
         raise Unavailable("no-validator", detail) from None

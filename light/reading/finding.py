@@ -54,10 +54,11 @@ class Lookup(Generic[T]):
         self._denials: dict[Validator, int] = {}  # with the height that each had stored
         self._wrong: dict[int, str] = {}  # the hinted heights that did not give the item, and why
 
-    async def find(self, *, is_replaceable: bool = False) -> T | None:
+    async def find(self, *, is_replaceable: bool = False, up_to: int | None = None) -> T | None:
         """The item, or None if no block has it that was final when the read began. Raises NoValidator.
 
         If later blocks can replace the item, set `is_replaceable`: all validators are asked, and the latest one wins.
+        If only the blocks up to a verified height matter, give that as `up_to`. It takes the place of the barrier.
         """
         pool = self._pool
         if not is_replaceable:
@@ -65,7 +66,7 @@ class Lookup(Generic[T]):
                 if (found := await self._follow([await pool.first(pool.askable(), self._ask)])) is not None:
                     return found
         try:
-            height = (await self._barrier.wait()).number
+            height = (await self._barrier.wait()).number if up_to is None else up_to
         except MayBeBehind:  # an item that exists needs no quorum
             if (found := await self._ask_all_but(list(self._denials))) is None:
                 raise
@@ -91,8 +92,11 @@ class Lookup(Generic[T]):
             # A skipped denial still counts towards the quorum after which `each` stops waiting for stragglers.
             return None if validator in skipped else await self._ask(validator)
 
-        reachable = [validator for validator in self._pool.ordered() if validator.reachable]
-        return await self._follow(await self._pool.each(reachable, ask))
+        pool = self._pool
+        asked = [validator for validator in pool.ordered() if validator.reachable]
+        if len(asked) < quorum(pool.set_size):  # one that has refused connections may be back
+            asked = [validator for validator in pool.ordered() if not validator.is_silent]
+        return await self._follow(await pool.each(asked, ask))
 
     async def _ask(self, validator: Validator) -> int | None:
         """A validator's hint, or None after noting its denial. Raises RpcFailure or ValidatorRefusal."""

@@ -386,8 +386,8 @@ class ChainReader:
         told = await self._pool.first_proof("which elections have the ballot", ask)
         return [election for election, is_there in zip(record_ids, told, strict=True) if is_there]
 
-    async def find_ballot(self, election: int, record_id: bytes) -> ChainRecord | None:
-        """The ballot with this record id, even if a later one has replaced it."""
+    async def find_ballot(self, election: int, record_id: bytes, *, up_to: int | None = None) -> ChainRecord | None:
+        """The ballot with this record id, even if a later one has replaced it. For `up_to`, see `Lookup.find`."""
 
         async def read(height: int) -> BallotRun:
             block = await self.block(height)
@@ -397,7 +397,7 @@ class ChainReader:
             return self._keep_run(block, position, accepted, index)
 
         run = self.kept_run(election, record_id)
-        run = run or await self._view_lookup(ELECTIONS_ABI, _BY_RECORD, (election, record_id), read).find()
+        run = run or await self._view_lookup(ELECTIONS_ABI, _BY_RECORD, (election, record_id), read).find(up_to=up_to)
         return None if run is None else run.by_id(record_id)
 
     async def find_ballot_at(self, election: int, transaction_hash: bytes, index: int) -> ChainRecord | None:
@@ -412,14 +412,16 @@ class ChainReader:
         accepted = dict(accepted_ballots(*located, election))
         return self._keep_run(*located, accepted, index).at(index) if index in accepted else None
 
-    async def find_current_ballot(self, election: ProvenElection, nullifier: bytes) -> ChainRecord | None:
+    async def find_current_ballot(
+        self, election: ProvenElection, nullifier: bytes, *, up_to: int | None = None
+    ) -> ChainRecord | None:
         """The ballot of a voter that counts. It is not kept, since a later one may replace it."""
 
         async def read(height: int) -> ChainRecord:
             return _find_ballot(await self.block(height), election.id, nullifier, b"")
 
         lookup = self._view_lookup(ELECTIONS_ABI, _BY_NULLIFIER, (election.id, nullifier), read)
-        return await lookup.find(is_replaceable=election.definition.revote)
+        return await lookup.find(is_replaceable=election.definition.revote, up_to=up_to)
 
     def kept_run(self, election: int, record_id: bytes) -> BallotRun | None:
         """The run that has this ballot, if it is among the `facts`."""

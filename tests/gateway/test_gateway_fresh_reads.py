@@ -414,3 +414,24 @@ async def test_neither_a_busy_moment_nor_a_block_without_proofs_makes_a_result_s
         for host in world.hosts:
             host.one_way_s = 0.6
         assert await world.results() == (1, False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("revote", [False, True])
+@on_fake_time
+async def test_the_retry_of_a_counted_vote_is_not_refused_after_the_end(tmp_path: Path, revote: bool) -> None:
+    async with replicas(tmp_path, 4) as world:
+        await world.create(2, revote=revote, closes_at=(end := int(time.time()) + 10), delivery_grace_s=0)
+        await world.settle()
+        await world.results(2)
+        bad, *others = world.hosts
+        bad.lies["eth_call"] = denies_all_but_definitions
+        for host in others:
+            host.stores_after_s = 2.5
+        await asyncio.sleep(end - 0.5 - time.time())
+        await world.vote("ada", election_id=2)
+        await asyncio.sleep(0.5)
+        await world.vote("a block that shows the end")
+        retry = await world.reader.vote("ada", election_id=2, transaction_id="ada")
+        assert retry.status_code == 200, retry.text
+        assert (await world.reader.vote("bob", election_id=2, transaction_id="bob")).json()["final"]

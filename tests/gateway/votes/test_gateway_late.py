@@ -86,7 +86,7 @@ async def test_many_late_votes_leave_connections_for_other_requests(
 ) -> None:
     async with network.gateway() as (gateway, api):
         await ended(api, "cancel")
-        look, looking, most = gateway.chain.ballot, 0, 0
+        look, looking, most = gateway.chain.find_current_ballot, 0, 0
 
         async def watched(*given: Any, **more: Any) -> Any:
             nonlocal looking, most
@@ -97,7 +97,7 @@ async def test_many_late_votes_leave_connections_for_other_requests(
             finally:
                 looking -= 1
 
-        monkeypatch.setattr(gateway.chain, "ballot", watched)
+        monkeypatch.setattr(gateway.chain, "find_current_ballot", watched)
         votes = [{"voter_id": f"many-{n}", "election_id": 1, "choice": 1} for n in range(20)]
         batch, *alone = await asyncio.gather(
             api.post("/api/votes/batch", {"votes": votes}), *(api.vote(f"alone-{n}", 1) for n in range(30))
