@@ -45,6 +45,7 @@ def count_down(chain: Chain, now: int) -> bool | None:
     return None if event is None else bool(event[1][1])
 
 
+@pytest.mark.slow
 @settings(max_examples=25)
 @given(grace=st.integers(1, 13), pauses=st.lists(st.sampled_from([0, 1, 2, 3, 4, 10**6]), min_size=6, max_size=12))
 def test_nobody_shortens_the_grace_and_a_halt_costs_one_step(grace: int, pauses: list[int]) -> None:

@@ -606,6 +606,7 @@ async def status_and_receipt(site: Site, **name: str) -> tuple[dict[str, Any], h
     return status.json(), await site.api.get("/api/votes/receipt", election_id=1, **name)
 
 
+@pytest.mark.slow
 async def test_the_id_of_a_copy_yields_to_the_ballot_that_has_it_on_the_chain(tmp_path: Path) -> None:
     async with two_sites(tmp_path) as (network, first, second):
         await start_with_an_election(first, second)
@@ -631,6 +632,7 @@ async def test_the_id_of_a_copy_yields_to_the_ballot_that_has_it_on_the_chain(tm
         assert (await status_and_receipt(first, transaction_id="shared"))[1].status_code == 503
 
 
+@pytest.mark.slow
 async def test_the_copy_of_a_refused_ballot_does_not_pass_for_another_ballot(tmp_path: Path) -> None:
     async with two_sites(tmp_path) as (_, first, second):
         await start_with_an_election(first, second)

@@ -52,6 +52,7 @@ def test_a_wrong_plan_is_refused_with_what_would_be_accepted(runner: Runner, tex
         parse_plan(text, runner)
 
 
+@pytest.mark.slow
 def test_each_generated_plan_is_read_as_it_was_written() -> None:
     for seed in range(150):
         plan = generate_plan(seed, nodes=None if seed % 50 else 31)

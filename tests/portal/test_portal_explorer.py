@@ -153,6 +153,7 @@ async def test_block_page_is_complete_when_it_evicts_its_own_blocks_from_the_cac
         assert [one["height"] for one in page.json()["blocks"]] == [2, 1]
 
 
+@pytest.mark.slow
 async def test_the_latest_records_cost_the_same_behind_any_number_of_empty_blocks(network: Network) -> None:
     calls: Counter[str] = Counter()
 

@@ -34,6 +34,7 @@ UNWANTED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", UNWANTED)
 def test_a_command_loads_nothing_that_only_others_need(folder: Path, command: str) -> None:
     words = command.split()

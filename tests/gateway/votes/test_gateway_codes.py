@@ -279,6 +279,7 @@ def test_malformed_texts_on_the_chain_are_ignored() -> None:
         assert known_texts(texts) == {}
 
 
+@pytest.mark.slow
 async def test_a_gateway_that_restarts_in_an_outage_still_tells_voters_from_others(network: Network) -> None:
     async with network.gateway() as (_, api), network.gateway("two") as (_, other):
         await create(api, credentials="codes")

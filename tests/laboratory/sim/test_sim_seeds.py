@@ -40,7 +40,7 @@ def test_a_removed_validator_counts_as_faulty_while_its_guard_recovers() -> None
     assert not result.invariant, result.detail
 
 
-@pytest.mark.parametrize("nodes", range(1, 8))
+@pytest.mark.parametrize("nodes", [1, 2, 3, 4, *(pytest.param(size, marks=pytest.mark.slow) for size in (5, 6, 7))])
 def test_invariants_hold_for_every_network_size(nodes: int) -> None:
     result = run_seed(nodes, nodes=nodes)
     assert not result.invariant, result.detail

@@ -115,11 +115,11 @@ async def test_a_validator_that_is_too_old_stops_at_the_height_and_says_why() ->
 
 def test_upgrade_decision_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
-    news, known, unknown = RulesLogger(rules(1)), Upgrade(2, 100), Upgrade(3, 200)
+    news, known, unknown = RulesLogger(rules(1)), Upgrade(2, 100), Upgrade(99, 200)
     for version, upgrade in ((1, None), (1, known), (1, known), (2, None), (2, unknown), (2, unknown)):
         news.log_changes(rules(version), upgrade)
     assert [(record.levelname, record.getMessage()) for record in caplog.records] == [
         ("INFO", describe_upgrade(known)),
         ("INFO", "version 2 of the rules is in force"),
     ]
-    assert "run a newer psephos that knows version 3" in describe_upgrade(unknown)
+    assert "run a newer psephos that knows version 99" in describe_upgrade(unknown)

@@ -29,6 +29,7 @@ def record(message: str, *arguments: object, **extra: object) -> logging.LogReco
     return made
 
 
+@pytest.mark.slow
 @given(st.text(max_size=80))
 @example("a\x85b\u2028c\r\n\x1b[2J")
 def test_log_record_is_always_one_line(text: str) -> None:
