@@ -84,7 +84,7 @@ def show_checks(console: Console, results: dict[str, Any]) -> None:
     for number, run in enumerate(runs, 1):
         for problem in run["problems"]:
             console.print(Text(f"  ✗ run {number}: {problem}", "red"))
-    if all(run["checked"] for run in runs):
+    if all(run.get("checked") for run in runs):  # a benchmark of reads has no such check
         console.print("  ✓ checked afterwards: every record was counted once, and all validators agree")
 
 
