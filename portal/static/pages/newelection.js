@@ -275,13 +275,17 @@ function review() {
   byId('review').querySelector('h2')?.focus()
 }
 
-/** Whether an election has this id. Throws Refusal. @param {number} id */
-async function isTaken(id) {
+/**
+ * Whether the gateway knows an election with this id. Throws Refusal.
+ * Without a quorum, a gateway calls no id free, but it still accepts an election. The chain refuses a duplicate later.
+ * @param {number} id
+ */
+async function isKnown(id) {
   try {
-    await patiently(() => ask(pathOf(id)))
+    await ask(pathOf(id))
     return true
   } catch (error) {
-    if (error instanceof Refusal && error.status === 404) return false
+    if (error instanceof Refusal && (error.status === 404 || error.code === 'no-validator')) return false
     throw error
   }
 }
@@ -292,7 +296,7 @@ async function isTaken(id) {
  * @param {{ election_id: number }} body
  */
 async function begin(body) {
-  if (await isTaken(body.election_id)) return false
+  if (await patiently(() => isKnown(body.election_id))) return false
   tabStore.set(ATTEMPT, JSON.stringify(body))
   try {
     if (!(await ask('/api/elections', { body, wait: 0 })).repeated) return true
