@@ -16,7 +16,7 @@ from chain.rules import NEWEST, rules
 ROOT = Path(__file__).resolve().parents[2]
 DECLARED = Path(__file__).with_name("executing.txt")
 # For each released version: how many parameters `Rules` had then, and a digest of their values. Never change a line.
-RELEASED = {1: (10, "577ae026f4e8"), 2: (17, "ef148145483c")}
+RELEASED = {1: (10, "577ae026f4e8"), 2: (17, "ef148145483c"), 3: (20, "2b499db53abe")}
 # A parameter that came after a release is off in that version: False, 0 or None. These are the exceptions.
 ON_BEFORE = {"validators_create": True}
 
