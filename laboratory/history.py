@@ -136,6 +136,8 @@ class Violation(NamedTuple):
 
 ViolationDetails = Iterator[str]
 NO_DISK = "no disk was read"
+STORED_ONCE = "an acknowledged ballot is on each disk exactly once"
+REFUSED_ABSENT = "a refused ballot is on no disk"
 FRESH_TALLIES = "a tally that is not stale has every block that any gateway had shown"
 TRUE_ABSENCES = "nothing in a block that any gateway had shown is called unknown"
 
@@ -160,9 +162,9 @@ def check(
         ("a voter's last ballot counts", _check_last_counts(requests, disks) if revote else iter(())),
         ("the tally matches the ballots in the log", _check_tally(disks)),
         ("every ballot on a disk was sent by a client", _check_sent(requests, disks)),
-        ("an acknowledged ballot is on each disk exactly once", _check_acknowledged(requests, disks)),
+        (STORED_ONCE, _check_acknowledged(requests, disks)),
         ("an acknowledged anchor is on each disk exactly once", _check_anchors(anchors, disks)),
-        ("a refused ballot is on no disk", _check_refused(requests, disks)),
+        (REFUSED_ABSENT, _check_refused(requests, disks)),
         ("a receipt names the record's place on the chain", _check_receipts(requests, disks)),
         ("no answer contradicts an earlier acknowledgement", _check_never_denied(requests)),
         ("a new ballot never lands in an earlier block than a confirmed one", _check_order(requests, disks)),

@@ -9,7 +9,7 @@ from typing import Any
 from rich.console import Console
 
 from chain.finality import tolerance
-from laboratory.history import ACKNOWLEDGED, FRESH_TALLIES, TRUE_ABSENCES
+from laboratory.history import ACKNOWLEDGED, FRESH_TALLIES, REFUSED_ABSENT, STORED_ONCE, TRUE_ABSENCES
 from laboratory.record import Period, RunRecord
 from serving.text.plural import counted
 
@@ -33,7 +33,7 @@ BEHAVES = "Honest processes keep their own rules"  # for every rule that is not 
 # Each promise, and the rules that check it: those of `history.py`, and of the simulator's invariant checker.
 PROMISES: Mapping[str, tuple[str, ...]] = {
     "No acknowledged record is lost": (
-        "an acknowledged ballot is on each disk exactly once",
+        STORED_ONCE,
         "an acknowledged anchor is on each disk exactly once",
         "no answer contradicts an earlier acknowledgement",
         "each disk can be read and is consistent",
@@ -45,7 +45,7 @@ PROMISES: Mapping[str, tuple[str, ...]] = {
         "a voter's last ballot counts",
         "the tally matches the ballots in the log",
         "every ballot on a disk was sent by a client",
-        "a refused ballot is on no disk",
+        REFUSED_ABSENT,
         "tallies never fall",
         "a reported tally matches the ballots up to its block",
         "once",

@@ -74,6 +74,7 @@ class ChaosRecord(RunRecord):
         own = {"goals": goals, "figures": attack.figures, "goal_p99_ms": None, "breaches": list(missed)}
         self.attacks.append(row | own | {"verdict": f"missed: {'; '.join(missed)}" if missed else "kept"})
         self.violations += [Violation(BOUND + words, f"{phase.name}: {found}") for words, found in missed.items()]
+        self.violations += attack.violations(key, self.other_ids)  # its ballots are not among `requests`
 
     def own_figures(self) -> dict[str, Any]:
         return {

@@ -16,6 +16,7 @@ from laboratory.bench.overload import KINDS, Figures, Watched, goals, measure_ca
 from laboratory.chaos.attacks.catalogue import RETRIES
 from laboratory.chaos.attacks.runner import CONTROL_PHASE, SECONDS_MIN, AttackPhase
 from laboratory.chaos.load import Load
+from laboratory.history import REFUSED_ABSENT, STORED_ONCE, Violation
 
 CLIENTS = 400
 SECONDS = 20.0  # the default, and the least
@@ -67,20 +68,27 @@ class Retries:
             results = orjson.loads(attempt.body)["results"]
             self.acknowledged[batch] = [one["index"] for one in results if one["status"] in ("confirmed", "pending")]
 
-    def check(self, key: ElectionKey, disks: Mapping[str, Counter[bytes]]) -> Goal:
+    def violations(self, key: ElectionKey, disks: Mapping[str, Counter[bytes]]) -> list[Violation]:
         """Compare the responses with how often each validator's disk has each record id."""
         wanted = [
             key.record_id(record_name(RETRIES, n, place)) for n, all_ in self.acknowledged.items() for place in all_
         ]
         refused = [batch for batch, is_refused in self.only_refused.items() if is_refused]
         unwanted = [key.record_id(record_name(RETRIES, batch, place)) for batch in refused for place in range(SIZE)]
-        errors = []
+        found = []
         for name, stored in disks.items():
             if wrong := sum(stored[one] != 1 for one in wanted):
-                errors.append(f"{name} lacks {wrong} acknowledged ballots, or has them twice")
+                found.append(Violation(STORED_ONCE, f"{name} lacks {wrong} acknowledged ballots, or has them twice"))
             if kept := sum(one in stored for one in unwanted):
-                errors.append(f"{name} has {kept} refused ballots")
-        found = f"{len(wanted):,} acknowledged and {len(unwanted):,} refused, on {len(disks)} disks"
+                found.append(Violation(REFUSED_ABSENT, f"{name} has {kept} refused ballots"))
+        return found
+
+    def check(self, key: ElectionKey, disks: Mapping[str, Counter[bytes]]) -> Goal:
+        """The goal that there are no `violations`, for the attack's row in the report."""
+        errors = [violation.detail for violation in self.violations(key, disks)]
+        acknowledged = sum(map(len, self.acknowledged.values()))
+        refused = SIZE * sum(self.only_refused.values())
+        found = f"{acknowledged:,} acknowledged and {refused:,} refused, on {len(disks)} disks"
         return EXACT, "; ".join(errors) or found, bool(disks) and not errors
 
     def goals(self, key: ElectionKey, disks: Mapping[str, Counter[bytes]]) -> list[Goal]:

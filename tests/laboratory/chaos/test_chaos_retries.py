@@ -1,14 +1,20 @@
 """The attack `retries` finds each ballot that was lost, doubled, or kept although it was refused."""
 
 from collections import Counter
+from unittest.mock import Mock
 
 import pytest
 
 from gateway.elections.nullifier import ElectionKey
+from laboratory import report
 from laboratory.bench.impatient import ACCEPTED, OVERLOADED, SILENT, Attempt
 from laboratory.bench.overload import Watched, record_name
 from laboratory.chaos.attacks.catalogue import RETRIES
 from laboratory.chaos.attacks.retries import SIZE, Retries
+from laboratory.chaos.attacks.runner import CONTROL_PHASE, AttackPhase
+from laboratory.chaos.record import ChaosRecord
+from laboratory.heights import TracedHeights
+from laboratory.plan import Plan
 
 KEY = ElectionKey(bytes(32), 1)
 HALF_TAKEN = b'{"results":[{"index":0,"status":"pending"},{"index":1,"status":"not_taken"}]}'
@@ -40,3 +46,15 @@ def test_disks_are_compared_with_the_responses(batch: int, place: int, count: in
     _, found, is_met = attack.check(KEY, {"validator-1": stored})
     assert (is_met, error in found) == (not error, True)
     assert not attack.check(KEY, {})[2]
+
+
+def test_a_lost_ballot_breaks_more_than_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("laboratory.chaos.attacks.retries.goals", lambda *_: [])  # those of times and shares
+    phases = [AttackPhase(CONTROL_PHASE, 0, 1, 0, {}), AttackPhase(RETRIES, 1, 2, 0, {"accepted": SIZE})]
+    attack = Retries(Watched("", 0, "", None), 20, print, phases=phases, figures={"capacity": 1})
+    attack.note(0, Attempt(ACCEPTED, SIZE, 0))
+    load = Mock(tallies=[], anchors=[], sightings=[])
+    record = ChaosRecord("chaos", Plan(), Plan().nodes, TracedHeights(lambda _: {}), load=load, usages=[])
+    record.other_ids = {"validator-1": Counter()}
+    record.judge_retries(attack, KEY)
+    assert report.make(record)["promises"]["No acknowledged record is lost"] == "broken"
