@@ -262,8 +262,8 @@ class Chaos:
     async def _obstacles_to_recovery(self, name: str, sampler: NetworkSampler, load: Load) -> AsyncIterator[str]:
         """Yield the current obstacle, again and again, until the network has recovered.
 
-        It has recovered once each gateway has confirmed a new ballot, has no pending record, and gives a tally, and
-        each validator has the blocks of all those records. The ballot alone would not show that: it can overtake
+        It has recovered once each gateway has confirmed a new ballot, has no pending record, and gives a fresh tally,
+        and each validator has the blocks of all those records. The ballot alone would not show that: it can overtake
         anchors and the ballots of other elections, which would then be missing from the disks without being lost.
         """
         needed = 0
@@ -281,7 +281,7 @@ class Chaos:
                     break
             needed = max(needed, backlog.height)
             while not await load.read_tally(number):
-                yield f"{gateway.name} gives no tally"
+                yield f"{gateway.name} gives no tally, or only a stale one"
         for validator in self.network.of_kind("validator"):
             while (await sampler.height(validator) or 0) < needed:
                 yield f"{validator.name} does not answer, or has not reached height {needed}"

@@ -286,7 +286,7 @@ class Load:
         self._newest[kind] = max(self._newest.get(kind, (0, "")), (height, id_))
 
     async def read_tally(self, gateway: int) -> bool:
-        """Read and record the tally. Returns whether the gateway has given one."""
+        """Read and record the tally. Returns whether the gateway has given one that is not `stale`."""
         started_s = self.now_s()
         with contextlib.suppress(*FAILURES):
             status, reply = await self._ask(
@@ -299,7 +299,7 @@ class Load:
                 self.tallies.append(
                     TallyRead(started_s, self.now_s(), height, block_hash, counts, gateway, reply["stale"])
                 )
-                return True
+                return not reply["stale"]
         return False
 
     async def read_backlog(self, gateway: int) -> Backlog | None:

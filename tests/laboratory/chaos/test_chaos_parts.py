@@ -18,10 +18,12 @@ from chain.errors import CommandError
 from cluster.creation import create
 from cluster.network import NetworkLayout, Ports, local_network
 from cluster.processes import ProcessTable
+from gateway.elections.nullifier import ElectionKey
 from laboratory.bench.chart import Band, Curve, Panel, draw
 from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.disks import read_disk
 from laboratory.chaos.faults import GENERATORS, generate_faults, parse_kinds
+from laboratory.chaos.load import Load
 from laboratory.history import LoggedBallot
 from laboratory.plan import Plan
 from laboratory.planfile import dump_plan, parse_plan
@@ -166,3 +168,13 @@ async def test_a_run_that_an_error_ends_says_so(
         await chaos.run(AsyncMock(), Plan(), clients=1)
     assert chaos.record is not None
     assert chaos.record.notes[0] == "An error ended the run, not a signal: no election"
+
+
+@pytest.mark.parametrize("stale", [False, True])
+async def test_only_a_fresh_tally_shows_a_recovery(monkeypatch: pytest.MonkeyPatch, stale: bool) -> None:
+    results = {"results": [], "block_hash": "0x00", "block_number": 1, "stale": stale}
+    monkeypatch.setattr(Load, "_ask", AsyncMock(return_value=(200, results)))
+    load = Load(("http://127.0.0.1:1",), ElectionKey(bytes(32), 1), seed=0, rate=1, clients=1)
+    has_recovered = await load.read_tally(0)
+    await load.close()
+    assert has_recovered is not stale
