@@ -94,8 +94,7 @@ class FinalResults:
         """
         if wait_s > 0 and self._gateway.elections.known(id_) is None:  # a made-up id must not start a watch
             await take_slot()
-            with contextlib.suppress(NoValidator):
-                await self._gateway.elections.require(id_)
+            await self._gateway.elections.require(id_)
             leave_slot()
         if wait_s > 0 and self._slots.take(client := CLIENT.get()):
             try:

@@ -8,6 +8,8 @@ import pytest
 from gateway.messages.responses import Results
 from gateway.votes.results import is_settled
 from tests.support.gateway.network import Caller, Network
+from tests.support.gateway.scenes import on_two_gateways
+from tests.support.gateway.two_gateways import Site
 
 FOR_EVER_S = 300  # longer than the tests' HTTP client waits
 
@@ -30,6 +32,15 @@ async def test_the_response_comes_when_the_election_has_ended(network: Network, 
         await api.post(f"/api/elections/1/{end}")
         for results in (*await waiting, await final(api)):
             assert (results["state"], results["preliminary"], results["total"]) == (state, False, 2)
+
+
+@on_two_gateways
+async def test_nobody_waits_for_an_unknown_election_without_a_quorum(
+    network: Network, first: Site, second: Site
+) -> None:
+    first.reach(1)
+    async with asyncio.timeout(10):
+        assert (await final(first.api, election=2))["code"] == "no-validator"
 
 
 async def test_one_caller_too_many_is_answered_at_once_and_the_others_at_a_stop(network: Network) -> None:
