@@ -202,19 +202,26 @@ def _on_the_roll(
     return [letter for letter, weight in zip(letters, weights, strict=True) if weight], weights.count(None)
 
 
+def _why_incomplete(gateway: GatewayClient, id_: int) -> str | None:
+    """Why the gateway's log of an election may lack ballots that were cast; None if it knows of no reason."""
+    results = gateway.get(f"/api/votes/results?election_id={id_}")
+    if results["pending"]:
+        return f"ballots are still pending ({results['pending']:,})"
+    return "the gateway may lack the newest ballots (its results are stale)" if results["stale"] else None
+
+
 def _not_voted(gateway: GatewayClient, id_: int, letters: Sequence[Letter]) -> list[Letter]:
-    """The reminders of those who have no ballot, by the gateway's word. Raises CommandError if ballots stay pending."""
-    results = f"/api/votes/results?election_id={id_}"
+    """The reminders of those who have no ballot, by the gateway's word. Raises CommandError if it cannot tell."""
     end_s = time.monotonic() + PENDING_WAIT_S
-    if pending := gateway.get(results)["pending"]:
-        print(f"! Warning: ballots are pending ({pending:,}). Waiting up to {PENDING_WAIT_S:.0f} s …", flush=True)
-    while pending and time.monotonic() < end_s:
+    if doubt := _why_incomplete(gateway, id_):
+        print(f"! Warning: {doubt}. Waiting up to {PENDING_WAIT_S:.0f} s …", flush=True)
+    while doubt and time.monotonic() < end_s:
         time.sleep(POLL_INTERVAL_S)
-        pending = gateway.get(results)["pending"]
-    if pending:
+        doubt = _why_incomplete(gateway, id_)
+    if doubt:
         raise CommandError(
-            f"ballots are still pending ({pending:,}), so their voters would be told that they have not voted. Nothing "
-            "is sent: repeat the command once the network has counted them"
+            f"{doubt}, so their voters would be told that they have not voted. Nothing is sent: repeat the command "
+            "once the gateway has counted them"
         )
     leaves = _listed(gateway, f"/log/{id_}/leaves", "leaves", "size")
     voted = {point_text(bytes.fromhex(one["leaf"][2:])[_VOTER]) for one in leaves}

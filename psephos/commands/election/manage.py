@@ -171,6 +171,8 @@ def _sheet(election: Response, result: Response) -> Iterator[str]:
     if election["roll"]:
         yield f"Changes      {result['roll_changes']:,} to the roll after the opening"
     yield from _delivery(result)
+    if result["stale"]:
+        yield "STALE: this gateway may lack the newest ballots. Ask again later, or name another with --gateway."
     if result["state"] == "cancelled":
         yield "The election was cancelled, so it has no result."
     elif result.get("counted") is False:
