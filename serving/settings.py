@@ -197,7 +197,10 @@ def _check_genesis_format(path: Path) -> None:
 
 
 def at_least(name: str, value: Number, floor: Number, need: str) -> Number:
-    """The `value` of the setting `name`; or, with a warning, the `floor` that `need` (like "one block") takes."""
+    """Return the `value` of the setting `name`, raised to `floor` if it is lower.
+
+    In that case, a warning says for what the value is too low. `need` has those words, such as "one block".
+    """
     if value < floor:
         log.warning("%s = %s is too low for %s, so %s is used. Set at least that value", name, value, need, floor)
     return max(value, floor)

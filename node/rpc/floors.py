@@ -15,7 +15,7 @@ from node.rpc.working_memory import BODY_COPIES
 from serving.network.link_estimate import SLOWEST_ROUND_TRIP_S
 from serving.settings import at_least
 
-_ENVELOPE = 256  # more bytes, and more values, than a call has beside its largest parameter
+_ENVELOPE = 256  # room for the rest of a call, such as its method and id: enough in bytes, and in JSON values
 _TRANSACTION_CALL_BYTES = 2 * TRANSACTION_BYTES_MAX + _ENVELOPE  # in hex
 _CONNECTIONS = 16, "a gateway that polls, probes, sends and reads at once"
 _ROUND_TRIP = SLOWEST_ROUND_TRIP_S, "one call on a slow link"

@@ -39,7 +39,7 @@ def find_configs(data_dir: Path) -> dict[Path, ProcessKind]:
     """The configuration files in `data_dir`, or in its folders `validator`, `observer`, `gateway` and `bootnode`.
 
     If `data_dir` is the default and does not exist, this looks in the current folder, and then in UNITS_FOLDER.
-    A network's folder has none, in this sense.
+    The folder of a whole network, which has cluster.json, is skipped: `open_target` reads that.
     """
     is_unnamed = data_dir == Path("data") and not data_dir.exists()
     for folder in (Path(), UNITS_FOLDER) if is_unnamed else (data_dir,):
