@@ -99,6 +99,12 @@ def test_no_slips_are_written_while_the_roll_has_a_voter_of_the_gateway(
     assert "slip 2 is not on the roll" in secretary.run("results", "--table", "table.csv", code=1)
 
 
+def test_the_order_of_the_public_roll_does_not_tell_whose_the_credentials_are(secretary: Secretary) -> None:
+    secretary.codes("--count", "12", "--out", "slips.csv")
+    listed = secretary.get(f"{secretary.path}/voters").json()["entries"]
+    assert [entry["credential"] for entry in listed] == sorted(row["credential"] for row in rows("table.csv"))
+
+
 def test_voters_of_a_spreadsheet_get_one_slip_each(secretary: Secretary) -> None:
     Path("voters.csv").write_text("\ufeffName;Weight;Mail\r\nZoë, B.;7;z@example.org\r\n=Bo;1;b@example.org\r\n")
     options = ("--voters", "voters.csv", "--site", "https://vote.example/", "--out")

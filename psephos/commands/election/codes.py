@@ -405,6 +405,7 @@ class _Clerk:
         self._save([slip._replace(pending=True) for slip in new])
         slips = [self._table[one]._replace(pending=False) for one in rows if not self._table[one].revoked]
         absent = [slip for slip in slips if slip.credential not in roll.weights]
+        absent.sort(key=lambda slip: slip.credential)  # the roll is public, and the list's order would tell who is who
         entries = [{"credential": slip.credential, "weight": slip.weight} for slip in absent]
         await self._send("add", entries, lambda: all(slip.credential in roll.weights for slip in absent))
         require_equal(self._table | {slip.credential: slip for slip in slips}, roll.weights, self._path)
