@@ -113,6 +113,10 @@ class Prober:
             "gateway": set(_items(told, "gateways", str)[:LISTED_MAX]),
         }
 
+    def members_by_each(self, nodes: Iterable[Process]) -> list[dict[ProcessKind, set[str]]]:
+        """Ask these nodes for the `members`, all at the same time."""
+        return list(self._threads.map(self.members, nodes))
+
     def links_of(self, gateway: Process) -> tuple[Link, ...]:
         """A gateway's links to the current validators; empty if it does not show them in public."""
         told = self._read(gateway, "/api/network")

@@ -2,18 +2,23 @@
 
 A folder tells where the processes were when it was written. Members may have been added, moved or voted out since, and
 a firewall may hide some from this machine. So the folder is only the start: nodes name the members, their peers and
-their bootnodes, and gateways name the validators that they reach. Nothing of that is verified.
+their bootnodes, and gateways name the validators that they reach. Nothing of that is verified. So that one faulty node
+cannot hide a member or name a place to ask, a change is followed only if half of the nodes tell of it.
 """
 
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import replace
+from typing import TypeVar
 from urllib.parse import urlsplit
 
 from chain.finality import quorum
 from cluster.network import ANYWHERE, NODES, NetworkLayout, Ports, Process, ProcessKind
 from cluster.probe import LISTED_MAX, Health, Link, Prober
 from serving.network.endpoint import parse_endpoint
+
+T = TypeVar("T")
 
 
 def process_at(name: str, kind: ProcessKind, url: str) -> Process:
@@ -110,21 +115,23 @@ class Survey:
         return [link for told in self.serving(*NODES, "gateway").values() for link in told.links]
 
     def _bootnode_urls(self) -> list[str]:
-        return list(dict.fromkeys(url for told in self.serving(*NODES).values() for url in told.bootnodes))[:LISTED_MAX]
+        urls = _named_by_half(told.bootnodes.keys() for told in self.serving(*NODES).values())
+        # A query or a fragment would swallow the path that we append, and so let a node choose the whole request.
+        return sorted(url for url in urls if "?" not in url and "#" not in url)[:LISTED_MAX]
 
     def _add(self, process: Process, other_name: str) -> None:
         name = process.name if process.name and process.name not in self.processes else other_name
         self.processes.setdefault(name, replace(process, name=name))
 
     def _ask_for_members(self) -> dict[ProcessKind, set[str]]:
-        """The members according to a ready node, else to a gateway, else to the node with the most blocks."""
+        """The members according to the nodes. If none of those is ready, a gateway's word comes first."""
         nodes = self.serving(*NODES)
-        best = max(nodes, key=lambda node: (nodes[node].ready, nodes[node].height or 0), default=None)
-        if best is None or not nodes[best].ready:
+        if not any(told.ready for told in nodes.values()):
             for told in self.serving("gateway").values():
                 if told.links and all(link.address for link in told.links):
                     return {"validator": {link.address for link in told.links}}
-        return {} if best is None else self._prober.members(best)
+        lists = self._prober.members_by_each(nodes)
+        return {kind: _named_by_half(one[kind] for one in lists) for kind in lists[0]} if lists else {}
 
     def _is_outdated(self, process: Process, members: set[str] | None) -> bool:
         """Whether the process is voted out, or no longer in use at this place."""
@@ -144,7 +151,8 @@ class Survey:
     def _ask_at_new_places(self, kept: set[str]) -> None:
         """Ask the new bootnodes, and each silent validator on the host at which its peers know it."""
         guesses = [process for process in self._of_kind("bootnode") if process.name not in self.health]
-        endpoints = {link.address: link.endpoint for link in self._links() if link.endpoint}
+        places = ({(link.address, link.endpoint) for link in told.links} for told in self.serving(*NODES).values())
+        endpoints = dict(sorted(_named_by_half(places)))
         for process in self._of_kind("validator"):
             with suppress(KeyError, ValueError):
                 host, p2p_port = parse_endpoint(endpoints[process.address])
@@ -155,6 +163,13 @@ class Survey:
             if told.address in (guess.address, ""):  # else another node of that host has the port
                 self.processes[guess.name] = guess
                 self.health[guess.name] = told
+
+
+def _named_by_half(lists: Iterable[Collection[T]]) -> set[T]:
+    """The items that at least half of the lists have. An empty list says nothing, and is not counted."""
+    given = [set(one) for one in lists if one]
+    counts = Counter(item for one in given for item in one)
+    return {item for item, count in counts.items() if 2 * count >= len(given)}
 
 
 def _leads_to(link: Link, process: Process) -> bool:
