@@ -100,6 +100,8 @@ class GatewayClient:
         except ValueError:
             response = None
         if not isinstance(response, dict):
+            if status >= 500:  # a proxy's page, while its gateway is down
+                raise GatewayError(f"no gateway answers behind {self.url} (status {status}): {self._advice}", status)
             raise CommandError(f"{self.url} is not a gateway: name one with --gateway")
         if status >= 400:
             hint = " Pass an API key with --api-key-file." if status == 401 else ""

@@ -9,7 +9,7 @@ import httpx
 import pytest
 
 from chain.errors import CommandError
-from psephos.helpers.gatewayclient import RESPONSE_BYTES_MAX, GatewayClient
+from psephos.helpers.gatewayclient import RESPONSE_BYTES_MAX, GatewayClient, GatewayError
 from psephos.helpers.nodeclient import NodeClient
 from serving.network.fetching import fetch
 
@@ -76,3 +76,11 @@ def test_a_change_is_awaited_while_the_network_works(monkeypatch: pytest.MonkeyP
         assert client.post("/api/elections", {}) == {"state": "open", "repeated": False}
         with pytest.raises(CommandError, match=r"no final result after \d+ s: why"):
             client.post("/api/elections", {})
+
+
+def test_a_proxy_without_its_gateway_is_an_outage_and_not_a_wrong_url() -> None:
+    transport = httpx.MockTransport(lambda _: httpx.Response(502, html="<h1>502 Bad Gateway</h1>"))
+    with closing(GatewayClient("https://vote.example", advice="see to it on host-5")) as client:
+        client._http = httpx.Client(transport=transport)
+        with pytest.raises(GatewayError, match=r"status 502.*host-5"):
+            client.get("/health")
