@@ -102,7 +102,10 @@ class ValidatorCallsConfig(Table):
     """The timing of calls to validators."""
 
     timeout_ms: int = Field(
-        default=2_000, ge=50, le=60_000, description="how long a call may be silent; a slow link adds to it"
+        default=2_000,
+        ge=50,
+        le=60_000,
+        description="how long a call may be silent; a slow link adds to it; less than 1,000 is raised",
     )
     probe_interval_ms: int = Field(default=500, ge=50, le=60_000, description="how often each validator is probed")
     poll_ms: int = Field(

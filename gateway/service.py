@@ -36,6 +36,7 @@ from gateway.outbox.membership import Membership
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import Sender
 from gateway.outbox.shared_key import warn_of_shared_key
+from light.following.call_meter import IDLE_TIMEOUT_S_MIN
 from light.following.follower import Follower
 from light.following.loss_watch import LossWatch
 from light.following.overrides import load_overrides
@@ -51,6 +52,7 @@ from serving.experiments.switch import Switch
 from serving.monitoring.forks import Forks
 from serving.process.stopping import StopSignal
 from serving.process.tasks import BackgroundTasks, in_thread
+from serving.settings import at_least
 
 log = logging.getLogger(__name__)
 
@@ -182,13 +184,15 @@ class Gateway:
         self._tasks = BackgroundTasks()
 
     def _make_pool(self, config: GatewayConfig) -> Pool:
+        floor_ms = round(IDLE_TIMEOUT_S_MIN * 1000)  # no call may get less time than a probe, which takes no work
+        timeout_ms = at_least("rpc.timeout_ms", config.rpc.timeout_ms, floor_ms, "one full block")
         return Pool(
             tuple(
                 ValidatorNode(validator.name, validator.rpc_url, validator.p2p_url) for validator in config.validators
             ),
             self._rpc,
             self.domain,
-            timeout_s=config.rpc.timeout_ms / 1000,
+            timeout_s=timeout_ms / 1000,
             probe_interval_s=config.rpc.probe_interval_ms / 1000,
         )
 

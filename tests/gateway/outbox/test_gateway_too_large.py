@@ -109,6 +109,26 @@ async def test_no_ballot_is_rejected_because_of_a_nodes_limit(tmp_path: Path, er
 
 
 @on_fake_time
+async def test_a_timeout_that_no_work_fits_into_is_raised(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    call = Dispatcher._call
+
+    async def prove_slowly(dispatcher: Dispatcher, request: Any, deadline_s: float) -> object:
+        if request.method == "eth_getProof":
+            await asyncio.sleep(0.3)
+        return await call(dispatcher, request, deadline_s)
+
+    async with two_sites(tmp_path) as (_, site, _):
+        await site.start(rpc=ValidatorCallsConfig(timeout_ms=50))
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Dispatcher, "_call", prove_slowly)
+            election = {"election_id": 1, "title": "Board", "options": ["Ada", "Bo"]}
+            assert (await site.api.post("/api/elections", election, Prefer="wait=20")).status_code == 201
+            assert (await site.api.vote("first", wait=20)).status_code == 200
+        assert "is unreachable" not in caplog.text
+        assert "rpc.timeout_ms = 50 is too low" in caplog.text
+
+
+@on_fake_time
 async def test_requests_shrink_until_they_fit_and_grow_again(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async with two_sites(tmp_path) as (network, site, _):
         await start(site)
