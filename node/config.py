@@ -113,6 +113,7 @@ class ConsensusConfig(Table):
     block_interval_empty_s: float = Field(
         default=60,
         gt=0,
+        allow_inf_nan=False,
         description="Longest time between empty blocks. The first six come 5 s apart; then the interval doubles.",
     )
     block_time_s: float = Field(

@@ -63,6 +63,7 @@ def test_environment_overrides_the_file(tmp_path: Path, monkeypatch: pytest.Monk
     ("text", "expected"),
     [
         ('name = "a"\nnaem = "b"\n', "naem"),
+        ('name = "a"\n[consensus]\nblock_interval_empty_s = inf\n', "block_interval_empty_s = inf"),
         ('name = "a"\n[p2p]\nobservers = ["0x12"]\n', "0x and 40 hex digits, not '0x12'"),
         ('name = "a"\n[rpc]\nbind = "8001"\n', r"rpc\.bind = '8001'.*HOST:PORT"),
         ('name = "a"\n[consensus]\nblock_interval_min_ms = 0\n', r"consensus\.block_interval_min_ms = 0"),
