@@ -9,6 +9,7 @@ from chain.signing import SigningKey
 KEYSTORE_BYTES_MAX = 1 << 16
 SCRYPT_BYTES_MAX = 1 << 30  # scrypt's memory limit (128 · n · r); geth's and eth-account's keystores need 256 MiB
 PBKDF2_ROUNDS_MAX = 10_000_000
+DERIVED_BYTES_MAX = 64  # `dklen`. The format allows more than 32 bytes, but uses only those
 PASSWORD_BYTES_MAX = 1024
 
 
@@ -49,8 +50,8 @@ def parse_keystore(content: bytes) -> dict[str, Any]:
         raise KeystoreError("expected aes-128-ctr, and scrypt or pbkdf2 with their parameters") from None
     if not all(type(value) is int and value > 0 for value in values):
         raise KeystoreError(f"kdfparams {', '.join(cost)}: expected positive integers")
-    if values[-1] != 32:
-        raise KeystoreError(f"kdfparams dklen {values[-1]}: expected 32")
+    if not 32 <= values[-1] <= DERIVED_BYTES_MAX:
+        raise KeystoreError(f"kdfparams dklen {values[-1]}: expected 32 to {DERIVED_BYTES_MAX}")
     if kdf == "scrypt" and (128 * values[0] * values[1] > SCRYPT_BYTES_MAX or values[2] > 16):
         raise KeystoreError(f"its scrypt parameters need more than {SCRYPT_BYTES_MAX >> 20} MiB, or have p above 16")
     if kdf == "pbkdf2" and values[0] > PBKDF2_ROUNDS_MAX:
@@ -64,7 +65,8 @@ def open_keystore(content: bytes, password: bytes) -> SigningKey:
 
     document = parse_keystore(content)
     try:
-        key = SigningKey(decode_keyfile_json(document, password))
+        secret = decode_keyfile_json(document, password)
+        key = SigningKey(secret.rjust(32, b"\0"))  # early versions of geth left out leading zeros
     except (ValueError, TypeError, KeyError, AssertionError) as error:
         if "MAC mismatch" in str(error):
             raise KeystoreError("the password is wrong, or the keystore is damaged") from None

@@ -1,5 +1,6 @@
 """Our V3 keystores must be compatible with geth and eth-account. Error messages must not quote a keystore's content."""
 
+import hashlib
 import json
 import logging
 from pathlib import Path
@@ -8,6 +9,7 @@ from typing import Any
 import pytest
 from eth_account import Account
 
+from merkle.keccak import keccak256
 from serving.disk.keyfiles import SecretError, create_key, describe_key, key_text, load_key, store_key
 from serving.disk.keystore import KeystoreError, open_keystore, parse_password
 
@@ -145,7 +147,8 @@ def changed(**values: object) -> dict[str, Any]:
         (changed(p=1 << 30), "p above 16"),
         (changed(n="2"), "positive integers"),
         (changed(n=3), "damaged"),
-        (changed(dklen=64), "expected 32"),
+        (changed(dklen=16), "expected 32"),
+        (changed(dklen=1 << 40), "expected 32"),
         (changed(mac="00" * 32), "the password is wrong, or"),
         (changed(ciphertext="zz"), "damaged"),
         (changed(salt=7), "damaged"),
@@ -169,3 +172,17 @@ def test_a_keystore_may_leave_its_address_out(tmp_path: Path) -> None:
     assert "address" not in document
     assert open_keystore(json.dumps(document).encode(), PASSWORD).secret == SECRET
     assert describe_key(private(tmp_path / "key", json.dumps(document))) == ("", "keystore")
+
+
+def test_a_keystore_may_derive_more_bytes_than_it_uses() -> None:
+    assert open_keystore(json.dumps(changed(dklen=64)).encode(), PASSWORD).secret == SECRET
+
+
+def test_a_key_may_lack_its_leading_zero() -> None:
+    document = changed(address=None)
+    crypto = document["crypto"]
+    cost = crypto["kdfparams"]
+    derived = hashlib.scrypt(PASSWORD, salt=bytes.fromhex(cost["salt"]), n=cost["n"], r=cost["r"], p=cost["p"])
+    crypto["ciphertext"] = crypto["ciphertext"][:-2]
+    crypto["mac"] = keccak256(derived[16:32] + bytes.fromhex(crypto["ciphertext"])).hex()
+    assert open_keystore(json.dumps(document).encode(), PASSWORD).secret == b"\0" + SECRET[:31]
