@@ -127,9 +127,16 @@ def test_page_and_command_find_the_same_damage() -> None:
         "#N/A",
         "#DIV/0!",
         "####",
+        "#¡VALOR!",
+        "#BAŞV!",
+        "#N/D",
+        "Err:502",
+        "12-Mar",
+        "Mar-45",
+        "4006381333931.0",
         ["a", "1E+15"],
     ]
-    sound = ["12E4567", "1E5", "4006381333931", "1.5", "7E-12", "A4.1E+12", "#12", ["a", ""]]
+    sound = ["12E4567", "1E5", "4006381333931", "1.5", "7E-12", "A4.1E+12", "#12", "MAR-45", ["a", ""], ["a", "12-Mar"]]
     products = [*damaged, *sound]
     page = run(*({"job": "damage", "cells": one if isinstance(one, list) else [one]} for one in products))
     assert [one["made"] for one in page] == list(map(damage_of, products))

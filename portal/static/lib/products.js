@@ -15,7 +15,12 @@ const BLANK = /^[\t-\r\x1c- \x85\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\
 const CELL_CHARS_MAX = 131_072 // the limit of Python's `csv`
 const SEPARATOR_LINE = /^sep=([,;\t|])(?:\r\n?|\n)/ // tells Excel the delimiter of the lines below
 const ROUNDED = /^-?\d([.,]\d+E\+?|E\+)\d+$/i // like 4.00638E+12 or 4E+12; 12E4567 is a serial
-const FAILED = /^#(N\/A|NV|[A-Z/0]+[!?]|##+)$/ // a formula's error, or a column that was too narrow
+// A formula's error, in any language, or a column that was too narrow.
+const FAILED = /^(#(N\/[ABD]|NV|[^a-z1-9 !?]+[!?]|##+)|Err:\d{3})$/
+const MONTH = '(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)'
+// Excel makes 12-Mar of 3-12. pandas appends .0 to all numbers of a column that has a gap.
+const CONVERTED = new RegExp(`^(\\d\\d?-${MONTH}|${MONTH}-\\d\\d|\\d{5,}[.,]00?)$`)
+const AS_TEXT = 'Format the column as text, enter or import the true numbers again, and save the file'
 const NAMES = /serial|seri[ea]|^sn$|^id$|[_ ]id$|product/i
 const HEADING = /^(serial([_ ]?(number|no\.?))?|sn|id)$/i // no product is called so
 
@@ -83,10 +88,10 @@ export function damageOf(cells) {
   if (BLANK.test(cells.join(''))) return "the product's cell is empty. Fill it in, or delete the line"
   for (const text of cells.map((cell) => cell.trim())) {
     if (ROUNDED.test(text))
-      return (
-        `'${text.slice(0, 80)}' looks like a number that a spreadsheet has rounded. ` +
-        'Format the column as text, enter or import the true numbers again, and save the file'
-      )
+      return `'${text.slice(0, 80)}' looks like a number that a spreadsheet has rounded. ${AS_TEXT}`
+    // A whole row may well have a date or a price.
+    if (cells.length === 1 && CONVERTED.test(text))
+      return `'${text.slice(0, 80)}' looks like a number that a spreadsheet has made a date or a decimal. ${AS_TEXT}`
     if (FAILED.test(text))
       return `'${text.slice(0, 80)}' looks like a spreadsheet's error. Correct the cell, and save the file`
   }
