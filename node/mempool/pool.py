@@ -26,6 +26,7 @@ REPLACEMENTS_MAX = 8  # how many times a transaction may be replaced without off
 SENDERS_MAX = 250
 LARGE_BYTES = 16 << 10  # a transaction above this size is "large": it takes milliseconds to check, even if refused
 LARGE_BYTES_SHARE = 64 << 10  # average bytes per block for large transactions from non-members
+LARGE_BACKLOG_BYTES_MAX = 64 * LARGE_BYTES_SHARE  # for each rank: the share of 64 blocks, which take some seconds
 _TRANSACTION_GAS_MIN = 21_000
 
 
@@ -135,6 +136,7 @@ class Mempool:
         self._counts = [0, 0, 0]  # transactions of each rank
         self._bytes_counts = [0, 0, 0]
         self._large_left = LARGE_BYTES_SHARE  # the next block's byte budget for large transactions; may be negative
+        self._head_has_member_transactions = False
         self._queued = tuple(
             QueuedTransactions(
                 count_max=int(limits.transactions_max * share * limits.queued_share),
@@ -244,6 +246,8 @@ class Mempool:
             amounts = f"balance {balance}, queued cost {queued}, tx cost {cost}"
             raise insufficient_funds(amounts, transaction.max_fee_per_gas)
         self._check_capacity(transaction, sender, old)
+        if old is None and len(transaction.raw) > LARGE_BYTES and sender.rank is not Rank.MEMBER:
+            self._check_large_backlog(sender.rank)
         return sender, _Entry(transaction, tip, cost, replaced)
 
     def select(self, *, gas_max: int, bytes_max: int, next_nonce: Callable[[bytes], int]) -> Iterator[Transaction]:
@@ -305,6 +309,7 @@ class Mempool:
         large = [transaction for transaction in transactions if len(transaction.raw) > LARGE_BYTES]
         used = sum(len(transaction.raw) for transaction in large if transaction.sender not in self.members)
         self._large_left = min(LARGE_BYTES_SHARE, self._large_left - used + LARGE_BYTES_SHARE)
+        self._head_has_member_transactions = any(transaction.sender in self.members for transaction in transactions)
         for address in dict.fromkeys(transaction.sender for transaction in transactions):
             self._advance(address, next_nonce(address))
             sender = self._senders.get(address)
@@ -430,6 +435,18 @@ class Mempool:
 
     def _add_queued(self, sender: _Sender, transaction: Transaction) -> None:
         self._queued[sender.rank].put(transaction.hash, weighed_bytes(transaction), now_ms=self._now_ms)
+
+    def _check_large_backlog(self, rank: Rank) -> None:
+        """Refuse a non-member's large transaction if it would wait for long. Raises InvalidTransaction.
+
+        While members send, each block takes only LARGE_BYTES_SHARE of large transactions. A mempool full of them would
+        go on slowing the members' records for hundreds of blocks after the flood has ended.
+        """
+        members_send = self.has_member_transactions or self._head_has_member_transactions
+        ready_bytes = self._bytes_counts[rank] - self._queued[rank].bytes_count
+        if members_send and ready_bytes >= LARGE_BACKLOG_BYTES_MAX:
+            detail = f"{ready_bytes} bytes wait behind ballots and anchors: send this large transaction again later"
+            raise InvalidTransaction(NotAdmitted.POOL_FULL, detail)
 
     def _check_capacity(self, transaction: Transaction, sender: _Sender, old: _Entry | None) -> None:
         limits = self._limits

@@ -33,6 +33,33 @@ def test_large_non_member_transactions_are_rationed_but_all_get_selected() -> No
     assert all(sum(sizes[end - 4 : end]) < size + LARGE_BYTES for end in range(4, len(sizes)))
 
 
+@pytest.mark.parametrize("is_vote_final", [False, True])
+def test_a_flood_of_large_transactions_beside_votes_leaves_a_short_backlog(is_vote_final: bool) -> None:
+    accounts = Accounts()
+    mempool = pool()
+    mempool.set_members({GATEWAY.address})
+    vote = make(GATEWAY)
+    mempool.add(vote, state=accounts)
+    if is_vote_final:
+        accounts.nonces[GATEWAY.address] = 1
+        mempool.remove_finalised([vote], accounts.nonce)
+    *flooders, modest = outsiders(10, accounts)
+    *admitted, refused = (make(key, data=bytes(1 << 19), gas_limit=GAS_MAX // 4) for key in flooders)
+    for transaction in admitted:
+        mempool.add(transaction, state=accounts)
+    with pytest.raises(InvalidTransaction, match=r"txpool is full.*again later"):
+        mempool.add(refused, state=accounts)
+
+    mempool.add(make(modest), state=accounts)
+    for nonce in range(1, 11):
+        mempool.add(make(GATEWAY, nonce, data=bytes(1 << 19), gas_limit=GAS_MAX // 4), state=accounts)
+
+    accounts.nonces[GATEWAY.address] = 11
+    mempool.remove_finalised([vote], accounts.nonce)
+    mempool.remove_finalised([], accounts.nonce)  # the votes have ended, so blocks have room again
+    mempool.add(refused, state=accounts)
+
+
 def test_a_block_is_never_empty_because_all_that_waits_is_large() -> None:
     accounts, mempool = Accounts(), pool()
     flood = [make(key, data=bytes(1 << 19), gas_limit=GAS_MAX // 4) for key in outsiders(3, accounts)]
