@@ -125,9 +125,10 @@ class ReadBarrier:
     async def _await_quorum(self, reader: _Reader) -> str:
         """Return an empty text as soon as a quorum vouches for the head, or else the reason for giving up."""
         pool = self._pool
+        failing = [validator for validator in pool.validators if validator.keeps_failing]
         # A validator that has refused connections may be back, and asking it takes no time. A silent one would.
-        reserve = [validator for validator in pool.validators if not (validator.reachable or validator.is_silent)]
-        self._enqueue(reader, [validator for validator in pool.validators if validator.reachable])
+        reserve = [validator for validator in failing if not validator.is_silent]
+        self._enqueue(reader, [validator for validator in pool.validators if validator not in failing])
         while True:
             reader.changed.clear()
             height = self._follower.head.header.number

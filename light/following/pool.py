@@ -213,9 +213,13 @@ class Validator:
             self.limit_refusals.pop(method, None)
 
     @property
+    def keeps_failing(self) -> bool:
+        """Whether it has failed twice in a row. One failure may only show a busy moment, or a broken connection."""
+        return list(self.recent)[-2:] == [False, False]
+
+    @property
     def stays_silent(self) -> bool:
-        """Whether it is silent after two failures in a row. One timeout may only show a busy moment."""
-        return self.is_silent and list(self.recent)[-2:] == [False, False]
+        return self.is_silent and self.keeps_failing
 
 
 class Witness(Protocol):
