@@ -135,16 +135,18 @@ class BallotKind(Kind[Ballot]):
         paper = self._elections.paper(ballot.election) if ballot.kind == KIND_CHOICE else None
         return ballot if paper is None else completed(paper, ballot) or ballot
 
-    async def _recorded(self, election: ProvenElection, ballot: Ballot) -> ChainRecord | None:
-        """This ballot in the log, or else its voter's ballot that counts; None if a quorum denies both.
+    async def recorded(self, election: ProvenElection, ballot: Ballot) -> ChainRecord | None:
+        """This ballot in the log, or else its voter's ballot that counts; None if no block up to the head has one.
 
+        A final refusal needs no read barrier: it rests on a verified block that refused the ballot, or showed the end.
         Raises NoValidator.
         """
+        height = self._chain.head.number
         if election.definition.revote:
-            found = await self._chain.ballot(ballot.election, record_id=ballot.record_id, by_quorum=True)
+            found = await self._chain.find_ballot(ballot.election, ballot.record_id, up_to=height)
             if found is not None and isinstance(found.record, Ballot) and found.record.nullifier == ballot.nullifier:
                 return found
-        return await self._chain.current_ballot(election, ballot.nullifier, by_quorum=True)
+        return await self._chain.find_current_ballot(election, ballot.nullifier, up_to=height)
 
     def conditions(self) -> list[Condition]:
         """One condition while ballots are held because the key of their election is missing."""
@@ -496,7 +498,7 @@ class BallotKind(Kind[Ballot]):
 
         async def query() -> tuple[ChainRecord, Ballot, bool]:
             election = await self._election(ballot)
-            found = await self._recorded(election, ballot)
+            found = await self.recorded(election, ballot)
             if found is None or not isinstance(found.record, Ballot):
                 raise NoValidator("the ballot is in a final block, but no reachable validator has it")
             return found, found.record, same_ballot(found.record, ballot, revote=election.definition.revote)
@@ -511,7 +513,7 @@ class BallotKind(Kind[Ballot]):
         """Settle a refused ballot if the chain already has an identical ballot. Otherwise, reject it."""
         ballot = self.as_sent(entry.record)
         election = await self.queries.ask(partial(self._election, ballot))
-        on_chain = await self.queries.ask(partial(self._recorded, election, ballot))
+        on_chain = await self.queries.ask(partial(self.recorded, election, ballot))
         revote = election.definition.revote
         if on_chain is not None and same_ballot(on_chain.record, ballot, revote=revote):
             return self._settle_as_repeated(entry, on_chain)

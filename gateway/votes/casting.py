@@ -41,7 +41,7 @@ decides. `cast_at_once` skips the step `_election`, and so takes only the votes 
 gateway's journal holds its creation (`gateway.elections.creations`), and the vote is then checked against that.
 
 Another gateway may just have created the election, or added the voter. So these two refusals stand only behind the read
-barrier (`_has_changed`), and become `no-validator` if it fails. A vote that is accepted never waits for the barrier.
+barrier (`_has_changed`), and become `no-validator` if it fails. Other votes are stored without waiting for it.
 """
 
 import asyncio
@@ -522,13 +522,9 @@ async def _find_recorded_ballot(gateway: Gateway, late: ElectionOver) -> Cast:
     """
     ballot = gateway.ballots.as_sent(late.ballot)
     revote = late.election.definition.revote
-    chain = gateway.chain
-    height = chain.head.number  # a `final` refusal needs no barrier: no later block can have a ballot of this election
     try:
         async with gateway.late_lookup_slots.borrow(1, None):
-            on_chain = await chain.find_ballot(ballot.election, ballot.record_id, up_to=height) if revote else None
-            if not (on_chain and isinstance(on_chain.record, Ballot) and on_chain.record.nullifier == ballot.nullifier):
-                on_chain = await chain.find_current_ballot(late.election, ballot.nullifier, up_to=height)
+            on_chain = await gateway.ballots.recorded(late.election, ballot)
     except NoValidator as error:
         detail = f"The election has ended, and no validator can confirm whether this ballot was recorded: {error}."
         raise Unavailable("no-validator", detail) from None

@@ -2,7 +2,7 @@
 
 Validators keep indexes by id, but no state root covers these. So a validator's response is only a *hint* where to look,
 and the item is then read from a verified block. A *denial* has no proof at all. We believe in an absence once a
-quorum of members denies the item, and more of them than may lie have stored the block that the read barrier gives.
+quorum of hosts denies the item, and more members than may lie deny it with the block that the read barrier gives.
 
 Example: of four validators, only A has stored block 8, which has the ballot. A lies, and B, C and D deny it in good
 faith. The barrier gives block 8, which only A has, and two are needed. B is asked again, and has it by then.
@@ -73,7 +73,7 @@ class Lookup(Generic[T]):
             return found
         end_s = time.monotonic() + pool.allow_s(HEAD_WAIT_S) + pool.block_s
         while (found := await self._ask_all_but(self._denying(height))) is None:
-            if (denials := pool.count_members(self._denials)) < quorum(pool.set_size):
+            if (denials := len(self._denials)) < quorum(pool.set_size):
                 too_few = f"only {denials} validators (of {quorum(pool.set_size)} required) confirm that it is missing"
                 raise NoValidator("; ".join([too_few, *self._wrong.values()]))
             if pool.count_members(self._denying(height)) > tolerance(pool.set_size):

@@ -1,7 +1,8 @@
 """Reads from the chain; each response is checked against the gateway's own verified head before it is used.
 
 The methods named `find_…` are for responses to callers. They keep what they prove (`light.reading.facts`), and return
-None only behind the read barrier (`light.reading.finding`). Accepting and delivering records uses the other methods.
+None only behind the read barrier (`light.reading.finding`). Accepting and delivering records must not wait for the
+barrier, so it uses the other methods, or gives a height as `up_to`.
 """
 
 import asyncio
@@ -284,16 +285,14 @@ class ChainReader:
         call = ELECTIONS_ABI.encode_call(name, election, key)
         return await self._look_up(ELECTIONS_ABI, name, call, find, by_quorum)
 
-    async def current_ballot(
-        self, election: ProvenElection, nullifier: bytes, *, by_quorum: bool = False
-    ) -> ChainRecord | None:
+    async def current_ballot(self, election: ProvenElection, nullifier: bytes) -> ChainRecord | None:
         """The ballot of a voter that counts, or None if no responding validator has one. See `ballot`.
 
         No slot proves that a ballot is its voter's last. So with `revote` all validators are asked, and the latest
         ballot that is verified wins: one validator that is honest and up to date is enough.
         """
         if not election.definition.revote:
-            return await self.ballot(election.id, nullifier=nullifier, by_quorum=by_quorum)
+            return await self.ballot(election.id, nullifier=nullifier)
         call = _call(ELECTIONS, ELECTIONS_ABI.encode_call(_BY_NULLIFIER, election.id, nullifier))
 
         async def find(stored: Any) -> ChainRecord:
@@ -304,7 +303,7 @@ class ChainReader:
 
         read = partial(_read_found, ELECTIONS_ABI, _BY_NULLIFIER)
         responses = sorted(await self._pool.ask_all("eth_call", (call, "latest"), read), key=named_height, reverse=True)
-        return await self._first_verified(responses, find, by_quorum)
+        return await self._first_verified(responses, find, by_quorum=False)
 
     async def anchor(self, batch_id: bytes, *, by_quorum: bool = False) -> ChainRecord | None:
         """Look up a batch's anchor, and verify it. Returns None if no responding validator has it.

@@ -435,3 +435,40 @@ async def test_the_retry_of_a_counted_vote_is_not_refused_after_the_end(tmp_path
         retry = await world.reader.vote("ada", election_id=2, transaction_id="ada")
         assert retry.status_code == 200, retry.text
         assert (await world.reader.vote("bob", election_id=2, transaction_id="bob")).json()["final"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("revote", [False, True])
+@on_fake_time
+async def test_a_late_copy_of_a_counted_vote_is_not_rejected(tmp_path: Path, revote: bool) -> None:
+    async with replicas(tmp_path, 4) as world:
+        await world.create(2, revote=revote, closes_at=(end := int(time.time()) + 10), delivery_grace_s=0)
+        await world.settle()
+        await world.results(2)
+        bad, *others = world.hosts
+        bad.lies["eth_call"] = denies_all_but_definitions
+        for host in others:
+            host.stores_after_s = 20
+        await asyncio.sleep(end - 0.9 - time.time())
+        await world.vote("ada", election_id=2)
+        for host in world.hosts:
+            host.one_way_s = 0.4
+        await asyncio.sleep(end - 0.7 - time.time())
+        assert (await world.reader.vote("ada", election_id=2, transaction_id="ada", wait=0)).status_code == 202
+        (copy,) = world.gateway.ballots.pending()
+        await copy.final(60)
+        assert (copy.refusal, copy.outcome) == (None, "repeated")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("conduct", ["boasts", "is frozen"])
+@on_fake_time
+async def test_one_missed_probe_beside_a_bad_validator_makes_no_result_stale(tmp_path: Path, conduct: str) -> None:
+    async with replicas(tmp_path, 4) as world:
+        bad, *_, busy = world.hosts
+        bad.lies[QUESTION] = says(hex(10**12))
+        bad.is_silent = conduct == "is frozen"
+        busy.ignores = {"poa_status"}
+        await until(lambda: world.gateway.pool.validators[-1].is_silent, "a probe times out")
+        busy.ignores = set()
+        assert await world.results() == (0, False)
