@@ -82,12 +82,12 @@ class Outbox:
             self.delivery.resume(waiting, prepare)
         self._journal.start(self._on_durable, self._on_lost)
 
-    def add(self, record: R, note: bytes = b"") -> Entry[R]:
+    def add(self, record: R, note: bytes = b"", *, is_limited: bool = True) -> Entry[R]:
         """Start to store and deliver a record. Await the entry's `durable` or `final` before acknowledging it.
 
         If a record with the same key is pending, this returns that record's entry instead. An entry that is final or
         refused is replaced. Raises Unavailable if too many records are pending, or if the gateway is stopping.
-        The `note` is journaled with the record.
+        The `note` is journaled with the record. Unless it `is_limited`, a record is taken however many are pending.
         """
         kind = self._kinds[type(record)]
         entry = Entry(kind, record, time.time_ns() // 1_000_000, CALLER.get())
@@ -98,12 +98,12 @@ class Outbox:
                 return known
             # After a crash, the journal tells the two apart by their times, so these must rise even if the clock falls.
             entry.received_at_ms = entry.updated_at_ms = max(entry.received_at_ms, known.received_at_ms + 1)
-        if self.pending_count >= self._count_max or self.pending_bytes >= self._bytes_max:
+        if is_limited and (self.pending_count >= self._count_max or self.pending_bytes >= self._bytes_max):
             limit = "pending_max" if self.pending_count >= self._count_max else "pending_bytes_max"
             raise Unavailable(
                 "journal-full", f"Too many records are pending (setting `limits.{limit}`); try again later."
             )
-        if self._exceeds_quota(entry):
+        if is_limited and self._exceeds_quota(entry):
             raise Unavailable(
                 "journal-full",
                 "This election or caller has too many pending records (its share of the settings `limits.pending_max` "

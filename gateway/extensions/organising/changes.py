@@ -281,7 +281,9 @@ async def _own(gateway: Gateway, id_: int, caller: ApiKeyConfig | None, otherwis
 async def _send(gateway: Gateway, election: ProvenElection, call: CallRecord, wait_s: float) -> Entry[CallRecord]:
     if not gateway.membership.allows(election.definition.registrars):
         raise _refusal(gateway, election, Refusal.of_error("NotRegistrar", gateway.address))
-    entry = gateway.outbox.add(call)
+    # Ending an election frees a journal that is full of its held votes. At most two such calls of it are pending.
+    is_ending = election_of(call, "closeAt", "cancel") is not None
+    entry = gateway.outbox.add(call, is_limited=not is_ending)
     await entry.final(wait_s)
     return entry
 

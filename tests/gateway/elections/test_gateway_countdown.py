@@ -189,6 +189,18 @@ async def test_a_journal_that_is_full_of_held_votes_lets_other_elections_end(
     assert await outcome(second, 3) == ("complete", 0)
 
 
+@pytest.mark.parametrize("way_out", ["close", "cancel"])
+def test_a_journal_that_is_full_of_held_votes_lets_their_election_end(tmp_path: Path, way_out: str) -> None:
+    async def scene(network: Network, first: Site, second: Site) -> None:
+        await first.stop()
+        await start_without_keys(network, second)
+        await second.stop()
+        await second.start(limits=LimitsConfig(pending_max=5))
+        assert (await second.api.post(f"/api/elections/2/{way_out}", Prefer="wait=30")).status_code == 200
+
+    play(tmp_path, scene)
+
+
 def test_a_refused_ballot_keeps_only_its_election_from_complete(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
