@@ -26,6 +26,7 @@ from light.checking.receipt import (
 )
 from light.checking.receipt_check import check_paper, leaf_data, log_contract, log_in_state, verify_head
 from light.checking.records import ELECTIONS_ABI, Ballot
+from light.checking.validator_sets import required_sealers
 from light.following.follower import Follower
 from light.following.pool import Pool, StatePruned, Validator
 from light.following.rpc_client import as_list, field_of, halving, hex_bytes, hex_int, hex_list
@@ -371,7 +372,12 @@ class Logs:
             changes = await self._follower.changes(validator, sets[-1].header.number + 1, max(last, 0))
             if not changes:
                 break
-            sets += [ValidatorSet(*change) for change in changes]
+            for header, certificate, validators in changes:
+                # Any final block would verify as a change. Such padding would be kept, and go into many receipts.
+                sealers, override = required_sealers(header, sets[-1].validators, self._follower.sets.overrides)
+                if validators == sealers and override is None:
+                    raise NotProven(f"reported a change of validators in block {header.number}, which has none")
+                sets.append(ValidatorSet(header, certificate, validators))
         if trusted is not None and all(change.header.hash != trusted.header.hash for change in sets):
             before = [change for change in sets if change.header.number < trusted.header.number]
             after = sets[len(before) :]

@@ -8,11 +8,12 @@ from typing import Any
 
 import pytest
 
+from chain.contracts.proposals import ProposalKind
 from light.checking.receipt import Receipt, parse
 from light.checking.receipt_check import verify_receipt
 from light.reading import facts, reads
 from tests.support.gateway.network import until
-from tests.support.gateway.replicas import Replicas, replicas
+from tests.support.gateway.replicas import KEYS, Replicas, replicas
 from tests.support.harness.fake_time import on_fake_time
 
 PROOFS = "eth_call", "eth_getProof", "poa_getLogProof", "poa_getValidatorChanges", "eth_getTransactionReceipt"
@@ -154,3 +155,23 @@ async def test_the_cache_keeps_its_limit_in_real_bytes_and_what_is_in_use(
         assert cache.bytes_count / 3 < allocated_bytes(cache._by_key, cache._by_use) <= cache.bytes_count <= 300_000
         await receipt_of(world, "batch-1-0")
         assert world.calls("poa_getLogProof") > asked, "it was forgotten"
+
+
+@pytest.mark.slow
+@on_fake_time
+async def test_a_validator_cannot_pad_a_kept_receipt_with_blocks_that_change_no_members(tmp_path: Path) -> None:
+    async with replicas(tmp_path, 4, hosts=5) as world:
+        final = world.final
+        served = await final.respond({"jsonrpc": "2.0", "id": 1, "method": "poa_getBlocks", "params": ["0x1", "0x1"]})
+        padding = served["result"][0] | {"validators": ["0x" + key.address.hex() for key in KEYS[:4]]}
+        call = "Validators", "propose", int(ProposalKind.ADD_VALIDATOR), KEYS[4].address, bytes(20)
+        final.include(*(final.call_contract(key, *call) for key in KEYS[:4]))
+        for voter in ("ann", "bob", "cy"):
+            await world.vote(voter)
+        await world.settle()
+        lies = [[padding]]  # for the first validator that is asked
+        for host in world.hosts:
+            host.lies["poa_getValidatorChanges"] = lambda true: {"result": lies.pop()} if lies else true
+        receipt = await receipt_of(world, "cy")
+        assert not lies
+        assert len(receipt.head.sets) == 2
