@@ -76,7 +76,7 @@ def test_a_url_that_a_node_has_made_up_is_only_unreachable(url: str) -> None:
 
 def explore(survey: Survey, nodes: dict[str, Health], monkeypatch: pytest.MonkeyPatch) -> str:
     """Let only these nodes respond; validator-1 omits a member. Returns the URLs that were asked."""
-    asked = []
+    asked: list[str] = []
 
     def ask(_: Prober, processes: Iterable[Process]) -> dict[str, Health]:
         wanted = list(processes)

@@ -14,14 +14,15 @@ from tests.support.cluster.processes import ROOT, Cluster, until
 pytestmark = [pytest.mark.e2e, pytest.mark.always, pytest.mark.timeout(420)]
 
 
-@pytest.fixture(params=["1.0.0", "1.1.0"])
+@pytest.fixture(params=["1.0.0", "1.1.0", "2.1.0"])
 def facts(tmp_path: Path, request: pytest.FixtureRequest) -> Any:
     """Unpacks the archive, so that its network is that of the fixture `cluster`. Returns the expected responses."""
     with tarfile.open(ROOT / "tests" / "data" / f"release-{request.param}" / "network.tar.xz") as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python before 3.11.4 has no filters
         archive.extractall(tmp_path)
     found = json.loads((tmp_path / "facts.json").read_text())
-    withhold_verdict(found["results"][str(OPEN)]["questions"][0])
+    if request.param.startswith("1."):
+        withhold_verdict(found["results"][str(OPEN)]["questions"][0])
     return found
 
 
