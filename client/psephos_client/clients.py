@@ -14,7 +14,7 @@ import threading
 import time
 import warnings
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
 from email.utils import parsedate_to_datetime
 from functools import partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast
@@ -107,8 +107,6 @@ class _Base:
         )
         # Connections belong to a process, or to an event loop in it. A forked child leaves its parent's alone.
         self._connections: dict[Any, Any] = {}
-        # The garbage collector must not reach open sockets before they are closed, or it would warn of them.
-        weakref.finalize(self, self._connections.clear)
         self._groups: dict[int, Any] = {}
 
     def _groups_of_process(self, kind: type[T]) -> T:
@@ -408,8 +406,8 @@ async def _close_all(transports: Iterable[httpx.AsyncHTTPTransport]) -> None:
             stack.push_async_callback(transport.aclose)
 
 
-async def _close_with_the_loop(connections: _AsyncConnections) -> AsyncIterator[None]:
-    """Once started, close the idle connections when the event loop shuts down, or when this generator is dropped.
+async def _close_with_the_loop(connections: _AsyncConnections) -> AsyncGenerator[None, None]:
+    """Once started, close the idle connections when the event loop shuts down.
 
     An event loop has no other way to tell of its end: `asyncio.run` finalises its asynchronous generators (PEP 525).
     """
@@ -417,6 +415,22 @@ async def _close_with_the_loop(connections: _AsyncConnections) -> AsyncIterator[
         yield
     finally:
         await _close_all(connections.take_idle())
+
+
+def _leave_loop(
+    pid: int, loop: asyncio.AbstractEventLoop, connections: _AsyncConnections, closer: AsyncGenerator[None, None]
+) -> None:
+    """End an event loop's `_close_with_the_loop`, and have the loop close its idle connections when it next runs.
+
+    If that generator were only dropped, Python 3.13 would warn of each loop that never runs again.
+    """
+    if pid != os.getpid():
+        return
+    idle = connections.take_idle()
+    with contextlib.suppress(StopIteration, RuntimeError):  # the second: the loop is just ending it
+        closer.aclose().send(None)  # it has nothing left to close, so it needs no event loop
+    with contextlib.suppress(RuntimeError):  # the loop is closed
+        loop.call_soon_threadsafe(lambda: loop.create_task(_close_all(idle)))
 
 
 async def _within(seconds: float, work: Coroutine[Any, Any, T]) -> T | None:
@@ -480,7 +494,8 @@ class AsyncClient(_Base):
         self._forget_old_loops()
         connections = _AsyncConnections(self._pool.gateways, self._clock)
         closer = _close_with_the_loop(connections)
-        self._connections[owner] = connections, closer, threading.get_ident()
+        leave = weakref.finalize(self, _leave_loop, *owner, connections, closer)  # runs once at most
+        self._connections[owner] = connections, leave, threading.get_ident()
         await anext(closer)
         return connections
 
@@ -491,10 +506,11 @@ class AsyncClient(_Base):
         sockets once we let go of it. If a dropped loop does run again, it closes its old connections, and opens others.
         """
         other_threads = {thread.ident for thread in threading.enumerate()} - {threading.get_ident()}
-        for (pid, loop), (_, _, thread) in self._connections.copy().items():
+        for (pid, loop), (_, leave, thread) in self._connections.copy().items():
             is_left = pid == os.getpid() and thread not in other_threads and not loop.is_running()
             if is_left or loop.is_closed():
                 self._connections.pop((pid, loop), None)
+                leave()
 
     async def _run(self, method: str, steps: Steps[T], send: _AsyncSender | None = None) -> T:
         """Carry out steps. Each attempt waits for a slot, unless the caller has one, and passes its `send`."""
