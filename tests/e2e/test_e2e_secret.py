@@ -92,7 +92,8 @@ def test_roll_is_uploaded_in_parts_that_can_be_resent(running: Cluster, tmp_path
         if not is_last:
             # `psephos election codes` must write no file if the election already has codes from another source.
             said = in_process(running, "election", "codes", "10", "--count", "2", "--out", f"{tmp_path}/a", code=1)
-            assert ("and 980 more" in said, list(tmp_path.iterdir())) == (True, []), said
+            assert "none of the roll's 1,000 voters is in" in said
+            assert list(tmp_path.iterdir()) == []
     late = election.post("/api/elections/10/roll", add=listed[:5])
     assert (late.status_code, "frozen" in late.json()["detail"]) == (409, True), late.text
     assert election.show()["roll"] == {"voters": 1002, "weight": 1002, "frozen": True}

@@ -31,7 +31,11 @@ def node_process(cluster: Cluster) -> Iterator[Any]:
     def run(folder: Path) -> subprocess.Popen[bytes]:
         with (cluster.data_dir / "logs" / f"{folder.name}.log").open("ab") as output:
             process = subprocess.Popen(
-                command("node", "--config", str(folder / "node.toml")), env=ENVIRONMENT, stdout=output, stderr=output
+                command("node", "--config", str(folder / "node.toml")),
+                env=ENVIRONMENT,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,  # as the other nodes: Linux may share the cores equally among sessions
             )
         started.append(process)
         return process
