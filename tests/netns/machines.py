@@ -7,6 +7,7 @@ A machine's disk is a copy-on-write view of ours, in memory, so commands use the
 import os
 import shutil
 import signal
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -21,7 +22,8 @@ NAMES = (*(f"host-{number}" for number in range(1, 9)), "admin")
 PUBLIC = {"vote-1.example": "host-5", "vote-2.example": "host-6", "vote-3.example": "host-7"}
 TOOLS = ("nginx", "prometheus", "openssl", "curl", "scp", "make", "nsenter", "setpriv", "useradd")
 
-# The arguments: the machine's name, the folder that all machines share, this checkout, and its Python.
+# The arguments: the machine's name, the folder that all machines share, this checkout, its Python, and that Python's
+# file of certificate authorities. A Python from conda has its own, and does not read the system's.
 _BOOT = """
 disk=$2/disk root=$2/disk/root
 mount -t tmpfs disk "$disk"
@@ -45,9 +47,10 @@ exec chroot "$root" sh -ec '
     mkdir -p /etc/ssl/psephos
     cp /run/machines/*.pem /etc/ssl/psephos
     cat /run/machines/chain.pem >> /etc/ssl/certs/ca-certificates.crt
+    [ ! -f "$1" ] || cat /run/machines/chain.pem >> "$1"
     cd /home/operator
     echo booted
-    exec cat' "$3"
+    exec cat' "$3" "$5"
 """
 
 
@@ -93,7 +96,7 @@ def running_machines(folder: Path) -> Iterator[Machines]:
         namespaces.build()
         for name in NAMES:
             line = ["ip", "netns", "exec", space(name), "unshare", "--mount", "--uts", "sh", "-ec", _BOOT, "boot"]
-            line += [name, str(folder), str(ROOT), sys.base_prefix]
+            line += [name, str(folder), str(ROOT), sys.base_prefix, ssl.get_default_verify_paths().openssl_cafile]
             init = subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, umask=0o022)
             stack.enter_context(init)
             stack.callback(machines.destroy, name)
