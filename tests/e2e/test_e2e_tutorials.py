@@ -1,5 +1,6 @@
 """The tutorials can be pasted in any order into one terminal, and print what they show."""
 
+import json
 import re
 import time
 from pathlib import Path
@@ -45,3 +46,15 @@ def test_only_hashes_addresses_heights_and_times_may_differ() -> None:
     assert is_as_shown(shown, printed)
     assert not is_as_shown(shown, printed.replace('"count": 2', '"count": 3'))
     assert not is_as_shown(shown, printed.replace("confirmed", "pending"))
+
+
+@pytest.mark.parametrize("seals", [1, 2, 3])
+def test_a_certificate_may_have_more_seals_than_a_quorum_but_not_fewer(seals: int) -> None:
+    steps = [step for tutorial in TUTORIALS for step in steps_of(tutorial)]
+    (shown,) = (step.shown for step in steps if "poa_getCertificate" in step.commands)
+    seal = {"validator": "0x" + "ab" * 20, "signature": "0x" + "cd" * 65}
+    certificate = {"height": "0x11", "round": "0x0", "blockHash": "0x" + "ef" * 32, "seals": [seal] * seals}
+    assert is_as_shown(shown, json.dumps(certificate, indent=2)) == (seals >= 2)
+
+    (shown,) = (step.shown for step in steps if "2 of its 3" in step.shown)
+    assert is_as_shown(shown, shown.replace("2 of its 3", f"{seals} of its 3")) == (seals >= 2)

@@ -20,6 +20,7 @@ _VARIABLE = (
     r'("validator": "validator-)\d',  # whichever has taken the transaction first
     r"(127\.0\.0\.1:)\d+",
     r'("round": "0x)\d',  # on a busy machine, a proposer can be late
+    r"(is final: )[23](?= of its 3 )",  # a certificate has all seals that arrived in time
     r'((?:[Hh]eight|[Bb]lock|block_number|number|pid)"?:? "?)(0x[0-9a-f]+|\d+)',
     r"(?m)^(bootnode|validator-\d|gateway) +\d+ +(\d+|–)",  # the process id and height in `psephos status`
     r"()\d+(\.\d+)? m?s\b",
@@ -40,7 +41,7 @@ def steps_of(tutorial: Path) -> list[Step]:
 
 
 def is_as_shown(shown: str, printed: str) -> bool:
-    """Whether an output is the shown one, but for hashes, addresses, heights, times and white space."""
+    """Whether an output is the shown one, but for hashes, addresses, heights, seals, times and white space."""
     for pattern in _VARIABLE:
         shown = re.sub(pattern, r"\1#", shown)
         printed = re.sub(pattern, r"\1#", printed)
