@@ -37,7 +37,7 @@ class ElectionKeys:
         self._folder = folder
         self.derived = lru_cache(KEPT)(self._derive)  # the public method: `_derive` with a cache
         self._random: OrderedDict[int, ElectionKey] = OrderedDict()
-        self._making = asyncio.Lock()
+        self._writing = asyncio.Lock()
         if exists(folder) and folder.is_dir():
             for path in folder.iterdir():
                 if (match := KEY_FILE_NAME.fullmatch(path.name)) is not None:
@@ -78,7 +78,7 @@ class ElectionKeys:
 
     async def make(self, id_: int) -> ElectionKey:
         """Create and store a random key, or return the existing one. Raises Unavailable if a key cannot be stored."""
-        async with self._making:
+        async with self._writing:
             if (made := self._random.get(id_)) is not None:
                 return made
             if len(self._random) >= RANDOM_MAX:
@@ -93,10 +93,16 @@ class ElectionKeys:
             return self._random[id_]
 
     async def erase(self, id_: int) -> None:
-        """Delete a random key's file. The disk may still hold its bytes afterwards. Raises OSError."""
-        if id_ in self._random:
-            await in_thread(delete, self._folder / f"{id_}.key")
-            del self._random[id_]
+        """Delete a random key and its file. The disk may still hold its bytes afterwards. Raises OSError."""
+        key = self._random.pop(id_, None)  # at once, so that no new election gets a key that is about to vanish
+        async with self._writing:
+            if key is None or id_ in self._random:  # a newer key has taken the file's place
+                return
+            try:
+                await in_thread(delete, self._folder / f"{id_}.key")
+            except OSError:
+                self._random[id_] = key  # for the next attempt
+                raise
 
 
 def _read(path: Path, id_: int) -> ElectionKey:

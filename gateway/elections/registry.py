@@ -300,8 +300,8 @@ class Elections:
     async def current(self, id_: int, *, absent_at: int = -1) -> ProvenElection | None:
         """An election with every change that was final when the request began; None if it did not exist then.
 
-        This passes the read barrier, so use it only before a refusal. Raises NoValidator. `absent_at` is a height at
-        which the election is already proven not to exist.
+        This passes the read barrier, so use it only before a refusal or an erasure. Raises NoValidator. `absent_at` is
+        a height at which the election is already proven not to exist.
         """
         newest = await self._chain.barrier.wait()
         if newest.number <= absent_at:
@@ -464,19 +464,29 @@ class Elections:
         for id_ in self.keys.next_random_ids(ERASED_AT_ONCE):
             with contextlib.suppress(NoValidator):
                 election = await self.get(id_)
-                key = self.keys.random(id_)
-                if key is None or self.pending_ballots(id_):
-                    continue
-                is_over = election is not None and election.state in (ElectionState.CLOSED, ElectionState.CANCELLED)
-                if is_over or (election is None and self._is_unused(id_, key)):
+                if election is None:
+                    is_needless = await self._is_abandoned(id_)
+                else:
+                    is_needless = election.state in (ElectionState.CLOSED, ElectionState.CANCELLED)
+                if is_needless and self.keys.random(id_) is not None and not self.pending_ballots(id_):
                     await self.keys.erase(id_)
                     self._asked_at.pop(id_, None)
                     log.info("erased the random key of election %d", id_)
 
-    def _is_unused(self, id_: int, key: ElectionKey) -> bool:
-        """Whether a random key is abandoned: it was not requested for UNUSED_S, and no pending call refers to it."""
+    async def _is_abandoned(self, id_: int) -> bool:
+        """Whether a random key has no election, and none is on its way. Raises NoValidator.
+
+        The order matters: a creation that is pending when a read of the chain begins may be final when it ends.
+        """
+        if not self._is_unused(id_) or await self.current(id_) is not None:
+            return False
+        return self._is_unused(id_)  # the key may have been requested again during the read
+
+    def _is_unused(self, id_: int) -> bool:
+        """Whether there is a random key that was not requested for UNUSED_S, and to which no pending call refers."""
+        key = self.keys.random(id_)
         now_s = time.monotonic()
-        if now_s - self._asked_at.setdefault(id_, now_s) < UNUSED_S:
+        if key is None or now_s - self._asked_at.setdefault(id_, now_s) < UNUSED_S:
             return False
         check = key.check.hex().encode()
         return not any(check in entry.record.data for entry in self._outbox.kind(CallRecord).pending())

@@ -1,5 +1,6 @@
 """Tests elections that use a random key. Also tests that a gateway finds records by id after losing its data."""
 
+import asyncio
 import json
 import shutil
 from pathlib import Path
@@ -19,6 +20,7 @@ from gateway.outbox.disk import InUse
 from gateway.outbox.journal import open_journal
 from gateway.server import open_gateway
 from light.checking.records import create_call
+from light.reading.definitions import ProvenElection
 from serving.disk.keyfiles import SecretError
 from tests.support.gateway.network import SECRET, Caller, Network, until
 from tests.support.gateway.records import DOMAIN
@@ -87,8 +89,8 @@ async def test_random_key_works_on_one_gateway_and_is_erased_when_the_tally_is_f
         assert (await api.vote("ann", 1, transaction_id="ann's", wait=20)).json()["record_id"] == record["record_id"]
         assert (await api.post("/api/elections/1/close", Prefer="wait=20")).status_code == 200
         network.node.mine()
-        await until(lambda: gateway.elections.keys.random(1) is None, "the key is erased")
-        assert not file.exists()
+        await until(lambda: not file.exists(), "the key is erased")
+        assert gateway.elections.keys.random(1) is None
         assert (await api.get("/api/elections/1")).json()["voter_key"] == "elsewhere"
         assert (await status(api, record["record_id"]))["status"] == "confirmed"
         result = (await api.get("/api/votes/results", election_id=1)).json()
@@ -127,6 +129,54 @@ async def test_random_key_of_a_refused_election_is_erased(network: Network, monk
         network.mining = True
         await until(lambda: not gateway.outbox.pending_count, "the election is there")
         assert (await api.vote("ann", 1, wait=20)).status_code == 200
+
+
+async def test_a_key_is_kept_if_its_election_is_created_during_the_search_for_unused_keys(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The creation has waited through a long halt. A response from before the halt's end arrives after it."""
+    async with network.gateway(elections=ElectionsConfig()) as (gateway, api):
+        network.mining = False
+        assert (await api.post("/api/elections", RANDOM, Prefer="wait=0")).status_code == 202
+        read = gateway.chain.election
+
+        async def read_slowly(id_: int, known: ProvenElection | None) -> ProvenElection | None:
+            found = await read(id_, known)
+            network.mining = True
+            await until(lambda: not gateway.outbox.pending_count, "the election is there")
+            return found
+
+        monkeypatch.setattr(registry, "UNUSED_S", 0)
+        monkeypatch.setattr(gateway.chain, "election", read_slowly)
+        await gateway.elections.erase_old_keys()
+        vote = await api.vote("ann", 1, wait=20)
+        assert vote.status_code == 200, vote.text
+
+
+async def test_a_key_that_is_being_erased_is_not_given_to_a_new_election(tmp_path: Path) -> None:
+    keys = ElectionKeys(SECRET, DOMAIN, tmp_path)
+    old = await keys.make(7)
+    _, _, new = await asyncio.gather(keys.erase(7), keys.erase(7), keys.make(7))
+    assert new.check != old.check
+    assert keys.random(7) is new
+    assert ElectionKeys(SECRET, DOMAIN, tmp_path).matching(7, None).check == new.check
+
+
+async def test_an_erasure_that_waits_for_the_disk_spares_a_newer_key(tmp_path: Path) -> None:
+    keys = ElectionKeys(SECRET, DOMAIN, tmp_path)
+    await keys.make(7)
+    _, new, _ = await asyncio.gather(keys.make(8), keys.make(7), keys.erase(7))
+    assert ElectionKeys(SECRET, DOMAIN, tmp_path).matching(7, None).check == new.check
+
+
+async def test_a_key_whose_file_cannot_be_deleted_is_tried_again(tmp_path: Path) -> None:
+    keys = ElectionKeys(SECRET, DOMAIN, tmp_path)
+    await keys.make(7)
+    (tmp_path / "7.key").unlink()
+    (tmp_path / "7.key").mkdir()
+    with pytest.raises(OSError, match=r"7\.key"):
+        await keys.erase(7)
+    assert keys.next_random_ids(9) == [7]
 
 
 async def test_a_random_key_is_durable_before_it_is_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
