@@ -98,10 +98,12 @@ class ElectionKeys:
         async with self._writing:
             if key is None or id_ in self._random:  # a newer key has taken the file's place
                 return
+            path = self._folder / f"{id_}.key"
             try:
-                await in_thread(delete, self._folder / f"{id_}.key")
+                await in_thread(delete, path)
             except OSError:
-                self._random[id_] = key  # for the next attempt
+                if await in_thread(exists, path):
+                    self._random[id_] = key  # for the next attempt
                 raise
 
 

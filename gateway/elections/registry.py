@@ -116,6 +116,7 @@ class Elections:
         self._auto_options = config.auto_create_options
         self._demos = demo_elections(time.time()) if config.auto_create and config.demos else {}
         self._asked_at: dict[int, float] = {}  # the monotonic time at which each random key was last requested
+        self._making_key = asyncio.Lock()
         self._errors: dict[int, str | None] = {}  # in the proofs of each secret election's sums that were checked
         self._read_at: dict[int, float] = {}  # the loop time at which each election was last found up to date
         self._heights: dict[int, int] = {}  # the height of the head at which it was read
@@ -405,11 +406,14 @@ class Elections:
             known = await self.get(id_)
         if known is not None:
             raise election_exists(id_) if self.key_fits(known) else key_mismatch()
-        if not self.pending_ballots(id_):
-            made = await self.keys.make(id_)
-            if not self.pending_ballots(id_):  # no ballot came while the key was being written
+        async with self._making_key:
+            if (made := self.keys.random(id_)) is not None:  # by a concurrent request, so ballots may use it already
                 return made
-            await self.keys.erase(id_)
+            if not self.pending_ballots(id_):
+                made = await self.keys.make(id_)
+                if not self.pending_ballots(id_):  # no ballot came while the key was being written
+                    return made
+                await self.keys.erase(id_)
         detail = "This election cannot have a random key: ballots accepted with the shared key are still pending."
         raise Conflict("ballots-wait", detail)
 
@@ -461,17 +465,24 @@ class Elections:
 
         Each call checks only some of the keys, because each check may need a request to a validator.
         """
+        missing = []
         for id_ in self.keys.next_random_ids(ERASED_AT_ONCE):
             with contextlib.suppress(NoValidator):
                 election = await self.get(id_)
                 if election is None:
-                    is_needless = await self._is_abandoned(id_)
-                else:
-                    is_needless = election.state in (ElectionState.CLOSED, ElectionState.CANCELLED)
-                if is_needless and self.keys.random(id_) is not None and not self.pending_ballots(id_):
-                    await self.keys.erase(id_)
-                    self._asked_at.pop(id_, None)
-                    log.info("erased the random key of election %d", id_)
+                    missing.append(id_)
+                elif election.state in (ElectionState.CLOSED, ElectionState.CANCELLED):
+                    await self._erase_unless_ballots_wait(id_)
+        with contextlib.suppress(NoValidator):  # wait for a failing read barrier once, and not for each key
+            for id_ in missing:
+                if await self._is_abandoned(id_):
+                    await self._erase_unless_ballots_wait(id_)
+
+    async def _erase_unless_ballots_wait(self, id_: int) -> None:
+        if self.keys.random(id_) is not None and not self.pending_ballots(id_):
+            await self.keys.erase(id_)
+            self._asked_at.pop(id_, None)
+            log.info("erased the random key of election %d", id_)
 
     async def _is_abandoned(self, id_: int) -> bool:
         """Whether a random key has no election, and none is on its way. Raises NoValidator.

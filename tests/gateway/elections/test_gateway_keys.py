@@ -108,6 +108,7 @@ async def test_random_key_is_erased_if_the_election_exists_with_another_key(
         assert made.json()["voter_key"] == "shared"
         other = await api.post("/api/elections", RANDOM, Prefer="wait=20")
         assert (other.status_code, other.json()["code"]) == (409, "election-exists")
+        await gateway.elections.keys.make(1)  # as if it had been requested before the election was known here
         await until(lambda: not gateway.elections.keys.next_random_ids(9), "the key is erased")
         assert (await api.vote("ann", 1, wait=20)).status_code == 200
 
@@ -151,6 +152,49 @@ async def test_a_key_is_kept_if_its_election_is_created_during_the_search_for_un
         await gateway.elections.erase_old_keys()
         vote = await api.vote("ann", 1, wait=20)
         assert vote.status_code == 200, vote.text
+
+
+async def test_a_retry_of_a_creation_does_not_erase_the_key_of_its_first_votes(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with network.gateway(elections=ElectionsConfig()) as (gateway, _):
+        elections = gateway.elections
+
+        async def create_and_vote() -> bytes:
+            key = await elections.random_key(1)
+            monkeypatch.setattr(elections, "pending_ballots", lambda _: 1)
+            return key.check
+
+        first, retry = await asyncio.gather(create_and_vote(), create_and_vote())
+        assert first == retry == elections.key(1).check
+
+
+async def test_an_unused_key_is_kept_if_it_is_requested_during_the_read(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with network.gateway(elections=ElectionsConfig()) as (gateway, _):
+        elections = gateway.elections
+        key = await elections.random_key(1)
+
+        async def request_again(id_: int) -> None:
+            await elections.random_key(id_)
+
+        monkeypatch.setattr(elections, "current", request_again)
+        elections._asked_at[1] -= registry.UNUSED_S
+        await elections.erase_old_keys()
+        assert elections.keys.random(1) is key
+
+
+async def test_a_key_whose_file_is_gone_is_not_used_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(_: Path) -> None:
+        raise OSError("no sync")
+
+    keys = ElectionKeys(SECRET, DOMAIN, tmp_path)
+    await keys.make(7)
+    monkeypatch.setattr("serving.disk.files.sync_folder", fail)
+    with pytest.raises(OSError, match="no sync"):
+        await keys.erase(7)
+    assert keys.random(7) is None
 
 
 async def test_a_key_that_is_being_erased_is_not_given_to_a_new_election(tmp_path: Path) -> None:
