@@ -164,7 +164,6 @@ class Gateway:
             self.endings,
             self.elections,
             self.known_loss,
-            self.ballots,
             journal,
             state,
         )

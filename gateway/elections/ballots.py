@@ -17,7 +17,7 @@ from chain.transaction import TRANSACTION_BYTES_MAX
 from gateway.config import BatchConfig
 from gateway.elections.contents import KIND_CHOICE, completed
 from gateway.elections.creations import DIGEST_BYTES, ID_TAKEN, is_orphan
-from gateway.elections.known_loss import KnownLoss, name_elections
+from gateway.elections.known_loss import KnownLoss
 from gateway.elections.registry import Elections
 from gateway.elections.secret_pace import SecretPace
 from gateway.messages.problems import refused
@@ -42,7 +42,6 @@ from light.checking.records import (
 from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
 from light.reading.reads import ChainReader, ChainRecord
-from serving.monitoring.conditions import Code, Condition
 
 OPENING_S = 15.0  # tolerated clock skew: even early ballots are retried if their election opens within this time
 DEFERRED_S_MAX = 30.0  # a ballot that is ahead of its block waits at most this long before it is sent again
@@ -82,7 +81,6 @@ class BallotKind(Kind[Ballot]):
         self._elections = elections
         self._membership = membership
         self._loss = loss
-        self._keyless: set[int] = set()  # the elections whose ballots are held because their key is missing
         self._ballots_max = config.ballots_max
         self._bytes_max = config.bytes_max
         self._linger = Linger(config.gather_ms / 1000)
@@ -147,18 +145,6 @@ class BallotKind(Kind[Ballot]):
             if found is not None and isinstance(found.record, Ballot) and found.record.nullifier == ballot.nullifier:
                 return found
         return await self._chain.find_current_ballot(election, ballot.nullifier, up_to=height)
-
-    def conditions(self) -> list[Condition]:
-        """One condition while ballots are held because the key of their election is missing."""
-        if not self._keyless:
-            return []
-        message = (
-            f"this gateway holds accepted votes, because it lacks the key of their elections "
-            f"({name_elections(sorted(self._keyless))}). Restore its folder `election-keys`; or, for a shared key, "
-            "restore its master secret and restart it. If the key is gone for good, cancel the election, or close it: "
-            "its result will then say `timed-out`"
-        )
-        return [Condition(Code.ELECTION_KEY_MISSING, message)]
 
     def on_added(self, entry: Entry[Ballot]) -> None:
         ballot = entry.record
@@ -242,34 +228,24 @@ class BallotKind(Kind[Ballot]):
                 return []
             self._lookups.add(first.election)
             return [Later([partial(self._look_up_election, first.election)])]
-        if first.kind in self._sendable(election, queue[0]) and not is_orphan(queue[0], election.definition):
-            if self._membership.allows(election.definition.registrars):
-                return []
-            hold = Hold(self.queues.pop(queue.group), partial(self._await_membership, election))
-            return [self._hold_or_end(election, hold)]
-        steps: list[Step] = []
-        keyless = []
-        for entry in self.queues.pop(queue.group):
-            if not self._sendable(election, entry) and _was_made_with_key(entry, election):
-                keyless.append(entry)
-            else:
-                steps += self._complete(election, entry)
-        if keyless:
-            steps.append(self._hold_or_end(election, Hold(keyless, partial(self._await_key, election), degrades=False)))
-        return steps
+        if not self._is_sendable(election, queue[0]):
+            return [step for entry in self.queues.pop(queue.group) for step in self._complete(election, entry)]
+        if self._membership.allows(election.definition.registrars):
+            return []
+        return [self._hold_or_end(election, self.queues.pop(queue.group))]
 
-    def _hold_or_end(self, election: ProvenElection, hold: Hold) -> Step:
-        """Handle ballots that cannot be sent, because this gateway was voted out, or lacks their election's key.
+    def _hold_or_end(self, election: ProvenElection, entries: Queue[Ballot]) -> Step:
+        """Handle ballots that cannot be sent, because this gateway was voted out.
 
-        That says nothing about the ballots. They stay pending as long as they could still count if an operator helps.
-        Once their election is over, they are rejected, unless a copy has reached the chain in another way.
+        That says nothing about the ballots. They stay pending as long as they could still count if it were voted in
+        again. Once their election is over, they are rejected, unless a copy has reached the chain in another way.
         """
         if self._excludes_this_gateway(election):
-            return Reject(hold.entries, Refusal.of_error("NotRegistrar", self._membership.address))
+            return Reject(entries, Refusal.of_error("NotRegistrar", self._membership.address))
         if self._is_over(election):
             refusal = Refusal.of_error("ElectionNotOpen", election.id, election.state)
-            return Later([partial(self._settle_or_reject, entry, refusal) for entry in hold.entries])
-        return hold
+            return Later([partial(self._settle_or_reject, entry, refusal) for entry in entries])
+        return Hold(entries, partial(self._await_membership, election))
 
     def _excludes_this_gateway(self, election: ProvenElection) -> bool:
         """Whether the election names only other registrars. No vote of the validators can change that."""
@@ -281,18 +257,8 @@ class BallotKind(Kind[Ballot]):
 
     async def _await_membership(self, election: ProvenElection) -> None:
         while not (self._membership.allows(election.definition.registrars) or self._is_over(election)):
-            election = await self._read_later(election)
-
-    async def _await_key(self, election: ProvenElection) -> None:
-        self._keyless.add(election.id)
-        while not (self._elections.key_fits(election) or self._is_over(election)):
-            election = await self._read_later(election)
-            await self._elections.keys.reload(election.id, election.definition.key_check)
-        self._keyless.remove(election.id)
-
-    async def _read_later(self, election: ProvenElection) -> ProvenElection:
-        await asyncio.sleep(ASK_AGAIN_S)
-        return await self.queries.ask(partial(self._elections.get, election.id)) or election
+            await asyncio.sleep(ASK_AGAIN_S)
+            election = await self.queries.ask(partial(self._elections.get, election.id)) or election
 
     def on_refused(self, entry: Entry[Ballot], refusal: Refusal) -> list[Step]:
         """The election's rules have not judged this ballot, so its result must not say `complete`.
@@ -310,28 +276,29 @@ class BallotKind(Kind[Ballot]):
     def on_sender_refused(self, entries: list[Entry[Ballot]], refusal: Refusal) -> list[Step]:
         return [Enqueue(entries)]
 
-    def _sendable(self, election: ProvenElection | None, first: Entry[Ballot]) -> tuple[int, ...]:
-        """The kinds of ballots that may go to the chain, in a batch that begins with `first`.
+    def _is_sendable(self, election: ProvenElection, entry: Entry[Ballot]) -> bool:
+        """Whether a ballot may go to the chain as it is. An open one in a secret election would make a vote public."""
+        definition = election.definition
+        if entry.record.kind not in kinds_taken(definition) or is_orphan(entry, definition):
+            return False
+        return self._has_right_nullifier(election, entry)
 
-        None may if the key does not fit: another key gives voters other nullifiers, so they could vote twice. And an
-        open ballot must never be sent to a secret election, since that would make the vote public.
+    def _has_right_nullifier(self, election: ProvenElection, entry: Entry[Ballot]) -> bool:
+        """Whether a ballot that is no orphan was made with its election's key. Else its voter could count twice.
 
-        The key of a rewound ballot did fit, but a random key is erased when its election ends.
+        A journaled ballot is complete, so the key itself may be gone by now.
         """
-        if election is None or not (first.is_rewound or self._elections.key_fits(election)):
-            return ()
-        return kinds_taken(election.definition)
+        return _was_made_with_key(entry) or self._elections.key_fits(election)
 
     def _complete(self, election: ProvenElection, entry: Entry[Ballot]) -> list[Step]:
         """Fit a ballot to its election, which may have been unknown when it was accepted; or reject it."""
         if is_orphan(entry, election.definition):
             return [Reject([entry], ID_TAKEN)]
-        kinds = self._sendable(election, entry)
         kind = entry.record.kind
-        if not kinds:
+        if not self._has_right_nullifier(election, entry):
             words = "this gateway lacks the key that the election was created with"
             return [Reject([entry], Refusal("KeyMismatch", words))]
-        if (KIND_OPEN if kind == KIND_CHOICE else kind) not in kinds:
+        if (KIND_OPEN if kind == KIND_CHOICE else kind) not in kinds_taken(election.definition):
             if not election.definition.is_secret:
                 return [Reject([entry], Refusal.of_outcome(Outcome.NOT_ALLOWED))]
             words = "the gateway did not know yet that this election is secret; send the vote again"
@@ -354,7 +321,6 @@ class BallotKind(Kind[Ballot]):
         election = self._elections.known(first.election)
         entries = list[Entry[Ballot]]()
         size = 0
-        kinds = self._sendable(election, queue[0])
         ballots_max = self._ballots_max
         if first.kind == KIND_SECRET:
             ballots_max = min(ballots_max, self._secret_pace.ballots_max)
@@ -369,9 +335,9 @@ class BallotKind(Kind[Ballot]):
         while queue and len(entries) < ballots_max:
             ballot = queue[0].record
             size += RECORD_HEAD_BYTES + len(ballot.content)
-            if entries and (size > self._bytes_max or (kinds and ballot.kind not in kinds)):
+            if entries and size > self._bytes_max:
                 break
-            if entries and election is not None and is_orphan(queue[0], election.definition):
+            if entries and election is not None and not self._is_sendable(election, queue[0]):
                 break
             entries.append(queue.popleft())
         self._linger.sent(len(entries))
@@ -386,7 +352,7 @@ class BallotKind(Kind[Ballot]):
         id_ = entries[0].record.election
         ballots = [entry.record for entry in entries]
         election = self._elections.known(id_)
-        if election is None or not {ballot.kind for ballot in ballots}.issubset(self._sendable(election, entries[0])):
+        if election is None or not all(self._is_sendable(election, entry) for entry in entries):
             call = placeholder_call(id_)
             return PendingTransaction(call.to, call.data, call_gas(call.data), entries)
         calldata = cast_batch(id_, [ballot.packed() for ballot in ballots])
@@ -546,14 +512,13 @@ class BallotKind(Kind[Ballot]):
             self._later_at[recorded[:2]] = recorded.cast_at
 
 
-def _was_made_with_key(entry: Entry[Ballot], election: ProvenElection) -> bool:
-    """Whether a ballot's nullifier is known to derive from its election's key.
+def _was_made_with_key(entry: Entry[Ballot]) -> bool:
+    """Whether a ballot's key was compared with its election's definition, when it was accepted or first sent.
 
     Only a sealed ballot or an option's number can be accepted without the definition, and then has no note. Release
     2.0.0 did not write KEY_CHECKED, so its sealed ballots cannot be told from those.
     """
-    may_be_blind = entry.record.kind in (KIND_CHOICE, KIND_SEALED) and not entry.note
-    return not may_be_blind and not is_orphan(entry, election.definition)
+    return bool(entry.note) or entry.is_rewound or entry.record.kind not in (KIND_CHOICE, KIND_SEALED)
 
 
 def _reason(refusal: Refusal) -> str:

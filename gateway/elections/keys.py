@@ -1,7 +1,6 @@
 """Election keys. A key is either derived from the shared master secret, or random and private to this gateway."""
 
 import asyncio
-import contextlib
 import re
 import secrets
 from collections import OrderedDict
@@ -13,7 +12,7 @@ from chain.domain import Domain
 from gateway.elections.nullifier import MASTER_SECRET_BYTES, ElectionKey, election_key
 from gateway.messages.problems import Unavailable
 from serving.disk.files import delete, exists, make_folder, write_atomically
-from serving.disk.keyfiles import SecretError, read_secret
+from serving.disk.keyfiles import read_secret
 from serving.process.tasks import in_thread
 
 KEPT = 1_024  # size of the cache of derived keys; an evicted key is quick to derive again
@@ -26,7 +25,7 @@ class ElectionKeys:
     """Finds an election's key by the key's check value, which is on the chain.
 
     A random key is saved to disk before its check value is published. If the file is lost, the gateway can neither
-    cast ballots in that election nor distinguish a retry from a second vote. Once a key is erased, nobody can link
+    accept votes in that election nor distinguish a retry from a second vote. Once a key is erased, nobody can link
     ballots to voters.
     """
 
@@ -42,7 +41,7 @@ class ElectionKeys:
             for path in folder.iterdir():
                 if (match := KEY_FILE_NAME.fullmatch(path.name)) is not None:
                     id_ = int(match[1])
-                    self._random[id_] = _read(path, id_)
+                    self._random[id_] = ElectionKey(read_secret(path, "an election's key"), id_)
 
     def _derive(self, id_: int) -> ElectionKey:
         """Derive the election's key from the master secret. All gateways with that secret get the same key."""
@@ -51,13 +50,6 @@ class ElectionKeys:
     def random(self, id_: int) -> ElectionKey | None:
         """The election's random key, if this gateway has one."""
         return self._random.get(id_)
-
-    async def reload(self, id_: int, check: bytes) -> None:
-        """Take a random key with this check value from its file, if an operator has restored that since the start."""
-        with contextlib.suppress(SecretError, OSError):
-            key = await in_thread(_read, self._folder / f"{id_}.key", id_)
-            if key.check == check:
-                self._random[id_] = key
 
     def next_random_ids(self, count: int) -> list[int]:
         """The ids of up to `count` elections that have a random key here. Each call continues after the last."""
@@ -105,10 +97,6 @@ class ElectionKeys:
                 if await in_thread(exists, path):
                     self._random[id_] = key  # for the next attempt
                 raise
-
-
-def _read(path: Path, id_: int) -> ElectionKey:
-    return ElectionKey(read_secret(path, "an election's key"), id_)
 
 
 def _write(path: Path, key: bytes) -> None:

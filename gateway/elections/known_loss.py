@@ -47,7 +47,7 @@ CAUSES = {
 }
 
 
-def name_elections(ids: Sequence[int]) -> str:
+def _name_elections(ids: Sequence[int]) -> str:
     """The first of these elections for a message, like "1, 2, 3 and 40 more"."""
     more = f" and {len(ids) - NAMED_MAX} more" if len(ids) > NAMED_MAX else ""
     return ", ".join(map(str, ids[:NAMED_MAX])) + more
@@ -81,7 +81,7 @@ class KnownLoss:
         mark = self._mark
         if mark is None or not mark.is_open:
             return []
-        named = name_elections(mark.unfinished)
+        named = _name_elections(mark.unfinished)
         which = f"these unfinished elections ({named})" if named else "the elections that are unfinished now"
         message = (
             f"this gateway may have lost accepted votes: {CAUSES[mark.cause]}. So {which} will wait out their grace, "

@@ -68,7 +68,7 @@ class Diagnosis:
         limit_s = OVERDUE_IF_STALLED_S if is_stalled else OVERDUE_S
         if self._overdue_s() >= limit_s + pool.block_s:
             return "undecided"
-        return "undelivered" if is_stalled or self._delivery.held_groups else None
+        return "undelivered" if is_stalled or self._delivery.held_count else None
 
     def delays(self) -> list[Condition]:
         """A condition with a figure for each thing that is late or slow. It names no host."""

@@ -8,7 +8,6 @@ from chain.contracts.elections.storage import Election
 from chain.election.state import ElectionState
 from chain.finality import quorum
 from gateway.config import GatewayConfig
-from gateway.elections.ballots import BallotKind
 from gateway.elections.deadlines import OverdueGateway, find_overdue, find_own_overdue
 from gateway.elections.endings import Endings
 from gateway.elections.known_loss import KnownLoss
@@ -48,7 +47,6 @@ class Concerns:
         endings: Endings,
         elections: Elections,
         loss: KnownLoss,
-        ballots: BallotKind,
         journal: Journal,
         state: VerifiedState,
     ) -> None:
@@ -60,7 +58,6 @@ class Concerns:
         self._endings = endings
         self._elections = elections
         self._loss = loss
-        self._ballots = ballots
         self._journal = journal
         self._state = state
         self.overdue_gateways: list[OverdueGateway] = []  # as of the last interval, so that `/ready` stays cheap
@@ -68,7 +65,7 @@ class Concerns:
     def conditions(self) -> list[Condition]:
         """The conditions that hold now. This asks no validator."""
         found = [OVERLOADED] if self._overload.is_on else []
-        found += self._loss.conditions() + self._ballots.conditions() + self._write_failures()
+        found += self._loss.conditions() + self._write_failures()
         if self._config.trusted_proxies and not self._config.api_keys:
             found.append(NO_API_KEYS)
         if not self._membership.allows():

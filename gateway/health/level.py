@@ -47,7 +47,7 @@ class Health:
         A gateway that is voted out and holds records is at level 3, so that clients send them to another gateway.
         """
         level = self.level_for_new_records()
-        return max(level, 3) if self._delivery.held_groups else level
+        return max(level, 3) if self._delivery.held_count else level
 
     def level_for_new_records(self) -> int:
         """The level without regard to held records, which delay no others."""

@@ -157,7 +157,8 @@ def key_mismatch() -> Problem:
     """Build the error for a request that needs an election key which this gateway does not have."""
     detail = (
         "This gateway lacks the key that the election was created with. So it cannot tell who has voted, or find a "
-        "ballot by its transaction_id. It can find one by record_id, or by the hash of its chain transaction."
+        "ballot by its transaction_id. It can find one by record_id, or by the hash of its chain transaction. "
+        "If the key has gone missing, restore `election-keys` or `master.secret`, and then restart the gateway."
     )
     return Conflict("key-mismatch", detail)
 

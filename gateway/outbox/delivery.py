@@ -58,7 +58,6 @@ class Delivery:
         self._ended: deque[Entry[Any]] = deque()  # entries with an outcome, whose callers are still to be notified
         self._has_ended = asyncio.Event()
         self.newer: list[Entry[Any]] | None = None  # during `_replay`: the entries that wait for its end
-        self.held_groups = 0  # how many groups of all kinds are in a `Hold` that degrades
         self.held_count = 0  # how many entries are in any `Hold`
         self._wake = asyncio.Event()  # set to have `Kind.due` asked again
         self.tasks = BackgroundTasks()
@@ -205,13 +204,11 @@ class Delivery:
 
         async def release() -> None:
             await hold.until()
-            self.held_groups -= hold.degrades
             self.held_count -= len(held[group])
             self.enqueue(held.pop(group))
 
         if group not in held:
             held[group] = []
-            self.held_groups += hold.degrades
             self.tasks.spawn(release())
         held[group] += hold.entries
         self.held_count += len(hold.entries)

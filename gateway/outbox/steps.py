@@ -44,12 +44,11 @@ class Hold(NamedTuple):
     """Set the queue of a group aside until `until` returns, and then queue its entries again.
 
     They stay pending, take no nonce, and block no other record. While a group is held, its further entries join the
-    same wait, and their `until` is not called. `degrades` says whether the wait puts the gateway at level 3.
+    same wait, and their `until` is not called.
     """
 
     entries: Sequence[Entry[Any]]
     until: Callable[[], Awaitable[None]]
-    degrades: bool = True
 
 
 class Resend(NamedTuple):

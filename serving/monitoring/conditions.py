@@ -43,7 +43,6 @@ class Code(StrEnum):
     VALIDATOR_LISTED_TWICE = "validator-listed-twice"
     DELIVERY_OVERDUE = "delivery-overdue"
     JOURNAL_LOSS = "journal-loss"
-    ELECTION_KEY_MISSING = "election-key-missing"
     CANNOT_WRITE = "cannot-write"
     LAGGING = "lagging"
     VALIDATOR_LIMIT = "validator-limit"

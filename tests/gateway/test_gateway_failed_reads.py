@@ -89,7 +89,7 @@ async def test_a_removal_loses_no_record_although_no_validator_explains_their_fa
         await until(lambda: site.gateway.sender.in_flight_count == 2, "both are signed")
         network.vote_on_gateway(site.address, False)
         site.reach(3)
-        await until(lambda: site.gateway.outbox.delivery.held_groups == 1, "the vote is held", 20)
+        await until(lambda: site.gateway.outbox.delivery.held_count == 1, "the vote is held", 20)
         await anchor_becomes(site, anchor["batch_id"], "failed")
         network.vote_on_gateway(site.address, True)
         await site.catch_up()

@@ -133,70 +133,60 @@ async def start_without_keys(network: Network, site: Site, **vote: Any) -> Path:
     site.reach(3)
     keys = network.config(site.name).election_keys.rename(network.folder / "elsewhere")
     await start(site)
-    assert await conditions(site) == ["election-key-missing"]
-    assert site.gateway.health.level() == 1
+    assert await conditions(site) == []
     return keys
 
 
-@pytest.mark.parametrize(("rules", "vote", "restarts"), [(1, {}, True), (2, SEALED, True), (3, {}, False)])
-def test_votes_wait_for_their_elections_key(tmp_path: Path, rules: int, vote: dict[str, Any], restarts: bool) -> None:
+@pytest.mark.parametrize(("rules", "vote"), [(1, {}), (2, SEALED), (3, {})])
+def test_accepted_votes_count_although_their_key_is_gone(tmp_path: Path, rules: int, vote: dict[str, Any]) -> None:
     async def scene(network: Network, first: Site, second: Site) -> None:
-        keys = await start_without_keys(network, second, **vote)
-        assert (await second.api.vote("in another election")).status_code == 200
-        if restarts:
-            await second.kill()
-        keys.rename(network.config(second.name).election_keys)
-        if restarts:
-            await start(second)
-        assert await conditions(second) == []
+        await start_without_keys(network, second, **vote)
         await close(second, 2)
         assert await outcome(first, 2) == ("complete", 6)
 
     play(tmp_path, scene, rules=rules)
 
 
-@pytest.mark.parametrize("way_out", ["close", "cancel"])
-def test_a_sole_gateway_whose_key_is_gone_does_not_wait_for_ever(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way_out: str
-) -> None:
-    monkeypatch.setattr("gateway.health.waits.BACKLOG_MIN", 5)
-
-    async def scene(network: Network, first: Site, second: Site) -> None:
-        await first.stop()
-        await start_without_keys(network, second)
-        await asyncio.sleep(second.gateway.config.limits.wait_s)
-        assert not second.gateway.waits.is_hurried, "held votes are no backlog"
-        assert (await second.api.post(f"/api/elections/2/{way_out}", Prefer="wait=30")).status_code == 200
-        if way_out == "close":
-            assert await outcome(second, 2) == ("timed-out", 1)
-        await until(lambda: second.gateway.outbox.pending_count == 0, "the votes are rejected", WITHIN_S)
-        assert await conditions(second) == []
-
-    play(tmp_path, scene)
+@on_two_gateways
+async def test_a_restored_key_works_after_the_advised_restart(network: Network, first: Site, second: Site) -> None:
+    keys = await start_without_keys(network, second)
+    refused = await second.api.vote("new", election_id=2)
+    assert (refused.status_code, "restart the gateway" in refused.json()["detail"]) == (409, True)
+    keys.rename(network.config(second.name).election_keys)
+    await second.stop()
+    await start(second)
+    await second.catch_up()
+    assert (await second.api.vote("new", election_id=2)).status_code == 200
+    assert (await second.api.vote("0", election_id=2, transaction_id="0")).status_code == 200
+    await close(second, 2)
+    assert await outcome(first, 2) == ("complete", 7)
 
 
 @on_two_gateways
-async def test_a_journal_that_is_full_of_held_votes_lets_other_elections_end(
-    network: Network, first: Site, second: Site
-) -> None:
-    await first.stop()
-    await create(second, 3, closes_at=int(time.time()) + 600, registrars=[second.address])
-    await start_without_keys(network, second)
+async def test_a_stray_key_holds_no_vote_up(network: Network, first: Site, second: Site) -> None:
+    await create(first, 2)
+    await vote_once(second)
+    second.reach(0)
+    await hold_five_votes(second)
+    await second.gateway.elections.keys.make(2)  # as a refused creation leaves it
     await second.stop()
-    await second.start(limits=LimitsConfig(pending_max=5))
-    assert (await second.api.vote("no room", election_id=3)).json()["code"] == "journal-full"
-    sleep_all_hosts(600)
-    assert await outcome(second, 3) == ("complete", 0)
+    second.reach(3)
+    await start(second)
+    await until(lambda: second.gateway.elections.keys.random(2) is None, "the stray key is erased", WITHIN_S)
+    await close(first, 2)
+    assert await outcome(first, 2) == ("complete", 6)
 
 
 @pytest.mark.parametrize("way_out", ["close", "cancel"])
-def test_a_journal_that_is_full_of_held_votes_lets_their_election_end(tmp_path: Path, way_out: str) -> None:
+def test_a_full_journal_lets_an_election_end(tmp_path: Path, way_out: str) -> None:
     async def scene(network: Network, first: Site, second: Site) -> None:
-        await first.stop()
-        await start_without_keys(network, second)
         await second.stop()
-        await second.start(limits=LimitsConfig(pending_max=5))
-        assert (await second.api.post(f"/api/elections/2/{way_out}", Prefer="wait=30")).status_code == 200
+        await second.start(limits=LimitsConfig(pending_max=1))
+        await create(second, 2)
+        second.reach(0)
+        assert (await second.api.vote("ann", election_id=2, wait=0)).status_code == 202
+        assert (await second.api.vote("bob", election_id=2, wait=0)).json()["code"] == "journal-full"
+        assert (await second.api.post(f"/api/elections/2/{way_out}", Prefer="wait=0")).status_code == 202
 
     play(tmp_path, scene)
 

@@ -10,14 +10,14 @@ import pytest
 
 from chain.contracts.addresses import ANCHORS, ELECTIONS
 from chain.contracts.elections.records import CAST_BATCH
-from chain.election.content import KIND_SECRET
+from chain.election.content import KIND_SEALED, KIND_SECRET
 from chain.election.state import ElectionState
 from chain.genesis import GAS_LIMIT
 from chain.rules import NEWEST, rules
 from chain.transaction import usable_gas
 from gateway.anchors.kind import AnchorKind
 from gateway.config import AnchorsConfig, BatchConfig, ElectionsConfig
-from gateway.elections.ballots import BallotKind
+from gateway.elections.ballots import KEY_CHECKED, BallotKind
 from gateway.elections.calls import CallKind
 from gateway.elections.contents import KIND_CHOICE
 from gateway.elections.creations import Creations
@@ -291,3 +291,14 @@ async def test_long_refusal_reason_is_truncated() -> None:
     await until(lambda: not entry.pending, "the rejection")
     assert entry.refusal is not None
     assert 0 < len(entry.refusal.words) <= 500
+
+
+async def test_without_the_key_an_unchecked_ballot_does_not_travel_behind_a_checked_one() -> None:
+    keyless = SimpleNamespace(**vars(knowing("both")) | {"key_fits": lambda _: False})
+    outbox, _ = await make_outbox(ballots_max=10, elections=keyless)
+    sealed = [make_ballot(number, kind=KIND_SEALED, content=b"sealed") for number in range(3)]
+    first, unchecked, last = await add_durably(outbox, *sealed)
+    first.note = last.note = KEY_CHECKED
+    assert [pending.entries for pending in iter(lambda: due(outbox), None)] == [[first], [last]]
+    assert unchecked.refusal is not None
+    assert unchecked.refusal.name == "KeyMismatch"
