@@ -2,8 +2,9 @@
 
 import json
 
-from cluster.network import ANYWHERE, LOCAL, NetworkLayout, Process
+from cluster.network import ANYWHERE, ANYWHERE_IPV6, NetworkLayout, Process
 from serving.http.hosts import is_address
+from serving.network.endpoint import Endpoint
 
 METRICS_PORT = 9700  # the port of the first process on a host; the next process uses the next port
 
@@ -37,7 +38,7 @@ hosts = {hosts}                    # host names that callers may use, besides IP
 # [rpc.limits] has the limits for each caller; docs/reference/json-rpc.md lists them
 
 [rpc.operators]               # a separate listener for admin_, debug_ and txpool_ methods; callers need a token
-bind = "127.0.0.1:0"          # use only loopback. Port 0: any free port, written to operators.url
+bind = {operators_bind}          # use only loopback. Port 0: any free port, written to operators.url
 jwt_secret = "jwt.hex"        # signs the tokens (HS256); 32 bytes of hex, mode 0600, created if missing
 
 [consensus]                   # the pace of blocks, which does not affect their validity
@@ -89,7 +90,7 @@ wait_s = 2.0                  # how long requests without `Prefer: wait=SECONDS`
 {callbacks}{monitoring}{validators}"""
 
 _PROXY = """\
-trusted_proxies = ["127.0.0.1"]   # nginx on this host. With this setting, the gateway needs API keys
+trusted_proxies = [{loopback}]   # nginx on this host. With this setting, the gateway needs API keys
 
 [pages]
 url = {url}   # the public address, for printed links
@@ -130,28 +131,29 @@ def _text(value: str) -> str:
     return json.dumps(value)  # a JSON string of printable ASCII is a TOML basic string
 
 
-def _listen(process: Process, port: int) -> str:
-    return _text(f"{process.bind}:{port}")
+def _listen(host: str, port: int) -> str:
+    return _text(str(Endpoint(host, port)))
 
 
 def metrics_port(network: NetworkLayout, process: Process) -> int:
     """The port of a process's metrics. Local networks use port 0, which picks any free port."""
-    if process.host == LOCAL and not network.open_metrics:
+    if process.host == process.loopback and not network.open_metrics:
         return 0
     return METRICS_PORT + [other for other in network if other.host == process.host].index(process)
 
 
 def _monitoring(network: NetworkLayout, process: Process) -> str:
     """The tables [log] and [metrics]. Metrics stay on loopback, except in containers, or if they were opened."""
-    host = ANYWHERE if network.containers or network.open_metrics else LOCAL
-    return _MONITORING.format(metrics=_text(f"{host}:{metrics_port(network, process)}"))
+    anywhere = ANYWHERE_IPV6 if process.is_ipv6 else ANYWHERE
+    host = anywhere if network.containers or network.open_metrics else process.loopback
+    return _MONITORING.format(metrics=_listen(host, metrics_port(network, process)))
 
 
 def _shared(network: NetworkLayout, process: Process) -> dict[str, str]:
     """The values that the templates have in common."""
     return {
         "name": _text(process.name),
-        "bind": _listen(process, process.port),
+        "bind": _listen(process.bind, process.port),
         "hosts": json.dumps([] if is_address(process.host) else [process.host]),
         "drain": "" if network.dev else _DRAIN,
         "monitoring": _monitoring(network, process),
@@ -164,8 +166,9 @@ def _node(network: NetworkLayout, process: Process, *, is_trustee: bool) -> str:
     observers = [observer.address for observer in network.of_kind("observer") if observer != process]
     return _COMMON.format(prefix="PSEPHOS_NODE", example="PSEPHOS_NODE_RPC__BIND") + _NODE.format(
         **_shared(network, process),
-        p2p_bind=_listen(process, process.p2p_port),
-        p2p_advertise=_text(f"{process.host}:{process.p2p_port}"),
+        p2p_bind=_listen(process.bind, process.p2p_port),
+        p2p_advertise=_text(process.p2p_endpoint),
+        operators_bind=_listen(process.loopback, 0),
         bootnodes=json.dumps([bootnode.url for bootnode in network.of_kind("bootnode")]),
         sign="false" if process.kind == "observer" else "true",
         observers=f"observers = {json.dumps(observers)}" if observers else '# observers = ["0x…"]',
@@ -189,19 +192,20 @@ def _gateway(network: NetworkLayout, process: Process) -> str:
         _GATEWAY_VALIDATOR.format(
             name=_text(validator.name),
             rpc_url=_text(validator.url),
-            p2p_url=_text(f"{validator.host}:{validator.p2p_port}"),
+            p2p_url=_text(validator.p2p_endpoint),
         )
         for validator in network.of_kind("validator")
     )
     secrets = secrets_folder(network, process)
     hosts = _CALLBACK_HOSTS.format(json.dumps(network.callback_hosts)) if network.callback_hosts else ""
     callbacks = _CALLBACKS.format(secret=_text(f"{secrets}callback.secret"), hosts=hosts)
+    proxy = _PROXY.format(loopback=_text(process.loopback), url=_text(process.public_url))
     return _COMMON.format(prefix="PSEPHOS_GATEWAY", example="PSEPHOS_GATEWAY_BATCH__GATHER_MS") + _GATEWAY.format(
         **_shared(network, process),
         key=_text(f"{secrets}gateway.key"),
         secret=_text(f"{secrets}master.secret"),
         auto_create="true" if network.dev else "false",
-        proxy=_PROXY.format(url=_text(process.public_url)) if process.public_url else "",
+        proxy=proxy if process.public_url else "",
         callbacks=callbacks if network.containers or hosts else "",
         validators=validators,
     )

@@ -73,6 +73,8 @@ def list_unreachable(survey: Survey) -> list[Finding]:
             f"unreachable at {process.url} ({told.detail})" if process.host else "no responding process reaches it"
         )
         remedy = f"Check its host, its firewall, and `systemctl status psephos-{process.kind}` there. "
+        if not process.is_ipv6:
+            remedy += "If the host has only IPv6, see docs/reference/hosts.md#ipv6. "
         if process.kind == "gateway":
             remedy += "Check its proxy, too. If it has another URL now, give that with --gateway"
         else:

@@ -9,6 +9,7 @@ from typing import Any, Literal
 from chain.errors import CommandError
 from chain.formats import FORMAT, check_format
 from serving.disk.files import exists
+from serving.network.endpoint import Endpoint
 from serving.text.encoding import as_utf8
 
 FILE = "cluster.json"
@@ -16,6 +17,8 @@ VALIDATORS_MAX = 7
 GATEWAYS_MAX = 3
 LOCAL = "127.0.0.1"
 ANYWHERE = "0.0.0.0"  # nosec B104 # only for a process on its own host, behind its operator's firewall
+LOCAL_IPV6 = "::1"
+ANYWHERE_IPV6 = "::"  # such a socket takes no IPv4 connections
 
 # An observer is a node that follows the chain and signs nothing.
 ProcessKind = Literal["bootnode", "validator", "observer", "gateway"]
@@ -84,7 +87,22 @@ class Process:
     @property
     def url(self) -> str:
         """The base URL of the process's HTTP port, for other processes and for people."""
-        return self.public_url or f"http://{self.host}:{self.port}"
+        return self.public_url or f"http://{Endpoint(self.host, self.port)}"
+
+    @property
+    def p2p_endpoint(self) -> str:
+        """The `host:port` that the peers of a validator or observer dial."""
+        return str(Endpoint(self.host, self.p2p_port))
+
+    @property
+    def is_ipv6(self) -> bool:
+        """Whether the process listens on IPv6 instead of IPv4."""
+        return ":" in self.bind
+
+    @property
+    def loopback(self) -> str:
+        """The loopback address of the family on which the process listens."""
+        return LOCAL_IPV6 if self.is_ipv6 else LOCAL
 
     @property
     def ports(self) -> tuple[int, ...]:

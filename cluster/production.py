@@ -5,6 +5,7 @@ from urllib.parse import urlsplit
 
 from cluster.configs import metrics_port
 from cluster.network import COMMANDS, NetworkLayout, Process
+from serving.network.endpoint import Endpoint, bracketed
 
 NGINX_FILE = "nginx.conf"  # in a gateway's folder
 PROMETHEUS_FILE = "prometheus.yml"  # in the network's folder
@@ -15,7 +16,7 @@ map $http_upgrade ${upstream}_connection {{ default upgrade; "" ""; }}
 upstream {upstream} {{ server {bind}; keepalive 64; }}
 
 server {{
-    listen {port} ssl;
+    {listen}
     server_name {name};
     ssl_certificate /etc/ssl/psephos/chain.pem;
     ssl_certificate_key /etc/ssl/psephos/key.pem;
@@ -63,11 +64,13 @@ _JOB = """\
 def render_nginx(gateway: Process) -> str:
     """The `server` that serves a gateway at its `public_url`."""
     url = urlsplit(gateway.public_url)
+    port = url.port or 443
+    sockets = [f"{port}", f"[::]:{port}"] if gateway.is_ipv6 else [f"{port}"]  # voters may have either family
     return _NGINX.format(
         upstream="psephos_" + gateway.name.replace("-", "_"),  # two gateways may share an nginx
-        bind=f"{gateway.bind}:{gateway.port}",
-        port=url.port or 443,
-        name=url.hostname,
+        bind=Endpoint(gateway.bind, gateway.port),
+        listen="\n    ".join(f"listen {socket} ssl;" for socket in sockets),
+        name=bracketed(url.hostname or ""),
     )
 
 
@@ -75,7 +78,7 @@ def render_prometheus(network: NetworkLayout) -> str:
     """A configuration in which each process is a target."""
     jobs: dict[str, list[str]] = {}
     for process in network:
-        jobs.setdefault(COMMANDS[process.kind], []).append(f"{process.host}:{metrics_port(network, process)}")
+        jobs.setdefault(COMMANDS[process.kind], []).append(str(Endpoint(process.host, metrics_port(network, process))))
     return _PROMETHEUS + "".join(_JOB.format(command=name, targets=json.dumps(job)) for name, job in jobs.items())
 
 

@@ -31,7 +31,7 @@ def endpoints_table(network: NetworkLayout, pids: Mapping[str, int]) -> Table:
             str(pids.get(process.name, "–")),
             PURPOSE[process.kind],
             process.url,
-            f"{process.host}:{process.p2p_port}" if process.p2p_port else "",
+            process.p2p_endpoint if process.p2p_port else "",
         )
     return table
 

@@ -137,8 +137,7 @@ def parse_callback_host(text: str) -> str:
 
 
 def _host_and_port(text: str) -> str:
-    endpoint = parse_endpoint(text)
-    return f"{endpoint.host}:{endpoint.port}".lower()
+    return str(parse_endpoint(text)).lower()
 
 
 def _header_name(name: str) -> str:

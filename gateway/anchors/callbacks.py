@@ -21,6 +21,7 @@ from gateway.messages.responses import CallbackResponse
 from light.checking.records import Anchor
 from serving.disk.keyfiles import read_or_make_secret
 from serving.network.authorities import HTTPS
+from serving.network.endpoint import Endpoint
 from serving.process.tasks import BackgroundTasks, in_thread
 
 if TYPE_CHECKING:
@@ -103,7 +104,7 @@ class Callbacks:
         host = (parts.hostname or "").lower()
         usual = port == _PORTS.get(parts.scheme)
         plain = not (parts.username or parts.password or parts.fragment) and len(url) <= URL_BYTES_MAX
-        allowed = (usual and host in self._hosts) or f"{host}:{port}" in self._hosts
+        allowed = (usual and host in self._hosts) or str(Endpoint(host, port)) in self._hosts
         if parts.scheme not in _PORTS or not plain or not allowed:
             detail = "callback_url must be an http or https URL whose host is in this gateway's `callbacks.hosts`."
             raise Forbidden("callback-not-allowed", detail)
@@ -295,7 +296,7 @@ class Callbacks:
         headers = {"content-type": "application/json", "psephos-signature": sign(self.secret, data, int(time.time()))}
         try:
             target = httpx.URL(url)
-            own = self._config.headers.get(f"{target.host}:{target.port or _PORTS[target.scheme]}", {})
+            own = self._config.headers.get(str(Endpoint(target.host, target.port or _PORTS[target.scheme])), {})
             headers |= {name: value.get_secret_value() for name, value in own.items()}
             async with (
                 # This timeout covers the whole request. The timeouts of httpx apply only to single operations.

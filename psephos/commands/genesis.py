@@ -1,14 +1,13 @@
 """`psephos genesis`: makes a network from addresses whose keys were made elsewhere."""
 
 import argparse
-import re
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
 from chain.address import parse_address
 from chain.errors import CommandError, as_command_error
-from cluster.network import ANYWHERE, LOCAL, NetworkLayout, Ports, Process, ProcessKind, load
+from cluster.network import ANYWHERE, ANYWHERE_IPV6, NetworkLayout, Ports, Process, ProcessKind, load
 from cluster.production import NGINX_FILE, PROMETHEUS_FILE
 from gateway.config import parse_callback_host
 from psephos.commands.init import write_network
@@ -19,6 +18,8 @@ from psephos.helpers.newnetwork import (
     read_interval_ms,
     with_block_time,
 )
+from serving.http.hosts import is_address
+from serving.network.endpoint import parse_with_default_port
 from serving.text.shell import shell_word
 
 EXAMPLES = ('psephos genesis --validator "$A@host-1" --validator "$B@host-2" --gateway "$C@host-3" --bootnode host-1',)
@@ -54,6 +55,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--open-metrics", action="store_true", help="let a Prometheus on another host read the metrics, without a key"
     )
+    parser.add_argument(
+        "--ipv6", action="store_true", help="listen on IPv6 instead of IPv4; a HOST may then be like [2001:db8::1]"
+    )
     parser.add_argument("--dev", action="store_true", help="fund the development accounts; never for real elections")
 
 
@@ -68,7 +72,7 @@ def run(options: argparse.Namespace) -> int:
         ("gateway", options.gateway, ports.gateway),
     ]
     processes = [
-        _parse_process(kind, index if kind == "validator" or len(texts) > 1 else None, text, port)
+        _parse_process(kind, index if kind == "validator" or len(texts) > 1 else None, text, port, options.ipv6)
         for kind, texts, port in groups
         for index, text in enumerate(texts, 1)
     ]
@@ -82,7 +86,7 @@ def run(options: argparse.Namespace) -> int:
         read_chain_id(options),
         options.dev,
         read_interval_ms(options),
-        _behind_proxies(processes, options.public_url),
+        _behind_proxies(processes, options.public_url, options.ipv6),
         callback_hosts=tuple(options.callback_host),
         open_metrics=options.open_metrics,
     )
@@ -94,24 +98,31 @@ def run(options: argparse.Namespace) -> int:
     return 0
 
 
-def _behind_proxies(processes: list[Process], urls: list[str]) -> tuple[Process, ...]:
+def _behind_proxies(processes: list[Process], urls: list[str], is_ipv6: bool) -> tuple[Process, ...]:
     """Give each gateway its public URL, and let it listen on loopback only. Raises CommandError."""
     gateways = [process for process in processes if process.kind == "gateway"]
-    urls = [_parse_public_url(url) for url in urls]
+    urls = [_parse_public_url(url, is_ipv6) for url in urls]
     if urls and not len(set(urls)) == len(urls) == len(gateways):
         raise CommandError(
             f"--public-url {', '.join(urls)}: expected a different URL for each --gateway ({len(gateways)})"
         )
-    changed = {one: replace(one, bind=LOCAL, public_url=url) for one, url in zip(gateways, urls, strict=False)}
+    changed = {one: replace(one, bind=one.loopback, public_url=url) for one, url in zip(gateways, urls, strict=False)}
     return tuple(changed.get(process, process) for process in processes)
 
 
-def _parse_public_url(text: str) -> str:
+def _parse_public_url(text: str, is_ipv6: bool) -> str:
     """The URL as a browser writes its origin: in lower case, and without the default port. Raises CommandError."""
-    found = re.fullmatch(r"(https://[a-z0-9.-]+(?::([0-9]{1,5}))?)/?", text.lower())
-    if not found or not 1 <= int(found[2] or 443) <= 65535:
-        raise CommandError(f"--public-url {text}: expected https://NAME or https://NAME:PORT, without a path")
-    return found[1].removesuffix(":443")
+    expected = f"--public-url {text}: expected https://NAME or https://NAME:PORT, without a path"
+    scheme, _, place = text.lower().removesuffix("/").partition("://")
+    if scheme != "https":
+        raise CommandError(expected)
+    try:
+        endpoint = parse_with_default_port(place, 443)
+    except ValueError:
+        raise CommandError(expected) from None
+    if ":" in endpoint.host and not is_ipv6:
+        raise CommandError(f"--public-url {text}: an IPv6 address needs --ipv6")
+    return f"https://{endpoint}".removesuffix(":443")
 
 
 def _next_steps(options: argparse.Namespace, network: NetworkLayout) -> Iterator[str]:
@@ -147,7 +158,7 @@ def _warnings(options: argparse.Namespace, network: NetworkLayout) -> Iterator[s
         yield "warning: without --open-metrics, the metrics stay on loopback, so Prometheus cannot reach its targets"
 
 
-def _parse_process(kind: ProcessKind, number: int | None, text: str, default: int) -> Process:
+def _parse_process(kind: ProcessKind, number: int | None, text: str, default: int, is_ipv6: bool) -> Process:
     """Parse a process given as ADDRESS@HOST[:PORT].
 
     PORT is the p2p port of a validator, or the HTTP port of any other process. A bootnode is given as HOST[:PORT],
@@ -160,11 +171,12 @@ def _parse_process(kind: ProcessKind, number: int | None, text: str, default: in
             raise CommandError(f"{option}: expected ADDRESS@HOST, with the address printed by `psephos keys new`")
         with as_command_error(ValueError, prefix=f"{option}: "):
             parse_address(address)
-    host, colon, port = place.partition(":")
-    if not re.fullmatch(r"[A-Za-z0-9.-]+", host) or (colon and not port.isdecimal()):
-        raise CommandError(f"{option}: expected a host name or an IPv4 address, optionally followed by :PORT")
+    with as_command_error(ValueError, prefix=f"{option}: "):
+        host, port = parse_with_default_port(place, default)
+    if is_address(host) and (":" in host) != is_ipv6:
+        raise CommandError(f"{option}: expected an IPv6 address with --ipv6, an IPv4 address without it, or a name")
     name = kind if number is None else f"{kind}-{number}"
-    chosen = int(port) if colon else default
+    bind = ANYWHERE_IPV6 if is_ipv6 else ANYWHERE
     if kind == "validator":
-        return Process(name, kind, ANYWHERE, host, Ports().rpc, chosen, address.lower())
-    return Process(name, kind, ANYWHERE, host, chosen, 0, address.lower())
+        return Process(name, kind, bind, host, Ports().rpc, port, address.lower())
+    return Process(name, kind, bind, host, port, 0, address.lower())

@@ -273,7 +273,7 @@ def _row(process: Process, state: State, survey: Survey) -> Row:
         "state": state,
         "address": process.address or None,
         "url": process.url if process.host else None,
-        "p2p": f"{process.host}:{process.p2p_port}" if process.p2p_port else None,
+        "p2p": process.p2p_endpoint if process.p2p_port else None,
         **dict.fromkeys(("pid", "data_dir", "config", "log", "metrics")),
         "release": health.release if health.is_serving and health.release else None,
         "height": health.height,

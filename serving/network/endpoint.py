@@ -16,7 +16,12 @@ class Endpoint(NamedTuple):
     port: int
 
     def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return f"{bracketed(self.host)}:{self.port}"
+
+
+def bracketed(host: str) -> str:
+    """A host as URLs write it: an IPv6 address is in brackets (RFC 3986, 3.2.2)."""
+    return f"[{host}]" if ":" in host else host
 
 
 def parse_bind(text: str) -> Endpoint:
@@ -38,6 +43,12 @@ def parse_endpoint(text: str, *, port_min: int = 1) -> Endpoint:
     if len(host) > HOST_CHARACTERS_MAX or not _NAME.fullmatch(host):
         raise ValueError(f"expected a host name, an IPv4 address or an IPv6 address in brackets, not {text[:300]!r}")
     return Endpoint(host, port)
+
+
+def parse_with_default_port(text: str, port: int) -> Endpoint:
+    """Parse a `host:port`, or a `host` that then gets `port`. Raises ValueError."""
+    has_port = ":" in text and not text.endswith("]")
+    return parse_endpoint(text if has_port else f"{text}:{port}")
 
 
 def is_wildcard(host: str) -> bool:

@@ -40,6 +40,24 @@ def test_gateways_are_ready_for_their_proxies(tmp_path: Path, option: str, metri
     }
 
 
+@pytest.mark.parametrize(("option", "other_family"), [("", "::"), ("--ipv6", ".0.0.")])
+def test_processes_listen_on_one_family(tmp_path: Path, option: str, other_family: str) -> None:
+    genesis(tmp_path, f"{URLS} --open-metrics {option}")
+    for file in (*tmp_path.glob("*/*.toml"), *tmp_path.glob("*/nginx.conf")):
+        assert other_family not in file.read_text(), file
+
+
+def test_ipv6_addresses_are_written_in_brackets(tmp_path: Path) -> None:
+    urls = "--public-url https://[FD00:0::443] --public-url https://[fd00::6]:8443/"
+    genesis(tmp_path, f"--ipv6 --validator 0x{'44' * 20}@[fd00::4]:31303 {urls} --callback-host [fd00::9]:90")
+    in_process(None, "api-key", "shop", "--scope=vote", f"--data-dir={tmp_path}")
+    config = load_config(tmp_path / "gateway-1/gateway.toml")
+    assert (config.pages.url, config.callbacks.hosts) == ("https://[fd00::443]", ("[fd00::9]:90",))
+    assert (config.validators[1].rpc_url, config.validators[1].p2p_url) == ("http://[fd00::4]:8001", "[fd00::4]:31303")
+    assert "listen [::]:8443 ssl" in (tmp_path / "gateway-2/nginx.conf").read_text()
+    assert '"[fd00::4]:9700"' in (tmp_path / "prometheus.yml").read_text()
+
+
 def test_without_the_options_it_warns_and_writes_what_the_last_release_reads(tmp_path: Path) -> None:
     printed = genesis(tmp_path, "")
     for words in ("same master.secret and callback.secret", "give --bootnode twice", "cannot be changed later"):
@@ -57,6 +75,10 @@ def test_without_the_options_it_warns_and_writes_what_the_last_release_reads(tmp
         ("--public-url http://a", "--public-url http://a: expected https://"),
         ("--public-url https://a/votes", "without a path"),
         ("--public-url https://a:70000", "expected https://"),
+        ("--bootnode [fd00::1]", "an IPv6 address with --ipv6"),
+        ("--bootnode 10.0.0.1 --ipv6", "an IPv4 address without it"),
+        ("--bootnode fd00::1 --ipv6", "in brackets"),
+        ("--public-url https://[fd00::1]", "needs --ipv6"),
         ("--callback-host https://a/hook", "--callback-host: "),
     ],
 )
