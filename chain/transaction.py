@@ -66,13 +66,25 @@ class Transaction:
     data: bytes
     access_list: AccessList
     signature: bytes
-    signing_hash: bytes = field(repr=False)
     raw: bytes = field(repr=False)
     hash: bytes
     _sender: bytes | None = field(default=None, repr=False)
     _intrinsic_gas: int = field(default=0, repr=False)
     checked_for: str = ""
     """Empty until this transaction's secret ballots pass their check. Then it holds the election's fingerprint."""
+
+    @property
+    def signing_hash(self) -> bytes:
+        """The 32-byte hash that the signature covers. It is computed at each use: most readers never need it."""
+        signature = self.signature
+        r = signature[:32].lstrip(b"\0")
+        s = signature[32:64].lstrip(b"\0")
+        if self.type:
+            return keccak256(self.raw[:1] + rlp.encode_list((_unsigned(self.raw, 1, (signature[64:], r, s)),)))
+        # The signature covers the first six fields, then chain id, 0, 0 (EIP-155).
+        v = rlp.encode_int(35 + 2 * self.chain_id + signature[64])
+        chain_id = rlp.encode(rlp.encode_int(self.chain_id))
+        return keccak256(rlp.encode_list((_unsigned(self.raw, 0, (v, r, s)), chain_id, b"\x80\x80")))
 
     @property
     def sender(self) -> bytes:
@@ -115,9 +127,10 @@ class Transaction:
         return hash(self.hash)
 
 
-def decode_transaction(raw: bytes) -> Transaction:
+def decode_transaction(raw: bytes, known_hash: bytes = b"") -> Transaction:
     """Decode the bytes that `eth_sendRawTransaction` takes. The signature is checked later, when `sender` is read.
 
+    A caller who has already computed `keccak256(raw)` can give it as `known_hash`.
     Raises InvalidTransaction when the bytes are not the one canonical encoding of a supported transaction.
     """
     if len(raw) > TRANSACTION_BYTES_MAX:
@@ -126,9 +139,9 @@ def decode_transaction(raw: bytes) -> Transaction:
         raise InvalidTransaction("typed transaction too short", "the transaction is empty")
     try:
         if raw[0] >= 0xC0:
-            return _decode_legacy(raw)
+            return _decode_legacy(raw, known_hash)
         if raw[0] in (1, 2):
-            return _decode_typed(raw)
+            return _decode_typed(raw, known_hash)
     except rlp.RlpError as error:
         raise InvalidTransaction("rlp", str(error)) from None
     raise InvalidTransaction("transaction type not supported", f"type {raw[0]}; expected 0, 1 or 2")
@@ -160,17 +173,17 @@ def _signature(parity: int, r: rlp.Decoded, s: rlp.Decoded) -> bytes:
     return rlp.decode_int(r).to_bytes(32, "big") + rlp.decode_int(s).to_bytes(32, "big") + _PARITIES[parity]
 
 
-def _unsigned(raw: bytes, start: int, signature_items: list[rlp.Decoded]) -> bytes:
+def _unsigned(raw: bytes, start: int, signature_items: Sequence[bytes]) -> bytes:
     """Return the encoded fields that precede the signature. `raw[start:]` is the RLP list of all fields."""
     first = raw[start]
     begin = start + 1 if first < 0xF8 else start + first - 0xF6
     end = len(raw)
     for item in signature_items:  # each item has at most 55 bytes, so its RLP prefix has at most one byte
-        end -= 1 if len(item) == 1 and item < b"\x80" else 1 + len(item)  # type: ignore[operator]
+        end -= 1 if len(item) == 1 and item < b"\x80" else 1 + len(item)
     return raw[begin:end]
 
 
-def _decode_legacy(raw: bytes) -> Transaction:
+def _decode_legacy(raw: bytes, known_hash: bytes) -> Transaction:
     items = _items(raw, 9)
     v = rlp.decode_int(items[6], bits_max=64)
     if v in (27, 28):
@@ -182,8 +195,6 @@ def _decode_legacy(raw: bytes) -> Transaction:
     chain_id, parity = divmod(v - 35, 2)
     price = rlp.decode_int(items[1])
     signature = _signature(parity, items[7], items[8])
-    # The signature covers the first six fields, then chain id, 0, 0 (EIP-155).
-    unsigned = (_unsigned(raw, 0, items[6:]), rlp.encode(rlp.encode_int(chain_id)), b"\x80\x80")
     return Transaction(
         type=0,
         chain_id=chain_id,
@@ -196,13 +207,12 @@ def _decode_legacy(raw: bytes) -> Transaction:
         data=_bytes(items[5], "data"),
         access_list=(),
         signature=signature,
-        signing_hash=keccak256(rlp.encode_list(unsigned)),
         raw=raw,
-        hash=keccak256(raw),
+        hash=known_hash or keccak256(raw),
     )
 
 
-def _decode_typed(raw: bytes) -> Transaction:
+def _decode_typed(raw: bytes, known_hash: bytes) -> Transaction:
     kind = raw[0]
     items = _items(raw[1:], 11 if kind == 1 else 12)
     chain_id, nonce, priority_fee = items[:3]
@@ -225,9 +235,8 @@ def _decode_typed(raw: bytes) -> Transaction:
         _bytes(data, "data"),
         () if access_list == [] else _access_list(access_list),
         signature,
-        keccak256(raw[:1] + rlp.encode_list((_unsigned(raw, 1, items[-3:]),))),
         raw,
-        keccak256(raw),
+        known_hash or keccak256(raw),
     )
 
 
@@ -282,7 +291,6 @@ def sign_transaction(
         data,
         (),
         signature,
-        signing_hash,
         raw,
         keccak256(raw),
         key.address,
