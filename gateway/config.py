@@ -10,6 +10,7 @@ from pydantic_settings import SettingsConfigDict
 from chain.contracts.elections.records import RECORDS_MAX
 from chain.transaction import TRANSACTION_BYTES_MAX
 from gateway.outbox.disk import check_journal_format
+from light.reading.facts import FACTS_BYTES_MAX
 from serving.experiments import link_faults
 from serving.http.hosts import is_loopback
 from serving.network.endpoint import parse_bind, parse_endpoint
@@ -92,6 +93,9 @@ class LimitsConfig(Table):
     )
     recount_bytes_max: int = Field(
         default=256 << 20, ge=1 << 20, description="memory that all running recounts and other large counts share"
+    )
+    facts_bytes_max: int = Field(
+        default=FACTS_BYTES_MAX, ge=1 << 20, description="memory for proven ballots, anchors and parts of receipts"
     )
     records_bytes_max: int = Field(
         default=2 << 30, ge=0, description="disk space for elections' records, in the folder `records` beside `state`"

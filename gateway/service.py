@@ -102,7 +102,7 @@ class Gateway:
         )
         forks = Forks(config.state.parent, AT_A_FORK)
         self.loss_watch = LossWatch(self.pool, self.follower, forks)
-        self.chain = ChainReader(self.pool, self.follower)
+        self.chain = ChainReader(self.pool, self.follower, config.limits.facts_bytes_max)
         self.count_memory = Allowance(config.limits.recount_bytes_max)
         self.auditor = Auditor(self.pool, self.follower, self.chain, self.count_memory, state.checked)
         self.sender: Sender = Sender(

@@ -17,6 +17,7 @@ from gateway.outbox.queries import ASK_AGAIN_S
 from gateway.outbox.sender import Included, PendingTransaction
 from gateway.outbox.steps import Enqueue, FindRefusal, Later, Reject, Settle, Step
 from light.checking.records import Anchor, Refusal, anchor_call, anchor_difference, anchored_index, call_gas
+from light.reading.finding import Consistency
 from light.reading.reads import ChainReader, ChainRecord
 
 log = logging.getLogger(__name__)
@@ -123,7 +124,7 @@ class AnchorKind(Kind[Anchor]):
 
     async def _outcome_on_chain(self, entry: Entry[Anchor]) -> list[Step] | None:
         """Settle or reject an anchor whose batch the chain has. Returns None if a quorum says that it has not."""
-        on_chain = await self.queries.ask(partial(self._chain.anchor, entry.key, by_quorum=True))
+        on_chain = await self.queries.ask(partial(self._chain.find_anchor, entry.key, Consistency.AT_HEAD))
         if on_chain is None:
             return None
         if (conflict := conflict_of(entry.record, on_chain)) is not None:

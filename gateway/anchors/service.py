@@ -27,6 +27,7 @@ from light.checking.identifiers import anchor_id, job_id
 from light.checking.publication import network_name
 from light.checking.records import UNSPECIFIED, Anchor, Location, anchor_difference, anchor_fields
 from light.following.pool import NoValidator, Pool
+from light.reading.finding import Consistency
 from light.reading.reads import ChainReader, ChainRecord
 from serving.process.tasks import BackgroundTasks, wait_at_most
 
@@ -152,13 +153,13 @@ class AnchorService:
         """
         entry = self.entry(batch_id)
         if entry is None or not entry.is_durable:
-            return await self._chain.find_anchor(batch_id)
+            return await self._chain.find_anchor(batch_id, Consistency.FRESH)
         if _stands_in(entry):
             if (on_chain := (await self._overtaken([entry])).get(batch_id)) is not None:
                 return on_chain
             if _stands_in(entry):  # its outcome may have come meanwhile
                 return entry
-        on_chain = await self._chain.find_anchor(batch_id)
+        on_chain = await self._chain.find_anchor(batch_id, Consistency.FRESH)
         return entry if on_chain is None and has_lost(entry) else on_chain  # the winner's block may be lost
 
     async def _overtaken(self, entries: Sequence[Entry[Anchor]]) -> dict[bytes, ChainRecord]:
@@ -173,7 +174,7 @@ class AnchorService:
             async with asyncio.timeout(OVERTAKEN_S):
                 batch_ids = [entry.key for entry in entries[:LOOKUPS_MAX]]
                 for batch_id in await self.reader_lookups.find_anchored(batch_ids, OVERTAKEN_S):
-                    if (on_chain := await self._chain.anchor(batch_id)) is not None:
+                    if (on_chain := await self._chain.find_anchor(batch_id, Consistency.BEST_EFFORT)) is not None:
                         found[batch_id] = on_chain
         return found
 
@@ -203,7 +204,7 @@ class AnchorService:
         lost = earlier if earlier is not None and has_lost(earlier) else None
         if callback_url is not None and earlier is None and not self._is_called_back(anchor):
             # Another anchor's callback is still to be sent, and only the chain's word may put this one in its place.
-            is_reported = await self._chain.anchor(anchor.batch_id, by_quorum=True) is not None
+            is_reported = await self._chain.find_anchor(anchor.batch_id, Consistency.AT_HEAD) is not None
         if is_reported or lost is not None:
             known = await self._read_from_chain(anchor, lost)
         if known is None:
@@ -241,7 +242,7 @@ class AnchorService:
         for a repeat of the anchor that has `lost` against it.
         """
         try:
-            existing = await self._chain.anchor(anchor.batch_id)
+            existing = await self._chain.find_anchor(anchor.batch_id, Consistency.BEST_EFFORT)
         except NoValidator:
             if lost is None or lost.refusal is None or not self._pool.verdict.may_confirm():
                 return None
@@ -375,7 +376,7 @@ class AnchorService:
         denials = 0
         while denials < DENIALS_MAX:
             try:
-                on_chain = await self._chain.anchor(batch_id, by_quorum=True)
+                on_chain = await self._chain.find_anchor(batch_id, Consistency.AT_HEAD)
                 denials += on_chain is None
             except NoValidator:
                 on_chain = None

@@ -15,6 +15,7 @@ from gateway.outbox.entry import Entry
 from gateway.service import Gateway
 from light.checking.identifiers import UUID_PATTERN, anchor_id, job_id, parse_hash
 from light.checking.records import Anchor
+from light.reading.finding import Consistency
 from light.reading.reads import ChainRecord
 
 LOOK_UP_S = 0.03  # timeout of the chain lookup: a new anchor must be acknowledged within 60 ms
@@ -154,7 +155,7 @@ async def retry(request: web.Request) -> Json[responses.AnchorRetried]:
     batch_id = batch_in(request, "anchor_id")
     known: Entry[Anchor] | ChainRecord | None = gateway.anchors.entry(batch_id)
     if not isinstance(known, Entry) or not known.is_durable:
-        known = await gateway.chain.find_anchor(batch_id)
+        known = await gateway.chain.find_anchor(batch_id, Consistency.FRESH)
     if known is None:
         raise Problem(404, "unknown-anchor", f"There is no anchor with the id {request.match_info['anchor_id']}.")
     status = status_of(known) if isinstance(known, Entry) else "completed"

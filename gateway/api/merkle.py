@@ -32,6 +32,7 @@ from light.checking.receipt import InvalidReceipt, Receipt, parse
 from light.checking.receipt_check import verify_receipt
 from light.checking.records import UNSPECIFIED, Anchor
 from light.checking.strictjson import Malformed, loads
+from light.reading.finding import Consistency
 from light.reading.reads import ChainRecord
 from merkle import trees
 from merkle.errors import InvalidProof
@@ -313,7 +314,7 @@ async def _final_anchor(gateway: Gateway, batch_id: bytes) -> ChainRecord | None
     if not isinstance(known, Entry):
         return known
     if gateway.anchors.status(known) == "failed":  # another gateway may have succeeded
-        return await gateway.chain.find_anchor(batch_id)
+        return await gateway.chain.find_anchor(batch_id, Consistency.FRESH)
     raise InvalidProof(
         f"the anchor of batch {show_batch_id(batch_id)} is still pending, so the proof cannot be checked yet: "
         "ask again later"

@@ -137,7 +137,7 @@ async def _is_unknown(request: web.Request, election: int) -> bool:
         await take_slot()
         height = request.app[GATEWAY].chain.head.number
         try:
-            found = await elections.get(election, fresh=True)
+            found = await elections.reread(election)
         except NoValidator:
             return False  # `cast` still recognises a retry. It refuses any other ballot, since it cannot check it
         return found is None and await elections.current(election, absent_at=height) is None
@@ -300,7 +300,8 @@ async def transaction_status(request: web.Request) -> Json[responses.VoteStatus]
         raise Problem(
             400, "missing-parameter", "The query parameter 'transaction_id' is missing: give it, or 'record_id'."
         )
-    return respond(await vote_status(gateway, election, transaction_id))
+    is_record_id = not request.query.get("transaction_id")
+    return respond(await vote_status(gateway, election, transaction_id, is_record_id=is_record_id))
 
 
 @operation(

@@ -41,6 +41,7 @@ from light.checking.records import (
 )
 from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
+from light.reading.finding import Consistency
 from light.reading.reads import ChainReader, ChainRecord
 
 OPENING_S = 15.0  # tolerated clock skew: even early ballots are retried if their election opens within this time
@@ -139,12 +140,11 @@ class BallotKind(Kind[Ballot]):
         A final refusal needs no read barrier: it rests on a verified block that refused the ballot, or showed the end.
         Raises NoValidator.
         """
-        height = self._chain.head.number
         if election.definition.revote:
-            found = await self._chain.find_ballot(ballot.election, ballot.record_id, up_to=height)
+            found = await self._chain.find_ballot(ballot.election, ballot.record_id, Consistency.AT_HEAD)
             if found is not None and isinstance(found.record, Ballot) and found.record.nullifier == ballot.nullifier:
                 return found
-        return await self._chain.find_current_ballot(election, ballot.nullifier, up_to=height)
+        return await self._chain.find_current_ballot(election, ballot.nullifier, Consistency.AT_HEAD)
 
     def on_added(self, entry: Entry[Ballot]) -> None:
         ballot = entry.record
@@ -399,7 +399,7 @@ class BallotKind(Kind[Ballot]):
 
     async def infer_refusal(self, pending: PendingTransaction, header: Header) -> Refusal | None:
         id_ = pending.entries[0].record.election
-        election = await self.queries.ask(partial(self._elections.get, id_, fresh=True))
+        election = await self.queries.ask(partial(self._elections.reread, id_))
         if election is None or not pending.data.startswith(CAST_BATCH):  # `on_reverted` looks the election up again
             return Refusal.of_error("UnknownElection", id_)
         if self._excludes_this_gateway(election) or not self._membership.allows(election.definition.registrars):

@@ -249,7 +249,7 @@ class Endings:
             self._due[oldest] = None
 
     async def _report(self, id_: int) -> None:
-        election = await self._elections.get(id_, fresh=True)
+        election = await self._elections.reread(id_)
         if election is None:
             return
         if election.state > ElectionState.DELIVERING:

@@ -74,7 +74,7 @@ class Prerequisites:
         return [call for call in calls if election_of(call, *functions) == id_]
 
     async def _is_ready(self, id_: int, entries: Sequence[Entry[Any]]) -> bool:
-        election = await self._elections.get(id_, fresh=True)
+        election = await self._elections.reread(id_)
         if election is None:
             return False
         if not election.definition.roll or election.is_frozen or not isinstance(entries[0].record, Ballot):

@@ -258,7 +258,7 @@ class Elections:
         ids = [id_ for id_ in self._read_at.keys() | self._reading.keys() if may_have_logged(election_bits(id_))]
         room = REFRESHED_AT_ONCE - len(self._rereading)
         for id_ in heapq.nlargest(room, ids, key=lambda id_: self._read_at.get(id_, math.inf)):
-            self._read_in_background(self._reread(id_))
+            self._read_in_background(self._try_reread(id_))
 
     def _read_in_background(self, reading: Coroutine[None, None, None]) -> None:
         task = asyncio.create_task(reading)
@@ -267,30 +267,39 @@ class Elections:
 
     async def _read_created(self, id_: int) -> None:
         """Read and save an election that this gateway has just created, so that it can take votes in any outage."""
-        await self._reread(id_)
+        await self._try_reread(id_)
         with contextlib.suppress(OSError):  # `Upkeep` tries again, and reports it
             await self._state.save()
 
-    async def _reread(self, id_: int) -> None:
+    async def _try_reread(self, id_: int) -> None:
         with contextlib.suppress(NoValidator):
-            await self.get(id_, fresh=True)
+            await self.reread(id_)
 
-    async def get(self, id_: int, *, fresh: bool = False) -> ProvenElection | None:
+    async def get(self, id_: int) -> ProvenElection | None:
         """An election's definition, or None if the election does not exist.
 
         The definition must be recent, because the gateway uses it to decide whether the election still accepts ballots.
         A cached definition older than STALE_S is returned only during an outage. Raises NoValidator if the election is
         not cached and no validator answers.
         """
-        if not fresh and (known := self.cached(id_)) is not None:
+        if (known := self.cached(id_)) is not None:
             return known
-        if fresh and (earlier := self._reading.get(id_)) is not None:  # it may have begun at an older head
+        known = self._state.elections.find(id_)
+        reading = self._refresh(id_)
+        if known is None:
+            return await asyncio.shield(reading)
+        await asyncio.wait((reading,), timeout=READ_S)
+        return self.known(id_) or known  # an unfinished read will update the cache for later calls
+
+    async def reread(self, id_: int) -> ProvenElection | None:
+        """An election at the verified head; None if it does not exist there. Unlike `current`, this passes no barrier.
+
+        If no validator answers, this returns the cached election, or raises NoValidator if there is none.
+        """
+        if (earlier := self._reading.get(id_)) is not None:  # it may have begun at an older head
             await asyncio.wait((earlier,))
         known = self._state.elections.find(id_)
         reading = self._refresh(id_)
-        if known is not None and not fresh:
-            await asyncio.wait((reading,), timeout=READ_S)
-            return self.known(id_) or known  # an unfinished read will update the cache for later calls
         try:
             return await asyncio.shield(reading)
         except NoValidator:
@@ -314,15 +323,15 @@ class Elections:
         if self.known(id_) is None and not await self._chain.has_election(id_, newest):
             return None
         if self._heights.get(id_, -1) < newest.number:
-            await self.get(id_, fresh=True)
+            await self.reread(id_)
         if self._heights.get(id_, -1) < newest.number:
             raise NoValidator(f"no validator proves election {id_} in block {newest.number}")
         return self.known(id_)
 
     async def find(self, id_: int) -> ProvenElection | None:
-        """Like `get` with `fresh`, but a caller may be told that the election is unknown if this returns None."""
+        """Like `reread`, but a caller may be told that the election is unknown if this returns None."""
         height = self._follower.head.header.number
-        return await self.get(id_, fresh=True) or await self.current(id_, absent_at=height)
+        return await self.reread(id_) or await self.current(id_, absent_at=height)
 
     async def require(self, id_: int) -> ProvenElection:
         """An election at the verified head, if a validator answers. Raises NotFound or NoValidator."""
@@ -339,7 +348,7 @@ class Elections:
 
         async def read() -> None:
             await self._heads.add().result()
-            await self.get(election.id, fresh=True)
+            await self.reread(election.id)
 
         with contextlib.suppress(NoValidator):
             await wait_at_most(self._chain.allow_s(READ_S), read())
@@ -505,7 +514,7 @@ class Elections:
     async def ensure(self, id_: int) -> bool:
         """Whether the election exists. In development networks, it is created first if it is missing."""
         if not self.auto_create:
-            return await self.get(id_, fresh=True) is not None
+            return await self.reread(id_) is not None
         making = self._making.get(id_)
         if making is None:
             making = self._making[id_] = asyncio.create_task(self._make(id_))
@@ -523,7 +532,7 @@ class Elections:
                 await asyncio.sleep(READ_S)
 
     async def _make(self, id_: int) -> bool:
-        if await self.get(id_, fresh=True) is not None:
+        if await self.reread(id_) is not None:
             return True
         options = [f"Option {number}" for number in range(self._auto_options)]
         plain = {"election_id": str(id_), "title": f"Election {id_}", "options": options}
@@ -532,7 +541,7 @@ class Elections:
         self.auto_created.append(id_)
         await creation.final(CREATE_WAIT_S + 2 * self._chain.block_time_s)
         log.info("election %d did not exist and was created (elections.auto_create)", id_)
-        return await self.get(id_, fresh=True) is not None
+        return await self.reread(id_) is not None
 
     async def result(self, id_: int, *, with_barrier: bool = True) -> TallyResult | None:
         """Return the proven tally at the verified head, or None if the election does not exist. Raises NoValidator.

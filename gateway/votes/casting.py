@@ -72,6 +72,7 @@ from light.checking.identifiers import show_election_id
 from light.checking.records import Ballot, Refusal, same_ballot
 from light.following.pool import NewerElection, NoValidator
 from light.reading.definitions import ProvenElection
+from light.reading.finding import Consistency
 from light.reading.reads import ChainRecord
 from serving.admission.overload import THREAD_WEIGHT_MAX, Overloaded
 
@@ -732,7 +733,11 @@ async def rejection(gateway: Gateway, entry: Entry[Ballot], shown: dict[str, Any
         return refused(entry.refusal, **shown)
     try:
         async with gateway.late_lookup_slots.borrow(1, None):  # a batch has up to 1,000, and each may fetch a block
-            on_chain = await gateway.chain.ballot(entry.record.election, nullifier=entry.record.nullifier)
+            ballot = entry.record
+            election = gateway.elections.known(ballot.election) or await gateway.elections.get(ballot.election)
+            if election is None:
+                raise NoValidator("the block that created its election has not arrived yet")
+            on_chain = await gateway.chain.find_current_ballot(election, ballot.nullifier, Consistency.BEST_EFFORT)
         if on_chain is not None:
             shown["standing"] = standing_view(on_chain)
     except NoValidator as error:

@@ -5,7 +5,6 @@ from functools import lru_cache
 
 from chain.contracts.elections.records import read_cast_event
 from chain.election.content import KIND_SECRET
-from chain.transaction import decode_transaction
 from gateway.elections.ballots import UNLOGGED
 from gateway.elections.contents import KIND_CHOICE
 from gateway.messages import responses
@@ -16,6 +15,8 @@ from light.checking.identifiers import hash_or_none, show_election_id
 from light.checking.proofs import receipt_at
 from light.checking.records import Ballot, Location, ballots_of
 from light.following.pool import NoValidator
+from light.reading.definitions import ProvenElection
+from light.reading.finding import Consistency
 from light.reading.reads import ChainRecord
 from serving.admission.reads import is_for_reader, take_small_slot
 
@@ -83,7 +84,7 @@ async def is_superseded(gateway: Gateway, known: Entry[Ballot] | ChainRecord, *,
         with contextlib.suppress(NoValidator):
             await take_small_slot()
             async with contextlib.nullcontext() if is_for_reader() else gateway.late_lookup_slots.borrow(1, None):
-                current = await gateway.chain.current_ballot(election, ballot.nullifier)
+                current = await gateway.chain.find_current_ballot(election, ballot.nullifier, Consistency.BEST_EFFORT)
             return current is not None and current.index > known.index
     return False
 
@@ -117,10 +118,12 @@ def confirmations(gateway: Gateway, height: int) -> int:
     return max(gateway.follower.head.header.number - height + 1, 1)
 
 
-async def vote_status(gateway: Gateway, election: int, transaction_id: str) -> responses.VoteStatus:
+async def vote_status(
+    gateway: Gateway, election: int, transaction_id: str, *, is_record_id: bool = False
+) -> responses.VoteStatus:
     """A ballot's status by its transaction id or record id, or a chain transaction's status by its hash.
 
-    Raises what `chain_status` raises.
+    Set `is_record_id` if the caller has said that the id is a record id. Raises what `chain_status` raises.
     """
     named: responses.VoteName = {"transaction_id": transaction_id, "election_id": show_election_id(election)}
     found = await local_status(gateway, election, transaction_id, named)
@@ -128,8 +131,28 @@ async def vote_status(gateway: Gateway, election: int, transaction_id: str) -> r
         return found
     await take_small_slot()
     if (transaction_hash := hash_or_none(transaction_id)) is not None:
-        found = await _status_by_hash(gateway, election, transaction_hash, named)
+        # Only the meaning that comes first may skip the others: a ballot's transaction id may be another's record id.
+        record_id = transaction_hash if is_record_id else record_ids_of(gateway, election, transaction_id)[0]
+        found = await _kept_status(gateway, election, record_id, named)
+        found = found or await _status_by_hash(gateway, election, transaction_hash, named)
     return found or await chain_status(gateway, election, transaction_id, named)
+
+
+async def _kept_status(
+    gateway: Gateway, election: int, record_id: bytes, named: responses.VoteName
+) -> responses.VoteStatus | None:
+    """The status of a ballot that is among the proven facts; None for any other."""
+    run = gateway.chain.kept_run(election, record_id)
+    if run is None or await _election_for_status(gateway, election) is None:
+        return None
+    return await _recorded_status(gateway, run.by_id(record_id), named)
+
+
+async def _election_for_status(gateway: Gateway, election: int) -> ProvenElection | None:
+    known = gateway.elections.known(election)
+    if known is None or known.awaits_key:  # nothing else that a status needs of it can change
+        return await gateway.elections.find(election)
+    return known
 
 
 def _confirmed(
@@ -182,7 +205,7 @@ async def _status_by_hash(
     block, position = located
     receipt, _ = receipt_at(block, position)
     event = read_cast_event(receipt)
-    transaction = decode_transaction(block.transactions[position])
+    transaction = block.transaction_at(position)
     if event is None or event.election != election:
         tried = ballots_of(transaction.to, transaction.data, block.header.timestamp)
         if not tried or tried[0].election != election:
@@ -208,23 +231,24 @@ def record_ids_of(gateway: Gateway, election: int, transaction_id: str) -> list[
 
 
 async def own_ballot(
-    gateway: Gateway, election: int, record_id: bytes, *, by_quorum: bool = False
+    gateway: Gateway, election: int, record_id: bytes, consistency: Consistency
 ) -> Entry[Ballot] | None:
     """The ballot in this gateway's memory that has this record id, or whose copy had it.
 
     A copy does not take up its id. So once its ballot is final, this is None if another one has that id on the chain.
-    Unless `by_quorum` is set, it is enough that no validator shows such a ballot; else this raises NoValidator.
+    With BEST_EFFORT, it is enough that no validator shows such a ballot; else this may raise NoValidator.
     """
     entry = gateway.ballots.by_alias(record_id)
     if entry is None or entry.record.record_id == record_id or entry.proven is None:
         return entry
-    if by_quorum or gateway.pool.reachable_count():
+    must_know = consistency is not Consistency.BEST_EFFORT
+    if must_know or gateway.pool.reachable_count():
         await take_small_slot()
         try:
-            if await gateway.chain.ballot(election, record_id=record_id, by_quorum=by_quorum) is not None:
+            if await gateway.chain.find_ballot(election, record_id, consistency) is not None:
                 return None
         except NoValidator:
-            if by_quorum:
+            if must_know:
                 raise
     return entry
 
@@ -237,12 +261,12 @@ async def local_status(
     Raises InvalidId; and NoValidator for a refused ballot, since another gateway may have cast one with its id.
     """
     for record_id in record_ids_of(gateway, election, transaction_id):
-        entry = await own_ballot(gateway, election, record_id)
+        entry = await own_ballot(gateway, election, record_id, Consistency.BEST_EFFORT)
         if entry is not None and entry.is_durable and entry.record.election == election:
             if entry.refusal is None:
                 return await _with_standing(gateway, entry, _entry_status(gateway, entry, named))
             await take_small_slot()
-            on_chain = await gateway.chain.find_ballot(election, record_id)
+            on_chain = await gateway.chain.find_ballot(election, record_id, Consistency.FRESH)
             if on_chain is None:
                 return _entry_status(gateway, entry, named)
             return {**await _recorded_status(gateway, on_chain, named), "refused": {"reason": str(entry.refusal)}}
@@ -269,15 +293,13 @@ async def chain_status(
         "source": "poa",
         "confirmations": 0,
     }
-    definition = gateway.elections.known(election)
-    if definition is None or definition.awaits_key:  # nothing else that a status needs of it can change
-        definition = await gateway.elections.find(election)
+    definition = await _election_for_status(gateway, election)
     if definition is None:
         return unknown
     fits = gateway.elections.key_fits(definition)
     record_ids = record_ids_of(gateway, election, transaction_id)
     for record_id in record_ids if fits else record_ids[1:]:
-        on_chain = await gateway.chain.find_ballot(election, record_id)
+        on_chain = await gateway.chain.find_ballot(election, record_id, Consistency.FRESH)
         if on_chain is not None:
             return await _recorded_status(gateway, on_chain, named)
     if not fits:

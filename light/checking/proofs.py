@@ -4,7 +4,7 @@ Limitation: each check starts from a known validator set, and a quorum of that s
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import cast
 
 from chain.block import Header
@@ -14,6 +14,7 @@ from chain.finality import Certificate, verify_certificate
 from chain.genesis import validators_hash
 from chain.receipt import TransactionReceipt, decode_receipt
 from chain.state import EMPTY_CODE_HASH
+from chain.transaction import Transaction, decode_transaction
 from merkle import patricia, rlp
 from merkle.keccak import keccak256
 from merkle.patricia import ordered_root
@@ -31,6 +32,7 @@ class FinalBlock:
     transactions: tuple[bytes, ...]
     receipts: tuple[bytes, ...]
     certificate: Certificate
+    _hashes: dict[int, bytes] = field(default_factory=dict, init=False, compare=False, repr=False)  # by position
 
     @property
     def bytes_count(self) -> int:
@@ -39,7 +41,16 @@ class FinalBlock:
 
     def position_of(self, transaction_hash: bytes) -> int | None:
         """The position of the transaction with this hash, or None if the block does not have it."""
-        return next((at for at, raw in enumerate(self.transactions) if keccak256(raw) == transaction_hash), None)
+        return next((at for at in range(len(self.transactions)) if self._hash_at(at) == transaction_hash), None)
+
+    def transaction_at(self, position: int) -> Transaction:
+        """Decode a transaction. Its hash, which is most of the work for a large one, is computed only once."""
+        return decode_transaction(self.transactions[position], self._hash_at(position))
+
+    def _hash_at(self, position: int) -> bytes:
+        if position not in self._hashes:
+            self._hashes[position] = keccak256(self.transactions[position])
+        return self._hashes[position]
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +120,7 @@ def account_from_proof(state_root: bytes, address: bytes, proof: Sequence[bytes]
         if encoded is None:
             return ProvenAccount(0, 0, patricia.EMPTY_ROOT, EMPTY_CODE_HASH)
         fields = rlp.decode(encoded)
-        if not isinstance(fields, list) or len(fields) != 4 or not all(isinstance(field, bytes) for field in fields):
+        if not isinstance(fields, list) or len(fields) != 4 or not all(isinstance(item, bytes) for item in fields):
             raise NotProven("malformed account: expected [nonce, balance, storage root, code hash]")
         nonce, balance, storage_root, code_hash = cast("list[bytes]", fields)
         return ProvenAccount(rlp.decode_int(nonce), rlp.decode_int(balance), storage_root, code_hash)

@@ -9,7 +9,7 @@ from chain.contracts.elections.records import Outcome, read_cast_event
 from chain.contracts.elections.roll import unpack_entries
 from chain.errors import LedgerError
 from chain.receipt import TransactionReceipt, decode_receipt
-from chain.transaction import Transaction, decode_transaction
+from chain.transaction import Transaction
 from light.checking.proofs import FinalBlock
 from light.checking.records import ELECTIONS_ABI, Ballot, ballots_of
 
@@ -68,9 +68,7 @@ def accepted_ballots(block: FinalBlock, position: int, election: int) -> Iterato
     event = read_cast_event(receipt)
     if event is None or event.election != election:  # check the event first: decoding the transaction costs more
         return
-    if (
-        cast := read_cast(decode_transaction(block.transactions[position]), receipt, block.header.timestamp)
-    ) is not None:
+    if (cast := read_cast(block.transaction_at(position), receipt, block.header.timestamp)) is not None:
         yield from cast.accepted()
 
 

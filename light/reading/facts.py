@@ -13,7 +13,7 @@ from light.following.pool import Pool
 
 T = TypeVar("T")
 
-BYTES_MAX = 32 << 20
+FACTS_BYTES_MAX = 64 << 20  # the default
 # The memory that Python needs beside the data. A test compares these estimates with what is really allocated.
 FACT_BYTES = 2_048  # for the objects that each fact consists of
 KEY_BYTES = 192  # for a key, and its place in a hash table
@@ -31,7 +31,8 @@ class _Kept:
 class ProvenFacts:
     """Facts by their keys. A fact may have many keys, as the ballots of one transaction have."""
 
-    def __init__(self, pool: Pool) -> None:
+    def __init__(self, pool: Pool, bytes_max: int) -> None:
+        self.bytes_max = bytes_max
         self._pool = pool
         self._by_key: dict[Hashable, _Kept] = {}
         self._by_use: OrderedDict[_Kept, None] = OrderedDict()  # the least recently used comes first
@@ -54,7 +55,7 @@ class ProvenFacts:
         self._by_key.update(dict.fromkeys(keys, kept))
         self._by_use[kept] = None
         self.bytes_count += kept.bytes_count
-        self.shrink_to(BYTES_MAX)
+        self.shrink_to(self.bytes_max)
 
     def shrink_to(self, bytes_max: int) -> None:
         """Forget the least recently used facts until the others take at most so many bytes."""

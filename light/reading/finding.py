@@ -1,8 +1,9 @@
 """Finds an item that a caller has asked for by its id, or makes sure that the chain does not have it.
 
 Validators keep indexes by id, but no state root covers these. So a validator's response is only a *hint* where to look,
-and the item is then read from a verified block. A *denial* has no proof at all. We believe in an absence once a
-quorum of hosts denies the item, and more members than may lie deny it with the block that the read barrier gives.
+and the item is then read from a verified block. A *denial* has no proof at all, so each caller chooses a `Consistency`.
+With `FRESH`, we believe in an absence once a quorum of hosts denies the item, and more members than may lie deny it
+with the block that the read barrier gives.
 
 Example: of four validators, only A has stored block 8, which has the ballot. A lies, and B, C and D deny it in good
 faith. The barrier gives block 8, which only A has, and two are needed. B is asked again, and has it by then.
@@ -11,19 +12,53 @@ faith. The barrier gives block 8, which only A has, and two are needed. B is ask
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable
+from enum import Enum, auto
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
+from chain.block import Header
 from chain.finality import quorum, tolerance
+from light.checking.proofs import FinalBlock
 from light.following.barrier import MayBeBehind, ReadBarrier
 from light.following.follower import HEAD_WAIT_S
 from light.following.hedging import TICK_S
 from light.following.pool import REVERTED, NoValidator, Pool, Validator
-from light.following.rpc_client import Request, RpcFailure, ValidatorRefusal, hex_int, in_parts
+from light.following.rpc_client import Request, ValidatorRefusal, hex_int, in_parts
 from serving.admission.reads import without_slot
 
 T = TypeVar("T")
+
+
+class Consistency(Enum):
+    """What it means if a lookup returns None. A lookup that cannot establish as much raises NoValidator.
+
+    Attributes:
+        BEST_EFFORT: a validator denies the item, and none shows it. This needs no quorum.
+        AT_HEAD: no block up to our verified head has the item. This needs a quorum, but no read barrier.
+        FRESH: no block has the item that was final when the request began. This waits for the read barrier, so use it
+            only for responses to callers, and never to accept or deliver a record.
+    """
+
+    BEST_EFFORT = auto()
+    AT_HEAD = auto()
+    FRESH = auto()
+
+
+class VerifiedChain(Protocol):
+    """What a lookup needs of `light.reading.reads.ChainReader`."""
+
+    barrier: ReadBarrier
+
+    @property
+    def head(self) -> Header: ...
+
+    async def block(self, height: int) -> FinalBlock: ...
+
+
+class _Response(NamedTuple):
+    stored: int  # the height that the validator had stored
+    hint: int | None  # the height of the item's block; None for a denial
 
 
 class Lookup(Generic[T]):
@@ -32,91 +67,142 @@ class Lookup(Generic[T]):
     def __init__(
         self,
         pool: Pool,
-        barrier: ReadBarrier,
+        chain: VerifiedChain,
         request: Request,
         read_height: Callable[[Any], int | None],
-        read_item: Callable[[int], Awaitable[T]],
+        read_item: Callable[[FinalBlock], T],
     ) -> None:
         """Prepare the search.
 
         Args:
             pool: the validators.
-            barrier: says which block they must have.
-            request: the call that asks one of them for the item.
+            chain: gives verified blocks, and says which block the validators must have.
+            request: the call that asks a validator for the item.
             read_height: gives the height that a response names, or None for a denial. Raises RpcFailure.
-            read_item: reads the item from the verified block at a height. Raises NoValidator if it is not there.
+            read_item: reads the item from a verified block. Raises NoValidator if it is not there.
         """
         self._pool = pool
-        self._barrier = barrier
+        self._chain = chain
         self._request = request
         self._read_height = read_height
         self._read_item = read_item
-        self._denials: dict[Validator, int] = {}  # with the height that each had stored
+        self._responses: dict[Validator, _Response] = {}  # the latest of each
         self._wrong: dict[int, str] = {}  # the hinted heights that did not give the item, and why
+        self._unread: list[int] = []  # the hinted heights whose blocks the last `_follow_hints` could not read
 
-    async def find(self, *, is_replaceable: bool = False, up_to: int | None = None) -> T | None:
-        """The item, or None if no block has it that was final when the read began. Raises NoValidator.
+    async def find(self, consistency: Consistency, *, is_replaceable: bool = False) -> T | None:
+        """The item, or None: see `Consistency`. Raises NoValidator.
 
-        If later blocks can replace the item, set `is_replaceable`: all validators are asked, and the latest one wins.
-        If only the blocks up to a verified height matter, give that as `up_to`. It takes the place of the barrier.
+        If later blocks can replace the item, set `is_replaceable`: all validators are asked, and the latest version
+        that one of them shows wins. Only `find_latest` makes sure that there is no later one.
         """
         pool = self._pool
+        height = self._chain.head.number
         if not is_replaceable:
             with contextlib.suppress(NoValidator):
-                if (found := await self._follow([await pool.first(pool.askable(), self._ask)])) is not None:
-                    return found
-        try:
-            height = (await self._barrier.wait()).number if up_to is None else up_to
-        except MayBeBehind:  # an item that exists needs no quorum
-            if (found := await self._ask_all_but(list(self._denials))) is None:
-                raise
-            return found
-        end_s = time.monotonic() + pool.allow_s(HEAD_WAIT_S) + pool.block_s
-        while (found := await self._ask_all_but(self._denying(height))) is None:
-            if (denials := len(self._denials)) < quorum(pool.set_size):
-                too_few = f"only {denials} validators (of {quorum(pool.set_size)} required) confirm that it is missing"
-                raise NoValidator("; ".join([too_few, *self._wrong.values()]))
-            if pool.count_members(self._denying(height)) > tolerance(pool.set_size):
-                return None
-            if time.monotonic() > end_s:
-                raise NoValidator(f"too few validators have stored block {height} to confirm that it is missing")
-            async with without_slot():  # until more of them have stored the block
-                await asyncio.sleep(TICK_S)
+                await pool.first(pool.askable(), self._ask)
+            if (found := await self._follow_hints()) is not None:
+                return found
+        if consistency is Consistency.BEST_EFFORT:
+            return await self._find_at_any_validator()
+        if consistency is Consistency.FRESH:
+            try:
+                height = (await self._chain.barrier.wait()).number
+            except MayBeBehind:  # an item that exists needs no quorum
+                if (found := await self._ask_all_below(0)) is None:
+                    raise
+                return found
+        return await self._find_up_to(height, must_be_latest=False)
+
+    async def find_latest(self, height: int) -> T | None:
+        """The version of a replaceable item that no block up to `height` has replaced, or None if they have no version.
+
+        Raises NoValidator, unless more members than may lie respond with that block stored, and the blocks of all later
+        hints can be read. One of these members is honest, and its hint leads to the latest version.
+        """
+        return await self._find_up_to(height, must_be_latest=True)
+
+    async def _find_at_any_validator(self) -> T | None:
+        pool = self._pool
+        listed = pool.askable()
+        lost = [validator for validator in listed if validator.probed and not validator.reachable]
+        await pool.each([validator for validator in listed if validator not in lost], self._ask)
+        if len(self._responses) < quorum(pool.set_size):
+            await pool.each(lost, self._ask)
+        if (found := await self._follow_hints()) is None:
+            self._require_denials(1)
         return found
 
-    def _denying(self, height: int) -> list[Validator]:
-        return [validator for validator, stored in self._denials.items() if stored >= height]
+    async def _find_up_to(self, height: int, *, must_be_latest: bool) -> T | None:
+        pool = self._pool
+        end_s = time.monotonic() + pool.allow_s(HEAD_WAIT_S) + pool.block_s
+        while True:
+            found = await self._ask_all_below(height)
+            witnesses = self._having_stored(height)
+            if found is None:
+                witnesses &= self._require_denials(quorum(pool.set_size))
+            elif not must_be_latest:
+                return found
+            elif self._unread:
+                raise NoValidator(f"a validator says that block {self._unread[0]} replaces it, which cannot be read")
+            if pool.count_members(witnesses) > tolerance(pool.set_size):
+                return found
+            if time.monotonic() > end_s:
+                claim = "missing" if found is None else "the latest"
+                raise NoValidator(f"too few validators have stored block {height} to confirm that it is {claim}")
+            async with without_slot():  # until more of them have stored the block
+                await asyncio.sleep(TICK_S)
 
-    async def _ask_all_but(self, skipped: Sequence[Validator]) -> T | None:
+    def _having_stored(self, height: int) -> set[Validator]:
+        return {validator for validator, response in self._responses.items() if response.stored >= height}
+
+    def _require_denials(self, needed: int) -> set[Validator]:
+        """The validators that deny the item. Raises NoValidator if they are fewer than `needed`."""
+        denying = {validator for validator, response in self._responses.items() if response.hint is None}
+        if len(denying) < needed:
+            too_few = f"only {len(denying)} validators (of {needed} required) confirm that it is missing"
+            raise NoValidator("; ".join([too_few, *self._wrong.values()]))
+        return denying
+
+    async def _ask_all_below(self, height: int) -> T | None:
+        """Ask the validators that have not yet responded with this block stored, and follow all hints."""
+        skipped = self._having_stored(height)
+
         async def ask(validator: Validator) -> int | None:
-            # A skipped denial still counts towards the quorum after which `each` stops waiting for stragglers.
-            return None if validator in skipped else await self._ask(validator)
+            # A skipped response still counts towards the quorum after which `each` stops waiting for stragglers.
+            return self._responses[validator].hint if validator in skipped else await self._ask(validator)
 
         pool = self._pool
         asked = [validator for validator in pool.ordered() if validator.reachable]
         if len(asked) < quorum(pool.set_size):  # one that has refused connections may be back
             asked = [validator for validator in pool.ordered() if not validator.is_silent]
-        return await self._follow(await pool.each(asked, ask))
+        await pool.each(asked, ask)
+        return await self._follow_hints()
 
     async def _ask(self, validator: Validator) -> int | None:
-        """A validator's hint, or None after noting its denial. Raises RpcFailure or ValidatorRefusal."""
+        """Note a validator's response, and return its hint. Raises RpcFailure or ValidatorRefusal."""
         # A node runs the calls of a batch in order. So it had stored this height when it looked for the item.
         stored, response = await in_parts(
             partial(self._pool.batch, validator), [("eth_blockNumber", ()), self._request]
         )
+        hint = None
         if not isinstance(response, ValidatorRefusal):
-            if (height := self._read_height(response)) is not None:
-                return height
+            hint = self._read_height(response)
         elif response.code != REVERTED:  # a view of ballots reverts if there is no such election
             raise ValidatorRefusal(response.code, response.message)  # without its data, which may be padded
-        self._denials[validator] = hex_int(stored)
-        return None
+        self._responses[validator] = _Response(hex_int(stored), hint)
+        return hint
 
-    async def _follow(self, hints: Sequence[int | RpcFailure | ValidatorRefusal | None]) -> T | None:
+    async def _follow_hints(self) -> T | None:
         """The item from the highest hinted block that has it."""
-        for height in sorted({hint for hint in hints if isinstance(hint, int)}, reverse=True):
+        self._unread = []
+        for height in sorted({hint for _, hint in self._responses.values() if hint is not None}, reverse=True):
+            block = None
             try:
-                return await self._read_item(height)
+                block = await self._chain.block(height)
+                return self._read_item(block)
             except NoValidator as error:
                 self._wrong[height] = str(error)
+                if block is None:
+                    self._unread.append(height)
         return None

@@ -1,8 +1,7 @@
 """Reads from the chain; each response is checked against the gateway's own verified head before it is used.
 
-The methods named `find_…` are for responses to callers. They keep what they prove (`light.reading.facts`), and return
-None only behind the read barrier (`light.reading.finding`). Accepting and delivering records must not wait for the
-barrier, so it uses the other methods, or gives a height as `up_to`.
+The methods named `find_…` look an item up by its id (`light.reading.finding`), and may keep what they prove
+(`light.reading.facts`). Their `Consistency` says what None means; those that take none are FRESH.
 """
 
 import asyncio
@@ -42,7 +41,6 @@ from chain.secret.trustees import (
     unpack_decryption,
 )
 from chain.state import EMPTY_CODE_HASH
-from chain.transaction import decode_transaction
 from light.checking.proofs import (
     FinalBlock,
     NotProven,
@@ -70,8 +68,8 @@ from light.following.rpc_client import (
 from light.following.verdict import FinalityVerdict
 from light.reading.contents import accepted_ballots, read_anchored
 from light.reading.definitions import ProvenElection, ProvenSlots, ProvenTally, read_election, read_tally
-from light.reading.facts import ProvenFacts
-from light.reading.finding import Lookup
+from light.reading.facts import FACTS_BYTES_MAX, ProvenFacts
+from light.reading.finding import Consistency, Lookup
 from light.reading.rolls import Voters
 from merkle.keccak import keccak256
 from serving.admission.fairness import Allowance
@@ -82,7 +80,6 @@ from serving.process.workers import compute
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
-_Find = Callable[[Any], Awaitable["ChainRecord"]]  # reads a record from the block that a view's response names
 
 BLOCKS_KEPT = 16
 BLOCK_BYTES_KEPT = 40 << 20  # of all of them together: BLOCKS_AT_ONCE full blocks fit
@@ -105,17 +102,18 @@ class ChainRecord:
     timestamp: int
     gas_used: int
     gas_price: int  # in wei for a unit of gas
-    sender: bytes = b""  # the account that signed the transaction
+    sender: bytes = b""  # the account that signed an anchor's transaction; empty for a ballot
 
     @classmethod
     def at(cls, block: FinalBlock, position: int, record: Ballot | Anchor, index: int) -> "ChainRecord":
         """The record that the block's transaction at `position` added to a log."""
         header = block.header
-        transaction = decode_transaction(block.transactions[position])
+        transaction = block.transaction_at(position)
         _, gas_used = receipt_at(block, position)
         location = Location(header.number, header.hash, transaction.hash)
         gas_price = transaction.effective_gas_price(header.base_fee_per_gas)
-        return cls(record, index, location, header.timestamp, gas_used, gas_price, transaction.sender)
+        sender = transaction.sender if isinstance(record, Anchor) else b""  # recovering it hashes all bytes again
+        return cls(record, index, location, header.timestamp, gas_used, gas_price, sender)
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,11 +153,11 @@ class Decryptions(NamedTuple):
 class ChainReader:
     """Verified reads of the chain. Each read raises NoValidator when no validator gives a valid response."""
 
-    def __init__(self, pool: Pool, follower: Follower) -> None:
+    def __init__(self, pool: Pool, follower: Follower, facts_bytes_max: int = FACTS_BYTES_MAX) -> None:
         self._pool = pool
         self._follower = follower
         self.barrier = ReadBarrier(pool, follower)
-        self.facts = ProvenFacts(pool)
+        self.facts = ProvenFacts(pool, facts_bytes_max)
         self._blocks: OrderedDict[int, FinalBlock] = OrderedDict()
         self._fetches: dict[int, asyncio.Task[FinalBlock]] = {}  # under way, by height
         # Validators build a response before we learn its length, so readers must not ask for many blocks at once.
@@ -268,55 +266,6 @@ class ChainReader:
         responses = await self._pool.ask_all("eth_call", (call, "latest"))
         return sum(map(_denies_election, responses)) >= quorum(self._pool.set_size)
 
-    async def ballot(
-        self, election: int, *, nullifier: bytes = b"", record_id: bytes = b"", by_quorum: bool = False
-    ) -> ChainRecord | None:
-        """Look up a ballot by nullifier or record id, and verify it. Returns None if no responding validator has it.
-
-        With `revote`, a later ballot may have replaced it: see `current_ballot`.
-        If `by_quorum` is set, a quorum must confirm that the ballot is missing; otherwise NoValidator is raised.
-        """
-        name, key = (_BY_NULLIFIER, nullifier) if nullifier else (_BY_RECORD, record_id)
-
-        async def find(stored: Any) -> ChainRecord:
-            # Prefer the caller's nullifier, because the nullifier in the validator's response may be wrong.
-            return _find_ballot(await self.block(int(stored[6])), election, nullifier or bytes(stored[1]), record_id)
-
-        call = ELECTIONS_ABI.encode_call(name, election, key)
-        return await self._look_up(ELECTIONS_ABI, name, call, find, by_quorum)
-
-    async def current_ballot(self, election: ProvenElection, nullifier: bytes) -> ChainRecord | None:
-        """The ballot of a voter that counts, or None if no responding validator has one. See `ballot`.
-
-        No slot proves that a ballot is its voter's last. So with `revote` all validators are asked, and the latest
-        ballot that is verified wins: one validator that is honest and up to date is enough.
-        """
-        if not election.definition.revote:
-            return await self.ballot(election.id, nullifier=nullifier)
-        call = _call(ELECTIONS, ELECTIONS_ABI.encode_call(_BY_NULLIFIER, election.id, nullifier))
-
-        async def find(stored: Any) -> ChainRecord:
-            return _find_ballot(await self.block(int(stored[6])), election.id, nullifier, b"")
-
-        def named_height(stored: Any) -> int:
-            return int(stored[6]) if isinstance(stored, tuple) else 0
-
-        read = partial(_read_found, ELECTIONS_ABI, _BY_NULLIFIER)
-        responses = sorted(await self._pool.ask_all("eth_call", (call, "latest"), read), key=named_height, reverse=True)
-        return await self._first_verified(responses, find, by_quorum=False)
-
-    async def anchor(self, batch_id: bytes, *, by_quorum: bool = False) -> ChainRecord | None:
-        """Look up a batch's anchor, and verify it. Returns None if no responding validator has it.
-
-        If `by_quorum` is set, a quorum must confirm that the anchor is missing; otherwise NoValidator is raised.
-        """
-
-        async def find(stored: Any) -> ChainRecord:
-            return _find_anchor(await self.block(int(stored[5])), batch_id)
-
-        call = ANCHORS_ABI.encode_call("anchorOf", batch_id)
-        return await self._look_up(ANCHORS_ABI, "anchorOf", call, find, by_quorum)
-
     async def anchor_count(self) -> int:
         """Return the number of anchors at the verified head, checked with a storage proof."""
         return (await self._slots(self._follower.head.header, ANCHORS, [SIZE_SLOT]))[0]
@@ -385,18 +334,17 @@ class ChainReader:
         told = await self._pool.first_proof("which elections have the ballot", ask)
         return [election for election, is_there in zip(record_ids, told, strict=True) if is_there]
 
-    async def find_ballot(self, election: int, record_id: bytes, *, up_to: int | None = None) -> ChainRecord | None:
-        """The ballot with this record id, even if a later one has replaced it. For `up_to`, see `Lookup.find`."""
+    async def find_ballot(self, election: int, record_id: bytes, consistency: Consistency) -> ChainRecord | None:
+        """The ballot with this record id (32 bytes), even if a later one has replaced it."""
 
-        async def read(height: int) -> BallotRun:
-            block = await self.block(height)
+        def read(block: FinalBlock) -> BallotRun:
             if (kept := self.kept_run(election, record_id)) is not None:  # by another reader of that block
                 return kept
             position, index, accepted = _locate_ballot(block, election, b"", record_id)
             return self._keep_run(block, position, accepted, index)
 
         run = self.kept_run(election, record_id)
-        run = run or await self._view_lookup(ELECTIONS_ABI, _BY_RECORD, (election, record_id), read).find(up_to=up_to)
+        run = run or await self._view_lookup(ELECTIONS_ABI, _BY_RECORD, (election, record_id), read).find(consistency)
         return None if run is None else run.by_id(record_id)
 
     async def find_ballot_at(self, election: int, transaction_hash: bytes, index: int) -> ChainRecord | None:
@@ -412,15 +360,25 @@ class ChainReader:
         return self._keep_run(*located, accepted, index).at(index) if index in accepted else None
 
     async def find_current_ballot(
-        self, election: ProvenElection, nullifier: bytes, *, up_to: int | None = None
+        self, election: ProvenElection, nullifier: bytes, consistency: Consistency
     ) -> ChainRecord | None:
-        """The ballot of a voter that counts. It is not kept, since a later one may replace it."""
+        """The ballot of a voter that counts. It is not kept, since a later one may replace it.
 
-        async def read(height: int) -> ChainRecord:
-            return _find_ballot(await self.block(height), election.id, nullifier, b"")
+        With `revote`, no slot proves that a ballot is its voter's last. FRESH makes sure of it (`Lookup.find_latest`).
+        The other levels return the latest ballot that a validator shows.
+        """
+
+        def read(block: FinalBlock) -> ChainRecord:
+            position, index, accepted = _locate_ballot(block, election.id, nullifier, b"")
+            return ChainRecord.at(block, position, accepted[index], index)
 
         lookup = self._view_lookup(ELECTIONS_ABI, _BY_NULLIFIER, (election.id, nullifier), read)
-        return await lookup.find(is_replaceable=election.definition.revote, up_to=up_to)
+        if election.definition.revote and consistency is Consistency.FRESH:
+            self._pool.require()
+            is_closed = election.state == ElectionState.CLOSED  # then no block above our head has a ballot of it
+            newest = self.head if is_closed else await self.barrier.wait()
+            return await lookup.find_latest(newest.number)
+        return await lookup.find(consistency, is_replaceable=election.definition.revote)
 
     def kept_run(self, election: int, record_id: bytes) -> BallotRun | None:
         """The run that has this ballot, if it is among the `facts`."""
@@ -441,43 +399,44 @@ class ChainReader:
         self.facts.keep(run, keys, block.header.number, ids_bytes + [len(ballot.content) for ballot in ballots])
         return run
 
-    async def find_anchor(self, batch_id: bytes) -> ChainRecord | None:
-        """The anchor of a batch."""
+    async def find_anchor(self, batch_id: bytes, consistency: Consistency) -> ChainRecord | None:
+        """The anchor of a batch, by its id (32 bytes).
+
+        Only FRESH uses the `facts`: whether an anchor is accepted must not depend on what readers have looked up.
+        """
         key = "anchor", batch_id
-
-        async def read(height: int) -> ChainRecord:
-            found = _find_anchor(await self.block(height), batch_id)
-            self.facts.keep(found, [key], height, ())
-            return found
-
-        kept = self.facts.find(ChainRecord, key)
-        return kept or await self._view_lookup(ANCHORS_ABI, "anchorOf", (batch_id,), read).find()
+        uses_facts = consistency is Consistency.FRESH
+        if uses_facts and (kept := self.facts.find(ChainRecord, key)) is not None:
+            return kept
+        read = partial(_find_anchor, batch_id=batch_id)
+        found = await self._view_lookup(ANCHORS_ABI, "anchorOf", (batch_id,), read).find(consistency)
+        if uses_facts and found is not None:
+            self.facts.keep(found, [key], found.location.block_number, ())
+        return found
 
     async def find_transaction(self, transaction_hash: bytes) -> tuple[FinalBlock, int] | None:
         """A transaction's verified block, and its position there."""
 
-        async def read(height: int) -> tuple[FinalBlock, int]:
-            block = await self.block(height)
+        def read(block: FinalBlock) -> tuple[FinalBlock, int]:
             if (position := block.position_of(transaction_hash)) is None:
-                raise NoValidator(f"a validator wrongly claims that the transaction is in block {height}")
+                raise NoValidator(f"a validator wrongly claims that the transaction is in block {block.header.number}")
             return block, position
 
         request = "eth_getTransactionReceipt", (hexes.data(transaction_hash),)
-        return await Lookup(self._pool, self.barrier, request, partial(_height_in, "blockNumber"), read).find()
+        return await Lookup(self._pool, self, request, partial(_height_in, "blockNumber"), read).find(Consistency.FRESH)
 
     async def find_block(self, block_hash: bytes) -> FinalBlock | None:
         """The verified block with this hash. Block 0 is not found, since it has no certificate."""
 
-        async def read(height: int) -> FinalBlock:
-            block = await self.block(height)
+        def read(block: FinalBlock) -> FinalBlock:
             if block.header.hash != block_hash:
-                raise NoValidator(f"a validator wrongly claims that block {height} has this hash")
+                raise NoValidator(f"a validator wrongly claims that block {block.header.number} has this hash")
             return block
 
         if block_hash == self._follower.first_header.hash:
             return None
         request = "eth_getBlockByHash", (hexes.data(block_hash), False)
-        return await Lookup(self._pool, self.barrier, request, partial(_height_in, "number"), read).find()
+        return await Lookup(self._pool, self, request, partial(_height_in, "number"), read).find(Consistency.FRESH)
 
     async def find_block_at(self, height: int) -> FinalBlock | None:
         """The verified block at a height. Block 0 is not found, since it has no certificate."""
@@ -486,16 +445,19 @@ class ChainReader:
         return await self.block(height) if 1 <= height <= self.head.number else None
 
     def _view_lookup(
-        self, abi: Abi, name: str, arguments: Sequence[object], read: Callable[[int], Awaitable[T]]
+        self, abi: Abi, name: str, arguments: Sequence[object], read: Callable[[FinalBlock], T]
     ) -> Lookup[T]:
         """A lookup by a contract's view of a record, whose last field is the height of the record's block."""
 
         def read_height(response: Any) -> int | None:
-            stored = _read_found(abi, name, response)
-            return None if stored is None else int(stored[-1])
+            try:
+                is_found, stored = _decoded(abi, name, hex_bytes(response))
+            except NoValidator as error:
+                raise RpcFailure(str(error)) from None
+            return int(stored[-1]) if is_found else None
 
         request = "eth_call", (_call(abi.address, abi.encode_call(name, *arguments)), "latest")
-        return Lookup(self._pool, self.barrier, request, read_height, read)
+        return Lookup(self._pool, self, request, read_height, read)
 
     async def reported_failure(self, transaction_hash: bytes) -> tuple[str, bytes]:
         """Why a transaction failed, as most validators say: the EVM's reason, and the revert data. It is not proven."""
@@ -721,41 +683,6 @@ class ChainReader:
         call = _call(abi.address, abi.encode_call(name, *arguments))
         return _decoded(abi, name, hex_bytes(await self._pool.call(validator, "eth_call", (call, "latest"))))
 
-    async def _look_up(self, abi: Abi, name: str, data: bytes, find: _Find, by_quorum: bool) -> ChainRecord | None:
-        """Look up a record with a contract's view function. Returns None if there is no such record.
-
-        The validator's response only says where to look. `find` reads the record itself from the verified block.
-        """
-        parameters = (_call(abi.address, data), "latest")
-        read = partial(_read_found, abi, name)
-        with contextlib.suppress(NoValidator, ValidatorRefusal, RpcFailure):  # first try a single validator
-            if (record := await _verify_found(find, read(await self._pool.ask("eth_call", parameters)))) is not None:
-                return record
-        responses = await self._pool.ask_all("eth_call", parameters, read)
-        return await self._first_verified(responses, find, by_quorum)
-
-    async def _first_verified(self, responses: list[Any], find: _Find, by_quorum: bool) -> ChainRecord | None:
-        """Return the first record to which one of these results of `_read_found` leads.
-
-        Returns None if enough validators deny having the item: a quorum if `by_quorum` is set, otherwise one. Raises
-        NoValidator if too few do.
-        """
-        denials = 0
-        errors = []
-        for response in responses:
-            try:
-                if (found := await _verify_found(find, response)) is not None:
-                    return found
-                denials += 1
-            except (NoValidator, RpcFailure) as error:
-                errors.append(str(error))
-        # If a validator pointed to the wrong block, its response is ignored. The remaining responses may still suffice.
-        needed = quorum(self._pool.set_size) if by_quorum else 1
-        if denials < needed:
-            too_few = f"only {denials} validators (of {needed} required) confirm that the record is missing: "
-            raise NoValidator(too_few + "; ".join(errors))
-        return None
-
     async def _slots(self, header: Header, contract: bytes, slots: Sequence[int]) -> list[int]:
         """Read a contract's storage slots, and verify their values against the state root in `header`."""
         values: list[int] = []
@@ -825,27 +752,6 @@ def proof_parameters(address: bytes, slots: Sequence[int], height: int) -> tuple
     return hexes.data(address), [hexes.data(slot.to_bytes(32, "big")) for slot in slots], hex(height)
 
 
-def _read_found(abi: Abi, name: str, response: Any) -> tuple[Any, ...] | None:
-    """The fields of a record in a validator's response; None if it denies that the record exists. Raises RpcFailure.
-
-    Only numbers and hashes are needed to find the record in its block, so longer fields are replaced by None.
-    """
-    try:
-        found, stored = _decoded(abi, name, hex_bytes(response))
-    except NoValidator as error:
-        raise RpcFailure(str(error)) from None
-    return tuple(field if isinstance(field, int) or len(field) <= 32 else None for field in stored) if found else None
-
-
-async def _verify_found(find: _Find, response: tuple[Any, ...] | ValidatorRefusal | None) -> ChainRecord | None:
-    """The record to which a result of `_read_found` leads; None if the validator denies that it exists."""
-    if isinstance(response, ValidatorRefusal):
-        if response.code == REVERTED:  # no such election
-            return None
-        raise NoValidator(f"a validator refuses the call: {response}")
-    return None if response is None else await find(response)
-
-
 def _denies_election(response: Any) -> bool:
     """Whether a validator's response to the view `election` says that there is none. An unreadable one does not."""
     if isinstance(response, ValidatorRefusal):
@@ -869,12 +775,6 @@ def _check_count(form: BallotForm, group: TrusteeGroup, found: Decryptions, coun
         parts[number], second = unpack_decryption(packed, len(found.sums))
         check_factors(form, group.shares[number - 1], found.sums, parts[number].factors, second)
     check_counts(form, [group], found.sums, parts, counts)
-
-
-def _find_ballot(block: FinalBlock, election: int, nullifier: bytes, record_id: bytes) -> ChainRecord:
-    """Find a voter's last accepted ballot in a verified block. Raises NoValidator if the block has none."""
-    position, index, accepted = _locate_ballot(block, election, nullifier, record_id)
-    return ChainRecord.at(block, position, accepted[index], index)
 
 
 def _locate_ballot(

@@ -10,7 +10,7 @@ from chain.contracts.registry import contracts_of
 from chain.hexes import data as hex_of
 from chain.receipt import EventLog, TransactionReceipt
 from chain.rules import NEWEST
-from chain.transaction import Transaction, decode_transaction
+from chain.transaction import Transaction
 from gateway.service import Gateway
 from light.checking.identifiers import batch_text, show_election_id
 from light.checking.proofs import FinalBlock, receipt_at
@@ -94,11 +94,11 @@ async def summarise_block(gateway: Gateway, block: FinalBlock) -> responses.Bloc
     ballots: Counter[int] = Counter()
     others: Counter[str] = Counter()
     ceremony: Counter[str] = Counter()
-    for index, raw in enumerate(block.transactions):
+    for index in range(len(block.transactions)):
         receipt, _ = receipt_at(block, index)
         cast = read_cast_event(receipt)
         if cast is None:
-            transaction = decode_transaction(raw)
+            transaction = block.transaction_at(index)
             kind = ceremony if _is_ceremony_step(transaction) else others
             kind[await _describe(transaction, receipt, titles)] += 1
         else:
@@ -148,7 +148,7 @@ async def transaction_view(
 ) -> responses.BlockTransaction:
     """Return a transaction's details, including a description and its events. The block must be verified."""
     receipt, gas_used = receipt_at(block, index)
-    transaction = decode_transaction(block.transactions[index])
+    transaction = block.transaction_at(index)
     contract = CONTRACTS.get(transaction.to)
     return {
         "hash": hex_of(transaction.hash),

@@ -19,6 +19,7 @@ from gateway.messages.responses import Response
 from gateway.service import Gateway
 from light.checking.records import Ballot
 from light.reading.definitions import ProvenElection
+from light.reading.finding import Consistency
 from portal.explorer.lookups import EXPLORER
 from serving.admission.reads import take_slot, take_small_slot
 from serving.http.hosts import is_loopback
@@ -139,7 +140,8 @@ async def voters(request: web.Request) -> Json[RollPage]:
 async def voter(request: web.Request) -> Json[VoterResponse]:
     """Whether a code is on the roll, and whether it has voted. The code itself stays on the voter's device.
 
-    It takes a quorum of validators to say that a code has no ballot, or is not on a roll that can still grow.
+    It takes a quorum of validators to say that a code has no ballot, or is not on a roll that can still grow. If
+    voters may vote again, it also takes one to say which ballot counts, until the election is closed.
     """
     text = request.match_info["credential"]
     chain = request.app[GATEWAY].chain
@@ -155,7 +157,7 @@ async def voter(request: web.Request) -> Json[VoterResponse]:
     if len(chain.known_voters(election.id) or ()) < election.roll.entries:
         await take_slot()  # a roll may be large
     listed = await roll_for(request.app[GATEWAY], election, key)
-    found = await chain.find_current_ballot(election, key) if listed.weight_of(key) else None
+    found = await chain.find_current_ballot(election, key, Consistency.FRESH) if listed.weight_of(key) else None
     request.app[GATEWAY].pool.require()
     tracked = None
     if found is not None and isinstance(ballot := found.record, Ballot):

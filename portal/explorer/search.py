@@ -17,6 +17,7 @@ from light.checking.identifiers import (
     show_election_id,
 )
 from light.checking.records import Anchor
+from light.reading.finding import Consistency
 from portal.explorer.responses import Hit, HitKind
 
 ELECTIONS_SEARCHED = 100  # a ballot's id is looked up only in this many of the newest elections
@@ -95,7 +96,7 @@ async def _by_hash(gateway: Gateway, text: str) -> AsyncIterator[Hit]:
 
 
 async def _batch(gateway: Gateway, batch_id: bytes) -> AsyncIterator[Hit]:
-    on_chain = await gateway.chain.anchor(batch_id)
+    on_chain = await gateway.chain.find_anchor(batch_id, Consistency.BEST_EFFORT)
     if on_chain is not None and isinstance(on_chain.record, Anchor):
         name = batch_text(batch_id)
         yield _hit("batch", f"/anchors/{name}", f"Batch {name}")
@@ -106,7 +107,7 @@ async def _ballots(gateway: Gateway, record_id_in: Callable[[int], bytes]) -> As
     _, elections = await gateway.chain.election_ids(lambda total: range(max(total - ELECTIONS_SEARCHED, 0), total))
     wanted = {election: record_id_in(election) for election in elections}
     for election in await gateway.chain.reported_elections_with(wanted):
-        on_chain = await gateway.chain.ballot(election, record_id=wanted[election])
+        on_chain = await gateway.chain.find_ballot(election, wanted[election], Consistency.BEST_EFFORT)
         if on_chain is not None:
             path = f"/tx/0x{on_chain.location.transaction_hash.hex()}"
             yield _hit("ballot", path, f"Ballot {on_chain.index + 1} in election {show_election_id(election)}")

@@ -9,7 +9,7 @@ from chain.evm.calls import created_address
 from chain.evm.reasons import ERROR_SELECTOR, solidity_reason
 from chain.hexes import data as hex_of
 from chain.receipt import EventLog
-from chain.transaction import Transaction, decode_transaction
+from chain.transaction import Transaction
 from gateway.service import Gateway
 from light.checking.proofs import FinalBlock, receipt_at
 from light.checking.records import ballots_of
@@ -32,7 +32,7 @@ async def whole_transaction(
     """
     raw = block.transactions[index]
     (receipt, gas_used) = receipt_at(block, index)
-    transaction = decode_transaction(raw)
+    transaction = block.transaction_at(index)
     is_creation = receipt.succeeded and not transaction.to
     ballots = ballots_of(transaction.to, transaction.data, block.header.timestamp)
     cast = read_cast_event(receipt)

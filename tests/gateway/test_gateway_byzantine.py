@@ -10,6 +10,7 @@ from eth_abi.abi import encode
 from gateway.elections import registry
 from light.checking.records import Ballot
 from light.following.pool import NoValidator, Pool
+from light.reading.finding import Consistency
 from tests.support.gateway.network import Network, until
 from tests.support.node.lone_node import ABIS, ADDRESSES, GATEWAY_KEY
 
@@ -195,20 +196,21 @@ async def test_validator_that_returns_another_voters_ballot_is_not_believed(netw
     async with network.gateway() as (gateway, api):
         for voter in ("ann", "bob"):
             assert (await api.vote(voter, wait=20)).status_code == 200
+        election = await gateway.elections.require(1)
         ann, bob = (gateway.elections.key(1).nullifier(voter) for voter in ("ann", "bob"))
         data = ABIS["Elections"].encode_call("ballotByNullifier", 1, bob)
         asked = {"to": "0x" + ADDRESSES["Elections"].hex(), "data": "0x" + data.hex()}
         bobs: Any = await gateway.pool.ask("eth_call", (asked, "latest"))
         network.proxies[0].tamper = lambda method, result: bobs if method == "eth_call" else result
         gateway.pool.validators[0].latency_ms = 0.0
-        found = await gateway.chain.ballot(1, nullifier=ann)
+        found = await gateway.chain.find_current_ballot(election, ann, Consistency.BEST_EFFORT)
         assert isinstance(found.record if found else None, Ballot)
         assert found is not None
         assert getattr(found.record, "nullifier", b"") == ann
         for proxy in network.proxies:
             proxy.tamper = network.proxies[0].tamper
         with pytest.raises(NoValidator, match="wrongly claims that the ballot"):
-            await gateway.chain.ballot(1, nullifier=ann)
+            await gateway.chain.find_current_ballot(election, ann, Consistency.BEST_EFFORT)
 
 
 async def test_forged_nonce_proof_does_not_stop_sending(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,14 +5,17 @@ import gc
 import sys
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from chain.contracts.proposals import ProposalKind
+from gateway.config import LimitsConfig
 from light.checking.receipt import Receipt, parse
 from light.checking.receipt_check import verify_receipt
-from light.reading import facts, reads
-from tests.support.gateway.network import until
+from light.reading import reads
+from merkle.keccak import keccak256
+from tests.support.gateway.network import Network, until
 from tests.support.gateway.replicas import KEYS, Replicas, replicas
 from tests.support.harness.fake_time import on_fake_time
 
@@ -139,12 +142,10 @@ def allocated_bytes(*roots: object) -> int:
 @pytest.mark.slow
 @pytest.mark.parametrize("batch", [1, 100])
 @on_fake_time
-async def test_the_cache_keeps_its_limit_in_real_bytes_and_what_is_in_use(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, batch: int
-) -> None:
-    monkeypatch.setattr(facts, "BYTES_MAX", 300_000)
+async def test_the_cache_keeps_its_limit_in_real_bytes_and_what_is_in_use(tmp_path: Path, batch: int) -> None:
     async with replicas(tmp_path) as world:
         cache = world.gateway.chain.facts
+        cache.bytes_max = 300_000
         for number in range(16):
             names = await vote_in_batch(world, f"batch-{number}-", batch)
             await receipt_of(world, names[0], choice=1)
@@ -175,3 +176,45 @@ async def test_a_validator_cannot_pad_a_kept_receipt_with_blocks_that_change_no_
         receipt = await receipt_of(world, "cy")
         assert not lies
         assert len(receipt.head.sets) == 2
+
+
+@pytest.mark.slow
+@on_fake_time
+async def test_a_kept_status_needs_no_validator_whatever_its_id_looks_like(tmp_path: Path) -> None:
+    async with replicas(tmp_path) as world:
+
+        async def index_by(**query: str) -> Any:
+            response = await world.reader.get("/api/votes/transaction-status", election_id=1, **query)
+            return response.json()["ballot_index"]
+
+        anns = (await world.vote("ann", transaction_id="ab" * 32))["record_id"]
+        assert await index_by(record_id=anns) == 0
+        await world.vote("bob", transaction_id=anns)
+        assert await index_by(transaction_id=anns) == 1, "Ann's kept ballot does not hide Bob's"
+        await world.lose_site()
+        asked = world.calls(*PROOFS)
+        assert await index_by(record_id=anns) == await index_by(transaction_id="ab" * 32) == 0
+        assert await index_by(transaction_id=anns) == 1
+        assert world.calls(*PROOFS) == asked
+
+
+@pytest.mark.slow
+@on_fake_time
+async def test_statuses_hash_a_transaction_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with replicas(tmp_path) as world:
+        name, *_ = await vote_in_batch(world, "voter", 50)
+        hashing = Mock(wraps=keccak256)
+        monkeypatch.setattr("chain.transaction.keccak256", hashing)
+        monkeypatch.setattr("light.checking.proofs.keccak256", hashing)
+        for _ in range(3):
+            response = await world.reader.get("/api/votes/transaction-status", election_id=1, transaction_id=name)
+            name = response.json()["transaction_hash"]
+        assert sum(len(call.args[0]) > 1_000 for call in hashing.call_args_list) == 2, "and once at a validator"
+
+
+async def test_the_size_of_the_cache_is_a_setting(network: Network) -> None:
+    async with network.gateway(limits=LimitsConfig(facts_bytes_max=1 << 20)) as (gateway, _):
+        cache = gateway.chain.facts
+        for key in "ab":
+            cache.keep(key, [key], 0, [600_000])
+        assert [cache.find(str, key) for key in "ab"] == [None, "b"]

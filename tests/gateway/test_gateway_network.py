@@ -10,6 +10,7 @@ from chain.contracts.elections import storage
 from chain.election.result import Sums
 from gateway.outbox.disk import Disk
 from gateway.outbox.replay import replay_folder
+from light.reading.finding import Consistency
 from tests.support.gateway.network import Network, until
 from tests.support.node.lone_node import ABIS, ADDRESSES, GATEWAY_KEY
 
@@ -106,7 +107,10 @@ async def test_without_validators_votes_wait_in_the_journal_and_arrive_once_in_o
         network.revive_all()
         await until(lambda: gateway.outbox.pending_count == 0, "everything delivered", 20)
         assert tally(network).voters == 21
-        log = [await gateway.chain.ballot(1, nullifier=nullifier) for nullifier in order]
+        election = await gateway.elections.require(1)
+        log = [
+            await gateway.chain.find_current_ballot(election, nullifier, Consistency.BEST_EFFORT) for nullifier in order
+        ]
         assert [standing.index for standing in log if standing is not None] == list(range(1, 21))
 
 

@@ -13,6 +13,7 @@ import pytest
 from light.checking.proofs import NotProven, check_final
 from light.following.pool import OWN_ERROR, NoValidator, Pool, Validator
 from light.following.rpc_client import RpcClient
+from light.reading.finding import Consistency
 from light.reading.logs import Logs
 from tests.support.readers.lost_records import assert_confirmed, vote
 from tests.support.readers.two_histories import Conduct, TwoHistories, play, soon
@@ -146,7 +147,7 @@ def test_no_malformed_response_passes_for_our_own_bug(
                 lambda: chain.election(1),
                 lambda: anext(chain.blocks(1, 2)),
                 lambda: chain.find_transaction(transaction_hash),
-                lambda: chain.find_ballot(1, bytes(32)),
+                lambda: chain.find_ballot(1, bytes(32), Consistency.FRESH),
                 chain.barrier.wait,
                 lambda: logs.receipt(ballot),
                 lambda: logs.inclusion(1, 0, 2),

@@ -15,6 +15,7 @@ from light.checking.receipt import InvalidReceipt, parse, receipt_document, with
 from light.checking.receipt_check import verify_receipt
 from light.checking.records import create_call, election_call
 from light.reading.definitions import ProvenElection
+from light.reading.finding import Consistency
 from light.reading.logs import Logs
 from light.reading.reads import ChainReader
 from light.reading.recount import Auditor
@@ -47,13 +48,15 @@ async def test_sums_roll_and_last_ballots_are_proven_and_recounted(kind: str) ->
         voters = await chain.voters(1, election.roll)
         assert dict(voters.listed()) == {meeting.key(n): weight for n, weight in {1: 3, 2: 5, 3: 7, 5: 5}.items()}
         assert [voters.is_revoked(meeting.key(number)) for number in (3, 4, 6)] == [False, True, False]
-        current = await chain.current_ballot(election, meeting.key(1))
+        current = await chain.find_current_ballot(election, meeting.key(1), Consistency.BEST_EFFORT)
         assert current is not None
         assert (current.index, current.record) == (3, log[3])  # the second of two in one transaction
-        assert await chain.current_ballot(election, meeting.key(3)) is None
-        found = [await chain.ballot(1, record_id=ballot.record_id) for ballot in log]
+        assert await chain.find_current_ballot(election, meeting.key(3), Consistency.BEST_EFFORT) is None
+        found = [await chain.find_ballot(1, ballot.record_id, Consistency.BEST_EFFORT) for ballot in log]
         assert [one and one.index for one in found] == [0, 1, 2, 3, 4]
-        counting = [await chain.current_ballot(election, ballot.nullifier) for ballot in log]
+        counting = [
+            await chain.find_current_ballot(election, ballot.nullifier, Consistency.BEST_EFFORT) for ballot in log
+        ]
         assert [one and one.index for one in counting] == [3, 1, 3, 3, 4]
 
         auditor = Auditor(source.pool, source.follower, chain, Allowance(1 << 20))
@@ -110,7 +113,7 @@ async def test_a_receipt_is_bound_to_its_tracker(kind: str, tmp_path: Path, caps
     meeting = Meeting(node := LoneNode(), kind)
     ann, bob, *_ = meeting.hold()
     async with served(node) as source, source.newest() as chain:
-        found = await chain.ballot(1, record_id=bob.record_id)
+        found = await chain.find_ballot(1, bob.record_id, Consistency.BEST_EFFORT)
         assert found is not None
         receipt = await Logs(source.pool, source.follower, chain, source.domain).receipt(found)
     anns, bobs = (ballot.tracker(meeting.paper.form) for ballot in (ann, bob))
@@ -151,7 +154,9 @@ async def test_a_single_cast_has_the_time_of_its_block() -> None:
     ):
         assert node.include(node.sign(GATEWAY_KEY, ELECTIONS, call.data)).receipts[0].succeeded
     async with served(node) as source, source.newest() as chain:
-        found = await chain.ballot(1, nullifier=word(1))
+        election = await chain.election(1)
+        assert election is not None
+        found = await chain.find_current_ballot(election, word(1), Consistency.BEST_EFFORT)
         assert found is not None
         receipt = await Logs(source.pool, source.follower, chain, source.domain).receipt(found)
     assert receipt_document(receipt)["record"]["castAt"] == 1000 * node.chain.head.timestamp

@@ -16,7 +16,7 @@ from chain.domain import Domain
 from chain.secret.group import compact_json, multiply_base, point_text, proof_document, prove_knowledge
 from chain.secret.trustees import common_key, read_trustees
 from light.following.pool import REVERTED, NoValidator, Pool, ValidatorNode
-from light.following.rpc_client import RpcFailure, ValidatorRefusal
+from light.following.rpc_client import ValidatorRefusal
 from light.reading import reads
 from light.reading.reads import ChainReader
 from serving.process.tasks import cancel_and_wait
@@ -67,32 +67,6 @@ async def test_the_definition_comes_from_the_next_validator(lie: bytes | Validat
     assert await reader(lie, encode(["bytes"], [document]))._document(stored) == document
     with pytest.raises(NoValidator):
         await reader(lie, lie)._document(stored)
-
-
-async def test_one_honest_validator_shows_that_a_ballot_was_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The others name the voter's first ballot, which is genuine, or deny that there is any, or name a wrong block."""
-    meeting = Meeting(node := LoneNode(), "open")
-    log = meeting.hold()
-    async with served(node) as source, source.newest() as chain:
-        first, election = await chain.ballot(1, record_id=log[0].record_id), await chain.election(1)
-        assert first is not None
-        assert election is not None
-
-        def response(found: bool, height: int) -> str:
-            ballot = (0, log[0].nullifier, bytes(32), 0, 0, b"", height)
-            return "0x" + encode(["bool", "(uint256,bytes32,bytes32,uint64,uint8,bytes,uint64)"], [found, ballot]).hex()
-
-        async def ask_all(_method: str, _parameters: object, read: Any) -> list[Any]:
-            old, wrong = response(True, first.location.block_number), response(True, node.chain.head.number)
-            with pytest.raises(RpcFailure):
-                read("0x01")
-            return list(map(read, [old, response(False, 0), response(True, node.chain.head.number - 1), wrong]))
-
-        assert await source.follower.wait_for(node.mine().block.header.number, 30)
-        monkeypatch.setattr(source.pool, "ask_all", ask_all)
-        current = await chain.current_ballot(election, log[0].nullifier)
-        assert current is not None
-        assert current.index > first.index
 
 
 async def test_no_validator_can_change_the_trustees(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,6 +17,7 @@ from light.following import rpc_client
 from light.following.call_meter import Transfer
 from light.following.pool import Pool, ValidatorNode
 from light.following.rpc_client import IdleTimeout, RpcClient, RpcFailure, TooManyBytes
+from light.reading.finding import Consistency
 from light.reading.reads import ChainReader
 from tests.support.gateway.network import until
 
@@ -174,7 +175,7 @@ async def test_a_padded_response_is_not_kept_while_a_lookup_waits(lookup: str, f
         "refusal": b'{"error": {"code": 1, "data": "%s"}}',
         "not JSON": b'"%s',
     }[form] % padded
-    if lookup == "transaction":  # it is asked for together with the height
+    if lookup in ("ballot", "transaction"):  # it is asked for together with the height
         body = b'[{"id": 0, "result": "0x1"}, {"id": 1, %s]' % body[1:]
     sent = asyncio.Event()
     released = asyncio.Event()
@@ -185,7 +186,9 @@ async def test_a_padded_response_is_not_kept_while_a_lookup_waits(lookup: str, f
         chain.block = lambda _: released.wait()
         tracemalloc.start()
         task = asyncio.create_task(
-            chain.ballot(1, nullifier=bytes(32)) if lookup == "ballot" else chain.find_transaction(bytes(32))
+            chain.find_ballot(1, bytes(32), Consistency.BEST_EFFORT)
+            if lookup == "ballot"
+            else chain.find_transaction(bytes(32))
         )
         try:
             await until(lambda: sent.is_set() and not pool.validators[0].busy, "the padded answer has arrived")

@@ -24,6 +24,7 @@ from light.checking.identifiers import ELECTION_ID_FORM, HASH_PATTERN, show_elec
 from light.checking.receipt import Receipt, head_document, receipt_document
 from light.checking.records import Ballot
 from light.following.pool import StatePruned
+from light.reading.finding import Consistency
 from light.reading.logs import LEAVES_MAX, OutOfRange, UnknownBlock, UnknownLog
 from light.reading.reads import ChainRecord
 
@@ -253,7 +254,7 @@ async def anchor_receipt(request: web.Request) -> Json[_Document | responses.Rec
     if isinstance(on_chain, Entry) and on_chain.refusal is None:
         return _pending({"status": "pending", "batch_id": show_batch_id(batch_id)})
     if isinstance(on_chain, Entry):  # it was refused here, but another gateway may have anchored the batch
-        on_chain = await gateway.chain.find_anchor(batch_id)
+        on_chain = await gateway.chain.find_anchor(batch_id, Consistency.FRESH)
     if on_chain is None:
         raise unknown_anchor(batch_id)
     return respond(receipt_document(await _receipt(request, on_chain, checkpoint)))
@@ -263,7 +264,9 @@ async def _by_id(
     gateway: Gateway, election: int, record_ids: list[bytes], named: responses.RecordPending
 ) -> tuple[bytes, ChainRecord | Json[_Document | responses.RecordPending]]:
     """The first of these ids that a ballot has, and that ballot; or the response `named` while it is pending."""
-    entries = {record_id: await own_ballot(gateway, election, record_id, by_quorum=True) for record_id in record_ids}
+    entries = {
+        record_id: await own_ballot(gateway, election, record_id, Consistency.AT_HEAD) for record_id in record_ids
+    }
     is_unlogged = False
     for record_id, entry in entries.items():
         if entry is not None and entry.is_durable and entry.record.election == election:
@@ -273,7 +276,7 @@ async def _by_id(
     for record_id, entry in entries.items():
         # The chain has a copy under its original's id. If that was refused, its id may be another voter's.
         recorded = record_id if entry is None or entry.refusal is not None else entry.record.record_id
-        if (on_chain := await gateway.chain.find_ballot(election, recorded)) is not None:
+        if (on_chain := await gateway.chain.find_ballot(election, recorded, Consistency.FRESH)) is not None:
             return record_id, on_chain
     if is_unlogged:
         raise Problem(404, "unknown-ballot", "This ballot is not in the log: a later ballot of its voter counts.")

@@ -66,7 +66,7 @@ async def create(
     await gateway.membership.await_proof()
     if elections.rules.version < NEWEST:
         with contextlib.suppress(NoValidator):
-            await elections.get(id_, fresh=True)  # also learns whether newer rules are in force by now
+            await elections.reread(id_)  # also learns whether newer rules are in force by now
     definition = elections.definition_of(body, organiser_for(caller, elections.rules))
     key = await elections.random_key(id_) if body.voter_key == "random" else elections.keys.derived(id_)
     definition = replace(definition, key_check=key.check)
@@ -98,7 +98,7 @@ async def _create(
     elections = gateway.elections
     id_ = body.election_id
     with contextlib.suppress(NoValidator):  # if no validator answers, the chain refuses a duplicate later
-        if await elections.get(id_, fresh=True) is not None:
+        if await elections.reread(id_) is not None:
             return await _existing(gateway, body, definition, caller), False  # in doubt, this raises NoValidator
         if body.closes_at and body.closes_at <= gateway.follower.now_s():
             raise not_valid("closes_at", body.closes_at, "a time in the future")
@@ -145,7 +145,7 @@ async def _existing(
     gateway: Gateway, body: ElectionBody, wanted: Definition, caller: ApiKeyConfig | None
 ) -> responses.ElectionChanged:
     """Answer a request to create an election whose id is taken. Raises Conflict unless it repeats a gateway's."""
-    election = await gateway.elections.get(body.election_id, fresh=True)
+    election = await gateway.elections.reread(body.election_id)
     if election is None:
         raise election_exists(body.election_id, final=False)  # it cannot be read yet, and may be this one
     found = election.definition
@@ -300,7 +300,7 @@ async def _changed(
     location = entry.proven
     place: responses.BlockPlace = {} if location is None or entry.outcome == "repeated" else location_view(location)
     with contextlib.suppress(NoValidator):  # the change is final all the same
-        if location is not None and (election := await gateway.elections.get(id_, fresh=True)) is not None:
+        if location is not None and (election := await gateway.elections.reread(id_)) is not None:
             return _confirmed(gateway, election, place, is_repeat=is_repeat)
     change: responses.ElectionChange = {
         "status": "pending" if location is None else "confirmed",

@@ -322,7 +322,7 @@ async def test_anchors_get_the_same_response_from_fast_lane_and_router(
 async def test_votes_stay_in_the_lane_while_their_election_is_refreshed(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway() as (gateway, api):
         await api.vote("first")
-        await gateway.elections.get(1, fresh=True)
+        await gateway.elections.reread(1)
         reader, writer = await open_connection(api)
         read_at = gateway.elections._read_at
         for voter, age_s in (("due", registry.FRESH_S), ("stale", registry.STALE_S + 1)):

@@ -28,6 +28,7 @@ from gateway.outbox.sender import PendingTransaction
 from light.checking.records import ANCHORS_ABI, ELECTIONS_ABI, Anchor, CallRecord, Location, Refusal
 from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
+from light.reading.finding import Consistency
 from tests.support.chain.meeting import Meeting
 from tests.support.gateway.network import Network, until
 from tests.support.gateway.records import add_durably, idle_outbox, make_ballot
@@ -228,8 +229,8 @@ class RevertingChain:
     async def revert_data(self, *_: object) -> bytes:
         return self.reason
 
-    async def anchor(self, batch_id: bytes, *, by_quorum: bool = False) -> None:
-        assert by_quorum, "one validator's word is not enough"
+    async def find_anchor(self, batch_id: bytes, consistency: Consistency) -> None:
+        assert consistency is Consistency.AT_HEAD, "one validator's word is not enough"
 
 
 async def failed(delivery: Delivery, entries: list[Entry[Any]], to: bytes) -> None:
