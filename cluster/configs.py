@@ -47,7 +47,7 @@ block_interval_empty_s = 60   # longest time between empty blocks; the same on a
 block_time_s = {block_time:g}              # unless 0: a fixed time between blocks, instead of the two settings above
 round_timeout_ms = 1000       # how long round 0 may take; later rounds and slow links get longer by themselves
 
-[trustee]                     # if `secrets` is set, the node helps to decrypt the tallies of secret elections
+[trustee]                     # with `secrets`, a node that is voted in as a trustee helps to count secret elections
 {trustee}
 
 [chain]
@@ -93,8 +93,9 @@ _PROXY = """\
 trusted_proxies = [{loopback}]   # nginx on this host. With this setting, the gateway needs API keys
 
 [pages]
-url = {url}   # the public address, for printed links
-"""
+url = {url}   # this gateway's own public address
+{shared}"""
+_SHARED_URL = "shared_url = {}   # the address that all gateways serve, for slips and labels\n"
 
 # Written only if it differs from the default, so that operators can append this table themselves.
 _CALLBACKS = """\
@@ -161,8 +162,8 @@ def _shared(network: NetworkLayout, process: Process) -> dict[str, str]:
 
 
 def _node(network: NetworkLayout, process: Process, *, is_trustee: bool) -> str:
-    """The configuration of a validator or observer. The validators of development networks are always trustees."""
-    is_trustee = is_trustee or (network.dev and process.kind == "validator")
+    """The configuration of a validator or observer. Any validator may be voted in as a trustee."""
+    is_trustee = is_trustee or process.kind == "validator"
     observers = [observer.address for observer in network.of_kind("observer") if observer != process]
     return _COMMON.format(prefix="PSEPHOS_NODE", example="PSEPHOS_NODE_RPC__BIND") + _NODE.format(
         **_shared(network, process),
@@ -199,7 +200,8 @@ def _gateway(network: NetworkLayout, process: Process) -> str:
     secrets = secrets_folder(network, process)
     hosts = _CALLBACK_HOSTS.format(json.dumps(network.callback_hosts)) if network.callback_hosts else ""
     callbacks = _CALLBACKS.format(secret=_text(f"{secrets}callback.secret"), hosts=hosts)
-    proxy = _PROXY.format(loopback=_text(process.loopback), url=_text(process.public_url))
+    shared = _SHARED_URL.format(_text(network.shared_url)) if network.shared_url else ""
+    proxy = _PROXY.format(loopback=_text(process.loopback), url=_text(process.public_url), shared=shared)
     return _COMMON.format(prefix="PSEPHOS_GATEWAY", example="PSEPHOS_GATEWAY_BATCH__GATHER_MS") + _GATEWAY.format(
         **_shared(network, process),
         key=_text(f"{secrets}gateway.key"),

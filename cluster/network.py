@@ -127,6 +127,7 @@ class NetworkLayout:
     block_time_s: float = 0  # unless 0: the fixed time between blocks
     callback_hosts: tuple[str, ...] = ()  # the hosts that gateways may send callbacks to
     open_metrics: bool = False  # whether other hosts can read the metrics
+    shared_url: str = ""  # if set, every gateway's proxy serves it beside the gateway's `public_url`
     names: tuple[tuple[str, str], ...] = ()  # addresses (0x-hex) and names of members, if `processes` may lack some
 
     def __iter__(self) -> Iterator[Process]:
@@ -215,7 +216,12 @@ def dump(network: NetworkLayout) -> str:
     processes = [asdict(process) for process in network]
     # Release 2.0.0 refuses a process with a field that it does not know, so these URLs have a place of their own.
     urls = {process["name"]: url for process in processes if (url := process.pop("public_url"))}
-    optional = {"publicUrls": urls, "callbackHosts": network.callback_hosts, "openMetrics": network.open_metrics}
+    optional = {
+        "publicUrls": urls,
+        "callbackHosts": network.callback_hosts,
+        "openMetrics": network.open_metrics,
+        "sharedUrl": network.shared_url,
+    }
     document = {
         "format": FORMAT,
         "chainId": network.chain_id,
@@ -246,6 +252,7 @@ def parse(text: str, source: Path) -> NetworkLayout:
             containers=bool(document["containers"]),
             callback_hosts=tuple(document.get("callbackHosts", ())),
             open_metrics=bool(document.get("openMetrics")),
+            shared_url=str(document.get("sharedUrl", "")),
         )
     except (ValueError, KeyError, TypeError) as error:
         raise CommandError(f"{source} is damaged ({error!r}): restore it, or choose another --data-dir") from None

@@ -263,6 +263,11 @@ class PagesConfig(Table):
         default="",
         description="public address of the pages, for printed links; by default the address that the caller used",
     )
+    shared_url: Annotated[str, AfterValidator(_page_url)] = Field(
+        default="",
+        description="an address that all gateways serve. Printed links use it in place of `url`, except those of an "
+        "election with a random key or `registrars`",
+    )
     local_url: Annotated[str, AfterValidator(_page_url)] = Field(
         default="",
         description="for the log, if `url` is not set: the pages' address on a container's host. Compose sets it",

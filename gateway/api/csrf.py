@@ -39,12 +39,12 @@ def refuse_cross_site(request: web.Request) -> None:
         refuse_cross_origin(request, "may not post to a gateway that does not require API keys")
 
 
-def refuse_cross_origin(request: web.Request, why: str, url: str = "") -> None:
-    """Raise Problem 403 for a cross-origin request, unless it comes from `cors_origins` or the gateway's `url`."""
+def refuse_cross_origin(request: web.Request, why: str, *urls: str) -> None:
+    """Raise Problem 403 for a cross-origin request, unless it comes from `cors_origins` or the gateway's `urls`."""
     # Browsers send Sec-Fetch-Site only over HTTPS or to localhost. They send Origin with every POST and WebSocket.
     site = request.headers.get(_FETCH_SITE)
     origin = request.headers.get(hdrs.ORIGIN)
-    if (site is None and origin is None) or (origin is not None and origin == url) or request.app[CORS].allows(origin):
+    if (site is None and origin is None) or (origin and origin in urls) or request.app[CORS].allows(origin):
         return
     if not _is_own(site, origin, request.headers.get(hdrs.HOST)):
         whose = f"of the origin {origin[:SHOWN_MAX]!r}" if origin is not None else "of another origin"

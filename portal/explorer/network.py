@@ -34,7 +34,12 @@ async def network(request: web.Request) -> Json[responses.NetworkResponse]:
     gateway = request.app[GATEWAY]
     demo = gateway.config.elections.auto_create and has_scope(request, "admin")
     pages = gateway.config.pages
-    shown: responses.NetworkResponse = {**network_view(gateway), "pages_url": pages.url or None, "demo": demo}
+    shown: responses.NetworkResponse = {
+        **network_view(gateway),
+        "pages_url": pages.shared_url or pages.url or None,
+        "demo": demo,
+        "may_organise": has_scope(request, "organise"),
+    }
     if demo:
         rpc_url = pages.rpc_url or gateway.config.validators[0].rpc_url
         shown["developers"] = {"rpc_url": rpc_url, "kill_command": pages.kill_command or None}
@@ -60,8 +65,8 @@ async def live(request: web.Request) -> web.StreamResponse:
     )
     if not socket.can_prepare(request):
         raise Problem(426, "websocket-only", "Connect to this address by WebSocket (RFC 6455).")
-    own_url = request.app[GATEWAY].config.pages.url
-    refuse_cross_origin(request, "may not subscribe to this gateway's live updates", own_url)
+    pages = request.app[GATEWAY].config.pages
+    refuse_cross_origin(request, "may not subscribe to this gateway's live updates", pages.url, pages.shared_url)
     slots = request.app[LIVE].viewer_slots
     client = CLIENT.get()
     if not slots.take(client):

@@ -73,9 +73,14 @@ class NetworkResponse(Response):
     ]
     pages_url: NotRequired[
         Annotated[
-            str | None, Field(description="public address of the web pages, if one is configured", examples=[None])
+            str | None,
+            Field(
+                description="public address of the web pages, if any; the shared one if gateways share one",
+                examples=[None],
+            ),
         ]
     ]
+    may_organise: NotRequired[Annotated[bool, Field(description="whether the caller has the scope `organise`")]]
     demo: NotRequired[
         Annotated[
             bool,

@@ -46,6 +46,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="put a gateway behind nginx at this https URL; give one for each --gateway, in the same order",
     )
     parser.add_argument(
+        "--shared-url",
+        metavar="URL",
+        help="an https URL that every gateway's nginx serves too, so that slips and labels outlive a host",
+    )
+    parser.add_argument(
         "--callback-host",
         action="append",
         metavar="HOST[:PORT]",
@@ -89,6 +94,7 @@ def run(options: argparse.Namespace) -> int:
         _behind_proxies(processes, options.public_url, options.ipv6),
         callback_hosts=tuple(options.callback_host),
         open_metrics=options.open_metrics,
+        shared_url=_read_shared_url(options),
     )
     network = write_network(options, with_block_time(options, network), keys=False)
     for step in _next_steps(options, network):
@@ -104,15 +110,27 @@ def _behind_proxies(processes: list[Process], urls: list[str], is_ipv6: bool) ->
     urls = [_parse_public_url(url, is_ipv6) for url in urls]
     if urls and not len(set(urls)) == len(urls) == len(gateways):
         raise CommandError(
-            f"--public-url {', '.join(urls)}: expected a different URL for each --gateway ({len(gateways)})"
+            f"--public-url {', '.join(urls)}: expected a different URL for each --gateway ({len(gateways)}). "
+            "For one name that all gateways serve, add --shared-url"
         )
     changed = {one: replace(one, bind=one.loopback, public_url=url) for one, url in zip(gateways, urls, strict=False)}
     return tuple(changed.get(process, process) for process in processes)
 
 
-def _parse_public_url(text: str, is_ipv6: bool) -> str:
+def _read_shared_url(options: argparse.Namespace) -> str:
+    """The value of --shared-url, or "". Raises CommandError."""
+    if options.shared_url is None:
+        return ""
+    url = _parse_public_url(options.shared_url, options.ipv6, "--shared-url")
+    own_urls = [_parse_public_url(text, options.ipv6) for text in options.public_url]
+    if not own_urls or url in own_urls:
+        raise CommandError(f"--shared-url {url}: expected a --public-url for each --gateway too, and none equal to it")
+    return url
+
+
+def _parse_public_url(text: str, is_ipv6: bool, option: str = "--public-url") -> str:
     """The URL as a browser writes its origin: in lower case, and without the default port. Raises CommandError."""
-    expected = f"--public-url {text}: expected https://NAME or https://NAME:PORT, without a path"
+    expected = f"{option} {text}: expected https://NAME or https://NAME:PORT, without a path"
     scheme, _, place = text.lower().removesuffix("/").partition("://")
     if scheme != "https":
         raise CommandError(expected)
@@ -121,7 +139,7 @@ def _parse_public_url(text: str, is_ipv6: bool) -> str:
     except ValueError:
         raise CommandError(expected) from None
     if ":" in endpoint.host and not is_ipv6:
-        raise CommandError(f"--public-url {text}: an IPv6 address needs --ipv6")
+        raise CommandError(f"{option} {text}: an IPv6 address needs --ipv6")
     return f"https://{endpoint}".removesuffix(":443")
 
 
@@ -133,6 +151,8 @@ def _next_steps(options: argparse.Namespace, network: NetworkLayout) -> Iterator
         yield f"copy {folder / process.name} to {process.host} (into the key's folder, if it has a key)"
         if process.public_url:
             yield f"give {folder / process.name / NGINX_FILE} to nginx on {process.host}, for {process.public_url}"
+    if network.shared_url:
+        yield f"point {network.shared_url} at all gateways' hosts, and let each host's certificate cover it"
     if (folder / PROMETHEUS_FILE).exists():
         yield f"give {folder / PROMETHEUS_FILE} to Prometheus"
 

@@ -31,12 +31,14 @@ def test_gateways_are_ready_for_their_proxies(tmp_path: Path, option: str, metri
         assert (config.callbacks.hosts, config.metrics.bind) == (("shop.example:9000",), metrics)
         assert [(one.name, one.sha256) for one in config.api_keys] == [('the "shop"', hash_api_key(key))]
     assert "proxy_max_temp_file_size 0;" in (tmp_path / "gateway-2/nginx.conf").read_text()
-    assert "listen 8443 ssl;" in (tmp_path / "gateway-2/nginx.conf").read_text()
+    assert "listen 8443 ssl http2;" in (tmp_path / "gateway-2/nginx.conf").read_text()
     jobs = yaml.safe_load((tmp_path / "prometheus.yml").read_text())["scrape_configs"]
     assert {job["job_name"]: job["static_configs"][0]["targets"] for job in jobs} == {
         "psephos-bootnode": ["a:9700", "d:9700"],
         "psephos-node": ["a:9701"],
         "psephos-gateway": ["b:9700", "c:9700"],
+        "psephos-backup": ["localhost:9100"],
+        "psephos-probe": ["https://one.example", "https://two.example:8443"],
     }
 
 
@@ -56,6 +58,22 @@ def test_ipv6_addresses_are_written_in_brackets(tmp_path: Path) -> None:
     assert (config.validators[1].rpc_url, config.validators[1].p2p_url) == ("http://[fd00::4]:8001", "[fd00::4]:31303")
     assert "listen [::]:8443 ssl" in (tmp_path / "gateway-2/nginx.conf").read_text()
     assert '"[fd00::4]:9700"' in (tmp_path / "prometheus.yml").read_text()
+
+
+def test_each_gateway_serves_the_shared_url_and_is_probed_there(tmp_path: Path) -> None:
+    genesis(tmp_path, f"{URLS} --shared-url https://Vote.example/")
+    in_process(None, "api-key", "shop", "--scope=vote", f"--data-dir={tmp_path}")
+    pages = load_config(tmp_path / "gateway-2/gateway.toml").pages
+    assert pages.url == require(tmp_path).named("gateway-2").url == "https://two.example:8443"
+    assert pages.shared_url == require(tmp_path).shared_url == "https://vote.example"
+    site = (tmp_path / "gateway-2/nginx.conf").read_text()
+    for line in ("listen 443 ssl", "listen 8443 ssl", "server_name two.example vote.example;"):
+        assert site.count(line) == 1
+    probes = yaml.safe_load((tmp_path / "prometheus.yml").read_text())["scrape_configs"][-1]["static_configs"]
+    assert [(group["targets"], group["labels"]) for group in probes[1:]] == [
+        (["https://one.example", "https://two.example"], {"route": "shared", "hostname": "vote.example"}),
+        (["https://vote.example"], {"route": "dns"}),
+    ]
 
 
 def test_without_the_options_it_warns_and_writes_what_the_last_release_reads(tmp_path: Path) -> None:
@@ -79,6 +97,9 @@ def test_without_the_options_it_warns_and_writes_what_the_last_release_reads(tmp
         ("--bootnode 10.0.0.1 --ipv6", "an IPv4 address without it"),
         ("--bootnode fd00::1 --ipv6", "in brackets"),
         ("--public-url https://[fd00::1]", "needs --ipv6"),
+        ("--shared-url https://a", "expected a --public-url for each --gateway"),
+        (f"{URLS} --shared-url https://one.example", "none equal to it"),
+        (f"{URLS} --shared-url http://a", "--shared-url http://a: expected https://"),
         ("--callback-host https://a/hook", "--callback-host: "),
     ],
 )
