@@ -1,7 +1,7 @@
 """Calls the gateways of a Psephos network, with failover. The guide is docs/guides/python-client.md.
 
     with Client(["http://gateway-1:8000", "http://gateway-2:8000"], api_key=key) as psephos:
-        vote = psephos.submit_choice("voter-17", 42, "Ada", "vote-17")
+        vote = psephos.submit_choice("voter-17", 42, "Ada", "5b0e7c1d")
 
 `clients` has all I/O. It runs the generators of `calls`, one for each method. These use `failover`, which repeats a
 request until it has an outcome. `delivery` says what a response means and where the request goes next, `preference`

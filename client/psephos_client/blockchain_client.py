@@ -1,7 +1,7 @@
 """`BlockchainClient`: an `AsyncClient` that is configured by the environment, and one such client for a whole process.
 
     async with BlockchainClient() as client:
-        await client.submit_vote("voter-17", 1, encrypted_vote, "vote-17")
+        await client.submit_vote("voter-17", 1, encrypted_vote, "5b0e7c1d")
 
 It calls gateways, and trusts them. Balancing, health checks and failover among the validators are a gateway's job.
 """

@@ -148,7 +148,8 @@ def submit_votes(
 ) -> Steps[responses.VoteBatch]:
     """Cast one or more votes, each like the body of `POST /api/votes/submit`, in as many batches as they need.
 
-    `results` has an outcome for each, in order. `rejected` promises what Refused does, and none is `not_taken`.
+    The voters are sent in a random order, so that the chain does not show the order of your list.
+    `results` has an outcome for each, in your order. `rejected` promises what Refused does, and none is `not_taken`.
     Raises OutcomeUnknown if some have no outcome: its `outcomes` has the others. Raises Refused if a gateway refuses
     the request as a whole, as for a wrong API key.
     """
@@ -156,7 +157,7 @@ def submit_votes(
     if not deliveries:
         raise ValueError("votes: empty, expected at least one vote")
     _keep_each_voters_order(deliveries)
-    last = yield from deliver_votes(Call(pool, timeout_s), deliveries)
+    last = yield from deliver_votes(Call(pool, timeout_s), _shuffle_voters(pool, deliveries))
     results = [_outcome(index, one) for index, one in enumerate(deliveries)]
     for index, reason in unsendable.items():
         results[index] = _rejected(index, {"transaction_id": None, "code": "not-valid", "detail": reason})
@@ -199,11 +200,29 @@ def _keep_each_voters_order(deliveries: Sequence[Delivery]) -> None:
     """Else a voter's first vote could be `not_taken`, and arrive after the second."""
     latest: dict[tuple[str, str], Delivery] = {}
     for one in deliveries:
-        if one.vote and one.vote.voter_id:
-            voter = one.vote.election_id, one.vote.voter_id
+        if (voter := _voter(one)) is not None:
             if (before := latest.get(voter)) is not None:
                 one.after = before.after if before.request == one.request else before
             latest[voter] = one
+
+
+def _shuffle_voters(pool: Pool, deliveries: Sequence[Delivery]) -> list[Delivery]:
+    """The votes, with their voters in a random order. Each voter's votes keep their order.
+
+    A gateway sorts each batch, but the chain would still show which part of a sorted list a ballot has come from.
+    Votes without a `voter_id` may all be one voter's, so they keep their order, too.
+    """
+    by_voter: dict[tuple[str, str] | None, list[Delivery]] = {}
+    for one in deliveries:
+        by_voter.setdefault(_voter(one), []).append(one)
+    voters = sorted(by_voter.values(), key=lambda _: pool.chance())
+    return [one for votes in voters for one in votes]
+
+
+def _voter(delivery: Delivery) -> tuple[str, str] | None:
+    """A vote's election and `voter_id`; None if it has no `voter_id`."""
+    vote = delivery.vote
+    return (vote.election_id, vote.voter_id) if vote and vote.voter_id else None
 
 
 def _outcome(index: int, delivery: Delivery) -> Any:
