@@ -31,7 +31,8 @@ def open_gateway(folder: Path, gateway: Process) -> tuple[str, bool]:
     if not path.exists():
         write_atomically(path, new_api_key()[0] + "\n", mode=0o600)
     key = path.read_text().strip()
-    others = [one.model_dump(mode="json") for one in load_config(folder / CONFIG_FILES["gateway"]).api_keys]
+    configured = load_config(folder / CONFIG_FILES["gateway"]).api_keys
+    others = [one.model_dump(mode="json", exclude_none=True) for one in configured]
     keys = [*others, {"name": KEY_NAME, "sha256": hash_api_key(key), "scopes": ["admin"]}]
     wanted = {
         "PSEPHOS_GATEWAY_BIND": f"{ANYWHERE}:{gateway.port}",

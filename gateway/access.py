@@ -1,15 +1,19 @@
-"""Access control: API keys with scopes, stored as hashes, and rate limits for clients and voters."""
+"""Access control: API keys with scopes and organisers, stored as hashes, and rate limits for clients and voters."""
 
 import hashlib
 import hmac
+import logging
 import secrets
 from collections.abc import Sequence
 from contextvars import ContextVar
 from typing import Literal
 
 from gateway.config import ApiKeyConfig, RatesConfig
-from gateway.messages.problems import Forbidden, RateLimited, Unauthenticated
+from gateway.messages.problems import Forbidden, RateLimited, Unauthenticated, Unavailable
+from light.reading.definitions import ProvenElection
 from serving.admission.rate_limit import RateLimiter
+
+log = logging.getLogger(__name__)
 
 # The scope that a call requires. The scopes `open` (monitoring) and `code` (voters with a code) need no API key.
 Need = Literal["vote", "organise", "manage", "anchor", "read", "admin", "code", "open"]
@@ -46,6 +50,29 @@ def permits(key: ApiKeyConfig, need: Need) -> bool:
     return need in key.scopes or "admin" in key.scopes or any(scope in key.scopes for scope in scopes_for(need))
 
 
+def acts_for_all(key: ApiKeyConfig | None) -> bool:
+    """Whether a caller may name voters and transaction ids in every election. `key` is None if it needs none."""
+    return key is None or key.organisers is None or "*" in key.organisers or "admin" in key.scopes
+
+
+def acts_for(key: ApiKeyConfig | None, organiser: str | None) -> bool:
+    """Whether a caller may name voters and transaction ids in an election with this organiser, or with none."""
+    return key is None or organiser in (None, key.name) or organiser in (key.organisers or ()) or acts_for_all(key)
+
+
+def warn_of_keys_without_list(keys: Sequence[ApiKeyConfig]) -> None:
+    """Log the names of keys that reach another name's voters only because they lack the setting `organisers`."""
+    creators = {key.name for key in keys if permits(key, "manage")}
+    unlisted = [key for key in keys if key.organisers is None and not permits(key, "admin")]
+    names = {key.name for key in unlisted if (permits(key, "vote") or permits(key, "read")) and creators - {key.name}}
+    if names:
+        log.warning(
+            "these API keys have no list `organisers`, so they can look up or cast the votes of every organiser: %s. "
+            "Add the lists once all gateways run release 2.2: see docs/guides/api-keys.md#narrowing-older-keys",
+            ", ".join(map(repr, sorted(names))),
+        )
+
+
 class Gatekeeper:
     """Decides which callers may make a call, and how often."""
 
@@ -53,6 +80,7 @@ class Gatekeeper:
         self._keys = [(bytes.fromhex(key.sha256), key) for key in keys]
         self._clients = RateLimiter(rates.client_per_s, rates.client_burst)
         self._voters = RateLimiter(rates.voter_per_minute / 60, rates.voter_burst)
+        self._logged_refusals = RateLimiter(1 / 60, 1)  # a line a minute for each key's name
         self.requires_keys = bool(keys)
         self.has_rate_limits = rates.client_per_s > 0 or rates.voter_per_minute > 0
         self.can_refuse = self.requires_keys or rates.client_per_s > 0  # whether `admit` can refuse a request
@@ -81,11 +109,38 @@ class Gatekeeper:
         """Whether this API key has a scope, or the gateway asks for no keys. Charges no rate limit."""
         return not self._keys or ((key := self.find(presented)) is not None and permits(key, need))
 
+    def admit_to_election(self, key: ApiKeyConfig | None, election: ProvenElection | None) -> None:
+        """Check that a caller may name a voter or a transaction id in an election. Raises Forbidden or Unavailable.
+
+        `election` is None if it has not been read from the chain. A creation in this gateway's journal cannot stand in
+        for it: in an outage, any key can journal a twin of another's election, with itself as the organiser.
+        """
+        if key is None or acts_for_all(key):
+            return
+        if election is None:
+            detail = (
+                "This gateway has not read the election from the chain yet, so it cannot tell whether this API key "
+                "acts for its organiser. Try again, or another gateway."
+            )
+            raise Unavailable("no-validator", detail)
+        organiser = election.definition.organiser
+        if acts_for(key, organiser):
+            return
+        if not self._logged_refusals.take(key.name):
+            log.warning("refused the API key %r: its list `organisers` lacks %r", key.name, organiser)
+        detail = (
+            f"This election belongs to {organiser!r}, and this API key does not act for that name. The operator can "
+            "add the name to the key's `organisers` in gateway.toml, or make a key with `psephos api-key --for`."
+        )
+        raise Forbidden("not-organiser", detail)
+
     def admit_voter(self, nullifier: bytes, signature: bytes = b"") -> None:
         """Apply the rate limit to a voter, who is identified only by a nullifier. Raises RateLimited.
 
         Anybody can copy a signed ballot. So its voter pays for it once, and its copies have a limit of their own.
         """
+        if not self.has_rate_limits:
+            return
         if not signature or nullifier + signature not in self._voters:
             charge(self._voters, nullifier, "This voter has sent too many votes (setting `rates.voter_per_minute`).")
         if signature:

@@ -198,6 +198,11 @@ class ApiKeyConfig(Table):
     )
     sha256: str = Field(pattern=r"^[0-9a-f]{64}$", description="SHA-256 of the key")
     scopes: tuple[Scope, ...] = Field(min_length=1, description="the holder's permissions; admin: everything")
+    organisers: tuple[Annotated[str, Field(min_length=1, max_length=64)], ...] | None = Field(
+        default=None,
+        description="the names in whose elections the key may name a voter or a `transaction_id`, besides its own "
+        'name; "*", or no list, means all',
+    )
 
 
 class RatesConfig(Table):
@@ -241,6 +246,9 @@ PUBLIC = (
     "/log/{log}/block",
     "/log/{log}/leaves",
 )
+LEAVES = "/log/{log}/leaves"
+# The downloads that hold ballots, by their names. They are public only while LEAVES is.
+DOWNLOADS = {name: f"/api/elections/{{election_id}}/{name}" for name in ("archive", "ballots", "record")}
 
 
 def _page_url(text: str) -> str:
@@ -282,6 +290,10 @@ class PagesConfig(Table):
         description="for a development network's front page: a command that kills a validator. `psephos up` and "
         "compose set it",
     )
+
+    def is_public(self, path: str) -> bool:
+        """Whether reading this path, as the OpenAPI document writes it, needs no API key."""
+        return path in self.public and (LEAVES in self.public or path not in DOWNLOADS.values())
 
 
 class GatewayConfig(Settings):

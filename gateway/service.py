@@ -8,7 +8,7 @@ from typing import cast
 
 from chain.genesis import Genesis, domain_of
 from chain.signing import SigningKey
-from gateway.access import Gatekeeper
+from gateway.access import Gatekeeper, warn_of_keys_without_list
 from gateway.anchors.callbacks import Callbacks
 from gateway.anchors.publications import Publications
 from gateway.anchors.service import AnchorService
@@ -205,6 +205,7 @@ class Gateway:
 
     async def start(self) -> None:
         """Recover the journal's records, and start, even if no validator answers. Raises JournalCorrupt."""
+        warn_of_keys_without_list(self.config.api_keys)
         self.follower.watchers.append(self.endings.note_block)
         await in_thread(self.journal.load)
         self.publications.load()

@@ -20,7 +20,8 @@ from serving.disk.files import make_folder, write_atomically
 log = logging.getLogger(__name__)
 
 _ENDED = re.compile(r"([0-9a-f]{64})\.([0-9]+)\.(delivered|failed)")
-_SAVED = ("url", "body", "ended", "status", "attempts", "failures", "since_s")  # release 1.0.0 wrote the first three
+# Release 1.0.0 wrote the first three.
+_SAVED = ("url", "body", "ended", "status", "attempts", "failures", "since_s", "owner")
 
 
 @dataclass(eq=False, slots=True)
@@ -28,11 +29,13 @@ class Callback:
     """The callback for one batch. `body` is the message to send, and `ended` marks it as the last message.
 
     `anchor` is the one that its caller has sent; None in a file of release 1.1.0 or older.
+    `owner` is the name of its caller's API key; None without keys, and in a file of release 2.1.0 or older.
     """
 
     batch_id: bytes
     url: str
     anchor: Anchor | None = None
+    owner: str | None = None
     body: dict[str, Any] | None = None
     ended: bool = False
     status: CallbackStatus = "pending"  # of the newest message
@@ -46,6 +49,10 @@ class Callback:
     def host(self) -> str:
         """The host of the callback's URL."""
         return urlsplit(self.url).netloc.lower()
+
+    def is_foreign_to(self, caller: str | None) -> bool:
+        """Whether an API key with another name than `caller` has asked for this callback."""
+        return caller is not None and self.owner not in (None, caller)
 
 
 class Ended(NamedTuple):
@@ -99,4 +106,6 @@ def drop_messages(folder: Path) -> None:
     """Make the next start look up each completed anchor again before it calls back. Raises OSError."""
     for callback in load(folder)[0]:
         if callback.body is not None and callback.body["status"] == "completed":
-            write(folder, Callback(callback.batch_id, callback.url, callback.anchor, attempts=callback.attempts))
+            anew = Callback(callback.batch_id, callback.url, callback.anchor, callback.owner)
+            anew.attempts = callback.attempts
+            write(folder, anew)

@@ -15,7 +15,7 @@ from chain.errors import describe
 from gateway.anchors import callback_files as files
 from gateway.anchors.callback_files import Callback, Ended
 from gateway.config import CallbacksConfig
-from gateway.messages.problems import Forbidden, Invalid, Problem, Unavailable
+from gateway.messages.problems import Conflict, Forbidden, Invalid, Problem, Unavailable
 from gateway.messages.requests import show_batch_id
 from gateway.messages.responses import CallbackResponse
 from light.checking.records import Anchor
@@ -40,6 +40,10 @@ BACKOFF_S = 0.1  # a sender's pause after a failure, so that a host which refuse
 HOLD_S = 1.25  # the caller has a second to store the response to its anchor, and that response has time to travel
 KEPT = {"delivered": 10_000, "failed": 100_000}  # the newest callbacks that have ended are remembered
 WRITERS = 16
+CALLBACK_EXISTS = (
+    "The anchor stands, but this callback_url was not stored: an API key of another name has asked for this batch's "
+    "callback, and that is not delivered yet. Leave out callback_url, and ask GET /v1/anchor/{batch_id} instead."
+)
 _PORTS = {"http": 80, "https": 443}
 
 
@@ -142,16 +146,31 @@ class Callbacks:
     async def failed(self, batch_id: bytes) -> Callback | None:
         """A batch's callback, if that has failed."""
         async with self._lock(batch_id):
-            if (known := self._find(batch_id)) is None or known.status != "failed":
-                return None
-            return await in_thread(files.read, self._path(known))
+            return await self._read_failed(batch_id)
 
-    async def register(self, anchor: Anchor, url: str) -> None:
-        """Store a batch's callback durably, in place of an earlier one, and `hold` it. Raises Unavailable."""
+    async def _read_failed(self, batch_id: bytes) -> Callback | None:
+        if (known := self._find(batch_id)) is None or known.status != "failed":
+            return None
+        return await in_thread(files.read, self._path(known))
+
+    async def register(self, anchor: Anchor, url: str, caller: str | None = None) -> None:
+        """Store a batch's callback durably, in place of an earlier one, and `hold` it. Raises Conflict or Unavailable.
+
+        `caller` is the name of the API key. Anybody can repeat a public anchor, so a callback that waits or has failed
+        stays its owner's.
+        """
         batch_id = anchor.batch_id
         async with self._lock(batch_id):
+            owner = caller
+            earlier = self._open.get(batch_id) or await self._read_failed(batch_id)
+            if earlier is not None and earlier.is_foreign_to(caller):
+                if earlier.url != url:
+                    raise Conflict("callback-exists", CALLBACK_EXISTS)
+                if earlier.status != "failed":
+                    return
+                owner = earlier.owner
             known = self._find(batch_id)
-            callback = Callback(batch_id, url, anchor, attempts=0 if known is None else known.attempts)
+            callback = Callback(batch_id, url, anchor, owner, attempts=0 if known is None else known.attempts)
             try:
                 await in_thread(files.write, self._config.folder, callback)
             except OSError as error:
@@ -165,9 +184,12 @@ class Callbacks:
                 await self._give_up(callback, "too many callbacks wait for its host")
         self.hold(batch_id)
 
-    def hold(self, batch_id: bytes) -> None:
-        """Send nothing about a batch for HOLD_S. Call this just before answering a request about it."""
-        if (callback := self._open.get(batch_id)) is not None:
+    def hold(self, batch_id: bytes, caller: str | None = None) -> None:
+        """Send nothing about a batch for HOLD_S. Call this just before answering a request about it.
+
+        Another name's requests hold nothing, or they could delay the callback for ever.
+        """
+        if (callback := self._open.get(batch_id)) is not None and not callback.is_foreign_to(caller):
             callback.held_until_s = asyncio.get_running_loop().time() + HOLD_S
 
     async def forget(self, batch_id: bytes) -> None:

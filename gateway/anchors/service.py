@@ -192,11 +192,12 @@ class AnchorService:
         return self._outbox.add(anchor), True
 
     async def submit(
-        self, anchor: Anchor, is_reported: bool, callback_url: str | None = None
+        self, anchor: Anchor, is_reported: bool, callback_url: str | None = None, caller: str | None = None
     ) -> tuple[AnchorStatus, bool]:
         """Store an anchor durably, unless it is known. Returns its status and whether it is new.
 
-        Set `is_reported` if `lookups` has found this batch on the chain. Raises Problem or NoValidator.
+        Set `is_reported` if `lookups` has found this batch on the chain. `caller` is the name of the request's API key.
+        Raises Problem or NoValidator.
         """
         known: Entry[Anchor] | ChainRecord | None = None
         earlier = self.entry(anchor.batch_id)
@@ -210,8 +211,8 @@ class AnchorService:
         if known is None:
             known, is_new = await self._store(anchor)
         if callback_url is not None:  # only now, so that a refused request cannot touch the batch's callback
-            await self._call_back(anchor, known, callback_url)
-        self._callbacks.hold(anchor.batch_id)
+            await self._call_back(anchor, known, callback_url, caller)
+        self._callbacks.hold(anchor.batch_id, caller)
         return "pending" if is_new else self.status(known), is_new
 
     def retry(self, entry: Entry[Anchor]) -> None:
@@ -221,13 +222,13 @@ class AnchorService:
         entry.updated_at_ms = time.time_ns() // 1_000_000
         self._outbox.delivery.enqueue([entry])
 
-    async def retry_callback(self, known: Entry[Anchor] | ChainRecord) -> bool:
+    async def retry_callback(self, known: Entry[Anchor] | ChainRecord, caller: str | None) -> bool:
         """Send a batch's callback anew if it has failed. Returns whether it had. Raises Forbidden or Unavailable."""
         anchor = anchor_in(known)
         if (failed := await self._callbacks.failed(anchor.batch_id)) is not None:
             self._callbacks.check(failed.url)
-            await self._call_back(failed.anchor or anchor, known, failed.url)
-        self._callbacks.hold(anchor.batch_id)
+            await self._call_back(failed.anchor or anchor, known, failed.url, failed.owner)
+        self._callbacks.hold(anchor.batch_id, caller)
         return failed is not None
 
     def _is_called_back(self, anchor: Anchor) -> bool:
@@ -260,10 +261,12 @@ class AnchorService:
             raise anchor_exists(entry.record, anchor, entry.proven)
         return entry, is_new
 
-    async def _call_back(self, anchor: Anchor, known: Entry[Anchor] | ChainRecord, url: str) -> None:
+    async def _call_back(
+        self, anchor: Anchor, known: Entry[Anchor] | ChainRecord, url: str, caller: str | None
+    ) -> None:
         """Register a callback, and begin its message if the anchor's outcome is known already."""
         self.remember(anchor.batch_id)
-        await self._callbacks.register(anchor, url)
+        await self._callbacks.register(anchor, url, caller)
         if self._is_called_back(anchor_in(known)):
             self._tasks.spawn(self._notify(known))
         else:

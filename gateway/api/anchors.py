@@ -6,7 +6,7 @@ from aiohttp import web
 
 from gateway.anchors.kind import has_lost
 from gateway.anchors.service import CURSOR_PATTERN, STATUSES, status_of
-from gateway.api.common import GATEWAY, Json, number_of, read_body, respond
+from gateway.api.common import GATEWAY, Json, caller_of, number_of, read_body, respond
 from gateway.api.operations import Admission, Parameter, Reply, in_path, in_query, number, operation
 from gateway.messages import responses
 from gateway.messages.problems import Problem, anchor_exists, not_valid
@@ -72,7 +72,7 @@ async def submit(request: web.Request) -> Json[responses.AnchorReceived]:
     known = gateway.anchors.entry(anchor.batch_id)
     # Unless this gateway has seen its own anchor become final, another gateway may have anchored the batch.
     is_reported = (known is None or known.location is None) and bool(await look_up(gateway, [anchor.batch_id]))
-    return respond(*await store(gateway, anchor, is_reported, body.callback_url))
+    return respond(*await store(request, anchor, is_reported, body.callback_url))
 
 
 def anchor_of(body: AnchorBody) -> Anchor:
@@ -90,14 +90,19 @@ async def look_up(gateway: Gateway, batch_ids: Sequence[bytes]) -> set[bytes]:
 
 
 async def store(
-    gateway: Gateway, anchor: Anchor, is_reported: bool, callback_url: str | None = None
+    request: web.Request, anchor: Anchor, is_reported: bool, callback_url: str | None = None
 ) -> tuple[responses.AnchorReceived, int]:
     """Store an anchor after its batch has been looked up, unless it is known. Returns the response and its HTTP status.
 
     Set `is_reported` if `look_up` returned this batch's id.
     """
-    status, is_new = await gateway.anchors.submit(anchor, is_reported, callback_url)
+    status, is_new = await request.app[GATEWAY].anchors.submit(anchor, is_reported, callback_url, _key_name(request))
     return acknowledgement(anchor, status), 202 if is_new else 200
+
+
+def _key_name(request: web.Request) -> str | None:
+    key = caller_of(request)
+    return None if key is None else key.name
 
 
 def acknowledgement(anchor: Anchor, status: responses.AnchorStatus) -> responses.AnchorReceived:
@@ -164,13 +169,13 @@ async def retry(request: web.Request) -> Json[responses.AnchorRetried]:
             gateway.anchors.retry(known)
         elif has_lost(known) and isinstance(standing := await gateway.anchors.find(batch_id), ChainRecord):
             # Only the callback, which says `failed`, can be tried again.
-            if not await gateway.anchors.retry_callback(known):
+            if not await gateway.anchors.retry_callback(known, _key_name(request)):
                 raise anchor_exists(standing.record, known.record, standing.location)
             return _retried(batch_id)
         elif known.refusal is not None:
             known = gateway.outbox.add(known.record)  # needs a new entry: the old one is marked as rejected
             await known.durable()
-    if not await gateway.anchors.retry_callback(known) and status != "failed":
+    if not await gateway.anchors.retry_callback(known, _key_name(request)) and status != "failed":
         raise Problem(400, "not-failed", f"This anchor is {status}.")
     return _retried(batch_id)
 

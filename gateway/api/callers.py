@@ -9,6 +9,7 @@ from multidict import CIMultiDictProxy
 
 from gateway.access import Gatekeeper
 from gateway.api.csrf import is_from_web_page
+from gateway.config import ApiKeyConfig
 from serving.http.hosts import host_of
 
 PROXIES_MAX = 32  # entries of X-Forwarded-For that are read, from its end
@@ -31,6 +32,11 @@ def api_key_of(headers: CIMultiDictProxy[str], gatekeeper: Gatekeeper) -> str | 
     except ValueError:
         return None
     return password if gatekeeper.find(password) is not None else None
+
+
+def key_settings_of(headers: CIMultiDictProxy[str], gatekeeper: Gatekeeper) -> ApiKeyConfig | None:
+    """The settings of a request's API key; None if it has none of ours."""
+    return gatekeeper.find(api_key_of(headers, gatekeeper)) if gatekeeper.requires_keys else None
 
 
 def address_of(peer: str, headers: CIMultiDictProxy[str], trusted: Sequence[IPv4Network | IPv6Network]) -> str:

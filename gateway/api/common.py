@@ -16,9 +16,10 @@ from aiohttp import hdrs, web
 from multidict import CIMultiDictProxy, istr
 
 from gateway.access import Need
-from gateway.api.callers import address_of, api_key_of, subscriber_of
+from gateway.api.callers import address_of, api_key_of, key_settings_of, subscriber_of
 from gateway.api.csrf import CORS, refuse_cross_site, require_json
 from gateway.api.operations import Admission, Handler, Operation, Parameter
+from gateway.config import ApiKeyConfig
 from gateway.messages.bodies import Body
 from gateway.messages.problems import SHOWN_MAX, Problem, Unavailable, not_valid, unknown_name
 from gateway.service import Gateway
@@ -120,8 +121,7 @@ def _long_ticket(request: web.Request) -> Ticket:
 
 def _caller(headers: CIMultiDictProxy[str], connection: GuardedConnection | None, gateway: Gateway) -> str:
     """The caller of a request: its API key, if that is one of ours, and else its address."""
-    keeper = gateway.gatekeeper
-    if keeper.requires_keys and (key := keeper.find(api_key_of(headers, keeper))) is not None:
+    if (key := key_settings_of(headers, gateway.gatekeeper)) is not None:
         return key.sha256
     peer = "" if connection is None else connection.address
     return subscriber_of(address_of(peer, headers, gateway.config.trusted_proxies))
@@ -276,6 +276,16 @@ def number_of(request: web.Request, parameter: Parameter, default: Default) -> i
     return int(text)
 
 
+def caller_of(request: web.Request) -> ApiKeyConfig | None:
+    """The caller's API key, in a call that needs one; None if the gateway asks for no keys."""
+    return key_settings_of(request.headers, request.app[GATEWAY].gatekeeper)
+
+
+def reader_of(request: web.Request, path: str) -> ApiKeyConfig | None:
+    """Like `caller_of`, but None if `GET path` is public: a key never sees less than a stranger does."""
+    return None if request.app[GATEWAY].config.pages.is_public(path) else caller_of(request)
+
+
 def has_scope(request: web.Request, need: Need) -> bool:
     """Whether the caller's API key has a scope, or the gateway asks for no keys."""
     gatekeeper = request.app[GATEWAY].gatekeeper
@@ -284,7 +294,7 @@ def has_scope(request: web.Request, need: Need) -> bool:
 
 def may_read(request: web.Request, path: str) -> bool:
     """Whether the caller may call `GET path`. A route that repeats what another route shows must ask this first."""
-    return path in request.app[GATEWAY].config.pages.public or has_scope(request, "read")
+    return request.app[GATEWAY].config.pages.is_public(path) or has_scope(request, "read")
 
 
 def _admit(request: web.Request) -> None:
@@ -298,7 +308,7 @@ def _admit(request: web.Request) -> None:
             return
         if gatekeeper.can_refuse:
             # Only reading is public: a POST to the same path may create records.
-            public = operation.need == "read" and operation.path in request.app[GATEWAY].config.pages.public
+            public = operation.need == "read" and request.app[GATEWAY].config.pages.is_public(operation.path)
             gatekeeper.admit(api_key_of(request.headers, gatekeeper), CLIENT.get(), operation.need, public=public)
         if request.method == hdrs.METH_POST:
             require_json(request)

@@ -3,7 +3,7 @@
 from aiohttp import web
 from pydantic import Field
 
-from gateway.api.common import GATEWAY, Json, election_id_of, read_body, respond
+from gateway.api.common import GATEWAY, Json, caller_of, election_id_of, read_body, respond
 from gateway.api.operations import Admission, election_in, operation
 from gateway.elections.contents import voter_key
 from gateway.elections.registry import state_name
@@ -87,7 +87,10 @@ async def credential(request: web.Request) -> Json[responses.Credential]:
     """Get the code that a voter's device needs to encrypt a ballot. Available only while the election is open."""
     gateway, id_ = election_named(request)
     body = await read_body(request, CredentialBody)
+    if gateway.elections.creations.is_pending(id_):
+        gateway.gatekeeper.admit_to_election(caller_of(request), await gateway.elections.get(id_))
     election = await gateway.elections.require(id_)
+    gateway.gatekeeper.admit_to_election(caller_of(request), election)
     key = gateway.elections.key(id_)
     definition = election.definition
     if definition.has_codes:

@@ -19,7 +19,7 @@ from multidict import CIMultiDictProxy, istr
 from gateway.access import CALLER, Need
 from gateway.anchors.lookups import LOOKUPS_MAX
 from gateway.api import anchors
-from gateway.api.callers import api_key_of
+from gateway.api.callers import api_key_of, key_settings_of
 from gateway.api.common import (
     CALLS,
     GATEWAY,
@@ -85,11 +85,12 @@ class FastRecords:
             return True
         return self._hosts.allow(headers.get(hdrs.HOST))
 
-    def take(self, raw: bytes) -> Cast | None:
+    def take(self, raw: bytes, headers: CIMultiDictProxy[str]) -> Cast | None:
         """Accept a vote. Returns None if `submit` has to handle it."""
         try:
             vote = read_plain_vote(VoteBody.parse(raw))
-            if vote is None or (made := cast_at_once(self.gateway, vote)) is None:
+            caller = key_settings_of(headers, self.gateway.gatekeeper)
+            if vote is None or (made := cast_at_once(self.gateway, vote, caller)) is None:
                 return None
             return made if made.entry.pending else None
         except Problem:
@@ -142,13 +143,13 @@ class PendingAnchor(PendingRecord):
         self.refusal = refusal
         self.handler.hand_over(self)
 
-    async def finish(self, _: web.Request) -> web.StreamResponse:
+    async def finish(self, request: web.Request) -> web.StreamResponse:
         """Answer a request whose batch already has an anchor.
 
         If `refusal` is set, raise it instead, so that the `problems` middleware turns it into the response.
         """
         if self.refusal is None:
-            return respond(*await anchors.store(self.handler.records.gateway, self.anchor, self.is_reported))
+            return respond(*await anchors.store(request, self.anchor, self.is_reported))
         try:
             raise self.refusal
         finally:
@@ -325,7 +326,9 @@ class FastRecordHandler(RequestHandler, FastHandler):
             return self._begin_anchor(message, body, began_s)
         records = self.records
         timeout_s = wait_left_s(message.headers, records.gateway, ticket)
-        if (timeout_s <= 0 and not records.gateway.waits.is_hurried) or (found := records.take(body)) is None:
+        if timeout_s <= 0 and not records.gateway.waits.is_hurried:
+            return None
+        if (found := records.take(body, message.headers)) is None:
             return None
         vote = PendingVote(self, message, began_s, found)
         if timeout_s > 0:

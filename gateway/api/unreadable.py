@@ -1,6 +1,7 @@
 """Answers malformed or oversized HTTP requests with a problem document, the format of all the API's errors."""
 
 import logging
+import re
 
 from aiohttp import web
 
@@ -27,8 +28,9 @@ class RequestHandler(ConnectionHandler):
         """Answer a request that failed or cannot be parsed. Afterwards, aiohttp closes the connection."""
         if status >= 500 or request.writer.output_size:
             return super().handle_error(request, status, exc, message)
-        reason = (message or "").partition("\n")[0].strip().rstrip(".:") or "it is not HTTP"
-        log.debug("a request from %s cannot be read: %s", request.remote, reason)
+        # The parser's message goes on to quote the request, whose URL may have a voter's id, code or answers.
+        log.debug("a request from %s cannot be read: %s", request.remote, type(exc).__name__)
+        reason = re.split(r"[\n:'\"]", message or "")[0].strip(" .") or "it is not HTTP"
         problem = Problem(status, "not-http", f"The request cannot be read: {reason}.")
         request_id = new_request_id()
         response = problem_response(problem, request_id)

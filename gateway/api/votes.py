@@ -12,11 +12,13 @@ from gateway.api.common import (
     LOGS,
     Json,
     as_read,
+    caller_of,
     election_id_of,
     hash_in,
     hold_bytes,
     read_body,
     read_raw,
+    reader_of,
     respond,
     wait_left_s,
     wait_s,
@@ -164,7 +166,8 @@ async def cast(
 ) -> tuple[responses.VoteResponse, int]:
     """Cast one vote. Returns the response and its HTTP status. Raises Problem if the vote does not count."""
     gateway = request.app[GATEWAY]
-    made = await cast_vote(gateway, body, gateway.gatekeeper.admit_voter, is_keyless=is_keyless)
+    caller = None if is_keyless else caller_of(request)
+    made = await cast_vote(gateway, body, caller, is_keyless=is_keyless)
     await made.entry.final(wait_left_s(request.headers, gateway, TICKET.get()))
     return with_status(await response_for(gateway, made))
 
@@ -196,7 +199,7 @@ async def batch(request: web.Request) -> Json[responses.VoteBatch]:
         has_room = hold_bytes(request, BODIES, PROBLEM_BYTES * (refused_count + len(rows) - len(votes)))
         return wait_left_s(request.headers, gateway, TICKET.get()) if has_room else 0.0
 
-    castings = await cast_votes(gateway, votes, gateway.gatekeeper.admit_voter, left_s)
+    castings = await cast_votes(gateway, votes, caller_of(request), left_s)
     results = await _outcomes(gateway, rows, castings)
     summary: responses.VoteSummary = {
         "total": len(results),
@@ -301,7 +304,8 @@ async def transaction_status(request: web.Request) -> Json[responses.VoteStatus]
             400, "missing-parameter", "The query parameter 'transaction_id' is missing: give it, or 'record_id'."
         )
     is_record_id = not request.query.get("transaction_id")
-    return respond(await vote_status(gateway, election, transaction_id, is_record_id=is_record_id))
+    caller = reader_of(request, request.path)
+    return respond(await vote_status(gateway, election, transaction_id, caller, is_record_id=is_record_id))
 
 
 @operation(

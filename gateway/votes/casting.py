@@ -10,10 +10,12 @@ decide in all three cases. They are checked in this order, and the first row tha
 |                   | the election needs a newer program                                  | no-validator          |
 |                   | the election does not exist, and this gateway is not creating it    | unknown-election      |
 |                   | the gateway is voted out (*)                                        | not-gateway           |
+| `_check_caller`   | the election is unread (**), and the API key has a limited list     | no-validator          |
+|                   | the API key does not act for the election's organiser               | not-organiser         |
 | `_check_election` | the gateway has another key than the election                       | key-mismatch          |
 |                   | the election names registrars, but not this gateway                 | not-registrar         |
 |                   | the election has not opened, or waits for its trustees' key         | election-not-open     |
-|                   | the election is unread (**), and is secret or has codes             | no-validator          |
+|                   | the election is unread, and is secret or has codes                  | no-validator          |
 | `plain`, `signed` | the vote does not fit the election, or the voter is not on the roll | `Invalid`             |
 |                   | the vote cannot be made without a definition or roll that is unread | no-validator          |
 |                   | the voter has exceeded the rate limit                               | too-many-requests     |
@@ -54,8 +56,9 @@ from chain.contracts.elections.records import Outcome
 from chain.election.content import KIND_SECRET, KIND_SIGNED
 from chain.election.definition import Definition
 from chain.election.state import ElectionState
+from gateway.config import ApiKeyConfig
 from gateway.elections.ballots import KEY_CHECKED, REPEATS
-from gateway.elections.contents import Admit, Content, signed_content, weight_of
+from gateway.elections.contents import Content, signed_content, weight_of
 from gateway.elections.creations import digest_of
 from gateway.elections.nullifier import ElectionKey
 from gateway.elections.registry import READ_S, state_name, state_now
@@ -104,36 +107,34 @@ class Cast(NamedTuple):
     is_first: bool = False  # whether the gateway had not read the election when the vote arrived
 
 
-def _admit_all(nullifier: bytes, signature: bytes) -> None:
-    """Admit every voter."""
-
-
 async def cast_vote(
-    gateway: Gateway, vote: VoteRequest, admit: Admit = _admit_all, *, is_keyless: bool = False
+    gateway: Gateway, vote: VoteRequest, caller: ApiKeyConfig | None = None, *, is_keyless: bool = False
 ) -> Cast:
-    """Add a vote's ballot to the outbox. Await the entry before answering the client. `admit` may refuse the voter.
+    """Add a vote's ballot to the outbox. Await the entry before answering the client.
 
-    A vote that `is_keyless` is subject to `voter_limits`. Raises Problem if the vote is certain not to count, or
-    what `WorkQueue.wait` raises. Then nothing is stored.
+    `caller` is the request's API key, if it needs one. A vote that `is_keyless` is subject to `voter_limits`.
+    Raises Problem if the vote is refused, or what `WorkQueue.wait` raises. Then nothing is stored.
     """
     try:
         try:
-            return await _cast_without_barrier(gateway, vote, admit, is_keyless)
+            return await _cast_without_barrier(gateway, vote, caller, is_keyless)
         except Problem as refusal:
             if (seen := _roll_seen_by(refusal)) is None or not await _has_changed(gateway, vote.election_id, seen):
                 raise
-        return await _cast(gateway, vote, admit, is_keyless, doubt_roll=False)
+        return await _cast(gateway, vote, caller, is_keyless, doubt_roll=False)
     except ElectionOver as late:
         return await _find_recorded_ballot(gateway, late)
     except EarlierBallot as conflict:
         raise await conflict.confirm() from None
 
 
-async def _cast_without_barrier(gateway: Gateway, vote: VoteRequest, admit: Admit, is_keyless: bool) -> Cast:
+async def _cast_without_barrier(
+    gateway: Gateway, vote: VoteRequest, caller: ApiKeyConfig | None, is_keyless: bool
+) -> Cast:
     try:
-        return cast_at_once(gateway, vote, admit) or await _cast(gateway, vote, admit, is_keyless, doubt_roll=False)
+        return cast_at_once(gateway, vote, caller) or await _cast(gateway, vote, caller, is_keyless, doubt_roll=False)
     except NotListed:  # one validator may show that the voter was added, even without a quorum
-        return await _cast(gateway, vote, admit, is_keyless, doubt_roll=True)
+        return await _cast(gateway, vote, caller, is_keyless, doubt_roll=True)
 
 
 def _roll_seen_by(refusal: Problem) -> int | None:
@@ -154,17 +155,20 @@ async def _has_changed(gateway: Gateway, id_: int, seen_entries: int) -> bool:
     return election is not None and election.roll.entries > seen_entries
 
 
-async def _cast(gateway: Gateway, vote: VoteRequest, admit: Admit, is_keyless: bool, *, doubt_roll: bool) -> Cast:
+async def _cast(
+    gateway: Gateway, vote: VoteRequest, caller: ApiKeyConfig | None, is_keyless: bool, *, doubt_roll: bool
+) -> Cast:
     is_first = gateway.elections.known(vote.election_id) is None
     election = await _election(gateway, vote.election_id, doubt_roll)
-    box = _BallotBox(gateway, vote.election_id, election, admit, is_first=is_first)
+    _check_caller(gateway, caller, vote, election)
+    box = _BallotBox(gateway, vote.election_id, election, is_first=is_first)
     if not box.is_signed:
         return box.store(box.plain(vote), is_keyless)
     async with gateway.overload.threads(box.weight(vote), is_batch=False):
         return box.store(await box.signed(vote), is_keyless)
 
 
-def cast_at_once(gateway: Gateway, vote: VoteRequest, admit: Admit = _admit_all) -> Cast | None:
+def cast_at_once(gateway: Gateway, vote: VoteRequest, caller: ApiKeyConfig | None = None) -> Cast | None:
     """Cast a vote that needs no waiting, for `cast_vote` and for the fast lane.
 
     Returns None if a validator or a worker thread may be needed, to accept the vote or to answer it. Raises Problem,
@@ -183,7 +187,8 @@ def cast_at_once(gateway: Gateway, vote: VoteRequest, admit: Admit = _admit_all)
         return None
     if definition.roll and gateway.elections.known_voters(election) is None:
         return None
-    box = _BallotBox(gateway, vote.election_id, election, admit)
+    _check_caller(gateway, caller, vote, election)
+    box = _BallotBox(gateway, vote.election_id, election)
     return box.store(box.plain(vote))
 
 
@@ -236,6 +241,14 @@ async def _check_membership(gateway: Gateway, election: ProvenElection) -> None:
         gateway.membership.require(election.definition.registrars)
 
 
+def _check_caller(
+    gateway: Gateway, caller: ApiKeyConfig | None, vote: VoteRequest, election: ProvenElection | None
+) -> None:
+    """Raise Problem if a vote has an id that this caller may not name. A code's ballot needs no id, and no API key."""
+    if caller is not None and (vote.voter_id is not None or vote.transaction_id is not None):
+        gateway.gatekeeper.admit_to_election(caller, election)
+
+
 class _BallotBox:
     """Makes and stores the ballots that one request casts in one election."""
 
@@ -252,16 +265,14 @@ class _BallotBox:
         "is_signed",
     )
 
-    def __init__(
-        self, gateway: Gateway, id_: int, election: ProvenElection | None, admit: Admit, *, is_first: bool = False
-    ) -> None:
+    def __init__(self, gateway: Gateway, id_: int, election: ProvenElection | None, *, is_first: bool = False) -> None:
         """`election` is None if it is unread. Raises Problem if this gateway cannot cast ballots in it yet."""
         elections = gateway.elections
         election = election or elections.known(id_)  # it may have been read while a batch waited for its turn
         self._gateway = gateway
         self._id = id_
         self._election = election
-        self._admit = admit
+        self._admit = gateway.gatekeeper.admit_voter
         self._is_first = is_first
         self._key = elections.key(id_)
         self._plain = elections.plain_contents(self._key, election)
@@ -550,15 +561,15 @@ class Casting:
 
 
 async def cast_votes(
-    gateway: Gateway, votes: Sequence[VoteRequest], admit: Admit, wait_s: Callable[[int], float]
+    gateway: Gateway, votes: Sequence[VoteRequest], caller: ApiKeyConfig | None, wait_s: Callable[[int], float]
 ) -> list[Casting]:
     """Cast a batch of votes: store their ballots durably, and then wait for the outcomes.
 
     `wait_s` takes the number of votes that were refused, and returns the longest wait in seconds.
     Raises what `WorkQueue.wait` raises, but only before any ballot is stored.
     """
-    castings = await _store_votes(gateway, votes, admit)
-    await _recheck_refused(gateway, votes, castings, admit)
+    castings = await _store_votes(gateway, votes, caller)
+    await _recheck_refused(gateway, votes, castings, caller)
     await _find_late(gateway, castings)
     if entries := [casting.cast.entry for casting in castings if casting.cast is not None]:
         await wait_until_final(entries, wait_s(len(castings) - len(entries)))
@@ -577,7 +588,7 @@ async def cast_votes(
     return castings
 
 
-async def _store_votes(gateway: Gateway, votes: Sequence[VoteRequest], admit: Admit) -> list[Casting]:
+async def _store_votes(gateway: Gateway, votes: Sequence[VoteRequest], caller: ApiKeyConfig | None) -> list[Casting]:
     """Store or refuse each vote. Raises what `WorkQueue.wait` raises, but only before any ballot is stored."""
     ids = list({vote.election_id: None for vote in votes})
     unread = {id_ for id_ in ids if gateway.elections.known(id_) is None}
@@ -590,17 +601,25 @@ async def _store_votes(gateway: Gateway, votes: Sequence[VoteRequest], admit: Ad
         try:
             if isinstance(election, Problem):
                 raise election
-            boxes[id_] = _BallotBox(gateway, id_, election, admit, is_first=id_ in unread)
+            boxes[id_] = _BallotBox(gateway, id_, election, is_first=id_ in unread)
         except Problem as problem:
             boxes[id_] = problem
-    boxed = [(boxes[vote.election_id], vote) for vote in votes]
+    elections = dict(zip(ids, found, strict=True))
+    boxed: list[tuple[_BallotBox | Problem, VoteRequest]] = []
+    for vote in votes:
+        try:
+            if not isinstance(election := elections[vote.election_id], Problem):
+                _check_caller(gateway, caller, vote, election)
+            boxed.append((boxes[vote.election_id], vote))
+        except Problem as problem:
+            boxed.append((problem, vote))
     weights = [box.weight(vote) for box, vote in boxed if isinstance(box, _BallotBox) and box.is_signed]
     async with gateway.overload.threads(sum(weights), is_batch=True):
         return await _store_ballots(boxed, at_once=max(1, THREAD_WEIGHT_MAX // max(weights, default=1)))
 
 
 async def _recheck_refused(
-    gateway: Gateway, votes: Sequence[VoteRequest], castings: list[Casting], admit: Admit
+    gateway: Gateway, votes: Sequence[VoteRequest], castings: list[Casting], caller: ApiKeyConfig | None
 ) -> None:
     """Replace the refusals in `castings` that do not stand behind the read barrier."""
     doubts = {
@@ -620,7 +639,7 @@ async def _recheck_refused(
     if not again:
         return
     try:
-        recast = await _store_votes(gateway, [votes[place] for place in again], admit)
+        recast = await _store_votes(gateway, [votes[place] for place in again], caller)
     except Overloaded:  # that error would tell the caller that no vote of the batch was kept
         problem = Unavailable("overloaded", "The gateway is overloaded, and has not kept this vote. Send it again.")
         recast = [Casting(votes[place].transaction_id, None, problem) for place in again]
@@ -629,36 +648,50 @@ async def _recheck_refused(
 
 
 async def _store_ballots(votes: Sequence[tuple[_BallotBox | Problem, VoteRequest]], at_once: int) -> list[Casting]:
-    """Store the ballots in request order, which decides between those of one voter.
+    """Make the ballots, and then date and store them in the order of their voters' keys.
 
-    Signed and secret ballots are made or checked in parallel, `at_once` at a time.
+    The chain shows the order and the dates of ballots, and the caller's order may be that of the voters' names. The
+    sort is stable, so one voter's ballots keep their order. The result is in the caller's order.
     """
-    castings = []
+    signed = await _make_signed(votes, at_once)
+    castings = [Casting(vote.transaction_id) for _, vote in votes]
+    ballots: list[tuple[Content, _BallotBox, Casting]] = []
+    for place, (box, vote) in enumerate(votes):
+        try:
+            if isinstance(box, Problem):
+                raise box
+            made = signed[place] if box.is_signed else box.plain(vote)
+            if isinstance(made, Problem):
+                raise made
+            ballots.append((made, box, castings[place]))
+        except Problem as problem:
+            castings[place].problem = problem
+    ballots.sort(key=lambda ballot: ballot[0][0])  # a content begins with its voter's key
+    for made, box, casting in ballots:
+        casting.transaction_id = made[1]
+        try:
+            casting.cast = box.store(made)
+        except Problem as problem:
+            casting.problem = problem
+    return castings
+
+
+async def _make_signed(
+    votes: Sequence[tuple[_BallotBox | Problem, VoteRequest]], at_once: int
+) -> dict[int, Content | Problem]:
+    """Make or check the signed and secret ballots, `at_once` at a time. Returns them by their places in `votes`."""
+    signed: dict[int, Content | Problem] = {}
     slots = asyncio.Semaphore(at_once)
 
-    async def make(box: _BallotBox, vote: VoteRequest) -> Content | Problem:
+    async def make(place: int, box: _BallotBox, vote: VoteRequest) -> None:
         async with slots:
-            return await _or_problem(box.signed, vote)
+            signed[place] = await _or_problem(box.signed, vote)
 
     async with asyncio.TaskGroup() as tasks:
-        signed = {
-            place: tasks.create_task(make(box, vote))
-            for place, (box, vote) in enumerate(votes)
-            if isinstance(box, _BallotBox) and box.is_signed
-        }
         for place, (box, vote) in enumerate(votes):
-            transaction_id = vote.transaction_id
-            try:
-                if isinstance(box, Problem):
-                    raise box
-                made = await signed[place] if box.is_signed else box.plain(vote)
-                if isinstance(made, Problem):
-                    raise made
-                transaction_id = made[1]
-                castings.append(Casting(transaction_id, box.store(made)))
-            except Problem as problem:
-                castings.append(Casting(transaction_id, None, problem))
-    return castings
+            if isinstance(box, _BallotBox) and box.is_signed:
+                tasks.create_task(make(place, box, vote))
+    return signed
 
 
 async def _or_problem(function: Callable[..., Awaitable[T]], *arguments: object) -> T | Problem:

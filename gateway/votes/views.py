@@ -5,6 +5,8 @@ from functools import lru_cache
 
 from chain.contracts.elections.records import read_cast_event
 from chain.election.content import KIND_SECRET
+from gateway.access import acts_for, acts_for_all
+from gateway.config import ApiKeyConfig
 from gateway.elections.ballots import UNLOGGED
 from gateway.elections.contents import KIND_CHOICE
 from gateway.messages import responses
@@ -119,23 +121,31 @@ def confirmations(gateway: Gateway, height: int) -> int:
 
 
 async def vote_status(
-    gateway: Gateway, election: int, transaction_id: str, *, is_record_id: bool = False
+    gateway: Gateway,
+    election: int,
+    transaction_id: str,
+    caller: ApiKeyConfig | None = None,
+    *,
+    is_record_id: bool = False,
 ) -> responses.VoteStatus:
     """A ballot's status by its transaction id or record id, or a chain transaction's status by its hash.
 
-    Set `is_record_id` if the caller has said that the id is a record id. Raises what `chain_status` raises.
+    Set `is_record_id` if the caller has said that the id is a record id. Raises what `may_name_transaction` and
+    `chain_status` raise.
     """
     named: responses.VoteName = {"transaction_id": transaction_id, "election_id": show_election_id(election)}
-    found = await local_status(gateway, election, transaction_id, named)
+    may_name = await may_name_transaction(gateway, caller, election, transaction_id)
+    record_ids = record_ids_of(gateway, election, transaction_id, may_name)
+    found = await local_status(gateway, election, record_ids, named)
     if found is not None:
         return found
     await take_small_slot()
     if (transaction_hash := hash_or_none(transaction_id)) is not None:
         # Only the meaning that comes first may skip the others: a ballot's transaction id may be another's record id.
-        record_id = transaction_hash if is_record_id else record_ids_of(gateway, election, transaction_id)[0]
+        record_id = transaction_hash if is_record_id else record_ids[0]
         found = await _kept_status(gateway, election, record_id, named)
         found = found or await _status_by_hash(gateway, election, transaction_hash, named)
-    return found or await chain_status(gateway, election, transaction_id, named)
+    return found or await chain_status(gateway, election, transaction_id, named, may_name)
 
 
 async def _kept_status(
@@ -219,15 +229,33 @@ async def _status_by_hash(
     return {**shown, "ballots": event.count}
 
 
-def record_ids_of(gateway: Gateway, election: int, transaction_id: str) -> list[bytes]:
+async def may_name_transaction(gateway: Gateway, caller: ApiKeyConfig | None, election: int, given: str) -> bool:
+    """Whether the id `given` in a lookup may be taken for a transaction id. If not, it is only taken for a hash.
+
+    Raises NoValidator, or as `Gatekeeper.admit_to_election`, but a hash is never Forbidden: hashes are public.
+    """
+    if acts_for_all(caller):
+        return True
+    elections = gateway.elections
+    if (found := elections.known(election)) is None:
+        await take_small_slot()
+        found = await elections.find(election)
+    if found is None and not (elections.creations.is_pending(election) or elections.pending_ballots(election)):
+        return False  # there is no such election
+    if found is not None and hash_or_none(given) is not None:
+        return acts_for(caller, found.definition.organiser)
+    gateway.gatekeeper.admit_to_election(caller, found)
+    return True
+
+
+def record_ids_of(gateway: Gateway, election: int, given: str, as_transaction_id: bool) -> list[bytes]:
     """The record ids to look up for a caller's id, which may be a transaction id or a record id.
 
-    The list always has the record id derived from `transaction_id`. If `transaction_id` is itself a hash, it may
-    already be a record id, so it is added as a second entry.
+    With `as_transaction_id`, the first one is derived from `given`. If `given` is a hash, it is itself the last one.
     """
-    own = gateway.elections.key(election).record_id(transaction_id)
-    given = hash_or_none(transaction_id)
-    return [own] if given is None else [own, given]
+    derived = [gateway.elections.key(election).record_id(given)] if as_transaction_id else []
+    itself = hash_or_none(given)
+    return derived if itself is None else [*derived, itself]
 
 
 async def own_ballot(
@@ -254,13 +282,13 @@ async def own_ballot(
 
 
 async def local_status(
-    gateway: Gateway, election: int, transaction_id: str, named: responses.VoteName
+    gateway: Gateway, election: int, record_ids: list[bytes], named: responses.VoteName
 ) -> responses.VoteStatus | None:
     """Look up a ballot's status in this gateway's memory. Returns None if it is not there.
 
-    Raises InvalidId; and NoValidator for a refused ballot, since another gateway may have cast one with its id.
+    Raises NoValidator for a refused ballot, since another gateway may have cast one with its id.
     """
-    for record_id in record_ids_of(gateway, election, transaction_id):
+    for record_id in record_ids:
         entry = await own_ballot(gateway, election, record_id, Consistency.BEST_EFFORT)
         if entry is not None and entry.is_durable and entry.record.election == election:
             if entry.refusal is None:
@@ -279,9 +307,9 @@ async def _recorded_status(gateway: Gateway, on_chain: ChainRecord, named: respo
 
 
 async def chain_status(
-    gateway: Gateway, election: int, transaction_id: str, named: responses.VoteName
+    gateway: Gateway, election: int, transaction_id: str, named: responses.VoteName, may_name: bool
 ) -> responses.VoteStatus:
-    """A ballot's status on the chain, by transaction id or record id.
+    """A ballot's status on the chain, by record id, or by transaction id if the caller `may_name` one.
 
     Raises InvalidId or NoValidator. Raises Conflict if nothing is found and this gateway lacks the election's key,
     because a lookup by transaction id needs that key.
@@ -297,11 +325,10 @@ async def chain_status(
     if definition is None:
         return unknown
     fits = gateway.elections.key_fits(definition)
-    record_ids = record_ids_of(gateway, election, transaction_id)
-    for record_id in record_ids if fits else record_ids[1:]:
+    for record_id in record_ids_of(gateway, election, transaction_id, may_name and fits):
         on_chain = await gateway.chain.find_ballot(election, record_id, Consistency.FRESH)
         if on_chain is not None:
             return await _recorded_status(gateway, on_chain, named)
-    if not fits:
+    if may_name and not fits:
         raise key_mismatch()
     return unknown

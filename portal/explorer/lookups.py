@@ -7,8 +7,9 @@ from collections.abc import Iterable
 from aiohttp import web
 
 from gateway.access import charge
-from gateway.api.common import GATEWAY, Json, hash_of, may_read, number_of, respond
+from gateway.api.common import GATEWAY, Json, hash_of, may_read, number_of, reader_of, respond
 from gateway.api.operations import Admission, Parameter, in_path, number, number_or_name, operation
+from gateway.config import LEAVES
 from gateway.messages.problems import Problem, not_valid
 from gateway.messages.responses import ADDRESS, HASH
 from light.checking.identifiers import ADDRESS_PATTERN, HASH_PATTERN, hash_or_none, number_of_text
@@ -199,7 +200,7 @@ async def transaction(request: web.Request) -> Json[responses.ShownTransaction]:
         raise Problem(
             404, "unknown-transaction", "According to a quorum of validators, no final block has this transaction."
         )
-    with_bytes = may_read(request, "/log/{log}/leaves")
+    with_bytes = may_read(request, LEAVES)
     return respond(await whole_transaction(gateway, *located, first_ballot=first, with_bytes=with_bytes))
 
 
@@ -228,7 +229,8 @@ async def find(request: web.Request) -> Json[responses.SearchResult]:
 
     To find a ballot, give its record id or your own transaction id. Only the newest 100 elections are searched for
     ballots. A search finds only what the caller may also look up directly, so finding a ballot needs the same
-    permission as `/api/votes/transaction-status`.
+    permission as `/api/votes/transaction-status`. A transaction id is looked for only in the elections of organisers
+    for whom the API key acts.
     """
     text = request.query.get("q", "")
     if not text:
@@ -236,7 +238,7 @@ async def find(request: web.Request) -> Json[responses.SearchResult]:
     kinds = [kind for kind, path in LOOKUPS.items() if may_read(request, path)]
     explorer = request.app[EXPLORER]
     explorer.charge(request, SEARCH_PRICE)
-    found = await search(request.app[GATEWAY], text.strip(), kinds)
+    found = await search(request.app[GATEWAY], text.strip(), kinds, reader_of(request, LOOKUPS["ballot"]))
     if not found and (root := hash_or_none(text.strip())) is not None:
         return respond({"found": found, "note": ROOTS_NOTE.format(root=root.hex())})
     return respond({"found": found})

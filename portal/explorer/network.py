@@ -10,6 +10,7 @@ from aiohttp import WSCloseCode, WSMsgType, web
 from gateway.api.common import GATEWAY, GUARD, Json, has_scope, respond
 from gateway.api.csrf import refuse_cross_origin
 from gateway.api.operations import Admission, Parameter, Reply, operation
+from gateway.config import DOWNLOADS
 from gateway.messages.problems import Problem, not_valid
 from portal.explorer import responses
 from portal.explorer.dashboard import Dashboard
@@ -40,6 +41,8 @@ async def network(request: web.Request) -> Json[responses.NetworkResponse]:
         "demo": demo,
         "may_organise": has_scope(request, "organise"),
     }
+    if gateway.gatekeeper.requires_keys:
+        shown["closed_downloads"] = [name for name, path in DOWNLOADS.items() if not pages.is_public(path)]
     if demo:
         rpc_url = pages.rpc_url or gateway.config.validators[0].rpc_url
         shown["developers"] = {"rpc_url": rpc_url, "kill_command": pages.kill_command or None}

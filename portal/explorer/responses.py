@@ -81,6 +81,14 @@ class NetworkResponse(Response):
         ]
     ]
     may_organise: NotRequired[Annotated[bool, Field(description="whether the caller has the scope `organise`")]]
+    closed_downloads: NotRequired[
+        Annotated[
+            list[str],
+            Field(
+                description="which of an election's `archive`, `ballots` and `record` need an API key", examples=[[]]
+            ),
+        ]
+    ]
     demo: NotRequired[
         Annotated[
             bool,

@@ -4,6 +4,8 @@ import contextlib
 import re
 from collections.abc import AsyncIterator, Callable, Collection
 
+from gateway.access import acts_for, acts_for_all
+from gateway.config import ApiKeyConfig
 from gateway.messages.problems import InvalidId
 from gateway.service import Gateway
 from light.checking.identifiers import (
@@ -36,16 +38,16 @@ LOOKUPS = {
 }
 
 
-async def search(gateway: Gateway, text: str, kinds: Collection[str]) -> list[Hit]:
+async def search(gateway: Gateway, text: str, kinds: Collection[str], caller: ApiKeyConfig | None) -> list[Hit]:
     """Return the matches of these kinds. Each has a `kind`, its page's `path`, and a `text`. Raises NoValidator."""
     height = gateway.chain.head.number
-    found = await _matches(gateway, text, kinds)
+    found = await _matches(gateway, text, kinds, caller)
     if not found and (await gateway.chain.barrier.wait()).number > height:
-        found = await _matches(gateway, text, kinds)
+        found = await _matches(gateway, text, kinds, caller)
     return found
 
 
-async def _matches(gateway: Gateway, text: str, kinds: Collection[str]) -> list[Hit]:
+async def _matches(gateway: Gateway, text: str, kinds: Collection[str], caller: ApiKeyConfig | None) -> list[Hit]:
     found = [one async for one in _by_number(gateway, text)]
     if re.fullmatch(ADDRESS_PATTERN, address := "0x" + text.lower().removeprefix("0x")):  # every address is an account
         found.insert(0, _hit("address", f"/address/{address}", f"Address {address}"))
@@ -58,7 +60,8 @@ async def _matches(gateway: Gateway, text: str, kinds: Collection[str]) -> list[
         found = found or [one async for one in _ballots(gateway, lambda _: record_id)]
     if all(one["kind"] == "address" for one in found):  # a transaction id may look like an address
         with contextlib.suppress(InvalidId):
-            found += [one async for one in _ballots(gateway, lambda id_: gateway.elections.key(id_).record_id(text))]
+            ballots = _ballots(gateway, lambda id_: gateway.elections.key(id_).record_id(text), caller)
+            found += [one async for one in ballots]
     return found
 
 
@@ -102,10 +105,23 @@ async def _batch(gateway: Gateway, batch_id: bytes) -> AsyncIterator[Hit]:
         yield _hit("batch", f"/anchors/{name}", f"Batch {name}")
 
 
-async def _ballots(gateway: Gateway, record_id_in: Callable[[int], bytes]) -> AsyncIterator[Hit]:
-    """The ballots found by record id. `record_id_in` takes an election's id, and returns the record id to look for."""
+async def _serves(gateway: Gateway, caller: ApiKeyConfig | None, id_: int) -> bool:
+    """Whether a caller acts for an election's organiser. Raises NoValidator."""
+    if acts_for_all(caller):
+        return True
+    election = gateway.elections.known(id_) or await gateway.elections.get(id_)
+    return election is not None and acts_for(caller, election.definition.organiser)
+
+
+async def _ballots(
+    gateway: Gateway, record_id_in: Callable[[int], bytes], caller: ApiKeyConfig | None = None
+) -> AsyncIterator[Hit]:
+    """The ballots found by record id. `record_id_in` takes an election's id, and returns the record id to look for.
+
+    With a `caller`, this looks only into the elections of its organisers.
+    """
     _, elections = await gateway.chain.election_ids(lambda total: range(max(total - ELECTIONS_SEARCHED, 0), total))
-    wanted = {election: record_id_in(election) for election in elections}
+    wanted = {election: record_id_in(election) for election in elections if await _serves(gateway, caller, election)}
     for election in await gateway.chain.reported_elections_with(wanted):
         on_chain = await gateway.chain.find_ballot(election, wanted[election], Consistency.BEST_EFFORT)
         if on_chain is not None:

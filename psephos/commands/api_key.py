@@ -13,7 +13,11 @@ from serving.disk.files import write_atomically
 from serving.text.encoding import as_utf8
 
 SCOPES = ("vote", "organise", "anchor", "read", "admin")
-EXAMPLES = ("psephos api-key shop --scope vote --scope read", "psephos api-key chess-club --scope organise")
+EXAMPLES = (
+    "psephos api-key shop --scope vote --scope read",
+    "psephos api-key chess-club --scope organise",
+    "psephos api-key members-app --scope vote --scope read --for chess-club",
+)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -24,18 +28,31 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("name", metavar="NAME", help="the caller's name; public, as the organiser of its elections")
     parser.add_argument("--scope", action="append", choices=SCOPES, required=True, help="a permission; may be repeated")
     parser.add_argument(
+        "--for",
+        action="append",
+        dest="organisers",
+        metavar="NAME",
+        help="another organiser, in whose elections the key may vote and look up votes; '*' for all; may be repeated",
+    )
+    parser.add_argument(
         "--data-dir", type=Path, metavar="D", help="add those lines to each gateway.toml in this network's folder"
     )
 
 
 def run(options: argparse.Namespace) -> int:
     """Print the key on standard output. The lines for gateway.toml go to standard error, or into the files."""
-    if not (options.name.isprintable() and 1 <= len(options.name) <= 64):
-        raise CommandError(f"NAME {options.name!r}: expected 1 to 64 printable characters")
+    names = list(dict.fromkeys([options.name, *(options.organisers or ())]))
+    for given in names:
+        if not (given.isprintable() and 1 <= len(given) <= 64):
+            field = "NAME" if given == options.name else "--for"
+            raise CommandError(f"{field} {given!r}: expected 1 to 64 printable characters")
+    if options.name == "*":
+        raise CommandError("NAME '*': expected the caller's name. For a key that serves all organisers, add --for '*'")
     key, digest = new_api_key()
     name = json.dumps(options.name, ensure_ascii=False)
     scopes = json.dumps(list(dict.fromkeys(options.scope)))
-    lines = f'[[api_keys]]\nname = {name}\nsha256 = "{digest}"\nscopes = {scopes}'
+    organisers = json.dumps(["*"] if "*" in names else names, ensure_ascii=False)
+    lines = f'[[api_keys]]\nname = {name}\nsha256 = "{digest}"\nscopes = {scopes}\norganisers = {organisers}'
     if options.data_dir is None:
         note = f"Add its hash to gateway.toml:\n{lines}"
     else:

@@ -1,5 +1,6 @@
 """Tests turning LAN access to the gateway on and off. LAN access comes with an API key."""
 
+import json
 from pathlib import Path
 
 import pytest
@@ -32,6 +33,17 @@ def test_lan_access_requires_an_api_key_and_can_be_undone(tmp_path: Path, monkey
     assert not close_gateway(folder)
     assert environment(folder) == {}
     assert load_config(folder / "gateway.toml").bind == "127.0.0.1:8000"
+
+
+def test_lan_access_adds_no_list_to_an_older_key(tmp_path: Path) -> None:
+    network = create(tmp_path, local_network(1, Ports(), chain_id=7770, dev=True, block_interval_ms=100))
+    folder = tmp_path / "gateway"
+    with (folder / "gateway.toml").open("a") as settings:
+        for more in ("", "organisers = []"):
+            settings.write(f'\n[[api_keys]]\nname = "a"\nsha256 = "{hash_api_key(more)}"\nscopes = ["vote"]\n{more}\n')
+    open_gateway(folder, network.named("gateway"))
+    keys = json.loads(environment(folder)["PSEPHOS_GATEWAY_API_KEYS"])
+    assert ["organisers" in key for key in keys] == [False, True, False], "release 2.1.0 refuses the field"
 
 
 def test_url_is_rendered_as_a_text_qr_code() -> None:

@@ -115,7 +115,14 @@ def test_api_key_command_puts_only_the_hash_in_the_configuration(capsys: pytest.
     key = shown.out.strip()
     assert hash_api_key(key) in shown.err
     assert key not in shown.err
-    assert 'scopes = ["anchor", "read"]' in shown.err
+    assert 'scopes = ["anchor", "read"]\norganisers = ["shop"]' in shown.err
+
+
+@pytest.mark.parametrize(("other", "written"), [("club", '["shop", "club"]'), ("*", '["*"]')])
+def test_for_widens_a_new_keys_list(other: str, written: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["api-key", "shop", "--scope=vote", "--for=shop", f"--for={other}"]) == 0
+    assert f"organisers = {written}" in capsys.readouterr().err
+    assert main(["api-key", "*", "--scope=vote"]) != 0, "its own name would mean all"
 
 
 def test_gateway_without_api_keys_listens_only_on_loopback() -> None:

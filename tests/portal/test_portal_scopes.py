@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from gateway.api.operations import Operation
-from gateway.config import PUBLIC, ApiKeyConfig, PagesConfig
+from gateway.config import DOWNLOADS, PUBLIC, ApiKeyConfig, PagesConfig
 from light.following.rpc_client import RpcClient, RpcFailure
 from portal.explorer.search import LOOKUPS
 from tests.support.gateway.network import OPERATIONS, Caller, Network, key_for, until
@@ -59,6 +59,14 @@ async def test_only_whoever_may_read_the_leaves_sees_a_ballots_content(network: 
         fact = SEALED.encode().hex()
         assert await routes_showing(api, fact, values, KEYED) == {"/log/{log}/leaves", "/api/transactions/{hash}"}
         assert await routes_showing(api, fact, values, {}) == set()
+        assert await routes_showing(api, SEALED, values, KEYED) == {DOWNLOADS["record"]}, "it has them in binary"
+        assert await routes_showing(api, SEALED, values, {}) == set()
+        for name in ("archive", "ballots", "record"):
+            assert (await api.get(f"/api/elections/1/{name}")).status_code == 401
+            assert name in (await api.get("/api/network")).json()["closed_downloads"]
+    async with network.gateway(api_keys=KEYS) as (_, api):
+        assert SEALED in (await api.get("/api/elections/1/record")).text
+        assert (await api.get("/api/network")).json()["closed_downloads"] == []
 
 
 @pytest.mark.slow

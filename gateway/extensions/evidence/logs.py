@@ -9,7 +9,7 @@ from aiohttp import web
 from chain.election.content import open_marks
 from chain.hexes import data as hex_of
 from gateway.api.anchors import BATCH_PATH, batch_in, unknown_anchor
-from gateway.api.common import GATEWAY, LOGS, Json, election_id_of, hash_in, number_of, respond
+from gateway.api.common import GATEWAY, LOGS, Json, election_id_of, hash_in, number_of, reader_of, respond
 from gateway.api.operations import Admission, Handler, Parameter, Reply, in_query, number, number_or_name, operation
 from gateway.api.votes import ELECTION_QUERY, RECORD_QUERY
 from gateway.elections.ballots import UNLOGGED
@@ -19,7 +19,7 @@ from gateway.messages.problems import Invalid, Problem, key_mismatch
 from gateway.messages.requests import VoteBody, VoteRequest, read_vote, show_batch_id
 from gateway.outbox.entry import Entry
 from gateway.service import Gateway
-from gateway.votes.views import own_ballot, record_ids_of
+from gateway.votes.views import may_name_transaction, own_ballot, record_ids_of
 from light.checking.identifiers import ELECTION_ID_FORM, HASH_PATTERN, show_election_id
 from light.checking.receipt import Receipt, head_document, receipt_document
 from light.checking.records import Ballot
@@ -228,9 +228,10 @@ async def ballot_receipt(request: web.Request) -> Json[_Document | responses.Rec
     is_owner = False
     named: responses.RecordPending = {"status": "pending", "election_id": show_election_id(election)}
     if (transaction_id := request.query.get("transaction_id")) is not None:
-        record_ids = record_ids_of(gateway, election, transaction_id)
+        may_name = await may_name_transaction(gateway, reader_of(request, request.path), election, transaction_id)
+        record_ids = record_ids_of(gateway, election, transaction_id, may_name)
         found_by, on_chain = await _by_id(gateway, election, record_ids, {**named, "transaction_id": transaction_id})
-        is_owner = found_by == record_ids[0]  # anybody can read a record id on the chain
+        is_owner = may_name and found_by == record_ids[0]  # anybody can read a record id on the chain
     elif record_id is not None:
         _, on_chain = await _by_id(gateway, election, [record_id], {**named, "record_id": hex_of(record_id)})
     else:

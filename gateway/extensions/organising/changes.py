@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Literal
 
+from chain.contracts.addresses import ELECTIONS
+from chain.contracts.elections.roll import call_slot
 from chain.contracts.elections.storage import Flag
 from chain.election.definition import Definition, write_definition
 from chain.election.state import ElectionState
@@ -234,16 +236,35 @@ async def change_roll(
     else:
         keys = await compute(lambda: [voter_key(key, election.paper, name) for name in names])
     weights = [voter.weight for voter in body.add]
-    call = roll_call(id_, zip(keys, weights + [0] * len(body.revoke), strict=True), freeze=body.freeze)
+    wanted = list(zip(keys, weights + [0] * len(body.revoke), strict=True))
+    # The roll is public, and the caller's order may be that of the voters' names.
+    order = sorted(range(len(keys)), key=keys.__getitem__)
+    call = roll_call(id_, [wanted[place] for place in order], freeze=body.freeze)
     entry = await _send(gateway, election, call, wait_s)
     if (refusal := entry.refusal) is not None:
+        if await _was_accepted_unsorted(gateway, election, roll_call(id_, wanted, freeze=body.freeze), refusal):
+            return _confirmed(gateway, await gateway.elections.require(id_), {})
         place = refusal.arguments[0] if refusal.name in _OF_AN_ENTRY and refusal.arguments else None
-        named = {"field": fields[place]} if isinstance(place, int) and place < len(fields) else {}
+        named = {"field": fields[order[place]]} if isinstance(place, int) and place < len(fields) else {}
         raise _refusal(gateway, await gateway.elections.require(id_), refusal, **named)
     shown = await _changed(gateway, id_, entry)
     if election.definition.kinds != "sealed":
         _add_warning(shown, _rare_weights(await _weights(gateway, entry, id_, weights)))
     return shown
+
+
+async def _was_accepted_unsorted(
+    gateway: Gateway, election: ProvenElection, unsorted: CallRecord, refusal: Refusal
+) -> bool:
+    """Whether a refused change of the roll repeats one that release 2.1.0 or older has sent. Raises NoValidator.
+
+    The slot is a hash of the caller's order, which a validator could guess for a short list. So it is read only after
+    a refusal that a repeat can get.
+    """
+    if refusal.name not in ("ElectionNotOpen", "RollFrozen", "VoterRevoked"):
+        return False
+    slot = call_slot(election.stored, unsorted.data)
+    return await gateway.chain.read_storage(lambda slots: slots.storage(ELECTIONS, slot) != 0)
 
 
 async def _weights(gateway: Gateway, entry: Entry[CallRecord], id_: int, added: list[int]) -> Iterable[int]:

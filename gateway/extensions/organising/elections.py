@@ -8,11 +8,9 @@ import time
 
 from aiohttp import web
 
-from gateway.api.callers import api_key_of
-from gateway.api.common import GATEWAY, Json, number_of, read_body, respond, wait_s
+from gateway.api.common import GATEWAY, Json, caller_of, number_of, read_body, respond, wait_s
 from gateway.api.elections import ELECTION_PARAMETER, election_named
 from gateway.api.operations import Admission, Reply, in_query, number, operation
-from gateway.config import ApiKeyConfig
 from gateway.elections.views import election_view
 from gateway.extensions.organising import changes
 from gateway.messages import responses
@@ -42,11 +40,6 @@ def _changed(**example: object) -> dict[int, Reply]:
     return {200: final, 202: _WAITS}
 
 
-def _caller(request: web.Request) -> ApiKeyConfig | None:
-    gatekeeper = request.app[GATEWAY].gatekeeper
-    return gatekeeper.find(api_key_of(request.headers, gatekeeper))
-
-
 def _change(shown: responses.ElectionChanged, status: int = 200) -> Json[responses.ElectionChanged]:
     return respond(shown, 202 if shown["status"] == "pending" else status)
 
@@ -68,7 +61,7 @@ async def create(request: web.Request) -> Json[responses.ElectionChanged]:
     """
     gateway = request.app[GATEWAY]
     body = await read_body(request, ElectionBody)
-    shown, is_new = await changes.create(gateway, body, wait_s(request.headers, gateway), _caller(request))
+    shown, is_new = await changes.create(gateway, body, wait_s(request.headers, gateway), caller_of(request))
     return _change(shown, 201 if is_new else 200)
 
 
@@ -115,7 +108,7 @@ async def roll(request: web.Request) -> Json[responses.ElectionChanged]:
     """
     gateway, id_ = election_named(request)
     body = await read_body(request, RollBody)
-    return _change(await changes.change_roll(gateway, id_, body, wait_s(request.headers, gateway), _caller(request)))
+    return _change(await changes.change_roll(gateway, id_, body, wait_s(request.headers, gateway), caller_of(request)))
 
 
 @operation(
@@ -134,7 +127,7 @@ async def extend(request: web.Request) -> Json[responses.ElectionChanged]:
     gateway, id_ = election_named(request)
     body = await read_body(request, ExtendBody)
     return _change(
-        await changes.extend(gateway, id_, body.closes_at, wait_s(request.headers, gateway), _caller(request))
+        await changes.extend(gateway, id_, body.closes_at, wait_s(request.headers, gateway), caller_of(request))
     )
 
 
@@ -150,7 +143,7 @@ async def extend(request: web.Request) -> Json[responses.ElectionChanged]:
 async def close(request: web.Request) -> Json[responses.ElectionChanged]:
     """Close an election now. It is final once all gateways have delivered their ballots, or after the grace period."""
     gateway, id_ = election_named(request)
-    return _change(await changes.end(gateway, id_, "close", wait_s(request.headers, gateway), _caller(request)))
+    return _change(await changes.end(gateway, id_, "close", wait_s(request.headers, gateway), caller_of(request)))
 
 
 @operation(
@@ -168,4 +161,4 @@ async def cancel(request: web.Request) -> Json[responses.ElectionChanged]:
     This is possible until voting ends; for a secret election, until its trustees may decrypt.
     """
     gateway, id_ = election_named(request)
-    return _change(await changes.end(gateway, id_, "cancel", wait_s(request.headers, gateway), _caller(request)))
+    return _change(await changes.end(gateway, id_, "cancel", wait_s(request.headers, gateway), caller_of(request)))

@@ -1,5 +1,6 @@
 """Callbacks go only to allowed hosts, are signed and retried, and survive a restart."""
 
+import asyncio
 import hashlib
 import hmac
 import json
@@ -13,10 +14,12 @@ from typing import Any
 import pytest
 from aiohttp import web
 
+from gateway.access import hash_api_key
+from gateway.anchors.callback_files import drop_messages
 from gateway.anchors.callbacks import KEPT, next_pause_s, sign
 from gateway.api.anchors import anchor_of
 from gateway.api.operations import adapter_of
-from gateway.config import CallbacksConfig
+from gateway.config import ApiKeyConfig, CallbacksConfig
 from gateway.messages.requests import AnchorBody
 from gateway.messages.responses import AnchorEvent
 from psephos.helpers.rewinding import rewind_gateway
@@ -371,3 +374,52 @@ async def test_each_anchor_of_a_gateway_that_is_voted_out_gets_an_outcome(
         network.vote_on_gateway(site.address, True)
         await until(lambda: backend.told, "it is retried long before `retry_failed_s`", 60)
         assert told() == [(str(alone), "completed")]
+
+
+def named_keys(*names: str) -> list[ApiKeyConfig]:
+    """API keys whose secrets are their names."""
+    return [ApiKeyConfig(name=name, sha256=hash_api_key(name), scopes=("anchor",)) for name in names]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("attempts_max", [None, 1], ids=["waiting", "failed"])
+async def test_another_name_cannot_take_over_a_callback(
+    network: Network, backend: Backend, attempts_max: int | None
+) -> None:
+    batch = uuid.uuid4()
+    config = settings(network, f"127.0.0.1:{backend.port}").model_copy(update={"attempts_max": attempts_max})
+    keys = named_keys("factory", "rival")
+    own = body(batch, backend.url)
+    stolen = body(batch, backend.url + "/elsewhere")
+    backend.refuse = 10_000
+    async with network.gateway(callbacks=config, api_keys=keys) as (gateway, api):
+        await api.post("/v1/anchor", own, Authorization="Bearer factory")
+        await until(lambda: gateway.callbacks.failed_count() if attempts_max else backend.calls, "it was tried", 20)
+    drop_messages(config.folder)  # as a rewind does
+    async with network.gateway(callbacks=config, api_keys=keys) as (gateway, api):
+        for path, detour in ((f"/v1/anchor/{batch}/retry", None), ("/v1/anchor", own), (None, None)):
+            await until(lambda: not attempts_max or gateway.callbacks.failed_count(), "it has failed", 20)
+            refusal = await api.post("/v1/anchor", stolen, Authorization="Bearer rival")
+            assert (refusal.status_code, refusal.json()["code"]) == (409, "callback-exists")
+            assert "The anchor stands" in refusal.text
+            if path is not None:  # neither makes the callback the rival's
+                assert (await api.post(path, detour, Authorization="Bearer rival")).status_code in (200, 400)
+        assert (await api.post("/v1/anchor", stolen, Authorization="Bearer factory")).status_code == 200
+        backend.refuse = 0
+        await api.post("/v1/anchor", own, Authorization="Bearer factory")
+        async with asyncio.timeout(20):
+            while len(gateway.callbacks):  # nor can the rival's repeats delay it
+                await api.post("/v1/anchor", own | {"callback_url": None}, Authorization="Bearer rival")
+        assert len(backend.told) == 1
+        assert (await api.post("/v1/anchor", stolen, Authorization="Bearer rival")).status_code == 200
+
+
+@pytest.mark.slow
+async def test_a_callback_without_a_name_is_replaced_as_before(network: Network, backend: Backend) -> None:
+    batch = uuid.uuid4()
+    config = settings(network, f"127.0.0.1:{backend.port}")
+    async with network.gateway(callbacks=config) as (_, api):
+        await api.post("/v1/anchor", body(batch, backend.url + "/elsewhere"))
+    async with network.gateway(callbacks=config, api_keys=named_keys("factory")) as (_, api):
+        await api.post("/v1/anchor", body(batch, backend.url), Authorization="Bearer factory")
+        await until(lambda: backend.told, "the new URL is called", 20)

@@ -45,8 +45,8 @@ def fast_lane(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     voters: list[str] = []
     take = FastRecords.take
 
-    def noted(self: FastRecords, raw: bytes) -> Any:
-        taken = take(self, raw)
+    def noted(self: FastRecords, raw: bytes, headers: Any) -> Any:
+        taken = take(self, raw, headers)
         if taken is not None:
             voters.append(str(json.loads(raw)["voter_id"]))
         return taken
