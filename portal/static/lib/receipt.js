@@ -380,6 +380,8 @@ export function* steps(document, genesisHash, recoveries) {
     'it is not in the list',
   )
   yield `This record is number ${log.index + 1} in that list.`
+  if (document.record === null && log.of !== 'anchors')
+    yield 'The receipt leaves the ballot out. But by this number, anybody can find an open ballot, and read its choice.'
   if (document.record === null) return
   must(same(leafHash(leafOf(document)), bytesOf(log.leafHash)), 'the record is not the one in the list')
   if (log.of === 'ballots') yield* ballotSteps(document, block)

@@ -48,6 +48,8 @@ export function readLeaf(leaf) {
   }
 }
 
+export const BALLOTS_CLOSED = 'This gateway gives the ballots only to callers with an API key. Ask its operator.'
+
 /**
  * Follow an election's log. The returned function fetches the new ballots, and returns all, oldest first.
  * It throws an Error if their root differs from the reported root. Only one call may be under way.
@@ -63,7 +65,9 @@ export function ballotReader(id) {
     while (ballots.length < all) {
       const { leaves } = await ask(
         `/log/${id}/leaves?from=${ballots.length}&count=${Math.min(1000, all - ballots.length)}`,
-      )
+      ).catch((error) => {
+        throw error.needsKey ? new Error(BALLOTS_CLOSED) : error
+      })
       if (!leaves.length) throw new Error(`the gateway has no ballot ${ballots.length + 1}, though there are ${all}`)
       for (const { leaf } of leaves) {
         const bytes = bytesOf(leaf)

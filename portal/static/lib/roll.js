@@ -100,6 +100,12 @@ export function keptTable(uuid) {
 /** Keep a table in this browser, or else until the page is left. @param {string} uuid @param {Row[]} table */
 export const keepTable = (uuid, table) => browserStore.set(`table ${uuid}`, tableCsv(table))
 
+/** Delete an election's table, and the organiser's contact, from this browser. @param {string} uuid */
+export function forgetTable(uuid) {
+  browserStore.remove(`table ${uuid}`)
+  browserStore.remove(`contact ${uuid}`)
+}
+
 /** Whether the table is gone when the page is left. @param {string} uuid */
 export const isTableUnsaved = (uuid) => browserStore.isUnsaved(`table ${uuid}`)
 
@@ -110,6 +116,10 @@ export function canKeepTable(voters) {
   browserStore.remove('trial')
   return fits
 }
+
+export const TABLE_KEPT =
+  'This browser keeps your table of voters until you delete it: their names, their addresses, and which ballot is ' +
+  'whose. It shows who has voted and, unless the ballots are secret, how.'
 
 export const TABLE_NOT_KEPT =
   'This browser cannot keep your table of voters: its storage is blocked or full. Press “Save the table” before you ' +

@@ -222,7 +222,8 @@ export async function handOut(heading, paper, slips, table) {
       'Your table says who has which slip, and holds no code. ',
       unsaved.has('table')
         ? h('strong', {}, TABLE_NOT_KEPT)
-        : 'This browser keeps it. Save it, too: you need it to void a lost slip, and to see who has not voted.',
+        : 'This browser keeps it, with all names and addresses, until you delete it on the organiser’s page. ' +
+            'Save it, too: you need it to void a lost slip, and to see who has not voted.',
     ),
     h(
       'p',

@@ -22,9 +22,9 @@ import {
 import { follow, throttle } from '../lib/live.js'
 import { awaitsKey, isShuffled, paperOf, pathOf } from '../lib/paper.js'
 import { decidedBy, warningOf } from '../lib/questions.js'
-import { ballotReader, sumsOf } from '../lib/recount.js'
+import { BALLOTS_CLOSED, ballotReader, sumsOf } from '../lib/recount.js'
 import { percentage, resultOf } from '../lib/result.js'
-import { differences, entriesOf, keptTable, weightsOf } from '../lib/roll.js'
+import { TABLE_KEPT, differences, entriesOf, keptTable, weightsOf } from '../lib/roll.js'
 import { networkMark } from '../lib/slips.js'
 import { stateTag, turnoutOf } from '../lib/turnout.js'
 import { ABSTENTIONS, bars, workingOf } from '../lib/working.js'
@@ -49,6 +49,8 @@ let paper
 let entries = []
 /** @type {(string | number)[][]} */
 let csv = []
+/** @type {string[]} */
+let closedDownloads = [] // a link cannot send an API key
 let mark = '',
   rollRead = '',
   drawn = '',
@@ -200,6 +202,12 @@ function questionPart(question, at, result, isHidden, standing, caveat) {
       { href: `${path}/ballots?question=${at}&format=${format}`, download: `ballots-${id}-${at + 1}.${format}` },
       format.toUpperCase(),
     )
+  const files = [
+    'The ballots, for any other program to count: ',
+    file('csv'),
+    ...(question.type === 'rank' ? [' or ', file('blt')] : []),
+    standing.hasSealed && '. The sealed ballots are left out, and could change the outcome.',
+  ]
   const untitled = isHidden ? 'Options' : 'Result' // instead of the page's title once more
   const element = h(
     'section',
@@ -210,15 +218,7 @@ function questionPart(question, at, result, isHidden, standing, caveat) {
     shown.flat(2),
     h('p', { class: 'soft small' }, decidedBy(question)),
     prose(question.description),
-    isPlain &&
-      h(
-        'p',
-        { class: 'small screen' },
-        'The ballots, for any other program to count: ',
-        file('csv'),
-        question.type === 'rank' && [' or ', file('blt')],
-        standing.hasSealed && '. The sealed ballots are left out, and could change the outcome.',
-      ),
+    isPlain && h('p', { class: 'small screen' }, closedDownloads.includes('ballots') ? BALLOTS_CLOSED : files),
   )
   const told = [outcome, caveat, warning].filter(Boolean).join(' ')
   return {
@@ -368,6 +368,7 @@ function showSheet(election, results, steps) {
     !standing.isFinal && status, // counts that are not final need this explanation first
     parts.map((part) => part.element),
     standing.isFinal && status,
+    !['scheduled', 'open'].includes(election.state) && keptTable(paper.uuid) && tableReminder(),
   )
   showDetails(facts.filter((fact) => fact !== rollWarning && !MAIN_FACTS.includes(fact[0])))
   csv = [
@@ -378,6 +379,18 @@ function showSheet(election, results, steps) {
     ...(caveat ? [['Warning', caveat]] : []),
   ]
   document.title = `${election.title} · ${turnoutOf(election, results)}`
+}
+
+/** For the organiser, once voting has ended. */
+function tableReminder() {
+  const offer = link(`/elections/${encodeURIComponent(id)}/manage#kept`, 'Delete the table …')
+  return h('div', { class: 'screen' }, h('p', { class: 'notice warn' }, h('span', {}, `${TABLE_KEPT} `, offer)))
+}
+
+/** A link to a file that holds ballots, or why there is none. @param {string} what @param {string} name */
+function download(what, name) {
+  if (closedDownloads.includes(what)) return h('span', { class: 'soft' }, `No ${what} to download. ${BALLOTS_CLOSED}`)
+  return h('a', { class: 'button quiet', href: `${path}/${what}`, download: name }, `Download the ${what}`)
 }
 
 function showTools() {
@@ -407,17 +420,7 @@ function showTools() {
       kinds === 'secret' &&
         ' The archive is the part of it that belenios-tool, a program that others wrote, checks too.',
     ),
-    h(
-      'p',
-      { class: 'row' },
-      h('a', { class: 'button quiet', href: `${path}/record`, download: name }, 'Download the record'),
-      kinds === 'secret' &&
-        h(
-          'a',
-          { class: 'button quiet', href: `${path}/archive`, download: `${paper.uuid}.bel` },
-          'Download the archive',
-        ),
-    ),
+    h('p', { class: 'row' }, download('record', name), kinds === 'secret' && download('archive', `${paper.uuid}.bel`)),
     copyable(`psephos election verify ${name}`),
   )
 }
@@ -473,7 +476,11 @@ async function load() {
     const [election, results] = await Promise.all([ask(path), askResults()]),
       roll = JSON.stringify([election.roll, results.roll_changes, keptTable(paper?.uuid)?.length])
     if (!paper || awaitsKey(paper)) paper = await paperOf(id)
-    mark ||= networkMark(await ask('/api/network'))
+    if (!mark) {
+      const network = await ask('/api/network')
+      mark = networkMark(network)
+      closedDownloads = network.closed_downloads ?? []
+    }
     if (election.roll && roll !== rollRead && (results.roll_changes || keptTable(paper.uuid)))
       entries = await entriesOf(id)
     rollRead = roll

@@ -57,7 +57,8 @@ async function latest() {
 function voteCommand() {
   const key = apiKey() ? ' -H "authorization: Bearer $API_KEY"' : ''
   const fresh = "'$(date +%s%N)$RANDOM'"
-  const ballot = `'{"voter_id": "voter-${fresh}", "transaction_id": "vote-${fresh}", "election_id": 1, "choice": 0}'`
+  const random = "'$(od -An -N8 -tx8 /dev/urandom | xargs)'"
+  const ballot = `'{"voter_id": "voter-${fresh}", "transaction_id": "${random}", "election_id": 1, "choice": 0}'`
   return `curl -s ${location.origin}/api/votes/submit${key} -H 'content-type: application/json' -d ${ballot}`
 }
 

@@ -24,10 +24,12 @@ import { isShuffled, paperOf, pathOf } from '../lib/paper.js'
 import { westernTextOf } from '../lib/products.js'
 import { ballotReader } from '../lib/recount.js'
 import {
+  TABLE_KEPT,
   TABLE_NOT_KEPT,
   canKeepTable,
   differences,
   entriesOf,
+  forgetTable,
   isTableUnsaved,
   keepTable,
   keptTable,
@@ -278,10 +280,13 @@ async function read() {
     byId('extend').hidden = !isVoting || !end
     byId('close').hidden = election.state !== 'open'
     byId('cancel').hidden = !isVoting && !(election.state === 'delivering' && election.kinds === 'secret')
+    byId('kept').hidden = !keptTable(paper.uuid)
+    byId('kept').className = isVoting ? 'soft small' : 'notice warn'
+    say('keeps', isVoting ? TABLE_KEPT : `Voting has ended. ${TABLE_KEPT}`)
     if (paper.definition.credentials === 'codes') {
       mayChange = isVoting && !election.roll?.frozen
       entries = await entriesOf(id)
-      table = keptTable(paper.uuid) ?? table ?? (entries.length ? null : [])
+      table = keptTable(paper.uuid) ?? (entries.length ? null : [])
       if (table) voted = new Set((await readBallots()).map((ballot) => ballot.voter))
       showTable()
     }
@@ -369,6 +374,17 @@ byId('add').onclick = () => {
     boxes,
   )
 }
+byId('forget').onclick = () =>
+  confirmed(
+    'Delete the table from this browser?',
+    'Without a saved copy, you cannot replace a lost slip, or see who has not voted. The ballots and the result stay. ' +
+      'Delete the files that you have saved yourself.',
+    'Yes, delete it',
+    async () => {
+      forgetTable(paper.uuid)
+      location.reload() // so that no name stays in the page
+    },
+  )
 byId('save').onclick = () => save(`table-${id}.csv`, tableCsv(table ?? []))
 byId('missing').onclick = () =>
   save(`not-voted-${id}.csv`, writeCsv(withColumns(['number', 'name'], missing(), (row) => [row.number, row.name])))

@@ -224,7 +224,8 @@ async function answersFrom(paper, weight) {
  * @returns {Promise<Ballot>}
  */
 async function ballotOf(paper, code, answers) {
-  byId('review').hidden = true
+  for (const part of ['form', 'review']) show(part).hidden = true // emptied, since the next voter may use this device
+  byId('form').onsubmit = null
   if (paper.definition.kinds !== 'secret') {
     const { signed, tracker } = signBallot(paper, code, answers)
     return { body: { signed_vote: signed }, tracker }
