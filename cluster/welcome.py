@@ -85,9 +85,10 @@ def vote_line(gateway: Process, election_id: int) -> str:
     """A shell command that casts an open ballot, with new ids each time it runs."""
     # macOS's `date` may lack %N, and Debian's `sh` lacks $RANDOM.
     fresh = "'$(date +%s%N)$RANDOM'"
+    random = "'$(od -An -N8 -tx8 /dev/urandom | xargs)'"
     return (
         f"curl -s {gateway.url}/api/votes/submit -H 'content-type: application/json' "
-        f"""-d '{{"voter_id": "voter-{fresh}", "transaction_id": "vote-{fresh}", """
+        f"""-d '{{"voter_id": "voter-{fresh}", "transaction_id": "{random}", """
         f""""election_id": {election_id}, "choice": 0}}'"""
     )
 

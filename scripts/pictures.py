@@ -72,7 +72,7 @@ def cast(client: httpx.Client, count: int) -> str:
     """Cast ballots one after the other, and return the transaction id of the last one."""
     for number in range(count):
         name = str(uuid.uuid4())
-        vote = {"voter_id": name, "election_id": 1, "choice": number % 2, "transaction_id": name}
+        vote = {"voter_id": str(uuid.uuid4()), "election_id": 1, "choice": number % 2, "transaction_id": name}
         client.post("/api/votes/submit", json=vote, headers={"Prefer": "wait=20"}).raise_for_status()
     return name
 

@@ -115,6 +115,7 @@ def _notes(receipt: Receipt, tracker: str | None) -> Iterator[str]:
         yield "The receipt does not include the record: it proves that the record exists, but not its content."
         if receipt.head.election is not None:
             yield "Nor does it show whose ballot this is, or whether a later ballot replaced it."
+            yield "But whoever reads the chain finds an open ballot, with its choice, by this receipt's index."
     elif isinstance(receipt.record, Anchor):
         at = datetime.fromtimestamp(min(receipt.head.header.timestamp, _TIME_MAX), UTC)
         yield f"The batch was anchored no later than {at:%Y-%m-%d %H:%M:%S} UTC."
