@@ -1,10 +1,11 @@
-"""`python -m bench.releases FOLDER`: compares this checkout's CPU time with that of another release, in turns.
+"""`python -m bench.releases FOLDER`: compares this checkout's CPU time with that of another release, side by side.
 
 FOLDER is a checkout of that release, such as `git worktree add ../1.1.0 2c5e5a08` makes. Both run on this Python and
 its packages, and this checkout's load generator drives both. So only the processes of the network differ.
 """
 
 import argparse
+import asyncio
 import contextlib
 import json
 import os
@@ -48,16 +49,19 @@ LOADS = {
 }
 
 
-async def cpu_us_a_record(bed: Testbed, load: Load) -> float:
-    """The CPU time of the network for one record, in microseconds. Also prints the rate. Raises CommandError."""
+async def cpu_us_a_record(beds: Sequence[Testbed], load: Load) -> list[float]:
+    """Send a load to all networks at once. Returns each one's CPU microseconds for a record. Raises CommandError."""
     clients, _ = SIZES[load.kind, load.mode]
-    reserve_files(clients)
-    work = await workload_of(bed, load.kind, load.mode, count=load.records, clients=clients)
-    run = await measure(bed, work, SendingPace(clients, in_flight_max=None if load.kind == "votes" else IN_FLIGHT_MAX))
-    if run.problems:
-        raise CommandError("; ".join(run.problems))
-    print(f"  {run.figures['per_second']:,.0f} a second", flush=True)
-    return float(sum(usage["us_a_record"] for name, usage in run.figures["processes"].items() if name != "generator"))
+    reserve_files(len(beds) * clients)
+    pace = SendingPace(clients, in_flight_max=None if load.kind == "votes" else IN_FLIGHT_MAX)
+    works = [await workload_of(bed, load.kind, load.mode, count=load.records, clients=clients) for bed in beds]
+    runs = await asyncio.gather(*(measure(bed, work, pace) for bed, work in zip(beds, works, strict=True)))
+    if problems := [problem for run in runs for problem in run.problems]:
+        raise CommandError("; ".join(problems))
+    return [
+        sum(usage["us_a_record"] for name, usage in run.figures["processes"].items() if name != "generator")
+        for run in runs
+    ]
 
 
 @contextlib.contextmanager
@@ -75,18 +79,18 @@ def started(source: Path) -> Iterator[tuple[Testbed, float]]:
 
 
 def run_pair(sources: Sequence[Path]) -> dict[Path, dict[str, float]]:
-    """Start a network for each source, and send each load to one after the other. Returns CPU microseconds by figure.
+    """Start a network for each source, and send each load to all of them at once. Returns CPU microseconds by figure.
 
-    A shared host changes its speed within seconds. So the two runs of a load follow each other at once, and the other
-    network idles meanwhile.
+    A shared host changes its speed within seconds. In this way, a slow minute hits both releases alike.
     """
     with contextlib.ExitStack() as stack:
         networks = {source: stack.enter_context(started(source)) for source in sources}
         figures = {source: {START: started_us} for source, (_, started_us) in networks.items()}
         for what, load in LOADS.items():
-            for source, (bed, _) in networks.items():
-                print(f"{what}, {source}:", end="", flush=True)
-                figures[source][what] = uvloop.run(cpu_us_a_record(bed, load))
+            print(f"{what} …", flush=True)
+            spent_us = uvloop.run(cpu_us_a_record([bed for bed, _ in networks.values()], load))
+            for source, figure in zip(sources, spent_us, strict=True):
+                figures[source][what] = figure
     return figures
 
 

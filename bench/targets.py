@@ -20,7 +20,6 @@ from pathlib import Path
 from typing import Any
 
 from bench import tables
-from bench.speed import Speed, SpeedProbe
 from laboratory.bench.report import OTHER_LOAD_CORES_MAX
 from serving.process.interrupts import run_interruptibly
 
@@ -29,7 +28,7 @@ OUT = ROOT / "build" / "targets"
 REPORT = ROOT / "bench" / "targets.md"
 TABLE_BEGINS = "<!-- the table: make bench-targets ARGS=--write -->"
 TABLE_ENDS = "<!-- the table ends -->"
-HEADINGS = ("work", "target", "median", "least – most", "met", "cores at", "at full speed", "runs", "command")
+HEADINGS = ("work", "target", "median", "least – most", "met", "runs", "command")
 RUNS = 5
 RUN_WITHIN_S = 1200.0
 STOP_WITHIN_S = 30.0
@@ -47,7 +46,6 @@ class Target:
     """A performance target. `figure` extracts the measured value from a run's results, and `bound` is its limit.
 
     Without a `bound`, the figure is only shown.
-    `at_equal_speed` estimates what the figure would be if the cores' speed had not changed during the run.
     """
 
     what: str
@@ -55,7 +53,6 @@ class Target:
     bound: float | None
     at_least: bool
     unit: str = ""
-    at_equal_speed: Callable[[dict[str, Any]], float] | None = None
 
     @property
     def wanted(self) -> str:
@@ -80,6 +77,7 @@ class Row:
     command: tuple[str, ...]
     targets: tuple[Target, ...]
     plots: bool = True
+    names_size: bool = False
 
 
 @dataclass(slots=True)
@@ -246,6 +244,7 @@ ROWS = (
             Target("the same, to `verified` by the gateway", lambda f: f["verified_s"], 120, False, " s"),
             Target("other votes meanwhile, 50/s, p99", lambda f: f["latency_ms"]["p99"], 1_000, False, " ms"),
         ),
+        names_size=True,
     ),
     Row(
         "growth",
@@ -257,7 +256,6 @@ ROWS = (
                 1.2,
                 False,
                 "×",
-                lambda f: f["ratio_at_equal_speed"],
             ),
             Target("disk of a validator for each ballot of 150 bytes", _worst("bytes_a_record"), 450, False, " B"),
             Target(
@@ -269,12 +267,15 @@ ROWS = (
             ),
             Target("start of a validator at 2,000,000 ballots", lambda f: f["start_s"], 3.0, False, " s"),
         ),
+        names_size=True,
     ),
 )
 
 
 def scaled(row: Row, share: float) -> Row:
-    """A copy of the row whose --count is multiplied by `share`."""
+    """A copy of the row whose --count is multiplied by `share`, unless its targets name that count."""
+    if row.names_size:
+        return row
     words = list(row.command)
     at = words.index("--count") + 1
     words[at] = str(int(int(words[at]) * share))
@@ -288,7 +289,7 @@ def run_once(row: Row, number: int) -> dict[str, Any]:
     command = [sys.executable, *row.command, "--runs", "1", "--json"]
     command += ["--plot", str(OUT / f"{row.name}-{number}.png")] if row.plots else []
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "COLUMNS": "140"}
-    with told.open("wb") as results, log.open("wb") as output, SpeedProbe() as probe:
+    with told.open("wb") as results, log.open("wb") as output:
         child = subprocess.Popen(  # nosec B603 # our own program, no shell
             command,
             cwd=ROOT,
@@ -311,7 +312,7 @@ def run_once(row: Row, number: int) -> dict[str, Any]:
         raise FailedRun(f"exit code {code}: {said[-OUTPUT_TAIL_CHARS:]}")
     document: dict[str, Any] = json.loads(told.read_text())
     figures: dict[str, Any] = document.get("median", document)
-    return figures | {"speed": probe.speed}
+    return figures
 
 
 def _stop(child: "subprocess.Popen[bytes]") -> None:
@@ -339,36 +340,13 @@ def values_of(target: Target, figures: Sequence[dict[str, Any]]) -> list[float]:
     return values
 
 
-def speeds_of(figures: Sequence[dict[str, Any]]) -> list[Speed]:
-    """The cores' speed in each run that reports it."""
-    return [one["speed"] for one in figures if "speed" in one]
-
-
-def at_full_speed(target: Target, figures: Sequence[dict[str, Any]], full_ms: float) -> tuple[str, str]:
-    """Return two table cells: the cores' median speed relative to full speed, and the figure scaled to full speed.
-
-    If the figure compares two phases of a run, it is instead scaled as if both phases had run at the same speed.
-    `full_ms` is the time that the speed probe's work takes on an undisturbed core.
-    """
-    parts = [full_ms / speed.mean_ms for speed in speeds_of(figures)]
-    if not parts:
-        return "", ""
-    estimates: list[float] = []
-    if target.at_equal_speed is not None:
-        estimates = values_of(replace(target, figure=target.at_equal_speed), figures)
-    elif target.unit == "/s" and len(values := values_of(target, figures)) == len(parts):
-        estimates = [value / part for value, part in zip(values, parts, strict=True)]
-    estimate = format_figure(statistics.median(estimates), target.unit) if estimates else ""
-    return f"{statistics.median(parts):.2f}", estimate
-
-
-def lines_of(row: Row, found: RowResults, before: Mapping[str, str], full_ms: float) -> Iterator[str]:
+def lines_of(row: Row, found: RowResults, before: Mapping[str, str]) -> Iterator[str]:
     """Yield a table line for each target of a row. An unmeasured target keeps its previous line from `before`."""
     command = " ".join(("python", *row.command)).replace("python -P -m psephos", "psephos")
     for target in row.targets:
         values = values_of(target, found.figures)
         if not values:
-            empty = tables.row([target.what, target.wanted, "not measured", "", "–", "", "", "0", f"`{command}`"])
+            empty = tables.row([target.what, target.wanted, "not measured", "", "–", "0", f"`{command}`"])
             yield before.get(target.what, empty)
             continue
         middle = statistics.median(values)
@@ -381,7 +359,7 @@ def lines_of(row: Row, found: RowResults, before: Mapping[str, str], full_ms: fl
             bounds,
             target.verdict(middle),
         ]
-        yield tables.row([*cells, *at_full_speed(target, found.figures, full_ms), runs, f"`{command}`"])
+        yield tables.row([*cells, runs, f"`{command}`"])
 
 
 def remarks_of(row: Row, found: RowResults) -> Iterator[str]:
@@ -408,9 +386,8 @@ def text_of(found: Mapping[str, RowResults], rows: Sequence[Row], where: str, be
     """Render the table, followed by the description of the machine and the remarks."""
     lines = [tables.row(HEADINGS), "|" + "---|" * len(HEADINGS)]
     remarks: list[str] = []
-    full_ms = min((speed.fast_ms for one in found.values() for speed in speeds_of(one.figures)), default=0.0)
     for row in rows:
-        lines += lines_of(row, found.get(row.name, RowResults()), before, full_ms)
+        lines += lines_of(row, found.get(row.name, RowResults()), before)
         remarks += remarks_of(row, found.get(row.name, RowResults()))
     return "\n".join([*lines, "", where, "", *(f"- {' '.join(remark.split())}" for remark in remarks)]).strip()
 
@@ -476,7 +453,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(description="measure every figure that has a target")
     parser.add_argument("--runs", type=int, default=RUNS, metavar="N", help=f"runs of each row (default: {RUNS})")
     parser.add_argument("--only", action="append", choices=[row.name for row in ROWS], help="measure only these rows")
-    parser.add_argument("--share", type=float, default=1.0, metavar="X", help="multiply the number of records by X")
+    parser.add_argument(
+        "--share",
+        type=float,
+        default=1.0,
+        metavar="X",
+        help="multiply the number of records by X, unless a row names it",
+    )
     parser.add_argument(
         "--within", type=float, default=45.0, metavar="MIN", help="finish within MIN minutes, with fewer runs if needed"
     )

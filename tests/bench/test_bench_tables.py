@@ -3,7 +3,6 @@
 import os
 import signal
 import time
-from dataclasses import replace
 from multiprocessing import Pipe
 from pathlib import Path
 from typing import Any
@@ -11,7 +10,7 @@ from typing import Any
 import pytest
 
 from bench import peers, releases, speed, tables, targets
-from bench.speed import Speed, SpeedProbe, work
+from bench.speed import SpeedProbe, work
 from chain.errors import CommandError
 
 
@@ -24,43 +23,22 @@ def test_target_table_compares_each_median_with_its_bound() -> None:
         "restarted_bytes": 251e6,
     }
     found = targets.RowResults([medians, {**medians, "ratio": 1.1}, {**medians, "ratio": 1.4}])
-    cells = [[cell.strip() for cell in line.split("|")] for line in targets.lines_of(row, found, {}, 0.0)]
+    cells = [[cell.strip() for cell in line.split("|")] for line in targets.lines_of(row, found, {})]
     assert [line[5] for line in cells] == ["✗", "✓", "✗", "–"]  # "–": this target was not measured
     assert cells[0][3:5] == ["**1.30×**", "1.10 – 1.40×"]
     before = {row.targets[3].what: "| as it was |", row.targets[0].what: "| replaced |"}
-    lines = list(targets.lines_of(row, found, before, 0.0))
+    lines = list(targets.lines_of(row, found, before))
     assert [line for line in lines if "as it was" in line or "replaced" in line] == ["| as it was |"]
 
 
 def test_a_figure_without_a_target_is_shown_but_not_judged() -> None:
     (row,) = [row for row in targets.ROWS if row.name == "anchors"]
-    (line,) = targets.lines_of(row, targets.RowResults([{"per_second": 1_800}]), {}, 0.0)
+    (line,) = targets.lines_of(row, targets.RowResults([{"per_second": 1_800}]), {})
     assert [cell.strip() for cell in line.split("|")][2:6] == ["none", "**1,800/s**", "1,800 – 1,800/s", ""]
 
 
-def test_target_table_estimates_rates_at_full_core_speed() -> None:
-    rate = targets.Target("x", lambda figures: figures["rate"], 1.0, True, "/s")
-    row = targets.Row("one", ("--count", "1000"), (rate, replace(rate, what="y", unit=" ms")))
-    runs: list[dict[str, Any]] = [
-        {"rate": 750.0, "speed": Speed(2.0, 1.8)}, {"rate": 500.0, "speed": Speed(3.0, 1.5)}, {"rate": 1_100.0},
-    ]  # fmt: skip
-    lines = targets.text_of({"one": targets.RowResults(runs[:2])}, [row], "", {}).splitlines()[2:4]
-    cells = [[cell.strip() for cell in line.split("|")] for line in lines]
-    # A fixed piece of work takes 1.5 ms at full speed, but took 2 and 3 ms in these runs. So the measured rates, 750
-    # and 500 a second, both correspond to 1,000 a second at full speed.
-    assert [line[6:8] for line in cells] == [["0.62", "1,000/s"], ["0.62", ""]]
-    lines = targets.text_of({"one": targets.RowResults(runs)}, [row], "", {}).splitlines()[2:3]
-    assert lines[0].split("|")[7].strip() == "", "a run that does not tell is not guessed at"
-
-
-def test_growth_row_also_shows_the_ratio_at_equal_core_speed() -> None:
-    (row,) = [row for row in targets.ROWS if row.name == "growth"]
-    growth = replace(row, targets=row.targets[:1])
-    run: dict[str, Any] = {"ratio": 1.3, "ratio_at_equal_speed": 1.1, "speed": Speed(2.0, 1.5)}
-    cells = [cell.strip() for cell in next(targets.lines_of(growth, targets.RowResults([run] * 2), {}, 1.5)).split("|")]
-    assert cells[3:8] == ["**1.30×**", "1.30 – 1.30×", "✗", "0.75", "1.10×"], "the verdict is the measured one's"
-    earlier = {"ratio": 1.3, "speed": Speed(2.0, 1.5)}
-    assert next(targets.lines_of(growth, targets.RowResults([earlier]), {}, 1.5)).split("|")[7].strip() == ""
+def test_a_row_that_names_its_size_runs_at_that_size() -> None:
+    assert [row.name for row in targets.ROWS if targets.scaled(row, 0.5) == row] == ["ranked", "growth"]
 
 
 def test_the_cores_speed_is_sampled_while_something_else_runs() -> None:
