@@ -1,7 +1,7 @@
 """A program that holds an election and anchors a batch with the `psephos_client` of either release.
 
-Arguments: the release's source folder, a gateway's URL, and an unused election id. It leaves BALLOTS ballots and one
-anchor on the chain, and exits with an error if any response is wrong.
+Arguments: the release's source folder, a gateway's URL, an unused election id, and an API key. It leaves BALLOTS
+ballots and one anchor on the chain, and exits with an error if any response is wrong.
 """
 
 import inspect
@@ -64,12 +64,12 @@ def anchor_batch(client: Client) -> None:
     assert client.get_anchor_receipt(batch)
 
 
-def main(source: Path, url: str, election: int) -> None:
+def main(source: Path, url: str, election: int, api_key: str) -> None:
     assert Path(inspect.getfile(Client)).is_relative_to(source / "client"), "this is another release's client"
-    with Client(url) as client:
+    with Client(url, api_key=api_key) as client:
         hold_election(client, election)
         anchor_batch(client)
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), sys.argv[2], int(sys.argv[3]))
+    main(Path(sys.argv[1]), sys.argv[2], int(sys.argv[3]), sys.argv[4])

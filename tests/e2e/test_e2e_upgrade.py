@@ -1,5 +1,6 @@
 """Upgrades a running network of the real last release under load, goes back, upgrades again, and changes the rules."""
 
+import json
 import re
 import secrets
 import shutil
@@ -10,10 +11,11 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from functools import partial
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from itertools import count
 from pathlib import Path
 from typing import Any
-from uuid import UUID
+from uuid import UUID, uuid4
 
 import httpx
 import pytest
@@ -34,6 +36,30 @@ LOAD, RANKED, EARLIER, LATER, LARGE = range(11, 16)
 SEALED_BYTES, SEALED_AT_ONCE = 4_000, 1_000
 LARGE_BLOCK_BYTES = 1 << 20
 VALIDATORS = ("validator-1", "validator-2", "validator-3")
+SCOPES = {"backend": ("vote", "anchor", "read"), "secretary": ("organise",), "publisher": ("admin",)}  # by key's name
+# No option makes a network with older rules. This one is like a network of 2.0.0 whose validators have not voted yet.
+WITH_RULES_2 = "import sys, cluster.creation, psephos.cli; cluster.creation.NEWEST = 2; sys.exit(psephos.cli.main())"
+
+
+@contextmanager
+def callback_receiver(port: int) -> Iterator[list[str]]:
+    """Take callbacks meanwhile. Yields the ids of the batches that they call completed."""
+    completed: list[str] = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            event = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+            self.send_response_only(204)
+            self.end_headers()
+            if event["status"] == "completed":
+                completed.append(event["batch_id"])
+
+    with HTTPServer(("127.0.0.1", port), Handler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            yield completed
+        finally:
+            server.shutdown()
 
 
 def say(step: str) -> None:
@@ -62,14 +88,18 @@ class Upgrade:
         self.votes = self.anchors = self.rankings = 0
         self.small_elections: dict[int, int] = {}  # the number of ballots in each, by its id
         self.delivering: list[int] = []  # those of them that wait for the other registrar
-        self.client_anchors = 0
+        self.other_anchors = 0  # those that the load has not sent
+        self.keys: dict[str, str] = {}  # by name
+        self.callback_port = cluster.first_port + 17
+        self.gateway_settings = self.data / "gateway" / "gateway.toml"
         self.documents: list[tuple[str, ...]] = []  # the commands that verify them
         self.nodes = dict(zip(VALIDATORS, cluster.rpc_urls, strict=True)) | {"trustee": cluster.rpc_url(16)}
 
     def begin(self, public_url: str) -> None:
         """Make and start the network with the old release. No secret election is counted without the trustee's node."""
         data, folder, port, where = self.data, self.folder, self.cluster.first_port, ("--data-dir", self.data)
-        self.old.run("init", *self.cluster.up_arguments[1:], "--dev")
+        self.old.run_python("-c", WITH_RULES_2, "init", *self.cluster.up_arguments[1:], "--dev")
+        self.configure_gateway()
         joins = "--genesis", data / "genesis.json", "--bootnode", f"http://127.0.0.1:{port + 15}"
         ports = "--rpc-port", port + 16, "--p2p-port", port + 18
         said = self.old.run("trustee", "init", "--folder", data / "trustee", *joins, *ports)
@@ -77,6 +107,7 @@ class Upgrade:
         (folder / "publisher.key").write_text("0x" + KEY.secret.hex())
         (folder / "publish.toml").write_text(
             f'endpoints = ["{public_url}"]\nchain_id = 137\ninterval_s = 2\ngateways = ["{self.cluster.gateway_url}"]\n'
+            'api_key = "api.key"\n'
         )
         commands: dict[str, tuple[object, ...]] = {
             **{name: (name, "--config", data / name / f"{name}.toml") for name in ("bootnode", "gateway")},
@@ -97,6 +128,38 @@ class Upgrade:
         done(self.api.post("/api/elections", election_id=LOAD, **CHOOSE), 201)
         question = CHOOSE | {"type": "rank", "method": "schulze"}
         Organiser(self.cluster, RANKED).create(options=None, questions=[question])
+
+    def configure_gateway(self) -> None:
+        """Allow callbacks, and add API keys as the old release writes them. Requests use the backend's by default."""
+        with self.gateway_settings.open("a") as settings:
+            settings.write(f'\n[callbacks]\nhosts = ["127.0.0.1:{self.callback_port}"]\n')
+        for name, scopes in SCOPES.items():
+            options = [f"--scope={scope}" for scope in scopes]
+            self.keys[name] = self.old.run("api-key", name, *options, "--data-dir", self.data).split()[0]
+        self.cluster.http.headers["X-API-Key"] = self.keys["backend"]
+        (self.folder / "api.key").touch(0o600)
+        (self.folder / "api.key").write_text(self.keys["publisher"])
+
+    def as_secretary(self, path: str, body: object = None, wait_s: int = 25) -> httpx.Response:
+        headers = {"X-API-Key": self.keys["secretary"], "Prefer": f"wait={wait_s}"}
+        method = "GET" if body is None else "POST"
+        return self.cluster.http.request(method, self.cluster.gateway_url + path, json=body, headers=headers)
+
+    def narrow_keys(self) -> None:
+        """Follow "Narrowing older keys" in docs/guides/api-keys.md. The backend serves all organisers so far."""
+        say("the API keys get their lists")
+        backends_vote = f"/api/votes/transaction-status?election_id={LOAD}&transaction_id=t1"
+        assert done(self.as_secretary(backends_vote))["status"] == "confirmed"
+        assert "every organiser: 'backend', 'secretary'." in (self.data / "logs" / "gateway.log").read_text()
+        elections = done(self.api.get("/api/elections?limit=100"))["elections"]
+        served = sorted({one["organiser"] for one in elections if one["organiser"]})
+        text = self.gateway_settings.read_text()
+        for name, organisers in (("backend", served), ("secretary", ["secretary"])):
+            text = text.replace(f'name = "{name}"\n', f'name = "{name}"\norganisers = {json.dumps(organisers)}\n')
+        self.gateway_settings.write_text(text)
+        assert "organisers" in self.old.run("gateway", "--config", self.gateway_settings, code=1)
+        self.replace(CHECKOUT, "gateway")
+        assert done(self.as_secretary(backends_vote), 403)["code"] == "not-organiser"
 
     def acknowledge(self, path: str, **body: Any) -> httpx.Response:
         """Send a record until a gateway answers. It is never sent again, so nothing hides its loss."""
@@ -182,13 +245,21 @@ class Upgrade:
 
         Each of them has a pending ballot. The `close` of one is in the journal, too, and is held: no final block has
         reached its second. The other is closed by a second registrar while no gateway runs, and stays `delivering`
-        until `end_delivery`.
+        until `end_delivery`. A third election, the secretary's, has a pending roll call, and a callback waits.
         """
         gateway = require(self.data).of_kind("gateway")[0].address
         closing_here = self.create_small_election(revote=True)
         closing_elsewhere = self.create_small_election(registrars=[gateway, self.other_registrar])
+        with_roll = Organiser(self.cluster, self.expect_small_election(1))
+        done(self.as_secretary("/api/elections", {"election_id": with_roll.id, "roll": True, **CHOOSE}), 201)
+        roll = {"add": [{"voter_id": f"member {number}"} for number in range(10)], "freeze": True}
+        batch = str(uuid4())
 
         def add_records() -> None:
+            done(self.as_secretary(f"{with_roll.path}/roll", roll, wait_s=0), 202)
+            url = f"http://127.0.0.1:{self.callback_port}/"
+            self.acknowledge("/v1/anchor", batch_id=batch, merkle_root="cd" * 32, product_count=7, callback_url=url)
+            self.other_anchors += 1
             stopped_s = int(time.time())
             wait("the clock has left the last block behind", lambda: time.time() > stopped_s + 1)
             for election in (closing_here, closing_elsewhere):
@@ -198,7 +269,12 @@ class Upgrade:
         self.stop_with_pending_ballots(add_records)
         self.call_as_other_registrar("close", closing_elsewhere.id)
         self.delivering.append(closing_elsewhere.id)
-        self.services.start("gateway", release)
+        with callback_receiver(self.callback_port) as completed:
+            self.services.start("gateway", release)
+            wait("the waiting callback is made", lambda: batch in completed)
+        # The old release does not recognise a roll call that this one has sorted.
+        done(self.as_secretary(f"{with_roll.path}/roll", roll), 200 if release is CHECKOUT else 409)
+        confirm(with_roll, "member 3")
         wait("the pending `close` ends its election", lambda: closing_here.results().get("state") == "closed")
         for id_ in self.delivering:
             wait(f"the gateway has delivered election {id_}", partial(self.awaits_only_other_registrar, id_))
@@ -252,8 +328,10 @@ class Upgrade:
         """Hold an election and anchor a batch with the `psephos_client` of `release`."""
         say(f"the client of {release.name} calls the gateway of {self.services.releases['gateway'].name}")
         election = self.expect_small_election(client_tour.BALLOTS)
-        release.run_python(client_tour.__file__, release.source, self.cluster.gateway_url, election)
-        self.client_anchors += 1
+        release.run_python(
+            client_tour.__file__, release.source, self.cluster.gateway_url, election, self.keys["backend"]
+        )
+        self.other_anchors += 1
 
     def stop_with_pending_ballots(self, add_records: Callable[[], None]) -> None:
         """Stop the gateway with records that only its journal has. A validator that ran would have them, too."""
@@ -295,7 +373,8 @@ class Upgrade:
         """Each acknowledged record counts once, on the chain and in the mirror."""
         totals = {LOAD: self.votes, RANKED: self.rankings, EARLIER: 1, LATER: 1}
         totals |= self.small_elections
-        anchors = self.anchors + self.client_anchors
+        anchors = self.anchors + self.other_anchors
+        self.cluster.http.headers["X-API-Key"] = self.keys["publisher"]  # it may close everybody's elections
         for id_, total in totals.items():
             election = Organiser(self.cluster, id_)
             result = election.final()
@@ -330,6 +409,7 @@ def test_a_running_network_is_upgraded_and_loses_nothing(cluster: Cluster, tmp_p
             network.replace(old, *readers, *nodes)  # the whole network goes back
             network.use_client(CHECKOUT)
             network.replace(CHECKOUT, *nodes, *readers)  # in the order of docs/guides/upgrades.md
+            network.narrow_keys()
             network.change_rules()
             network.use_client(old)
             network.end_delivery()

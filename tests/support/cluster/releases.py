@@ -12,8 +12,8 @@ import pytest
 from tests.support.cluster.processes import ENVIRONMENT, ROOT
 from tests.support.harness.environments import BUILD, install
 
-LAST_RELEASE = "2.0.0"
-LAST_COMMIT = "1476b7ee93aa7b500ed6e0357203c1dcbc34f63a"
+LAST_RELEASE = "2.1.0"
+LAST_COMMIT = "c4d07d0471a07f3bd5563ca332481d2f92381012"
 WITHIN_S = 180
 
 
