@@ -2,7 +2,7 @@
 
 `python -m bench NAME` runs `age.py` (a new network against an old one, which `ageing.py` makes), `growth.py` and
 `catchup.py` (a validator's storage, filled by `filling.py`), or `ranked.py` (the count of a shuffled election).
-`speed.py` watches the cores' speed meanwhile. The load generator is that of `psephos bench`, in `laboratory/bench/`.
+The load generator is that of `psephos bench`, in `laboratory/bench/`.
 `slow_links.py` runs the loads of `link_loads.py` on slow links, which `toxiproxy.py` makes.
 `limits/` holds the processes to the memory and disk that they are shipped with.
 

@@ -10,7 +10,6 @@ from rich.console import Console
 from rich.table import Table
 
 from bench.filling import BALLOTS_A_TRANSACTION, REGISTRARS, BallotFiller, check_logs, new_filler
-from bench.speed import SpeedProbe
 from chain.errors import CommandError
 from laboratory.bench import machine
 from laboratory.bench.chart import COLOURS, Curve, Panel, draw
@@ -38,8 +37,7 @@ async def run(bed: Testbed, count: int, ballot_bytes: int) -> tuple[dict[str, An
     async with FinalityWatcher(bed.rpc_urls, log_reader(filler.election), pids) as follower:
         await filler.send(filler.prepare(REGISTRARS * BALLOTS_A_TRANSACTION), follower)  # a warm-up
         disk_before = bed.folder_sizes()
-        with SpeedProbe() as probe:
-            chunks = [await _measure_chunk(filler, follower, pids, chunk, probe) for _ in range(count // chunk)]
+        chunks = [await _measure_chunk(filler, follower, pids, chunk) for _ in range(count // chunk)]
     # Wait until LevelDB's compactions are over: while they run, some data is on disk twice.
     disk = await bed.settled_sizes(poll_s=SETTLE_POLL_S, within_s=SETTLE_S, quiet_bytes=DISK_QUIET_BYTES)
     cast = len(chunks) * chunk
@@ -53,7 +51,6 @@ async def run(bed: Testbed, count: int, ballot_bytes: int) -> tuple[dict[str, An
         "first_us": chunks[0]["us_a_ballot"],
         "last_us": chunks[-1]["us_a_ballot"],
         "ratio": ratio,
-        "ratio_at_equal_speed": ratio * chunks[0]["probe_ms"] / chunks[-1]["probe_ms"],
         "per_second": cast / sum(one["seconds"] for one in chunks),
         "bytes_a_record": {name: (disk[name] - disk_before[name]) / cast for name in bed.rpc_urls},
         "resident_bytes": {name: usage.resident_bytes for name, usage in machine.snapshot(pids).usage.items()},
@@ -66,7 +63,7 @@ async def run(bed: Testbed, count: int, ballot_bytes: int) -> tuple[dict[str, An
 
 
 async def _measure_chunk(
-    filler: BallotFiller, follower: FinalityWatcher, pids: dict[str, int], count: int, probe: SpeedProbe
+    filler: BallotFiller, follower: FinalityWatcher, pids: dict[str, int], count: int
 ) -> dict[str, float]:
     """Cast `count` ballots, signed before the clock starts, and measure what they cost the validators.
 
@@ -74,19 +71,15 @@ async def _measure_chunk(
     """
     before = machine.snapshot(pids)
     requests = await asyncio.to_thread(filler.prepare, count)
-    # Reset the probe, so that `speed` below covers only this chunk.
-    await asyncio.to_thread(probe.lap)
     began_s = time.perf_counter()
     await filler.send(requests, follower)
     ended_s = time.perf_counter()
-    speed = await asyncio.to_thread(probe.lap)
     after = machine.snapshot(pids)
     cpu_s = sum(after.usage[name].cpu_s - before.usage[name].cpu_s for name in pids)
     return {
         "ballots": filler.count,
         "seconds": ended_s - began_s,
         "us_a_ballot": cpu_s / len(pids) / count * 1e6,
-        "probe_ms": speed.mean_ms,
         "resident_bytes": max(after.usage[name].resident_bytes for name in pids),
     }
 
@@ -133,8 +126,7 @@ def show(console: Console, median: dict[str, Any]) -> None:
     console.print(table)
     console.print(
         f"  CPU time per ballot: {median['first_us']:.1f} µs for the first {median['chunk']:,.0f} ballots, "
-        f"{median['last_us']:.1f} µs for the last; ratio [bold]{median['ratio']:.2f}[/bold] "
-        f"({median['ratio_at_equal_speed']:.2f} when corrected for changes in the cores' speed)"
+        f"{median['last_us']:.1f} µs for the last; ratio [bold]{median['ratio']:.2f}[/bold]"
     )
     console.print(f"  disk: {max(median['bytes_a_record'].values()):.0f} bytes for each ballot on each validator")
     console.print(

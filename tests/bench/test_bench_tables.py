@@ -1,16 +1,12 @@
 """Tests the benchmarks' tables: the medians of runs, and the comparison with anvil."""
 
-import os
-import signal
 import time
-from multiprocessing import Pipe
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from bench import peers, releases, speed, tables, targets
-from bench.speed import SpeedProbe, work
+from bench import peers, releases, tables, targets
 from chain.errors import CommandError
 
 
@@ -39,26 +35,6 @@ def test_a_figure_without_a_target_is_shown_but_not_judged() -> None:
 
 def test_a_row_that_names_its_size_runs_at_that_size() -> None:
     assert [row.name for row in targets.ROWS if targets.scaled(row, 0.5) == row] == ["ranked", "growth"]
-
-
-def test_the_cores_speed_is_sampled_while_something_else_runs() -> None:
-    with SpeedProbe() as probe:
-        burnt = sum(work() for _ in range(20))
-    assert 0 < probe.speed.fast_ms <= probe.speed.mean_ms
-    assert burnt > 0
-
-
-def test_speed_lap_excludes_earlier_samples(monkeypatch: pytest.MonkeyPatch) -> None:
-    ours, theirs = Pipe()
-    samples = iter([4.0, 2.0, 1.0, 3.0])
-    monkeypatch.setattr(speed, "work", lambda: next(samples))
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0}, raising=False)
-    monkeypatch.setattr(os, "sched_setaffinity", lambda *_: None, raising=False)
-    monkeypatch.setattr(signal, "signal", lambda *_: None)
-    for word in ("lap", "lap", "lap", "end"):
-        ours.send(word)
-    speed._sample(theirs)
-    assert [ours.recv()[0] for _ in range(4)] == [4.0, 2.0, 1.0, 2.5]
 
 
 def test_run_series_alternates_rows_records_failures_and_keeps_its_deadline(
