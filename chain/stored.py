@@ -5,7 +5,7 @@ That halves the stored size of a transfer. A header's bloom is left out if it is
 block.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import repeat
 
 import msgpack
@@ -75,25 +75,52 @@ def unpack_receipts(data: bytes, blooms: Sequence[bytes] | None = None) -> list[
         raise LedgerError(f"stored receipts are damaged: {error}") from None
 
 
-def unpack_event_logs(data: bytes, count: int) -> Iterator[tuple[EventLog, ...]]:
-    """The event logs of each of `count` stored receipts, decoded lazily.
-
-    Raises LedgerError.
-    """
+def split_receipts(data: bytes, count: int) -> list[bytes]:
+    """Split the output of `pack_receipts` into its `count` *cuts*: receipts without blooms. Raises LedgerError."""
     try:
-        cuts = msgpack.unpackb(data, use_list=True, raw=False)
+        cuts: list[bytes] = msgpack.unpackb(data, use_list=True, raw=False)
         if len(cuts) != count:
             raise ValueError(f"expected {count} receipts, found {len(cuts)}")
-        for cut in cuts:
-            yield _event_logs(cut[_bloom_at(cut) :])
+    except _DAMAGE as error:
+        raise LedgerError(f"stored receipts are damaged: {error}") from None
+    return cuts
+
+
+def read_outcome(cut: bytes) -> tuple[int, bool, int]:
+    """A cut's transaction type, whether the transaction succeeded, and the cumulative gas used."""
+    at = _gas_at(cut)
+    gas = cut[at] if cut[at] < 0x80 else int.from_bytes(cut[at + 1 : at + cut[at] - 0x7F], "big")
+    return cut[0] if cut[0] < 0x80 else 0, cut[at - 1] == 1, gas
+
+
+def has_event_logs(cut: bytes) -> bool:
+    """Whether a cut has any event log."""
+    return not cut.startswith(_NO_LOGS, _bloom_at(cut))
+
+
+def count_event_logs(cut: bytes) -> int:
+    """The number of a cut's event logs, without decoding them."""
+    encoded = cut[_bloom_at(cut) :]
+    return 0 if encoded == _NO_LOGS else rlp.count_items(encoded)
+
+
+def read_event_logs(cut: bytes) -> tuple[EventLog, ...]:
+    """A cut's event logs. Raises LedgerError."""
+    try:
+        return _event_logs(cut[_bloom_at(cut) :])
     except _DAMAGE as error:
         raise LedgerError(f"stored receipts are damaged: {error}") from None
 
 
+def _gas_at(receipt: bytes) -> int:
+    """The offset of the cumulative gas in an encoded receipt."""
+    at = 1 if receipt[0] < 0x80 else 0  # skip the transaction's type, if there is one
+    return at + receipt[at] - 0xF7 + 2  # skip the list's prefix, the bytes of its length, and the status
+
+
 def _bloom_at(receipt: bytes) -> int:
     """The offset of the bloom in an encoded receipt. Also works if the bloom has been cut out."""
-    at = 1 if receipt[0] < 0x80 else 0  # skip the transaction's type, if there is one
-    at += receipt[at] - 0xF7 + 2  # skip the list's prefix, the bytes of its length, and the status
+    at = _gas_at(receipt)
     gas = receipt[at]
     return at + (1 if gas < 0x80 else gas - 0x7F) + 3
 

@@ -61,6 +61,19 @@ def decode(data: bytes, *, items_max: int = 1 << 20) -> Decoded:
     return item
 
 
+def count_items(data: bytes) -> int:
+    """The number of items in an encoded list, without decoding them. Raises RlpError if a length is wrong."""
+    if data[:1] < b"\xc0":
+        raise RlpError("expected a list")
+    at, end = _payload(data, 0, len(data), data[0] - 0xC0)
+    count = 0
+    while at < end:
+        first = data[at]
+        at = at + 1 if first < 0x80 else _payload(data, at, end, first - (0xC0 if first >= 0xC0 else 0x80))[1]
+        count += 1
+    return count
+
+
 def _prefix(length: int, offset: int) -> bytes:
     if length < 56:
         return bytes((offset + length,))

@@ -610,6 +610,9 @@ class Service:
         current = self.chain.head.number
         return Syncing(self._started_at_height, current, highest) if highest > current + 1 else None
 
+    def has_work(self) -> bool:
+        return self._runtime.has_work
+
     def consensus(self) -> consensus.EngineStatus:
         """The engine's state."""
         return self._runtime.engine.status()

@@ -258,7 +258,8 @@ class BallotKind(Kind[Ballot]):
     async def _await_membership(self, election: ProvenElection) -> None:
         while not (self._membership.allows(election.definition.registrars) or self._is_over(election)):
             await asyncio.sleep(ASK_AGAIN_S)
-            election = await self.queries.ask(partial(self._elections.get, election.id)) or election
+            newer = await self.queries.ask(partial(self._elections.get, election.id))
+            election = newer or election
 
     def on_refused(self, entry: Entry[Ballot], refusal: Refusal) -> list[Step]:
         """The election's rules have not judged this ballot, so its result must not say `complete`.

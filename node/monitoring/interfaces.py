@@ -62,6 +62,9 @@ class NodePort(Protocol):
     def syncing(self) -> Syncing | None:
         """The progress of syncing; None when no peer is known to be more than one block ahead."""
 
+    def has_work(self) -> bool:
+        """Whether the next block is needed now, usually because an executable transaction waits."""
+
     def consensus(self) -> EngineStatus: ...
 
     def commit_height(self) -> int | None:

@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 class UntrustedClients:
-    """One budget for all calls of untrusted clients. It is charged only while a member's transaction is pending.
+    """One budget for all calls of untrusted clients. It throttles only while a member's transaction is pending.
 
     A member is a validator or a gateway. An untrusted client is one from whose IP address this node has not yet
     accepted a member's transaction.

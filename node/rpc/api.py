@@ -56,7 +56,7 @@ class Api:
     def __init__(self, node: NodePort, limits: Limits, accounts: DevAccounts, *, is_development: bool = False) -> None:
         self._node = node
         self._limits = limits
-        self.blocks = Blocks(node.chain, limits)
+        self.blocks = Blocks(node.chain, limits, self._is_contended)
         groups = [make(node, self.blocks, limits) for make in _METHOD_CLASSES]
         signing = SigningMethods(node, accounts, StateMethods(node, self.blocks, limits))
         found = registry([*groups, signing])
@@ -70,6 +70,11 @@ class Api:
             public |= {name: method for name, method in found.items() if name.startswith("debug_trace")}
         self.methods: dict[str, Method] = public | methods_of(MethodList(public, node.client_version))
         self.operators: dict[str, Method] = found | methods_of(MethodList(found, node.client_version))
+
+    def _is_contended(self) -> bool:
+        """Whether readers compete with the chain's progress. After a block that changed state, more work is likely."""
+        node = self._node
+        return node.has_work() or node.chain.idle_blocks == 0 or node.syncing() is not None
 
     def subscriptions(self) -> Subscriptions:
         """Create the subscriptions object of a new connection."""

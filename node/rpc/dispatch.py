@@ -18,7 +18,7 @@ from node.rpc.jsonrpc import Invalid, Request, RpcError, setting
 from node.rpc.limits import Limits
 from node.rpc.stepping import run_until
 from node.rpc.working_memory import Holder, Shed, WorkingMemory, hold
-from serving.admission.fairness import RESPONSE_STARTED, Allowance
+from serving.admission.fairness import Allowance
 from serving.admission.pacing import READ_SLICE_S, Turns
 from serving.monitoring.histogram import Calls
 from serving.process.logs import REQUEST_ID
@@ -108,7 +108,6 @@ class Dispatcher:
 
         `is_connected` returns whether the caller is still connected. If not, a long batch ends early and returns None.
         """
-        RESPONSE_STARTED.set(False)
         untrusted = self._untrusted if self._untrusted is not None and self._untrusted.is_calling else None
         is_submission = any(map(body.__contains__, self._bulk_names))
         is_poll = len(body) <= DENSE_BYTES and _POLL in body and body.startswith(b"{")

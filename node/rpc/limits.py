@@ -24,7 +24,7 @@ class Limits:
     call_timeout_s: Annotated[float, "Time limit of a call or a whole batch; keep it above poll_wait_ms_max."] = 45.0
     code_timeout_s: Annotated[float, "Time limit for running EVM code in one call."] = 5.0
     code_gas_max: Annotated[int, "Maximum gas for EVM code in one eth_call or debug_traceCall."] = CODE_GAS_MAX
-    reading_share: Annotated[float, "Average share of a CPU core for long reads. A burst may last 1 s."] = 0.2
+    reading_share: Annotated[float, "Share of a CPU core for long reads on a busy chain, after a 1 s burst."] = 0.2
     strangers_share: Annotated[float, "Share of a CPU core for all calls but gateways', while records wait."] = 0.1
     response_bytes_max: Annotated[int, "Maximum size of a response. A batch counts as one response."] = 64 << 20
     log_blocks_max: Annotated[int, "Blocks that eth_getLogs searches; with `address`, only those with its logs."] = (
@@ -41,8 +41,8 @@ class Limits:
     poll_wait_ms_max: Annotated[int, "Maximum time that poa_getBlocks waits for a new block."] = 30_000
     polls_waiting_max: Annotated[int, "How many poa_getBlocks calls may wait. Further calls return at once."] = 256
     statistics_blocks_max: Annotated[int, "Widest block range of poa_getStatistics and poa_getEvidence."] = 10_000
-    cached_blocks_max: Annotated[int, "Maximum number of decoded blocks in the cache."] = 64
-    cached_bytes_max: Annotated[int, "Maximum total memory of the decoded blocks in the cache."] = 32 << 20
+    cached_blocks_max: Annotated[int, "Maximum number of blocks in the cache for readers."] = 64
+    cached_bytes_max: Annotated[int, "Maximum memory of these blocks, with what has been decoded of them."] = 32 << 20
     websockets_max: Annotated[int, "Maximum number of open WebSocket connections."] = 256
     subscriptions_max: Annotated[int, "Maximum number of subscriptions per connection."] = 64
     calls_at_once_max: Annotated[int, "Maximum number of concurrent calls per WebSocket. Further calls wait."] = 8

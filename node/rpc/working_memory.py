@@ -35,7 +35,7 @@ import orjson
 
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, RpcError, response_too_large, setting
 from node.rpc.limits import Limits
-from serving.admission.fairness import CLIENT, FairLock
+from serving.admission.fairness import CLIENT, RESPONSE_STARTED, FairLock
 
 PASS_BYTES = 4 << 20
 _TASK_BYTES = 16 << 10  # what a message costs whatever its size: a task, its frames and an HTTP request
@@ -164,6 +164,7 @@ class Holder:
     def __exit__(self, kind: type[BaseException] | None, *_error: object) -> None:
         self._memory._release(self)
         _HOLDER.reset(self._token)
+        RESPONSE_STARTED.set(False)  # the task may go on to another message, which must queue like any other
         task = self._task
         self._task = None
         # If somebody else has cancelled the task too, that cancellation goes on.

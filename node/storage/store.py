@@ -13,8 +13,8 @@ from chain.errors import LedgerError
 from chain.execution import HEADER_BYTES_MAX
 from chain.finality import HEIGHT_MAX, Certificate, pack_certificate, unpack_certificate
 from chain.outcome import Executed
-from chain.receipt import EventLog, TransactionReceipt, decode_receipt
-from chain.stored import pack_receipts, unpack_event_logs, unpack_receipts, unpack_stored, whole_header
+from chain.receipt import TransactionReceipt, decode_receipt
+from chain.stored import pack_receipts, unpack_receipts, unpack_stored, whole_header
 from chain.transaction import decode_transaction
 from node.consensus.evidence import Evidence, pack_evidence, unpack_evidence
 from node.storage.recordindex import SortedReader
@@ -165,24 +165,20 @@ class Store:
         value = self.database.get(_at(keyspace.RECEIPTS, height))
         return None if value is None else unpack_receipts(value, blooms)
 
-    def event_logs(self, height: int) -> tuple[int, Iterator[tuple[bytes, tuple[EventLog, ...]]]]:
-        """Each raw transaction of the block at `height` with its event logs, decoded lazily. Raises LedgerError.
-
-        Returns the number of bytes that the iterator keeps in memory, and the iterator.
-        """
-        encoded = self.encoded_block(height)
-        value = self.database.get(_at(keyspace.RECEIPTS, height))
-        if encoded is None or value is None:
+    def packed_block(self, height: int) -> tuple[bytes, bytes]:
+        """The block at `height` and its receipts, as `chain.stored` packs them. Raises LedgerError."""
+        block = self.database.get(_at(keyspace.BLOCK, height))
+        receipts = self.database.get(_at(keyspace.RECEIPTS, height))
+        if block is None or receipts is None:
             raise LedgerError(f"block {height} is final, but the database lacks it or its receipts")
-        _, raws = encoded
-        return len(value) + sum(map(len, raws)), zip(raws, unpack_event_logs(value, len(raws)), strict=True)
+        return block, receipts
 
-    def event_log_heights(self, address: bytes, span: range) -> Iterator[int]:
-        """The heights in `span` of the blocks with event logs of `address`, ascending.
+    def event_log_heights(self, address: bytes | None, span: range) -> Iterator[int]:
+        """The heights in `span` of the blocks with event logs of `address`, or for None with transactions, ascending.
 
         They are read in growing pages, so that the caller may pause without holding an iterator of the database.
         """
-        prefix = keyspace.EVENT_LOGS + address
+        prefix = keyspace.FILLED if address is None else keyspace.EVENT_LOGS + address
         first = span.start
         count = 2
         while True:

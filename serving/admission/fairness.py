@@ -272,7 +272,10 @@ class Budget(FairLock):
         is_contended: Callable[[], bool] = lambda: True,
         pause_s_max: float = math.inf,
     ) -> None:
-        """`is_contended` returns whether urgent work is waiting. The budget is charged only if it returns True.
+        """`is_contended` returns whether urgent work is waiting.
+
+        While it is not, work uses up the burst, but runs up no debt. So a busy holder never pauses then, and is held to
+        its share from the moment at which urgent work arrives.
 
         No holder pauses for longer than `pause_s_max` seconds: any debt beyond that is forgiven.
         """
@@ -300,10 +303,10 @@ class Budget(FairLock):
 
     def spend(self, seconds: float) -> None:
         """Record how long the holder has worked."""
-        if self._is_contended():
-            now_s = time.monotonic()
-            latest_s = now_s + self._burst_s / self._share + self._pause_s_max
-            self._full_at_s = min(max(self._full_at_s, now_s) + seconds / self._share, latest_s)
+        now_s = time.monotonic()
+        full_at_s = max(self._full_at_s, now_s) + seconds / self._share
+        latest_s = now_s + self._burst_s / self._share + (self._pause_s_max if self._is_contended() else 0.0)
+        self._full_at_s = max(self._full_at_s, min(full_at_s, latest_s))
         self._since_yield_s += seconds
 
     async def run(self, work: Callable[[], Result], thread: Executor | None = None) -> Result:
@@ -312,14 +315,18 @@ class Budget(FairLock):
         A thread cannot be stopped. So if this is cancelled, the lock stays held until `work` has ended.
         """
 
+        took_s = 0.0
+
         def timed() -> Result:
+            nonlocal took_s
             began_s = time.monotonic()
             try:
                 return work()
             finally:
-                self.spend(time.monotonic() - began_s)
+                took_s = time.monotonic() - began_s
 
         def end(done: asyncio.Future[Result]) -> None:
+            self.spend(took_s)  # here, since `is_contended` must run on the event loop
             self.release()
             mark_retrieved(done)
 

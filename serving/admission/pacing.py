@@ -3,6 +3,7 @@
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
+from concurrent.futures import Executor
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
@@ -71,9 +72,14 @@ class Turn:
         self._slice_s = READ_SLICE_S if is_held else IMMEDIATE_SLICE_S
         self.is_held = is_held
 
+    @property
+    def is_used_up(self) -> bool:
+        """Whether the time slice is over, so that `yield_to_loop` would pause."""
+        return time.monotonic() - self._resume_s >= self._slice_s
+
     async def yield_to_loop(self) -> None:
         """If this read has used up its time slice, yield to the event loop and queue for the next slice."""
-        if time.monotonic() - self._resume_s < self._slice_s:
+        if not self.is_used_up:
             return
         self._lock.spend(time.monotonic() - self._resume_s)
         await asyncio.sleep(0)  # without this, all queued reads would run in one pass of the loop, before other tasks
@@ -84,6 +90,15 @@ class Turn:
         await self._lock.acquire()  # queues behind the reads that are already waiting
         self.is_held = True
         self._slice_s = READ_SLICE_S
+        self._resume_s = time.monotonic()
+
+    async def run_in_thread(self, work: Callable[[], object], thread: Executor) -> None:
+        """Run `work` in a thread, within the same budget. That uses up the time slice, so call `yield_to_loop` next."""
+        self.end()
+        self.is_held = False
+        RESPONSE_STARTED.set(True)
+        await self._lock.run(work, thread)
+        self._slice_s = 0.0
         self._resume_s = time.monotonic()
 
     def end(self) -> None:

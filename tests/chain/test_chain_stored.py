@@ -7,9 +7,8 @@ from hypothesis import strategies as st
 
 from chain import stored as module
 from chain.errors import LedgerError
-from chain.receipt import BLOOM_BYTES, EventLog, TransactionReceipt, event_log_of, make_receipt
-from chain.stored import pack_receipts, unpack_event_logs, unpack_receipts
-from merkle import rlp
+from chain.receipt import BLOOM_BYTES, EventLog, TransactionReceipt, make_receipt
+from chain.stored import pack_receipts, read_event_logs, split_receipts, unpack_receipts
 
 EVENT_LOGS = st.builds(
     EventLog,
@@ -28,7 +27,10 @@ def test_receipts_are_stored_without_blooms_and_survive_a_round_trip(receipts: l
     stored = pack_receipts(encoded)
     assert unpack_receipts(stored) == encoded
     assert unpack_receipts(stored, [receipt.bloom for receipt in receipts]) == encoded
-    assert list(unpack_event_logs(stored, len(receipts))) == [receipt.event_logs for receipt in receipts]
+    for cut, receipt in zip(split_receipts(stored, len(receipts)), receipts, strict=True):
+        assert make_receipt(*module.read_outcome(cut), read_event_logs(cut)) == receipt
+        assert module.count_event_logs(cut) == len(receipt.event_logs)
+        assert module.has_event_logs(cut) == bool(receipt.event_logs)
     assert len(stored) <= sum(map(len, encoded)) - (BLOOM_BYTES - 5) * len(encoded) + 5
 
 
@@ -43,16 +45,6 @@ def test_blooms_are_computed_only_when_needed_and_not_given(monkeypatch: pytest.
     stored = pack_receipts([receipt.encoded() for receipt in receipts])
     monkeypatch.delattr(module, "logs_bloom")
     assert len(unpack_receipts(stored, [receipt.bloom for receipt in receipts])) == 3
-    decoded = 0
-
-    def decode(item: rlp.Decoded) -> EventLog:
-        nonlocal decoded
-        decoded += 1
-        return event_log_of(item)
-
-    monkeypatch.setattr(module, "event_log_of", decode)
-    found = unpack_event_logs(stored, 3)
-    assert (next(found), decoded) == (receipts[0].event_logs, 1), "the others are not asked for yet"
 
 
 @pytest.mark.parametrize(
@@ -62,11 +54,11 @@ def test_damaged_receipts_raise_ledger_error(value: bytes) -> None:
     with pytest.raises(LedgerError, match="stored receipts are damaged"):
         unpack_receipts(value)
     with pytest.raises(LedgerError, match="stored receipts are damaged"):
-        list(unpack_event_logs(value, 1))
+        read_event_logs(split_receipts(value, 1)[0])
 
 
 def test_wrong_number_of_receipts_is_reported_as_damage() -> None:
     value = pack_receipts([make_receipt(2, True, 21_000, []).encoded()] * 2)
-    for read in (lambda: unpack_receipts(value, [bytes(BLOOM_BYTES)]), lambda: list(unpack_event_logs(value, 3))):
+    for read in (lambda: unpack_receipts(value, [bytes(BLOOM_BYTES)]), lambda: split_receipts(value, 3)):
         with pytest.raises(LedgerError, match="stored receipts are damaged"):
             read()

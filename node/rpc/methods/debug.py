@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
+from chain.block import Block
 from chain.calls import CallMessage, call
 from chain.errors import short_repr
 from chain.evm.reasons import solidity_reason
@@ -29,6 +30,7 @@ from chain.transaction import Transaction
 from node.rpc.definitions import BadValue, JsonSchema, JsonType, Param, optional, rpc
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
 from node.rpc.methods.common.group import MethodGroup
+from node.rpc.methods.common.loaded_block import Need
 from node.rpc.methods.common.params import (
     BLOCK,
     BLOCK_NUMBER,
@@ -179,9 +181,11 @@ class TraceMethods(MethodGroup):
     async def _replay(self, height: int, position: int | None, config: TraceConfig) -> orjson.Fragment:
         """Trace the transaction at `position` of a block. If `position` is None, list the traces of all of them."""
         parent = self._blocks.state_header(BlockRef(height=height - 1))
-        loaded = await self._blocks.load(height)
+        loaded = await self._blocks.load(
+            height, lambda loaded: [*loaded.needs_of_transactions(), Need(loaded.log_counts, loaded.indexes)]
+        )
         hold(loaded.memory_bytes)
-        block = loaded.block
+        block = Block(loaded.header, tuple(map(loaded.transactions.at, loaded.indexes)))
         domain = self._chain.domain
         first, end = (0, len(block.transactions)) if position is None else (position, position + 1)
 

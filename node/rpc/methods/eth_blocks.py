@@ -7,11 +7,11 @@ from orjson import Fragment
 from chain.execution import build_block
 from chain.hexes import data, quantity
 from node.rpc.definitions import Param, optional, rpc
-from node.rpc.methods.common.blocks import LoadedBlock
 from node.rpc.methods.common.group import MethodGroup
+from node.rpc.methods.common.loaded_block import LoadedBlock, encode_block
 from node.rpc.methods.common.params import BLOCK, BLOCK_NUMBER, BOOLEAN, DATA, HASH, INDEX, QUANTITY, BlockRef
 from node.rpc.methods.common.results import BLOCK_VIEW, RECEIPT, TRANSACTION, list_of, nullable
-from node.rpc.methods.common.views import View, block_view, encode_block, receipt_view, transaction_view
+from node.rpc.methods.common.views import View, block_view, receipt_view, transaction_view
 from node.rpc.working_memory import encoded
 
 _BLOCK = Param("block", BLOCK, "The block.")
@@ -39,15 +39,14 @@ class BlockMethods(MethodGroup):
         if height is None:
             return None
         if not full:
-            block = (await self._blocks.load(height)).block
-            return block_view(block, [data(transaction.hash) for transaction in block.transactions])
-        async with self._blocks.whole(height) as loaded:
-            block = loaded.block
+            loaded = await self._blocks.load(height, LoadedBlock.needs_of_hashes)
+            return block_view(loaded.header, loaded.size, [data(loaded.hashes.at(index)) for index in loaded.indexes])
+        async with self._blocks.whole(height, LoadedBlock.needs_of_transactions) as loaded:
             views = await self._blocks.turns.map(
-                lambda index: encoded(transaction_view(block.transactions[index], block.header, index)),
-                range(len(block.transactions)),
+                lambda index: encoded(transaction_view(loaded.transactions.at(index), loaded.header, index)),
+                loaded.indexes,
             )
-        return block_view(block, views)
+        return block_view(loaded.header, loaded.size, views)
 
     @rpc("eth_getBlockByHash", _HASH, _FULL, result=nullable(BLOCK_VIEW))
     async def block_by_hash(self, block_hash: bytes, full: bool) -> View | None:
@@ -65,15 +64,17 @@ class BlockMethods(MethodGroup):
             genesis=chain.genesis,
             domain=chain.domain,
         )
-        return block_view(built.executed.block, []) | {"hash": None, "nonce": None, "miner": None}
+        header = built.executed.block.header
+        size = len(encode_block(header.encoded, []))
+        return block_view(header, size, []) | {"hash": None, "nonce": None, "miner": None}
 
     @rpc("eth_getBlockTransactionCountByNumber", _NUMBER, result=nullable(QUANTITY))
     async def transaction_count(self, ref: BlockRef) -> str | None:
         """The number of transactions in the block at this height."""
         if ref.tag == "pending":
             return quantity(0)
-        loaded = await self._load(ref)
-        return None if loaded is None else quantity(len(loaded.block.transactions))
+        height = self._blocks.height_of(ref)
+        return None if height is None else quantity(len((await self._blocks.load(height)).indexes))
 
     @rpc("eth_getBlockTransactionCountByHash", _HASH, result=nullable(QUANTITY))
     async def transaction_count_by_hash(self, block_hash: bytes) -> str | None:
@@ -115,16 +116,23 @@ class BlockMethods(MethodGroup):
     @rpc("eth_getTransactionByBlockNumberAndIndex", _NUMBER, _INDEX, result=nullable(TRANSACTION))
     async def transaction_at(self, ref: BlockRef, index: int) -> View | None:
         """The transaction with this index in the block at this height."""
-        loaded = None if ref.tag == "pending" else await self._load(ref)
-        if loaded is None or index >= len(loaded.block.transactions):
+        height = None if ref.tag == "pending" else self._blocks.height_of(ref)
+        if height is None:
             return None
-        return transaction_view(loaded.block.transactions[index], loaded.block.header, index)
+        loaded = await self._blocks.load(height, lambda loaded: loaded.needs_of_transactions(index))
+        if index not in loaded.indexes:
+            return None
+        return transaction_view(loaded.transactions.at(index), loaded.header, index)
 
     @rpc("eth_getTransactionReceipt", _TRANSACTION, result=nullable(RECEIPT))
     async def receipt(self, transaction_hash: bytes) -> View | None:
         """The receipt of a final transaction."""
         place = self._blocks.locate(transaction_hash)
-        return None if place is None else receipt_view(await self._blocks.load(place[0]), place[1])
+        if place is None:
+            return None
+        height, index = place
+        loaded = await self._blocks.load(height, lambda loaded: loaded.needs_of_receipts(index))
+        return receipt_view(self._chain, loaded, index)
 
     @rpc("eth_getBlockReceipts", _BLOCK, result=nullable(list_of(RECEIPT)))
     async def block_receipts(self, ref: BlockRef) -> list[Fragment] | None:
@@ -132,13 +140,10 @@ class BlockMethods(MethodGroup):
         height = self._blocks.height_of(ref)
         if height is None:
             return None
-        async with self._blocks.whole(height) as loaded:
-            indexes = range(len(loaded.receipts))
-            return await self._blocks.turns.map(lambda index: encoded(receipt_view(loaded, index)), indexes)
-
-    async def _load(self, ref: BlockRef) -> LoadedBlock | None:
-        height = self._blocks.height_of(ref)
-        return None if height is None else await self._blocks.load(height)
+        async with self._blocks.whole(height, LoadedBlock.needs_of_receipts) as loaded:
+            return await self._blocks.turns.map(
+                lambda index: encoded(receipt_view(self._chain, loaded, index)), loaded.indexes
+            )
 
 
 class RawMethods(MethodGroup):
@@ -151,10 +156,10 @@ class RawMethods(MethodGroup):
         return None if header is None else data(header.encoded)
 
     @rpc("debug_getRawBlock", _BLOCK, result=nullable(DATA))
-    def block(self, ref: BlockRef) -> str | None:
+    async def block(self, ref: BlockRef) -> str | None:
         """The RLP of a block: header, transactions and an empty list of uncles."""
-        encoded = self._encoded(ref)
-        return None if encoded is None else data(encode_block(*encoded))
+        loaded = await self._load(ref)
+        return None if loaded is None else data(encode_block(loaded.header.encoded, loaded.raws))
 
     @rpc("debug_getRawReceipts", _BLOCK, result=nullable(list_of(DATA)))
     def receipts(self, ref: BlockRef) -> list[str] | None:
@@ -164,30 +169,30 @@ class RawMethods(MethodGroup):
         return None if encoded is None else [data(receipt) for receipt in encoded]
 
     @rpc("debug_getRawTransaction", _TRANSACTION, result=nullable(DATA))
-    def transaction(self, transaction_hash: bytes) -> str | None:
+    async def transaction(self, transaction_hash: bytes) -> str | None:
         """The signed bytes of a final or pending transaction. The transaction hash is the Keccak-256 of these bytes."""
         place = self._blocks.locate(transaction_hash)
         if place is not None:
-            return self.transaction_at(BlockRef(height=place[0]), place[1])
+            return await self.transaction_at(BlockRef(height=place[0]), place[1])
         waiting = self._node.mempool.get(transaction_hash)
         return None if waiting is None else data(waiting.raw)
 
     @rpc("eth_getRawTransactionByHash", _TRANSACTION, result=nullable(DATA))
-    def transaction_by_hash(self, transaction_hash: bytes) -> str | None:
+    async def transaction_by_hash(self, transaction_hash: bytes) -> str | None:
         """The signed bytes of a final or pending transaction."""
-        return self.transaction(transaction_hash)
+        return await self.transaction(transaction_hash)
 
     @rpc("eth_getRawTransactionByBlockHashAndIndex", _HASH, _INDEX, result=nullable(DATA))
-    def transaction_by_block_hash(self, block_hash: bytes, index: int) -> str | None:
+    async def transaction_by_block_hash(self, block_hash: bytes, index: int) -> str | None:
         """The signed bytes of a transaction, selected by block hash and index in the block."""
-        return self.transaction_at(BlockRef(hash=block_hash), index)
+        return await self.transaction_at(BlockRef(hash=block_hash), index)
 
     @rpc("eth_getRawTransactionByBlockNumberAndIndex", _NUMBER, _INDEX, result=nullable(DATA))
-    def transaction_at(self, ref: BlockRef, index: int) -> str | None:
+    async def transaction_at(self, ref: BlockRef, index: int) -> str | None:
         """The signed bytes of a transaction, selected by block height and index in the block."""
-        encoded = self._encoded(ref)
-        return None if encoded is None or index >= len(encoded[1]) else data(encoded[1][index])
+        loaded = await self._load(ref)
+        return None if loaded is None or index not in loaded.indexes else data(loaded.raws[index])
 
-    def _encoded(self, ref: BlockRef) -> tuple[bytes, list[bytes]] | None:
+    async def _load(self, ref: BlockRef) -> LoadedBlock | None:
         height = self._blocks.height_of(ref)
-        return None if height is None else self._chain.encoded_block(height)
+        return None if height is None else await self._blocks.load(height)

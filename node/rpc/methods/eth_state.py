@@ -26,6 +26,7 @@ from node.mempool.pool import insufficient_funds
 from node.rpc.definitions import JsonType, Param, optional, rpc
 from node.rpc.jsonrpc import REVERTED, SERVER_ERROR, RpcError, invalid_params, setting
 from node.rpc.methods.common.group import MethodGroup
+from node.rpc.methods.common.loaded_block import LoadedBlock
 from node.rpc.methods.common.params import (
     ADDRESS,
     BLOCK,
@@ -272,12 +273,20 @@ class StateMethods(MethodGroup):
 
     async def _rewards(self, height: int, percentiles: list[float]) -> list[str]:
         """The given percentiles of the tips in a block. Each transaction is weighted by the gas that it used."""
-        loaded = await self._blocks.load(height)
-        header = loaded.block.header
-        tips = sorted(
-            (transaction.effective_tip(header.base_fee_per_gas), loaded.gas_used(index))
-            for index, transaction in enumerate(loaded.block.transactions)
+        loaded = await self._blocks.load(height, LoadedBlock.needs_of_transactions)
+        header = loaded.header
+        held_bytes = loaded.memory_bytes
+        hold(held_bytes)
+        tips = await self._blocks.turns.map(
+            lambda index: (
+                loaded.transactions.at(index).effective_tip(header.base_fee_per_gas),
+                loaded.gas_used(index),
+            ),
+            loaded.indexes,
+            immediate=True,
         )
+        hold(-held_bytes)
+        tips.sort()
         if not tips:
             return ["0x0"] * len(percentiles)
         gas_sums = list(accumulate(gas for _, gas in tips))

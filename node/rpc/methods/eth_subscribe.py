@@ -137,9 +137,9 @@ class NewTransactions(Subscription):
 
     async def _send_whole(self, transaction_hash: bytes, send: SendResult) -> None:
         await self._blocks.memory.wait_to_build()
-        transaction = self._mempool.get(transaction_hash) or await self._blocks.find_transaction(transaction_hash)
-        if transaction is not None:
-            with Holder(self._blocks.memory):
+        with Holder(self._blocks.memory):
+            transaction = self._mempool.get(transaction_hash) or await self._blocks.find_transaction(transaction_hash)
+            if transaction is not None:
                 await send(encoded(transaction_view(transaction)))
 
 

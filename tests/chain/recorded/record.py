@@ -16,7 +16,7 @@ from chain import hexes
 from chain.block import Block
 from chain.genesis import genesis_document, parse_genesis
 from chain.outcome import Executed
-from node.rpc.methods.common.views import encode_block
+from node.rpc.methods.common.loaded_block import encode_block
 from node.storage.ledger import Ledger
 from tests.chain.recorded.cases import FILES, FOLDER, Document, execute, read_cases
 from tests.support.chain.memory_chain import Chain

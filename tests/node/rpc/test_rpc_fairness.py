@@ -1,23 +1,21 @@
 """While the node builds a long response for one caller, other tasks on the event loop can still run."""
 
 import asyncio
-import threading
 from collections.abc import Callable
 
 import orjson
 import pytest
 
-from chain.block import Block
 from node.rpc.dispatch import LARGE_BYTES, Dispatcher
 from node.rpc.jsonrpc import Request
 from node.rpc.limits import Limits
-from node.rpc.methods.common.blocks import INLINE_GAS_MAX, Blocks
+from node.rpc.methods.common.blocks import Blocks
 from node.rpc.methods.common.log_search import LogSearch
 from node.rpc.methods.common.params import BlockRef, LogQuery
 from node.rpc.methods.eth_subscribe import NOTIFICATIONS_PER_TURN, Subscriptions
 from node.rpc.server import RpcServer
 from serving.admission import pacing
-from tests.support.node.lone_node import ALICE, ANCHOR_CALL, BOB, GATEWAY_KEY, LoneNode
+from tests.support.node.lone_node import ALICE, BOB, LoneNode
 
 
 async def turns_during(work: asyncio.Task[object]) -> int:
@@ -32,7 +30,7 @@ async def turns_during(work: asyncio.Task[object]) -> int:
 
 async def test_log_search_yields_to_the_event_loop(node: LoneNode) -> None:
     for _ in range(60):
-        node.include()
+        node.include(node.sign(ALICE, BOB.address))
     search = LogSearch(Blocks(node.chain, Limits()), Limits())
     everything = LogQuery(BlockRef(height=0), BlockRef(tag="latest"), frozenset(), ())
     original, pacing.READ_SLICE_S = pacing.READ_SLICE_S, 0.0  # makes the search yield at every opportunity
@@ -148,45 +146,6 @@ async def test_cancelled_reader_does_not_block_other_readers(monkeypatch: pytest
     assert doomed.cancelled()
 
 
-async def test_old_blocks_are_searched_without_decoding_their_transactions(
-    node: LoneNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A search finds the same events in encoded blocks as in decoded ones."""
-    node.include(node.sign(ALICE, BOB.address), node.call_contract(GATEWAY_KEY, *ANCHOR_CALL))
-    query = LogQuery(BlockRef(height=1), BlockRef(height=1), frozenset(), ())
-    warm, cold = Blocks(node.chain, Limits()), Blocks(node.chain, Limits())
-    await warm.load(1)
-
-    def block(height: int) -> Block | None:
-        raise AssertionError(f"block {height} was decoded")
-
-    monkeypatch.setattr(node.chain, "block", block)
-    found = [orjson.dumps(await LogSearch(blocks, Limits()).all(query)) for blocks in (warm, cold)]
-    assert found[0] == found[1]
-    assert orjson.loads(found[0])[0]["transactionIndex"] == "0x1"
-
-
-async def test_a_large_cold_block_is_decoded_in_a_thread(node: LoneNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    node.include(node.sign(ALICE, BOB.address))
-    node.include(*[node.sign(ALICE, BOB.address) for _ in range(INLINE_GAS_MAX // 21_000 + 1)])
-    threads: dict[int, threading.Thread] = {}
-    read = node.chain.block
-
-    def block(height: int) -> Block | None:
-        threads[height] = threading.current_thread()
-        return read(height)
-
-    monkeypatch.setattr(node.chain, "block", block)
-    blocks = Blocks(node.chain, Limits())
-    small, large, again = await asyncio.gather(blocks.load(1), blocks.load(2), blocks.load(2))
-    assert (len(small.block.transactions), len(large.block.transactions)) == (1, 501)
-    assert again.block.hash == large.block.hash
-    assert threads[1] is threading.main_thread()
-    assert threads[2] is not threading.main_thread()
-    assert await blocks.load(2) in (large, again)
-    blocks.close()
-
-
 async def test_the_cache_of_blocks_is_bounded_in_number_and_bytes(node: LoneNode) -> None:
     for _ in range(6):
         node.include(node.sign(ALICE, BOB.address, bytes(1_000)))
@@ -201,7 +160,7 @@ async def test_the_cache_of_blocks_is_bounded_in_number_and_bytes(node: LoneNode
     kept = [await small.load(height) for height in (1, 2, 3)]
     pairs = ((3, kept[2]), (2, kept[1]), (1, kept[0]))
     assert [await small.load(height) is loaded for height, loaded in pairs] == [True, True, False]
-    none = Blocks(node.chain, Limits(cached_bytes_max=first.block.bytes_count - 1))
+    none = Blocks(node.chain, Limits(cached_bytes_max=first.stored_bytes - 1))
     assert await none.load(1) is not await none.load(1)
 
 

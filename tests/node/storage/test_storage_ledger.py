@@ -57,7 +57,6 @@ def test_a_restart_finds_every_block_receipt_certificate_and_sender(
         assert ledger.receipts(height) == receipts[height]
         assert ledger.encoded_receipts(height) == encoded_receipts[height]
         assert encoded_receipts[height] == [receipt.encoded() for receipt in receipts[height] or ()]
-        assert list(ledger.event_logs(height)[1]) == [(transaction.raw, ()) for transaction in block.transactions]
         assert ledger.certificate(height) == certificate
         assert ledger.height_of(block.hash) == height
         assert ledger.header(height) == block.header
@@ -121,7 +120,7 @@ def test_lookups_of_missing_data_return_none(open_database: OpenDatabase, genesi
     assert ledger.encoded_block(1) is None
     assert ledger.encoded_receipts(1) is None
     with pytest.raises(LedgerError, match="lacks it or its receipts"):
-        ledger.event_logs(1)
+        ledger.packed_block(1)
 
 
 def test_a_batch_that_was_never_written_leaves_the_last_final_block(

@@ -160,6 +160,9 @@ class LoneNode:
     def syncing(self) -> Syncing | None:
         return self.progress
 
+    def has_work(self) -> bool:
+        return self.mempool.has_work(self.chain.state().nonce)
+
     def consensus(self) -> EngineStatus:
         height = self.chain.head.number + 1
         heads = {VALIDATOR_KEYS[1].address: 4}

@@ -1,71 +1,32 @@
-"""Reads and caches final blocks, along with the data that RPC results need: receipts, gas and event log indexes."""
+"""Reads and caches final blocks for JSON-RPC, within the time and memory that readers may use."""
 
 import math
 import time
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from functools import partial
-from itertools import accumulate
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
 
-from chain.block import Block, Header
-from chain.errors import LedgerError
-from chain.evm.budget import failure_of
-from chain.receipt import EventLog, TransactionReceipt
-from chain.state import State
+from chain.block import Header
 from chain.transaction import Transaction
-from merkle.keccak import keccak256
-from node.mempool.pool import weighed_bytes
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, TIMED_OUT, RpcError, invalid_params, setting
 from node.rpc.limits import Limits
+from node.rpc.methods.common.loaded_block import LoadedBlock, Need
 from node.rpc.methods.common.params import BlockRef
 from node.rpc.working_memory import WorkingMemory, hold
 from node.storage.ledger import Ledger
 from serving.admission.fairness import Allowance, Budget
-from serving.admission.pacing import OnTick, Turns, make_gil_yielder
+from serving.admission.pacing import OnTick, Turn, Turns, make_gil_yielder
 
 T = TypeVar("T")
+Needs = Callable[[LoadedBlock], Sequence[Need]]
 
-INLINE_GAS_MAX = 500 * 21_000  # the gas of 500 transfers; a block that used more is decoded in a thread
+# A read of so many stored bytes does not queue, and an item of this size is not decoded in a thread. That usually takes
+# a fraction of a millisecond, and about one time slice for an access list or for tiny event logs.
+INLINE_BYTES_MAX = 16 << 10
 WHOLE_READS_MAX = 4  # calls that work through a decoded block at once. They take turns, so more would gain nothing
-_OBJECT_BYTES = 800  # about the memory of a decoded transaction with its receipt, or of an event log, beside their data
-
-
-@dataclass(frozen=True, slots=True)
-class LoadedBlock:
-    """A block and its receipts. `first_log[i]` is the index, within the block, of transaction i's first event log.
-
-    `failures` says, by the index of a transaction, why its EVM code stopped. `memory_bytes` estimates the memory of
-    all this, which is many times the encoded size if the transactions are small.
-    """
-
-    block: Block
-    receipts: tuple[TransactionReceipt, ...]
-    first_log: tuple[int, ...]
-    failures: Mapping[int, str]
-    memory_bytes: int
-
-    def gas_used(self, index: int) -> int:
-        """The gas that transaction `index` used."""
-        before = self.receipts[index - 1].cumulative_gas_used if index else 0
-        return self.receipts[index].cumulative_gas_used - before
-
-
-class FoundLogs(NamedTuple):
-    """The event logs of one transaction.
-
-    `place` is the transaction's index in the block. `first_log` is the index, within the block, of its first event log.
-
-    `transaction_hash` may be empty if there are no event logs.
-    """
-
-    place: int
-    first_log: int
-    event_logs: Sequence[EventLog]
-    transaction_hash: bytes
 
 
 class Blocks:
@@ -75,20 +36,20 @@ class Blocks:
     would only compete with the event loop for the interpreter lock (GIL).
     """
 
-    def __init__(self, chain: Ledger, limits: Limits) -> None:
+    def __init__(self, chain: Ledger, limits: Limits, is_contended: Callable[[], bool] = lambda: True) -> None:
+        """Readers are held to `limits.reading_share` only while `is_contended` returns True."""
         self._chain = chain
         self._limits = limits
         self._cache: OrderedDict[int, LoadedBlock] = OrderedDict()
-        self._cached_bytes = 0
         self.event_log_heights = chain.event_log_heights
-        self.budget = Budget(limits.reading_share)  # limits the time spent on long reads and notifications
+        self.budget = Budget(limits.reading_share, is_contended=is_contended)  # for long reads and notifications
         self.turns = Turns(self.budget)  # for long reads
         self.memory = WorkingMemory(limits)
         self.filter_terms = Allowance(limits.filter_terms_max)
         self._whole_reads = Allowance(WHOLE_READS_MAX)
         self._read_thread = ThreadPoolExecutor(1, thread_name_prefix="rpc-read")
         self._code_thread = ThreadPoolExecutor(1, thread_name_prefix="rpc-code")
-        self._code_budget = Budget(limits.reading_share)
+        self._code_budget = Budget(limits.reading_share, is_contended=is_contended)
 
     def close(self) -> None:
         """Wait until the running reads have ended, and stop the threads."""
@@ -147,13 +108,15 @@ class Blocks:
         if (place := self.locate(transaction_hash)) is None:
             return None
         height, index = place
-        return (await self.load(height)).block.transactions[index]
+        return (await self.load(height, lambda loaded: loaded.needs_of_transactions(index))).transactions.at(index)
 
     def header(self, ref: BlockRef) -> Header | None:
         """The header of a final block, or None."""
         height = self.height_of(ref)
         if height is None:
             return None
+        if height in self._cache:
+            return self._cache[height].header
         head = self._chain.head
         return head if height == head.number else self._chain.header(height)
 
@@ -176,29 +139,6 @@ class Blocks:
             )
         return header
 
-    def logs_of(self, height: int) -> Iterator[FoundLogs]:
-        """The event logs of a final block, transaction by transaction, decoded lazily.
-
-        Uses the cached block if there is one. Otherwise, it saves time by leaving the transactions undecoded and
-        hashing only those that have event logs. Raises LedgerError if the block is not stored.
-        """
-        loaded = self._cache.get(height)
-        if loaded is not None:
-            size = loaded.memory_bytes  # the cache may drop the block while the caller pauses
-            hold(size)
-            for index, receipt in enumerate(loaded.receipts):
-                yield FoundLogs(
-                    index, loaded.first_log[index], receipt.event_logs, loaded.block.transactions[index].hash
-                )
-        else:
-            size, pairs = self._chain.event_logs(height)
-            hold(size)
-            first = 0
-            for index, (raw, logs) in enumerate(pairs):
-                yield FoundLogs(index, first, logs, keccak256(raw) if logs else b"")
-                first += len(logs)
-        hold(-size)
-
     async def read_in_thread(self, read: Callable[[], T]) -> T:
         """Run a blocking `read` in a thread. Its time is charged to the budget for long reads."""
         return await self.budget.run(read, self._read_thread)
@@ -220,55 +160,82 @@ class Blocks:
             whose = " (the request's 'timeout')" if limit_s == timeout_s else setting("code_timeout_s")
             raise RpcError(TIMED_OUT, f"request timed out: code may run for {limit_s:g} s{whose}") from None
 
-    async def load(self, height: int) -> LoadedBlock:
-        """Load the final block at `height`, in a thread if it is large. Raises LedgerError if it is not stored."""
-        loaded = self._cache.get(height)
-        if loaded is not None:
-            self._cache.move_to_end(height)
+    async def load(self, height: int, needs: Needs = lambda _: ()) -> LoadedBlock:
+        """The final block at `height`, with the values that `needs` names. Raises LedgerError if it is not stored.
+
+        Little work is done at once. Anything more is a long read, which queues and counts against `reading_share`.
+        """
+        if (loaded := self._load_inline(height, needs)) is not None:
             return loaded
-        header = self.header(BlockRef(height=height))
-        if header is not None and header.gas_used <= INLINE_GAS_MAX:
-            loaded = self._read(height)
-        else:
-            loaded = await self.read_in_thread(partial(self._read, height))
-        if height not in self._cache:  # another caller may have read it meanwhile
-            self._add_to_cache(height, loaded)
+        async with self.turns.take() as turn:
+            return await self.load_in_turn(height, needs, turn)
+
+    def _load_inline(self, height: int, needs: Needs) -> LoadedBlock | None:
+        """Like `load`, but returns None instead of unpacking or decoding more than INLINE_BYTES_MAX."""
+        loaded = self._cache.get(height)
+        if loaded is None:
+            began_s = time.monotonic()
+            packed = self._chain.packed_block(height)
+            if sum(map(len, packed)) > INLINE_BYTES_MAX:
+                self.budget.spend(time.monotonic() - began_s)
+                return None  # it will be fetched again, so that a caller in the queue holds no memory
+            loaded = LoadedBlock(*packed)
+        missing = []
+        bytes_count = 0
+        for column, indexes in needs(loaded):
+            for index in column.missing(indexes):
+                bytes_count += len(column.sources[index])
+                if bytes_count > INLINE_BYTES_MAX:
+                    return None
+                missing.append((column, index))
+        for column, index in missing:
+            column.at(index)
+        self._keep(loaded)
+        return loaded
+
+    async def load_in_turn(self, height: int, needs: Needs, turn: Turn) -> LoadedBlock:
+        """Like `load`, for a long read that has its `turn`. A caller who keeps the block must `hold` its memory."""
+        loaded = self._cache.get(height) or LoadedBlock(*self._chain.packed_block(height))
+        self._keep(loaded)
+        held_bytes = loaded.memory_bytes
+        hold(held_bytes)  # the cache may drop the block during a pause
+        for column, indexes in needs(loaded):
+            for index in column.missing(indexes):
+                if len(column.sources[index]) > INLINE_BYTES_MAX:
+                    await turn.run_in_thread(partial(column.at, index), self._read_thread)
+                else:
+                    column.at(index)
+                if turn.is_used_up:
+                    grown_bytes = loaded.memory_bytes - held_bytes
+                    hold(grown_bytes)
+                    held_bytes += grown_bytes
+                    self._keep(loaded)
+                    await turn.yield_to_loop()
+        hold(-held_bytes)
+        self._keep(loaded)
         return loaded
 
     @asynccontextmanager
-    async def whole(self, height: int) -> AsyncIterator[LoadedBlock]:
+    async def whole(self, height: int, needs: Needs) -> AsyncIterator[LoadedBlock]:
         """Like `load`, for a call that keeps the block while it pauses. Calls queue before they load anything."""
         async with self._whole_reads.borrow(1, None):
-            loaded = await self.load(height)
+            loaded = await self.load(height, needs)
             hold(loaded.memory_bytes)
             yield loaded
 
-    def _read(self, height: int) -> LoadedBlock:
-        block = self._chain.block(height)
-        receipts = self._chain.receipts(height)
-        if block is None or receipts is None or len(receipts) != len(block.transactions):
-            raise LedgerError(f"block {height} is final, but the database lacks it or its receipts")
-        counts = [len(receipt.event_logs) for receipt in receipts]
-        state = State(self._chain, block.header.state_root)
-        failures = {
-            index: reason
-            for index, receipt in enumerate(receipts)
-            if not receipt.succeeded and (reason := failure_of(state, block.transactions[index].hash))
-        }
-        memory_bytes = sum(_OBJECT_BYTES + 2 * weighed_bytes(transaction) for transaction in block.transactions)
-        memory_bytes += sum(_OBJECT_BYTES + len(log.data) for receipt in receipts for log in receipt.event_logs)
-        first_log = tuple(accumulate(counts[:-1], initial=0)) if counts else ()
-        return LoadedBlock(block, receipts, first_log, failures, memory_bytes)
+    def _keep(self, loaded: LoadedBlock) -> None:
+        """Cache a block as the most recently used one, and make room for what has been decoded of it.
 
-    def _add_to_cache(self, height: int, loaded: LoadedBlock) -> None:
-        """A block whose encoding fits is kept even if it must be alone. Otherwise each receipt would decode it anew."""
+        A block whose stored bytes fit is kept even if it must be alone. Otherwise each receipt would fetch it anew.
+        """
         limits = self._limits
-        if loaded.block.bytes_count > limits.cached_bytes_max:
+        if loaded.stored_bytes > limits.cached_bytes_max:
             return
-        self._cached_bytes += loaded.memory_bytes
-        while self._cache and (
-            len(self._cache) >= limits.cached_blocks_max or self._cached_bytes > limits.cached_bytes_max
-        ):
-            _, oldest = self._cache.popitem(last=False)
-            self._cached_bytes -= oldest.memory_bytes
+        height = loaded.header.number
         self._cache[height] = loaded
+        self._cache.move_to_end(height)
+        while len(self._cache) > 1 and (
+            len(self._cache) > limits.cached_blocks_max
+            or sum([kept.memory_bytes for kept in self._cache.values()]) > limits.cached_bytes_max
+        ):
+            self._cache.popitem(last=False)

@@ -1,4 +1,4 @@
-"""Searches event logs by height, address and topics. An index of addresses and the headers' blooms skip blocks."""
+"""Searches event logs by height, address and topics. Two indexes and the headers' blooms skip blocks."""
 
 import heapq
 import math
@@ -13,6 +13,7 @@ from chain.receipt import EMPTY_BLOOM, EventLog, bloom_bits
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError, setting
 from node.rpc.limits import Limits
 from node.rpc.methods.common.blocks import Blocks
+from node.rpc.methods.common.loaded_block import LoadedBlock
 from node.rpc.methods.common.params import BlockRef, LogQuery
 from node.rpc.methods.common.views import log_view
 from node.rpc.working_memory import encoded, hold
@@ -123,7 +124,9 @@ class LogSearch:
 
     async def _candidates(self, matcher: LogMatcher, span: range, turn: Turn) -> Iterable[int]:
         """The heights to visit, ascending. A height repeats for each of the addresses that has event logs there."""
-        if not matcher.addresses or len(span) <= len(matcher.addresses):
+        if not matcher.addresses:
+            return self._blocks.event_log_heights(None, span)
+        if len(span) <= len(matcher.addresses):
             return span
         streams = []
         for address in matcher.addresses:
@@ -137,13 +140,18 @@ class LogSearch:
         """Return a block's matching event logs, each encoded as JSON, and an upper bound of their bytes."""
         size = 0
         selected: list[Fragment] = []
-        for index, first_log, event_logs, transaction_hash in self._blocks.logs_of(header.number):
-            for position, log in enumerate(event_logs):
+        loaded = await self._blocks.load_in_turn(header.number, LoadedBlock.needs_of_search, turn)
+        held_bytes = loaded.memory_bytes
+        hold(held_bytes)
+        log_index = 0
+        for index in loaded.indexes:
+            for log in loaded.event_logs.at(index):
                 if matcher.matches(log):
-                    view = log_view(log, header, transaction_hash, index, first_log + position)
-                    selected.append(encoded(view))
+                    selected.append(encoded(log_view(log, header, loaded.hashes.at(index), index, log_index)))
                     size += _VIEW_BYTES + 2 * len(log.data)
+                log_index += 1
             await turn.yield_to_loop()
+        hold(-held_bytes)
         return selected, size
 
     def _span(self, query: LogQuery) -> range:

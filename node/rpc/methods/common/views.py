@@ -1,17 +1,17 @@
 """Blocks, transactions, receipts and event logs as the execution API specification and geth show them."""
 
-from collections.abc import Iterable
 from typing import Any
 
-from chain.block import Block, Header
+from chain.block import Header
+from chain.evm.budget import failure_of
 from chain.evm.calls import created_address
 from chain.finality import Certificate
 from chain.hexes import data, quantity
 from chain.receipt import EventLog
+from chain.state import Reader, State
 from chain.transaction import Transaction
-from merkle import rlp
 from node.monitoring.interfaces import Syncing
-from node.rpc.methods.common.blocks import LoadedBlock
+from node.rpc.methods.common.loaded_block import LoadedBlock
 
 View = dict[str, Any]
 
@@ -39,12 +39,10 @@ def header_view(header: Header) -> View:
     }
 
 
-def block_view(block: Block, transactions: list[Any]) -> View:
-    """A block in JSON form. `transactions` lists its transactions, either as hashes or in JSON form."""
-    view = header_view(block.header)
-    view["size"] = quantity(
-        len(encode_block(block.header.encoded, [transaction.raw for transaction in block.transactions]))
-    )
+def block_view(header: Header, size: int, transactions: list[Any]) -> View:
+    """A block in JSON form. `size` is the length of its RLP. `transactions` are hashes, or in JSON form."""
+    view = header_view(header)
+    view["size"] = quantity(size)
     view["transactions"] = transactions
     view["uncles"] = []
     return view
@@ -85,11 +83,11 @@ def transaction_view(transaction: Transaction, header: Header | None = None, ind
     return view
 
 
-def receipt_view(loaded: LoadedBlock, index: int) -> View:
-    """The receipt of transaction `index` of a block."""
-    header = loaded.block.header
-    transaction = loaded.block.transactions[index]
-    receipt = loaded.receipts[index]
+def receipt_view(chain: Reader, loaded: LoadedBlock, index: int) -> View:
+    """The receipt of transaction `index` of a block. `chain` has the reason why a failed one's EVM code stopped."""
+    header = loaded.header
+    transaction = loaded.transactions.at(index)
+    receipt = loaded.receipts.at(index)
     view: View = {
         "transactionHash": data(transaction.hash),
         "transactionIndex": quantity(index),
@@ -109,8 +107,8 @@ def receipt_view(loaded: LoadedBlock, index: int) -> View:
             for position, log in enumerate(receipt.event_logs)
         ],
     }
-    if index in loaded.failures:
-        view["failureReason"] = loaded.failures[index]
+    if not receipt.succeeded and (reason := failure_of(State(chain, header.state_root), transaction.hash)):
+        view["failureReason"] = reason
     return view
 
 
@@ -153,10 +151,3 @@ def syncing_view(progress: Syncing | None) -> View | bool:
         "currentBlock": quantity(progress.current),
         "highestBlock": quantity(progress.highest),
     }
-
-
-def encode_block(header: bytes, raw_transactions: Iterable[bytes]) -> bytes:
-    """The RLP of a block: header, transactions and an empty list of uncles."""
-    # In a block, a legacy transaction is an RLP list, and a typed one is a byte string (EIP-2718).
-    transactions = [raw if raw[0] >= 0xC0 else rlp.encode(raw) for raw in raw_transactions]
-    return rlp.encode_list([header, rlp.encode_list(transactions), rlp.encode([])])
