@@ -29,7 +29,7 @@ help:
 	@echo "make mutants  put bugs into the code, and check that the simulator finds them"
 	@echo "make fuzz     fuzz framing, codecs and JSON-RPC, guided by coverage, and run the property tests, from a new seed (ARGS='--seconds 600')"
 	@echo "make bench-targets  run each benchmark of bench/targets.md five times (80 minutes, on a quiet machine)"
-	@echo "make bench-peers    send the same transactions to psephos and to anvil (needs Node.js 20)"
+	@echo "make bench-peers    send the same transactions and reads to psephos and to anvil (needs Node.js 20)"
 	@echo "make reference  write the generated pages of docs/reference"
 	@echo "make docs     build the documentation site in build/docs/site; a broken link fails"
 	@echo "make docs-serve     build it, and show it at http://127.0.0.1:8800"

@@ -7,7 +7,8 @@ The load generator is that of `psephos bench`, in `laboratory/bench/`.
 `limits/` holds the processes to the memory and disk that they are shipped with.
 
 `make bench-targets` runs `targets.py`, which repeats the benchmark of each figure that has a target (`targets.md`).
-`make bench-peers` runs `peers.py`, which sends the same transactions to Psephos and to anvil (`peers.md`). With
-`ARGS=--write`, each replaces its table in its page (`tables.py`). `laboratory.py` measures the figures of
-docs/guides/laboratory.md, and `releases.py` compares this checkout's CPU time with that of another release.
+`make bench-peers` runs `peers.py`, which sends the same transactions and reads (`peer_reads.py`) to Psephos and to
+anvil (`peers.md`). With `ARGS=--write`, each replaces its table in its page (`tables.py`).
+`laboratory.py` measures the figures of docs/guides/laboratory.md, and `releases.py` compares this checkout's
+CPU time with that of another release.
 """

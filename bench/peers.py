@@ -1,5 +1,7 @@
 """`make bench-peers`: sends the same signed transactions to one validator, to three, and to anvil, in turns.
 
+It also times the reads of `peer_reads.py` at one validator and at anvil.
+
 anvil is installed from npm, at the version pinned in `bench/peers/package-lock.json`. If a run fails, the failure is
 reported, and the results of the other runs are still used.
 """
@@ -14,14 +16,17 @@ import subprocess  # nosec B404 # npm installs anvil
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Any
 
+import httpx
 import uvloop
 
-from bench import tables
+from bench import peer_reads, tables
 from chain.errors import CommandError
 from cluster.ports import free_ports
 from laboratory.bench import testbed, transactions
@@ -55,7 +60,10 @@ Figures = dict[str, Any]
 
 @dataclass(slots=True)
 class Comparison:
-    """The results of the comparison. `runs` maps (node, mode, run number) to figures. `failures` lists the errors."""
+    """The results of the comparison. `runs` maps (node, mode, run number) to figures. `failures` lists the errors.
+
+    A mode is one of MODES, or the name of one of `peer_reads.READS`.
+    """
 
     runs: dict[tuple[str, str, int], Figures] = field(default_factory=dict)
     versions: dict[str, str] = field(default_factory=dict)
@@ -74,7 +82,7 @@ class Comparison:
 
     def problems(self) -> list[str]:
         """A message for each reason to doubt the figures."""
-        limited = {(node, mode) for (node, mode, _), run in self.runs.items() if run["generator_was_limit"]}
+        limited = {(node, mode) for (node, mode, _), run in self.runs.items() if run.get("generator_was_limit")}
         differ = any(len(digests) > 1 for digests in self.signed.values())
         return [
             *(["✗ the nodes did not get the same requests"] if differ else []),
@@ -90,6 +98,10 @@ def _rate(figures: Figures) -> float:
 def _cpu_us(figures: Figures) -> float:
     """The CPU time per transaction of all processes except the generator, in microseconds."""
     return float(sum(usage["us_a_record"] for name, usage in figures["processes"].items() if name != "generator"))
+
+
+def _read_cpu_us(figures: Figures) -> float:
+    return float(figures["cpu_us"])
 
 
 def install() -> None:
@@ -152,20 +164,30 @@ async def run_once(found: Comparison, node: str, mode: str, number: int, count: 
     found.runs[node, mode, number] = run.figures
 
 
+async def read_once(found: Comparison, node: str, number: int) -> None:
+    """Measure each read on a fresh node. Raises CommandError, OSError or httpx.HTTPError."""
+    own = partial(testbed.fresh_network, validators=1, has_gateway=False, configure=peer_reads.shrink_cache)
+    async with anvil() if node == ANVIL else own() as bed:
+        blocks = await peer_reads.fill(bed, peer_reads.BLOCKS)
+        for name, read in peer_reads.READS.items():
+            found.runs[node, name, number] = await peer_reads.measure(bed, blocks, read)
+
+
 async def compare(found: Comparison, count: int, runs: int, save_results: Callable[[], None]) -> None:
     """Measure the nodes in turns, so that other load affects them alike. Calls `save_results` after each run."""
     for number in range(1, runs + 1):
-        for mode in MODES:
-            for node in NODES:
-                print(f"{time.strftime('%H:%M:%S')} run {number} of {runs}, {mode}: {node} …", flush=True)
-                try:
-                    await run_once(found, node, mode, number, count)
-                except (CommandError, OSError) as error:
-                    found.failures.append(f"{node}: run {number}, {mode}: {' '.join(str(error).split())}")
-                    print(f"  ✗ {error}", flush=True)
+        for mode, node in (*product(MODES, NODES), ("reads", ONE), ("reads", ANVIL)):
+            print(f"{time.strftime('%H:%M:%S')} run {number} of {runs}, {mode}: {node} …", flush=True)
+            try:
+                if mode == "reads":
+                    await read_once(found, node, number)
                 else:
+                    await run_once(found, node, mode, number, count)
                     print(f"  {_rate(found.runs[node, mode, number]):,.0f} transfers a second", flush=True)
-                save_results()
+            except (CommandError, OSError, httpx.HTTPError) as error:
+                found.failures.append(f"{node}: run {number}, {mode}: {' '.join(str(error).split())}")
+                print(f"  ✗ {error}", flush=True)
+            save_results()
 
 
 def _median(values: list[float], form: str) -> str:
@@ -174,6 +196,19 @@ def _median(values: list[float], form: str) -> str:
         return "–"
     middle, least, most = (format(one, form) for one in (statistics.median(values), min(values), max(values)))
     return f"**{middle}** ({least} – {most})"
+
+
+def reads_table(found: Comparison) -> str:
+    """The reads at one validator and at anvil, in Markdown."""
+    heading = ("read", "CPU µs a call: psephos", "anvil", "÷ anvil", "calls a second: psephos", "anvil", "÷ anvil")
+    lines = [tables.row(heading), "|" + "---|" * len(heading)]
+    for name in peer_reads.READS:
+        cells = [name]
+        for figure in (_read_cpu_us, _rate):
+            cells += [_median(found.values(node, name, figure), ",.0f") for node in (ONE, ANVIL)]
+            cells.append(_median(found.ratios(ONE, name, figure), ".2f"))
+        lines.append(tables.row(cells))
+    return "\n".join(lines)
 
 
 def text_of(found: Comparison, count: int, where: str) -> str:
@@ -193,6 +228,7 @@ def text_of(found: Comparison, count: int, where: str) -> str:
         "brackets. Ratios compare runs of the same turn. The CPU time is that of all processes but the load generator. "
         "A run counts only if every transfer took effect.",
         f"SHA-256 of the bytes of all requests: {digests}.",
+        reads_table(found),
         where,
         "\n".join(f"- {problem}." for problem in found.problems()),
     )
@@ -202,14 +238,15 @@ def text_of(found: Comparison, count: int, where: str) -> str:
 def document(found: Comparison) -> Figures:
     """Build the JSON output: each node's medians by mode, and the rate of three validators divided by anvil's."""
 
-    def medians(node: str, figure: Callable[[Figures], float]) -> dict[str, float]:
-        return {mode: statistics.median(values) for mode in MODES if (values := found.values(node, mode, figure))}
+    def medians(node: str, figure: Callable[[Figures], float], modes: Iterable[str] = MODES) -> dict[str, float]:
+        return {mode: statistics.median(values) for mode in modes if (values := found.values(node, mode, figure))}
 
     ratios = {mode: found.ratios(THREE, mode, _rate) for mode in MODES}
     return {
         "per_second": {node: medians(node, _rate) for node in NODES},
         "cpu_us": {node: medians(node, _cpu_us) for node in NODES},
         "psephos_ratio": {mode: statistics.median(values) for mode, values in ratios.items() if values},
+        "read_cpu_us": {node: medians(node, _read_cpu_us, peer_reads.READS) for node in (ONE, ANVIL)},
         "failures": found.failures,
     }
 
