@@ -6,8 +6,8 @@ import pytest
 import rlp
 from eth_account import Account
 
-from chain.errors import LedgerError
 from chain.state import slot_key
+from chain.stored import block_key
 from merkle import patricia
 from merkle.keccak import keccak256
 from node.monitoring.interfaces import Syncing
@@ -420,11 +420,7 @@ async def test_stored_block_is_hidden_until_it_becomes_the_head(rpc: Caller, nod
 
 async def test_missing_final_block_is_an_internal_error(rpc: Caller, node: LoneNode) -> None:
     node.include(node.sign(ALICE, BOB.address))
-
-    def lost(height: int) -> None:
-        raise LedgerError(f"block {height} is gone")
-
-    node.chain.block = lost  # type: ignore[method-assign]
+    node.database.delete([block_key(1)])
     assert (await failure(rpc, "eth_getBlockByNumber", "0x1")).code == -32603
 
 
