@@ -3,9 +3,9 @@
 Its rules are each node's own policy. They never affect whether a block is valid.
 
 Transactions and accounts cost nothing, so a sender must not gain priority by paying more or by using many accounts.
-Senders have one of three ranks: members (validators and gateways), accounts known to the chain, and new accounts. Each
-rank has its own capacity and its own queue, in which senders take turns. Transactions that wait for an earlier nonce
-are "queued", as in geth: they have a small capacity of their own, and expire after a time.
+Senders have one of four ranks: members (validators and gateways), other trustees, accounts known to the chain, and new
+accounts. Each rank has its own capacity and its own queue, in which senders take turns. Transactions that wait for an
+earlier nonce are "queued", as in geth: they have a small capacity of their own, and expire after a time.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Set
@@ -14,6 +14,8 @@ from enum import IntEnum
 from itertools import islice
 from typing import Protocol
 
+from chain.contracts.addresses import ELECTIONS, TRUSTEES
+from chain.contracts.trustees import is_trustee
 from chain.errors import InvalidTransaction, NotAdmitted
 from chain.evm.budget import check_contract_transaction, runs_evm_code
 from chain.processing import check_sender, check_static, cost_max
@@ -25,7 +27,7 @@ REPLACEMENTS_MAX = 8  # how many times a transaction may be replaced without off
 # update, which costs as much as ten transfers.
 SENDERS_MAX = 250
 LARGE_BYTES = 16 << 10  # a transaction above this size is "large": it takes milliseconds to check, even if refused
-LARGE_BYTES_SHARE = 64 << 10  # average bytes per block for large transactions from non-members
+LARGE_BYTES_SHARE = 64 << 10  # average bytes per block for the large transactions of each `_Ration`
 LARGE_BACKLOG_BYTES_MAX = 64 * LARGE_BYTES_SHARE  # for each rank: the share of 64 blocks, which take some seconds
 _TRANSACTION_GAS_MIN = 21_000
 
@@ -34,11 +36,23 @@ class Rank(IntEnum):
     """A sender's priority class. Each rank has its own queue."""
 
     MEMBER = 0
-    KNOWN = 1  # the account has a balance or a final transaction
-    NEW = 2  # the chain does not know the account; anybody can make thousands of these
+    TRUSTEE = 1  # a trustee who is no member, at work on a key or a count
+    KNOWN = 2  # the account has a balance or a final transaction
+    NEW = 3  # the chain does not know the account; anybody can make thousands of these
 
 
-_GAS_SHARES = (8, 1, 1)  # if a block cannot hold all transactions, the ranks share its gas in this ratio
+class _Ration(IntEnum):
+    """The non-members who share one budget for large transactions. A flood must not use up that of a count."""
+
+    TRUSTEES = 0
+    OTHERS = 1
+
+
+def _ration_of(rank: Rank) -> _Ration:
+    return _Ration.TRUSTEES if rank is Rank.TRUSTEE else _Ration.OTHERS
+
+
+_GAS_SHARES = (8, 1, 1, 1)  # if a block cannot hold all transactions, the ranks share its gas in this ratio
 
 
 def weighed_bytes(transaction: Transaction) -> int:
@@ -77,7 +91,7 @@ class MempoolLimits:
 
     transactions_max: int = 50_000
     bytes_max: int = 128 << 20
-    rank_shares: tuple[float, float, float] = (1.0, 0.4, 0.2)  # each rank's share of the two limits above
+    rank_shares: tuple[float, ...] = (1.0, 0.1, 0.4, 0.2)  # each rank's share of the two limits above
     sender_transactions_max: int = 16_384
     sender_bytes_max: int = 48 << 20
     nonce_gap_max: int = 1_024
@@ -132,10 +146,10 @@ class Mempool:
         self._by_hash: dict[bytes, Transaction] = {}
         self._senders: dict[bytes, _Sender] = {}
         # For each rank, the senders that have executable transactions, in the order in which they began to wait.
-        self._rank_queues: tuple[dict[bytes, _Sender], ...] = ({}, {}, {})
-        self._counts = [0, 0, 0]  # transactions of each rank
-        self._bytes_counts = [0, 0, 0]
-        self._large_left = LARGE_BYTES_SHARE  # the next block's byte budget for large transactions; may be negative
+        self._rank_queues: tuple[dict[bytes, _Sender], ...] = tuple({} for _ in Rank)
+        self._counts = [0] * len(Rank)  # transactions of each rank
+        self._bytes_counts = [0] * len(Rank)
+        self._large_left = [LARGE_BYTES_SHARE] * len(_Ration)  # the next block's budgets in bytes; may be negative
         self._head_has_member_transactions = False
         self._queued = tuple(
             QueuedTransactions(
@@ -194,7 +208,7 @@ class Mempool:
     def tick(self, now_ms: int) -> None:
         """Forget transactions that have waited too long for an earlier nonce. `now_ms` is monotonic."""
         self._now_ms = now_ms
-        for queued in self._queued[Rank.KNOWN :]:  # those of members never expire
+        for queued in self._queued[Rank.TRUSTEE :]:  # those of members never expire
             for transaction_hash in queued.expired(now_ms):
                 self.remove(transaction_hash)
 
@@ -236,7 +250,7 @@ class Mempool:
             self._advance(address, next_nonce)
             sender = self._senders.get(address)
         if sender is None:
-            sender = _Sender(next_nonce, self._rank_of(address, next_nonce, state))
+            sender = _Sender(next_nonce, self._rank_of(transaction, next_nonce, state))
         old = sender.queue.get(nonce)
         tip = transaction.effective_tip(0) if transaction.max_priority_fee_per_gas else 0
         replaced = () if old is None else _check_replacement(old, transaction, tip, state.balance(address))
@@ -247,7 +261,7 @@ class Mempool:
             raise insufficient_funds(amounts, transaction.max_fee_per_gas)
         self._check_capacity(transaction, sender, old)
         if old is None and len(transaction.raw) > LARGE_BYTES and sender.rank is not Rank.MEMBER:
-            self._check_large_backlog(sender.rank)
+            self._check_large_backlog(transaction, sender)
         return sender, _Entry(transaction, tip, cost, replaced)
 
     def select(self, *, gas_max: int, bytes_max: int, next_nonce: Callable[[bytes], int]) -> Iterator[Transaction]:
@@ -259,13 +273,13 @@ class Mempool:
 
         A transaction runs only if the gas left in the block covers its whole gas limit. A block therefore takes at most
         one transaction with a very high limit, and puts it first. Large transactions (above LARGE_BYTES) from
-        non-members get LARGE_BYTES_SHARE bytes per block on average. An otherwise empty block may take one of them
-        beyond that budget. Do not change the mempool while you iterate.
+        non-members get LARGE_BYTES_SHARE bytes per block on average, for each `_Ration`. An otherwise empty block may
+        take one of them beyond each budget. Do not change the mempool while you iterate.
         """
-        budget = _BlockBudget(gas_max, bytes_max, self._gas_max // 2, self._large_left)
+        budget = _BlockBudget(gas_max, bytes_max, self._gas_max // 2, self._large_left.copy())
         yield from self._fill(budget, next_nonce)
-        if budget.gas_left == gas_max and budget.large_left <= 0:
-            budget.large_left = 1
+        if budget.gas_left == gas_max and min(budget.large_left) <= 0:
+            budget.large_left = [1] * len(_Ration)
             yield from self._fill(budget, next_nonce)
 
     def _fill(self, budget: "_BlockBudget", next_nonce: Callable[[bytes], int]) -> Iterator[Transaction]:
@@ -306,9 +320,12 @@ class Mempool:
 
     def remove_finalised(self, transactions: Collection[Transaction], next_nonce: Callable[[bytes], int]) -> None:
         """Drop the transactions of a final block, and any pending transactions whose nonces the block has used."""
-        large = [transaction for transaction in transactions if len(transaction.raw) > LARGE_BYTES]
-        used = sum(len(transaction.raw) for transaction in large if transaction.sender not in self.members)
-        self._large_left = min(LARGE_BYTES_SHARE, self._large_left - used + LARGE_BYTES_SHARE)
+        for transaction in transactions:
+            if len(transaction.raw) > LARGE_BYTES and transaction.sender not in self.members:
+                sender = self._senders.get(transaction.sender)
+                ration = _Ration.OTHERS if sender is None else _ration_of(sender.rank)
+                self._large_left[ration] -= len(transaction.raw)
+        self._large_left = [min(LARGE_BYTES_SHARE, left + LARGE_BYTES_SHARE) for left in self._large_left]
         self._head_has_member_transactions = any(transaction.sender in self.members for transaction in transactions)
         for address in dict.fromkeys(transaction.sender for transaction in transactions):
             self._advance(address, next_nonce(address))
@@ -357,9 +374,13 @@ class Mempool:
 
     # -- one sender's queue --------------------------------------------------------------------------------------
 
-    def _rank_of(self, address: bytes, nonce: int, state: AccountView) -> Rank:
+    def _rank_of(self, transaction: Transaction, nonce: int, state: AccountView) -> Rank:
+        """The rank of a sender, by its first waiting transaction."""
+        address = transaction.sender
         if address in self.members:
             return Rank.MEMBER
+        if transaction.to in (ELECTIONS, TRUSTEES) and is_trustee(state, address):  # too slow for every transfer
+            return Rank.TRUSTEE
         return Rank.KNOWN if nonce or state.balance(address) else Rank.NEW
 
     def _set_rank(self, address: bytes, sender: _Sender, rank: Rank) -> None:
@@ -436,12 +457,19 @@ class Mempool:
     def _add_queued(self, sender: _Sender, transaction: Transaction) -> None:
         self._queued[sender.rank].put(transaction.hash, weighed_bytes(transaction), now_ms=self._now_ms)
 
-    def _check_large_backlog(self, rank: Rank) -> None:
+    def _check_large_backlog(self, transaction: Transaction, sender: _Sender) -> None:
         """Refuse a non-member's large transaction if it would wait for long. Raises InvalidTransaction.
 
         While members send, each block takes only LARGE_BYTES_SHARE of large transactions. A mempool full of them would
         go on slowing the members' records for hundreds of blocks after the flood has ended.
+
+        A sender always gets its equal share of the limit. Otherwise one account could lock all others out.
         """
+        rank = sender.rank
+        rank_queue = self._rank_queues[rank]
+        sender_count = len(rank_queue) + (transaction.sender not in rank_queue)
+        if sender.bytes_count + weighed_bytes(transaction) <= LARGE_BACKLOG_BYTES_MAX // sender_count:
+            return
         members_send = self.has_member_transactions or self._head_has_member_transactions
         ready_bytes = self._bytes_counts[rank] - self._queued[rank].bytes_count
         if members_send and ready_bytes >= LARGE_BACKLOG_BYTES_MAX:
@@ -496,11 +524,11 @@ class _BlockBudget:
     gas_left: int
     bytes_left: int
     gas_limit_max: int  # only a block's first transaction may have a higher gas limit than this
-    large_left: int  # the byte budget left for large transactions; the last transaction admitted may overdraw it
+    large_left: list[int]  # the bytes left for large transactions, by `_Ration`; the last one admitted may overdraw
 
     def allows_size(self, transaction: Transaction, rank: Rank) -> bool:
         """Whether the byte budget for large transactions permits `transaction`. Members are exempt from the budget."""
-        return self.large_left > 0 or len(transaction.raw) <= LARGE_BYTES or rank is Rank.MEMBER
+        return len(transaction.raw) <= LARGE_BYTES or rank is Rank.MEMBER or self.large_left[_ration_of(rank)] > 0
 
     def reserve(self, transaction: Transaction, rank: Rank) -> bool:
         """Reserve gas and bytes for a transaction; False if it does not fit."""
@@ -509,7 +537,7 @@ class _BlockBudget:
         if gas > self.gas_left or size > self.bytes_left or not self.allows_size(transaction, rank):
             return False
         if size > LARGE_BYTES and rank is not Rank.MEMBER:
-            self.large_left -= size
+            self.large_left[_ration_of(rank)] -= size
         self.gas_left -= gas
         self.bytes_left -= size
         return True

@@ -148,7 +148,7 @@ def test_transaction_that_does_not_fit_is_skipped_with_its_later_nonces() -> Non
 
 def test_capacity_is_bounded_and_partly_reserved_for_light_senders() -> None:
     accounts = Accounts()
-    shares: dict[str, Any] = {"rank_shares": (1.0, 1.0, 1.0), "reserved_share": 0.25}
+    shares: dict[str, Any] = {"rank_shares": (1.0, 1.0, 1.0, 1.0), "reserved_share": 0.25}
     mempool = pool(transactions_max=40, reserved_transactions=4, sender_transactions_max=35, **shares)
     for nonce in range(30):
         mempool.add(make(RICH, nonce), state=accounts)
@@ -173,7 +173,7 @@ def test_bytes_and_each_sender_are_bounded() -> None:
         sender_transactions_max=3,
         sender_bytes_max=2 * size,
         bytes_max=3 * size,
-        rank_shares=(1, 1, 1),
+        rank_shares=(1, 1, 1, 1),
         reserved_share=0,
     )
     for nonce in (0, 1):

@@ -4,9 +4,13 @@ import contextlib
 
 import pytest
 
+from chain.contracts.addresses import ELECTIONS
 from chain.errors import InvalidTransaction
-from node.mempool.pool import LARGE_BYTES, LARGE_BYTES_SHARE
+from chain.signing import SigningKey
+from chain.transaction import Transaction
+from node.mempool.pool import LARGE_BYTES, LARGE_BYTES_SHARE, Mempool
 from tests.support.chain.memory_chain import GATEWAY, RICH
+from tests.support.chain.secret_chain import TRUSTED, SecretChain
 from tests.support.node.mempools import GAS_MAX, NEWCOMER, Accounts, make, outsiders, pool, select
 
 
@@ -58,6 +62,57 @@ def test_a_flood_of_large_transactions_beside_votes_leaves_a_short_backlog(is_vo
     mempool.remove_finalised([vote], accounts.nonce)
     mempool.remove_finalised([], accounts.nonce)  # the votes have ended, so blocks have room again
     mempool.add(refused, state=accounts)
+
+
+def flooded(accounts: Accounts, flooders: list[SigningKey]) -> Mempool:
+    """A mempool with a vote, in which each flooder has tried to leave twelve transactions of 500 kB."""
+    mempool = pool()
+    mempool.set_members({GATEWAY.address})
+    mempool.add(make(GATEWAY), state=accounts)
+    for key in flooders:
+        with contextlib.suppress(InvalidTransaction):
+            for nonce in range(12):
+                mempool.add(make(key, nonce, data=bytes(500_000), gas_limit=GAS_MAX // 4), state=accounts)
+    return mempool
+
+
+def beside_votes(mempool: Mempool, accounts: Accounts, blocks: int) -> set[Transaction]:
+    """The transactions of some blocks, each of which must begin with a vote."""
+    final = set()
+    for _ in range(blocks):
+        chosen = select(mempool, accounts)
+        assert chosen[0].sender == GATEWAY.address
+        final.update(chosen)
+        accounts.nonces |= {transaction.sender: transaction.nonce + 1 for transaction in chosen}
+        mempool.remove_finalised(chosen, accounts.nonce)
+        mempool.add(make(GATEWAY, accounts.nonce(GATEWAY.address)), state=accounts)
+    return final
+
+
+def test_one_account_does_not_lock_the_others_out() -> None:
+    accounts = Accounts()
+    mempool = flooded(accounts, [RICH])
+    others = [make(key, data=bytes(20_000), gas_limit=GAS_MAX // 4) for key in outsiders(20, accounts)]
+    accounts.balances.clear()  # so the chain knows them
+    for transaction in others:
+        mempool.add(transaction, state=accounts)
+    assert mempool.bytes_count < 5 << 20
+    assert beside_votes(mempool, accounts, 16).issuperset(others)
+
+
+def test_a_trustee_passes_a_flood_at_its_own_pace(monkeypatch: pytest.MonkeyPatch) -> None:
+    chain = SecretChain()
+    chain.make_key()
+    accounts = Accounts()
+    monkeypatch.setattr(accounts, "storage", chain.state().storage)
+    flooders = outsiders(24, accounts)
+    accounts.balances |= {key.address: 1 for key in flooders[::2]}
+    mempool = flooded(accounts, flooders)
+    beside_votes(mempool, accounts, 1)
+    chunks = [make(TRUSTED[0], nonce, to=ELECTIONS, data=bytes(130_000), gas_limit=GAS_MAX // 4) for nonce in range(8)]
+    for transaction in chunks:
+        mempool.add(transaction, state=accounts)
+    assert beside_votes(mempool, accounts, 7).intersection(chunks) == set(chunks[:4])
 
 
 def test_a_block_is_never_empty_because_all_that_waits_is_large() -> None:
