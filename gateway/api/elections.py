@@ -3,6 +3,7 @@
 from aiohttp import web
 from pydantic import Field
 
+from chain.election.state import ElectionState
 from gateway.api.common import GATEWAY, Json, caller_of, election_id_of, read_body, respond
 from gateway.api.operations import Admission, election_in, operation
 from gateway.elections.contents import voter_key
@@ -99,6 +100,8 @@ async def credential(request: web.Request) -> Json[responses.Credential]:
         raise Conflict("not-secret", "This election is not secret.")
     if not gateway.elections.key_fits(election):
         raise key_mismatch()
+    if election.state <= ElectionState.OPEN and 0 < election.stored.closes_at <= gateway.follower.now_s():
+        election = await gateway.elections.current(id_) or election  # another gateway may have extended it
     if (state := state_name(election, gateway.follower.now_s())) != "open":
         raise Conflict("election-not-open", "The election is not accepting ballots now.", state=state)
     if definition.roll:

@@ -8,7 +8,7 @@ from chain.finality import quorum
 from gateway.messages.responses import Cause
 from gateway.outbox.delivery import Delivery
 from gateway.outbox.journal import Journal
-from gateway.outbox.sender import RESEND_S_MAX, Sender
+from gateway.outbox.sender import RESEND_S_MAX, STALLED_S, Sender
 from light.following.follower import Follower
 from light.following.pool import Pool, Validator
 from serving.monitoring.conditions import Code, Condition
@@ -82,7 +82,8 @@ class Diagnosis:
         if cause == "undecided" and (overdue_s := self._overdue_s()) >= OVERDUE_IF_STALLED_S:
             message = f"the validators' next block has been due for {overdue_s:.0f} s"
             found.append(Condition(Code.BLOCK_OVERDUE, message))
-        if cause in ("lagging", "undelivered", "too_large"):
+        is_trickling = cause is None and self._sender.oldest_age_s() > STALLED_S
+        if is_trickling or cause in ("lagging", "undelivered", "too_large"):
             found += self._limits_met()
         if write_s := self._journal.writes.slow_s():
             message = f"this gateway's disk is slow: {disk_figure(write_s)}"

@@ -138,8 +138,8 @@ class SendQueue:
         return now_s < self._limited_until_s
 
     def put_back(self, portion: Iterable[_Sent]) -> None:
-        """Return a batch that was not delivered to the front of the queue."""
-        self._fresh = dict.fromkeys(portion) | self._fresh
+        """Return a batch that was not delivered to the queue. The lowest nonces go first."""
+        self._fresh = dict.fromkeys(sorted((*portion, *self._fresh), key=_NONCE))
 
     def put(self, sent: _Sent) -> None:
         """Add a transaction to send."""
@@ -495,6 +495,7 @@ class Sender:
                 queue.wake.clear()
                 await wait_at_most(max(queue.next_s(now) - now, 0.01), queue.wake.wait())
                 continue
+            height = self._follower.head.header.number
             try:
                 due = await self._still_needed(validator, due)
                 calls = [("eth_sendRawTransaction", (sent.text,)) for sent in due]
@@ -511,8 +512,12 @@ class Sender:
                 queue.restart(self._in_flight.values())
                 await asyncio.sleep(BUSY_PAUSE_S)
                 continue
-            self._note_responses(validator, due, responses)
-            if len(due) > 1:
+            if without_room := self._note_responses(validator, due, responses):
+                # Only a block makes room. Later nonces wait too: they would fill that room, although they cannot run.
+                queue.put_back(without_room)
+                await asyncio.sleep(BUSY_PAUSE_S)
+                await self._follower.wait_for(height + 1, BUSY_PAUSE_S * BUSY_GROWTH_MAX)
+            elif len(due) > 1:
                 await asyncio.sleep(LINGER_S if len(self._in_flight) < BUSY_COUNT else LINGER_BUSY_S)
 
     def _note_too_large(self, validator: Validator, due: Sequence[_Sent], failure: RequestTooLarge) -> None:
@@ -551,7 +556,9 @@ class Sender:
             queue.posted_below = max(queue.posted_below, due[-1].transaction.nonce + 1)
         return due
 
-    def _note_responses(self, validator: Validator, due: Sequence[_Sent], responses: Sequence[object]) -> None:
+    def _note_responses(self, validator: Validator, due: Sequence[_Sent], responses: Sequence[object]) -> list[_Sent]:
+        """Schedule what follows from each response. Returns the transactions for which the mempool had no room."""
+        without_room: list[_Sent] = []
         now = asyncio.get_running_loop().time()
         again: list[_Sent] = []
         for sent, response in zip(due, responses, strict=True):
@@ -565,9 +572,12 @@ class Sender:
                 continue  # the transaction has become final, or was given up
             if refusal is None:
                 again.append(sent)
+            elif refusal.not_admitted is NotAdmitted.POOL_FULL:
+                without_room.append(sent)
             else:
                 self._note_refusal(validator, sent, refusal, now)
         self._queues[validator].schedule_resend(again, now)
+        return without_room
 
     def _note_refusal(self, validator: Validator, sent: _Sent, refusal: ValidatorRefusal, now: float) -> None:
         pause_s: float | None = None
@@ -577,7 +587,7 @@ class Sender:
         elif reason is NotAdmitted.UNDERPRICED:
             # The validator still holds another transaction with this nonce, which we sent before a restart.
             self._resync_at_next_block = True
-        elif refusal.code in _TRANSIENT_CODES or reason in (NotAdmitted.POOL_FULL, NotAdmitted.NONCE_TOO_HIGH):
+        elif refusal.code in _TRANSIENT_CODES or reason is NotAdmitted.NONCE_TOO_HIGH:
             pause_s = BUSY_PAUSE_S
         elif not refusal.message.startswith(_NOT_AUTHORIZED):
             sent.refused[validator] = refusal.message

@@ -501,7 +501,7 @@ class Pool:
         transfer = Transfer(is_short=all(method in SHORT_RESPONSES for method, _ in requests))
         with self._calling(validator, first_method, transfer) as idle_timeout_s:
             results = await self._rpc.batch(validator.node.rpc_url, requests, idle_timeout_s, transfer)
-        validator.note_outcome(first_method, results[0])
+        validator.note_outcome(first_method, results[-1])  # the first calls may still have been within a limit
         return results
 
     @contextlib.contextmanager

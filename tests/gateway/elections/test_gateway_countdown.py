@@ -123,6 +123,29 @@ async def test_a_rewind_names_the_ended_elections_of_pending_secret_ballots(
     assert (await rewind_gateway(config, apply=False)).exposed == [], "it has timed out"
 
 
+@on_two_gateways
+async def test_a_gateway_that_may_have_missed_an_extension_refuses_no_credential(
+    network: Network, first: Site, second: Site
+) -> None:
+    async def status() -> int:
+        return (await second.api.post("/api/elections/2/credential", {"voter_id": "ann"})).status_code
+
+    Meeting(network.node).make_key()
+    end = int(time.time()) + 60
+    await create(first, 2, kinds="secret", closes_at=end)
+    await vote_once(second)
+    await second.cut_off()
+    (await first.api.post("/api/elections/2/extend", {"closes_at": end + 600}, Prefer="wait=30")).raise_for_status()
+    assert await status() == 200
+    sleep_all_hosts(100)
+    assert await status() == 503
+    await second.catch_up()
+    assert await status() == 200
+    sleep_all_hosts(600)
+    await second.catch_up()
+    assert await status() == 409
+
+
 async def start_without_keys(network: Network, site: Site, **vote: Any) -> Path:
     """Five votes of election 2 are pending when the random keys go missing. Returns the folder that has them now."""
     await create(site, 2, voter_key="random", kinds="both", registrars=[site.address])

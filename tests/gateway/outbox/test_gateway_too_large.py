@@ -10,6 +10,7 @@ import pytest
 
 from gateway.config import BatchConfig, ValidatorCallsConfig
 from gateway.outbox.sender import SIZE_LIMIT_S
+from node.mempool.pool import MempoolLimits
 from node.rpc.dispatch import Dispatcher
 from node.rpc.jsonrpc import RpcError
 from node.rpc.limits import Limits
@@ -198,3 +199,19 @@ async def test_a_transaction_that_is_too_large_alone_waits_and_is_named(
             proxy.body_bytes_max = LIMIT_BYTES
         await site.catch_up()
         assert network.node.chain.ballots_count == 101
+
+
+@on_fake_time
+async def test_a_backlog_passes_a_small_mempool_which_a_condition_names(tmp_path: Path) -> None:
+    async with two_sites(tmp_path) as (network, site, _):
+        await start(site, BatchConfig(ballots_max=1))
+        network.node.mempool._limits = MempoolLimits(transactions_max=5)
+        network.node.mempool.set_members({site.gateway.address})
+        await site.cut_off()
+        votes = [{"election_id": 1, "voter_id": f"voter-{number}", "choice": 0} for number in range(600)]
+        (await site.api.post("/api/votes/batch", {"votes": votes}, Prefer="wait=0")).raise_for_status()
+        site.reach(3)
+        await asyncio.sleep(10)
+        assert "transactions_max in [mempool]" in await limits_met(site)
+        await until(lambda: site.gateway.outbox.pending_count == 0, "all are delivered", 60)
+        assert not await limits_met(site)
