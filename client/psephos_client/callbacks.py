@@ -29,8 +29,14 @@ def verify_callback(secret: str | bytes, headers: Headers, body: bytes) -> dict[
         headers: the request's headers, with names in any case.
         body: the request's bytes as they have arrived. JSON that was parsed and written again has other bytes.
 
-    Raises InvalidCallback if it is forged, or was signed over five minutes ago. Raises ValueError for a bad secret.
+    Raises InvalidCallback if it is forged, or was signed over five minutes ago. Raises ValueError for a bad secret,
+    and TypeError if `body` is not bytes.
     """
+    if not isinstance(body, (bytes, bytearray)):
+        raise TypeError(
+            f"body: {type(body).__name__}, expected the request's bytes as they have arrived, such as "
+            "`await request.body()` or `request.get_data()`"
+        )
     key = _key_of(secret)
     header = next((value for name, value in headers.items() if name.lower() == "psephos-signature"), "")
     if (found := _SIGNATURE.fullmatch(header)) is None:

@@ -147,6 +147,8 @@ def test_only_a_recent_callback_with_the_gateways_signature_passes() -> None:
             verify_callback(text, {"psephos-signature": wrong}, body)
     with pytest.raises(ValueError, match="secret: 0 characters"):
         verify_callback("", {"psephos-signature": forged[0]}, body)
+    with pytest.raises(TypeError, match="body: str, expected the request's bytes"):
+        verify_callback(text, {"psephos-signature": forged[0]}, body.decode())  # type: ignore[arg-type]
 
 
 @pytest.mark.skipif(shutil.which("node") is None, reason="there is no Node.js here")
