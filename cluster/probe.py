@@ -2,7 +2,6 @@
 
 import re
 import time
-from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
@@ -18,9 +17,9 @@ from cluster.network import NODES, NetworkLayout, Process, ProcessKind
 from cluster.processes import POLL_S, ProcessTable
 from serving.experiments.link_faults import delay_ms
 from serving.monitoring.conditions import Code, Condition, has_code, read_conditions
-from serving.network.authorities import HTTPS
-from serving.network.fetching import CONNECTING_S, fetch
+from serving.network.fetching import CONNECTING_S, client_for, fetch
 from serving.network.link_estimate import SLOWEST_ROUND_TRIP_S
+from serving.network.proxies import naming_proxy, proxy_for
 from serving.text.bounded_json import parse_json
 
 TIMEOUT_S = 1.0
@@ -84,11 +83,8 @@ class Prober:
     """Keeps one connection to each process; `close` it at the end."""
 
     def __init__(self, timeout_s: float = TIMEOUT_S) -> None:
-        # Use a separate client for each probed process: threads that share a client can close each other's connections.
-        # trust_env=False: requests to the processes must not go through a proxy that environment variables name.
-        self._clients = defaultdict[str, httpx.Client](
-            lambda: httpx.Client(timeout=timeout_s, trust_env=False, verify=HTTPS)
-        )
+        self._timeout_s = timeout_s
+        self._clients: dict[tuple[str, str], httpx.Client] = {}  # by name and URL
         self._threads = ThreadPoolExecutor(max_workers=LISTED_MAX, thread_name_prefix="probe")
 
     def close(self) -> None:
@@ -100,14 +96,14 @@ class Prober:
     def ask(self, processes: Iterable[Process]) -> dict[str, Health]:
         """The health of each process, by name."""
         wanted = list(processes)
-        clients = [self._clients[p.name] for p in wanted]
+        clients = [self._client(p) for p in wanted]
         return dict(zip((p.name for p in wanted), self._threads.map(self._ask, clients, wanted), strict=True))
 
     def members(self, node: Process) -> dict[ProcessKind, set[str]]:
         """The addresses (0x-hex) of the validators and of the gateways, as a node names them; empty if it does not."""
         told = {}
         with suppress(httpx.HTTPError):
-            told = _call(self._clients[node.name], node, "poa_getValidators")
+            told = _call(self._client(node), node, "poa_getValidators")
         return {
             "validator": set(_items(told, "next", str)[:LISTED_MAX]),
             "gateway": set(_items(told, "gateways", str)[:LISTED_MAX]),
@@ -134,9 +130,16 @@ class Prober:
         roles = self._read(gateway, f"/api/addresses/{member.address}").get("roles")
         return isinstance(roles, list) and member.kind not in roles
 
+    def _client(self, process: Process) -> httpx.Client:
+        """Each process has its own client: threads that share one can close each other's connections."""
+        key = process.name, process.url
+        if key not in self._clients:
+            self._clients[key] = client_for(process.url, self._timeout_s)
+        return self._clients[key]
+
     def _read(self, process: Process, path: str) -> dict[str, Any]:
         with suppress(httpx.HTTPError):
-            return _request(self._clients[process.name], process.url + path)[1]
+            return _request(self._client(process), process.url + path)[1]
         return {}
 
     def _ask(self, client: httpx.Client, process: Process) -> Health:
@@ -149,9 +152,9 @@ class Prober:
             code, told = _request(client, f"{process.url}/ready")
             status = _call(client, process, "poa_status") if process.kind in NODES else {}
         except httpx.TimeoutException:
-            return Health(detail="no answer in time")
+            return Health(detail=naming_proxy("no answer in time", proxy_for(process.url)))
         except httpx.HTTPError as error:
-            return Health(detail=describe(error) if "SSL" in str(error) else "no connection")
+            return Health(detail=describe(error) if "SSL" in str(error) or proxy_for(process.url) else "no connection")
         return _health(process.kind, about, told, status, is_ready=code == httpx.codes.OK)
 
 

@@ -30,7 +30,7 @@ class Source:
 
     def __init__(self, genesis: Genesis, nodes: Sequence[ValidatorNode], overrides: tuple[Override, ...] = ()) -> None:
         self.domain = domain_of(genesis)
-        self._rpc = RpcClient(connections_max=4 * len(nodes), hosts=len(nodes))
+        self._rpc = RpcClient(connections_max=4 * len(nodes), hosts=len(nodes), uses_proxy=True)
         self.pool = Pool(nodes, self._rpc, self.domain, timeout_s=TIMEOUT_S, probe_interval_s=PROBE_INTERVAL_S)
         state = genesis_state(None, self.domain, genesis, overrides)
         self.follower = Follower(

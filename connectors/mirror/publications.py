@@ -10,8 +10,7 @@ from chain.domain import Domain
 from chain.errors import describe
 from light.checking.publication import DOCUMENT_BYTES_MAX, Published, check_publication, parse_publication
 from light.checking.receipt import InvalidReceipt
-from serving.network.authorities import HTTPS
-from serving.network.fetching import fetch_async
+from serving.network.fetching import async_client_for, fetch_async
 from serving.text.bounded_json import parse_json
 
 log = logging.getLogger(__name__)
@@ -30,7 +29,7 @@ class PublicationReader:
         headers = {} if api_key is None else {"X-API-Key": api_key}
         self._url = f"{gateway.rstrip('/')}/api/publications"
         self._domain = domain
-        self._http = httpx.AsyncClient(timeout=TIMEOUT_S, trust_env=False, verify=HTTPS, headers=headers)
+        self._http = async_client_for(gateway, TIMEOUT_S, headers)
         self._after = 0
 
     async def close(self) -> None:

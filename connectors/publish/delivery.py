@@ -10,8 +10,7 @@ import httpx
 from chain.errors import describe
 from connectors.publish.endpoints import host_of
 from light.checking.identifiers import JSON_SAFE_MAX
-from serving.network.authorities import HTTPS
-from serving.network.fetching import fetch_async
+from serving.network.fetching import async_client_for, fetch_async
 from serving.text.bounded_json import parse_json
 
 log = logging.getLogger(__name__)
@@ -32,14 +31,15 @@ class Deliveries:
 
     def __init__(self, gateways: tuple[str, ...], network: int, api_key: str | None) -> None:
         headers = {} if api_key is None else {"X-API-Key": api_key}
-        self._http = httpx.AsyncClient(timeout=TIMEOUT_S, trust_env=False, verify=HTTPS, headers=headers)
+        self._clients = {gateway: async_client_for(gateway, TIMEOUT_S, headers) for gateway in gateways}
         self._network = network
         self._latest: dict[str, int | None] = dict.fromkeys(gateways)  # gateway -> height of its newest publication
         self._retry_at_s = dict.fromkeys(gateways, 0.0)
 
     async def close(self) -> None:
         """End all connections."""
-        await self._http.aclose()
+        for client in self._clients.values():
+            await client.aclose()
 
     async def deliver(self, documents: list[Path]) -> None:
         """Send each gateway the publications it lacks; failures are retried later. Each file is named by its height."""
@@ -63,20 +63,20 @@ class Deliveries:
     async def _send_missing(self, gateway: str, documents: list[Path]) -> None:
         url = f"{gateway.rstrip('/')}/api/publications"
         if (latest := self._latest[gateway]) is None:
-            content = await self._ask("GET", f"{url}?network={self._network}&after={JSON_SAFE_MAX}")
+            content = await self._ask(gateway, "GET", f"{url}?network={self._network}&after={JSON_SAFE_MAX}")
             latest = parse_json(content, RESPONSE_VALUES_MAX)["latest_height"] or 0
         for path in documents:
             if (height := int(path.stem)) > latest:
                 try:
-                    await self._ask("POST", url, json.loads(path.read_bytes()))
+                    await self._ask(gateway, "POST", url, json.loads(path.read_bytes()))
                 except Refused as error:
                     log.warning("⚠ gateway %s refuses %s, which is skipped: %s", host_of(gateway), path.name, error)
                 latest = height
         self._latest[gateway] = latest
 
-    async def _ask(self, method: str, url: str, body: object = None) -> bytes:
+    async def _ask(self, gateway: str, method: str, url: str, body: object = None) -> bytes:
         """The body of a successful response. Raises httpx.HTTPError, TimeoutError or ValueError."""
-        status, content = await fetch_async(self._http, method, url, RESPONSE_BYTES_MAX, body)
+        status, content = await fetch_async(self._clients[gateway], method, url, RESPONSE_BYTES_MAX, body)
         if not 200 <= status < 300:
             error = Refused if status in FOR_GOOD else ValueError
             raise error(f"status {status}: {content[:200].decode(errors='replace')}")

@@ -30,6 +30,7 @@ class Endpoints:
         self._rpc = RpcClient(
             connections_max=4 * len(self.urls),
             hosts=len(self.urls),
+            uses_proxy=True,
             user_agent="psephos",
             response_bytes_max=RESPONSE_BYTES_MAX,
         )

@@ -23,6 +23,7 @@ from serving.admission.reads import is_for_reader
 from serving.experiments.relays import Relays
 from serving.http.content_length import declared_bytes
 from serving.network.authorities import HTTPS
+from serving.network.proxies import naming_proxy, proxy_for
 from serving.process.logs import REQUEST_ID, REQUEST_ID_HEADER
 from serving.text.bounded_json import BadDocument, parse_json
 
@@ -120,15 +121,18 @@ class RpcClient:
         user_agent: str | None = None,
         response_bytes_max: int = RESPONSE_BYTES_MAX,
         relays: Relays | None = None,
+        uses_proxy: bool = False,
     ) -> None:
         """`connections_max` is divided among `hosts`, so that one unresponsive host cannot exhaust the pool.
 
         Uploads may open a quarter as many in addition.
         Set `user_agent` for public endpoints, which often require one. Validators do not require it.
         `relays` slow or cut the calls during experiments, and are closed with this client.
+        Commands set `uses_proxy`, to obey HTTPS_PROXY.
         """
         self._headers = {} if user_agent is None else {"User-Agent": user_agent}
         self._relays = relays
+        self._uses_proxy = uses_proxy
         self._response_bytes_max = response_bytes_max
         self._per_host_max = max(connections_max // hosts, 2)
         # By URL, by whether they carry uploads, and by whether they serve a gateway's readers: probing, sending and
@@ -204,12 +208,13 @@ class RpcClient:
         # A call made on behalf of a client reuses the client's request id. Any other call gets a new id.
         request_id = REQUEST_ID.get() or f"{self._name}-{next(self._numbers)}"
         sent = orjson.dumps(body)
+        proxy = proxy_for(url) if self._uses_proxy else None
         try:
             while True:
                 with contextlib.suppress(_LeftUnread):
                     async with transfer.limit(len(sent), idle_timeout_s):
                         await self._await_link(server)
-                        response = await self._exchange(url, sent, request_id, transfer)
+                        response = await self._exchange(url, proxy, sent, request_id, transfer)
                         await self._await_link(server)  # a cut also holds back a long poll that began before it
                         return response
         except TimeoutError:
@@ -220,6 +225,7 @@ class RpcClient:
             )
         except RpcFailure as error:
             failure = error
+        failure.args = (naming_proxy(str(failure), proxy),)
         log.debug("request %s to %s: %s", request_id, url, failure)
         raise failure
 
@@ -227,11 +233,11 @@ class RpcClient:
         if self._relays is not None:
             await self._relays.await_link(url)
 
-    async def _exchange(self, url: str, body: bytes, request_id: str, transfer: Transfer) -> Any:
+    async def _exchange(self, url: str, proxy: str | None, body: bytes, request_id: str, transfer: Transfer) -> Any:
         session = self._session_for(url, len(body) >= UPLOAD_BYTES_MIN)
         headers = {"Content-Type": "application/json", REQUEST_ID_HEADER: request_id}
         try:
-            async with session.post(url, data=body, headers=headers, allow_redirects=False) as response:
+            async with session.post(url, data=body, headers=headers, allow_redirects=False, proxy=proxy) as response:
                 status = response.status
                 content = await _content(
                     response, self._response_bytes_max, self._arriving_from(url), self._parsing, transfer

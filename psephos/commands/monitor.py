@@ -23,8 +23,7 @@ from merkle.log import verify_consistency
 from psephos.helpers.output import Document, add_json, result
 from psephos.helpers.trust import add_trust_options, trusted_domain
 from serving.disk.files import write_atomically
-from serving.network.authorities import HTTPS
-from serving.network.fetching import fetch
+from serving.network.fetching import client_for, fetch
 from serving.text.bounded_json import parse_json
 from serving.text.plural import counted
 
@@ -80,7 +79,7 @@ def run(options: argparse.Namespace) -> int:
     if not re.search(r"/log/[^/]+$", url):
         url += "/log/anchors"
     state = options.state or Path(f"monitor-{url.rpartition('/')[2]}.json")
-    with httpx.Client(timeout=TIMEOUT_S, trust_env=False, verify=HTTPS) as client:
+    with client_for(url, TIMEOUT_S) as client:
         while True:
             with result(options) as document:  # with --every-s, one line of JSON for each check
                 code = _check_log(client, url, state, options, document)
@@ -173,6 +172,8 @@ def _get(client: httpx.Client, url: str, *, optional: bool = False) -> bytes:
         return b""
     if status != 200:
         raise Unavailable(f"status {status}: {content[:200].decode(errors='replace')}")
+    if not content.lstrip().startswith(b"{"):  # such as a proxy's page, which says nothing about the log
+        raise Unavailable(f"the answer is no JSON object: {content[:200]!r}")
     return content
 
 

@@ -87,7 +87,7 @@ def _line(trace: MergedTrace, address: str, event: Event) -> str:
 async def _collect(network: NetworkLayout, wanted: int | str) -> MergedTrace | None:
     """Ask all nodes, since votes may have made an observer a validator. None if none answers. Raises CommandError."""
     nodes = network.of_kind(*NODES)
-    client = RpcClient(connections_max=2 * len(nodes), hosts=len(nodes))
+    client = RpcClient(connections_max=2 * len(nodes), hosts=len(nodes), uses_proxy=True)
 
     async def ask(asked: Sequence[Process], method: str, *parameters: object) -> Mapping[Process, Any]:
         responses = await gather_responses(client.call(node.url, method, parameters, TIMEOUT_S) for node in asked)

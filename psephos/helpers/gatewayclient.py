@@ -14,8 +14,7 @@ from chain.errors import CommandError, as_command_error, describe
 from cluster.network import require
 from cluster.probe import REMOTE_TIMEOUT_S, Prober
 from cluster.processes import ProcessTable
-from serving.network.authorities import HTTPS
-from serving.network.fetching import fetch
+from serving.network.fetching import client_for, fetch
 from serving.text.bounded_json import parse_json
 from serving.text.encoding import as_utf8
 
@@ -50,7 +49,7 @@ class GatewayClient:
         headers = {"Prefer": f"wait={WAIT_S}"}
         if api_key is not None:
             headers["X-API-Key"] = api_key
-        self._http = httpx.Client(timeout=2 * WAIT_S, trust_env=False, verify=HTTPS, headers=headers)
+        self._http = client_for(url, 2 * WAIT_S, headers)
 
     def close(self) -> None:
         """Close the connection."""

@@ -18,8 +18,7 @@ from cluster.network import NetworkLayout, load, require
 from cluster.processes import ProcessTable
 from light.following.rpc_client import RESPONSE_BYTES_MAX, RESPONSE_VALUES_MAX
 from serving.monitoring.conditions import Condition, read_conditions
-from serving.network.authorities import HTTPS
-from serving.network.fetching import fetch
+from serving.network.fetching import client_for, fetch
 from serving.text.bounded_json import parse_json
 
 GAS = 5_000_000
@@ -42,7 +41,7 @@ class NodeClient:
         """`network` supplies the names of accounts."""
         self.url = url
         self._names = {process.address: process.name for process in network or ()}
-        self._http = httpx.Client(timeout=TIMEOUT_S, trust_env=False, verify=HTTPS)
+        self._http = client_for(url, TIMEOUT_S)
 
     def close(self) -> None:
         """Close the connection."""

@@ -5,12 +5,36 @@ import json
 import queue
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import httpx
 
+from chain.errors import describe
+from serving.network.authorities import HTTPS
 from serving.network.link_estimate import LEAST_BYTES_PER_S, SLOWEST_ROUND_TRIP_S, UPLOAD_BYTES_PER_S, idle_since
+from serving.network.proxies import naming_proxy, proxy_for
 
 CONNECTING_S = 3 * SLOWEST_ROUND_TRIP_S  # TCP and TLS 1.2
+
+
+def client_for(url: str, timeout_s: float, headers: dict[str, str] | None = None) -> httpx.Client:
+    """A command's client for `fetch` from the server of `url`. It obeys HTTPS_PROXY. Raises like `proxy_for`."""
+    return httpx.Client(timeout=timeout_s, headers=headers, proxy=proxy_for(url), trust_env=False, verify=HTTPS)
+
+
+def async_client_for(url: str, timeout_s: float, headers: dict[str, str] | None = None) -> httpx.AsyncClient:
+    """Like `client_for`, for `fetch_async`."""
+    return httpx.AsyncClient(timeout=timeout_s, headers=headers, proxy=proxy_for(url), trust_env=False, verify=HTTPS)
+
+
+@contextmanager
+def _errors_name_proxy(url: str) -> Iterator[None]:
+    try:
+        yield
+    except (httpx.HTTPError, TimeoutError) as error:
+        error.args = (naming_proxy(describe(error), proxy_for(url)),)
+        raise
 
 
 def fetch(client: httpx.Client, method: str, url: str, bytes_max: int, body: object = None) -> tuple[int, bytes]:
@@ -43,9 +67,10 @@ def fetch(client: httpx.Client, method: str, url: str, bytes_max: int, body: obj
         try:
             outcome = outcomes.get(timeout=CONNECTING_S + limit_s)
         except queue.Empty:
-            raise httpx.ReadTimeout("timed out: the answer makes no progress") from None
+            outcome = httpx.ReadTimeout("timed out: the answer makes no progress")
     if isinstance(outcome, BaseException):
-        raise outcome
+        with _errors_name_proxy(url):
+            raise outcome
     return outcome
 
 
@@ -56,15 +81,16 @@ async def fetch_async(
     sent = _encoded(body)
     limit_s = _idle_timeout_s(client, sent)
     loop = asyncio.get_running_loop()
-    async with (
-        asyncio.timeout(CONNECTING_S + limit_s) as for_progress,
-        client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as response,
-    ):
-        for_progress.reschedule(loop.time() + CONNECTING_S + limit_s)
-        download = _Download(response, bytes_max, limit_s)
-        async for part in response.aiter_bytes():
-            download.append(part)
+    with _errors_name_proxy(url):
+        async with (
+            asyncio.timeout(CONNECTING_S + limit_s) as for_progress,
+            client.stream(method, _parsed(url), content=sent, headers=_headers(body), timeout=limit_s) as response,
+        ):
             for_progress.reschedule(loop.time() + CONNECTING_S + limit_s)
+            download = _Download(response, bytes_max, limit_s)
+            async for part in response.aiter_bytes():
+                download.append(part)
+                for_progress.reschedule(loop.time() + CONNECTING_S + limit_s)
     return response.status_code, bytes(download.content)
 
 
