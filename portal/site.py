@@ -25,12 +25,12 @@ PAGES = {
     "/anchors": "anchors",
     "/anchors/new": "newbatch",
     "/anchors/{batch}": "anchor",
-    "/p{batch:(/.*)?}": "product",  # a label's link may have been cut anywhere
+    r"/p{batch:(/[\s\S]*)?}": "product",  # a label's link may have been cut anywhere
     "/elections": "elections",
     "/elections/new": "newelection",
     "/elections/{id}": "election",
     "/elections/{id}/manage": "manage",
-    "/v/{id}": "vote",
+    r"/v/{id:[\s\S]+}": "vote",  # a mail filter may have moved the code, and more, into the path
 }
 API_PATH = re.compile(r"/(api|v1|log)(/|$)")  # below these, an unknown path gets JSON whoever asks
 TYPES = {"js": "text/javascript", "css": "text/css", "svg": "image/svg+xml"}

@@ -1,5 +1,7 @@
 """Reads and writes voters' codes, in Belenios' form. Each voter's credential is derived from the voter's code."""
 
+import re
+
 from chain.secret.ballot import derive_credential
 from chain.secret.group import multiply_base
 
@@ -24,6 +26,17 @@ def read_code(text: str) -> str:
     if len(symbols) != sum(_GROUPS) or not set(symbols) <= set(SYMBOLS):
         raise ValueError(f"a voter's code must have {sum(_GROUPS)} letters or digits, and never contains 0, I or O")
     return _grouped(symbols)
+
+
+def code_in(text: str) -> str:
+    """Like `read_code`, but `text` may also be a link, even one that a mail filter has changed. Raises ValueError."""
+    plain = re.sub("%(?:25)*([0-9a-fA-F]{2})", lambda found: chr(int(found[1], 16)), text)
+    for part in re.split(r"[^a-zA-Z0-9\s-]", plain.split("#", 1)[-1]):
+        try:
+            return read_code("".join(part.split()))
+        except ValueError:
+            continue
+    return read_code(text)  # for its error
 
 
 def public_credential(uuid: str, code: str) -> bytes:

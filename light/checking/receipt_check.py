@@ -100,7 +100,7 @@ def check_tracker(receipt: object, tracker: str) -> Step:
     found = receipt.tracker if isinstance(receipt, Receipt) else None
     if found is None:
         raise InvalidReceipt("the tracker", "the document has no ballot: ask for a receipt that includes yours")
-    if found != tracker:
+    if found != "".join(tracker.split()).removesuffix("="):  # a printed tracker may span two lines
         raise InvalidReceipt("the tracker", f"this is the receipt of another ballot: {found}, expected {tracker}")
     return Step("The tracker is the one that you named.")
 

@@ -20,6 +20,8 @@ from psephos.helpers.gatewayclient import GatewayClient, GatewayError, add_gatew
 from psephos.helpers.labels import batch_id_of, labels_of, write_links, write_sheet
 from psephos.helpers.options import add_data_dir
 from psephos.helpers.output import add_json
+from serving.http.hosts import is_loopback
+from serving.network.endpoint import is_wildcard
 from serving.text.plural import counted
 
 AGAIN_S = 0.25
@@ -102,7 +104,8 @@ def _site(gateway: GatewayClient) -> str:
         print(f"warning: {gateway.url} serves no pages, so the labels' links will not open", file=sys.stderr)
         return gateway.url
     site = str(network.get("pages_url") or gateway.url)
-    if urlsplit(site).hostname in ("127.0.0.1", "::1", "localhost"):
+    host = urlsplit(site).hostname or ""
+    if is_loopback(host) or is_wildcard(host) or host.endswith(".localhost"):
         lan = "`psephos up --lan`, or " if network.get("started_by") == "up" else ""
         advice = f"The gateway needs {lan}an address that phones reach, named in its setting [pages] url"
         print(f"warning: the labels link to {site}, which only this computer can open. {advice}", file=sys.stderr)

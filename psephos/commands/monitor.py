@@ -172,8 +172,8 @@ def _get(client: httpx.Client, url: str, *, optional: bool = False) -> bytes:
         return b""
     if status != 200:
         raise Unavailable(f"status {status}: {content[:200].decode(errors='replace')}")
-    if not content.lstrip().startswith(b"{"):  # such as a proxy's page, which says nothing about the log
-        raise Unavailable(f"the answer is no JSON object: {content[:200]!r}")
+    if not content.lstrip().startswith((b"{", b"[")):  # such as a proxy's page, which says nothing about the log
+        raise Unavailable(f"the answer is not JSON: {content[:200]!r}")
     return content
 
 

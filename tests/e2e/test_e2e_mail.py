@@ -64,7 +64,8 @@ def test_each_voter_gets_her_link_once_and_then_a_reminder(running: Cluster, id_
         assert "23 sent, 2 refused" in in_process(None, *mail, code=1)
         LINKS.write_text(right)
         assert "2 sent, 0 refused, 23 sent before" in in_process(None, *mail)
-        assert sorted((to, *re.findall(r"http\S+", text)) for to, text in box.got) == sorted(links.items())
+        assert sorted((to, *re.findall(r"http\S+#\S+", text)) for to, text in box.got) == sorted(links.items())
+        assert all(set(links[to].split("#")) < set(text.split()) for to, text in box.got), "address and code, apart"
         assert "Voting ends" not in box.got[0][1]
 
         box.got.clear()

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
+from chain.secret.codes import code_in
 from tests.support.cluster.processes import Cluster
 from tests.support.pages.browser import OpenPage
 from tests.support.pages.election_pages import COUNTED, SLOW_MS, confirm, create, downloaded, page_of, vote
@@ -17,6 +18,14 @@ STORAGES = {
     "missing": BOTH % "{ value: null }",  # as in Android's WebView
     "full": "Storage.prototype.setItem = () => { throw new DOMException('Full', 'QuotaExceededError') }",
 }
+AS_IN_IOS_15 = """
+for (const type of [Array, String, Object.getPrototypeOf(Uint8Array)])
+  for (const name of ['at', 'findLast', 'findLastIndex', 'toSorted', 'toReversed', 'with']) delete type.prototype[name]
+for (const name of ['hasOwn', 'groupBy']) delete Object[name]
+delete window.structuredClone
+delete Crypto.prototype.randomUUID
+delete AbortSignal.timeout
+"""
 NOT_KEPT = "This browser cannot keep your table"
 ASKS_BEFORE_LEAVING = "!dispatchEvent(new Event('beforeunload', { cancelable: true }))"
 
@@ -67,3 +76,30 @@ def test_an_unexpected_error_shows_a_message(network: Cluster, browser: Browser)
         page.route("**/lib/ballot.js", lambda route: route.abort())
         page.goto("/v/1")
         expect(failure).to_contain_text("could not be loaded")
+
+
+def test_an_old_phone_votes_by_a_changed_link_and_checks(network: Cluster, open_page: OpenPage) -> None:
+    (link,) = create(open_page(f"{network.gateway_url}/elections/new"), "Which?", ["ash", "elm"], 1, secret=False)
+    address, code = link.split("#")
+    page = open_page(f"{network.gateway_url}/check")
+    page.add_init_script(AS_IN_IOS_15)
+    for form in ("#{}.", "/#{}", "?a=b#{}&c=d", "?a=b%23{}", "%2523{}%3E", "%23{}/?a=b#c", "%23{}"):
+        changed = address + form.format(code)
+        assert code_in(changed) == code, "the commands take it, too"
+        page.goto("about:blank")
+        page.goto(changed)
+        expect(page.get_by_text("Your code is valid")).to_be_visible()
+        assert page.url == address
+    vote(page, "ash")
+    receipt = downloaded(page, "Keep the receipt")
+    assert code not in "".join(log.read_text() for log in (network.data_dir / "logs").iterdir())
+
+    page.goto(f"{network.gateway_url}/check")
+    page.locator("#file").set_input_files(receipt)
+    expect(page.get_by_role("heading", name="Valid", exact=True)).to_be_visible()
+
+    page.goto(page_of(link, "."))
+    page.route("**/log/**", lambda route: route.abort(), times=1)
+    for words in ("The result could not be checked", "This is the reported result"):
+        page.get_by_role("button", name="count").click()
+        expect(page.get_by_text(words)).to_be_visible()

@@ -44,7 +44,10 @@ def check_all(page: Page, receipt: dict[str, Any]) -> None:
     assert verdict_on(page, text.encode()) == "Valid"
     question = json.loads(receipt["record"]["election"]["definition"])["questions"][0]
     expect(page.get_by_text(f"“{question['title']}”: {question['options'][1]['name']}.")).to_be_visible()
-    for tracker, words in ((receipt["record"]["tracker"], "the one that you entered"), ("A" * 43, "another ballot")):
+    for tracker, words in (
+        (" ".join(receipt["record"]["tracker"]) + "=", "the one that you entered"),
+        ("A" * 43, "another ballot"),
+    ):
         page.get_by_label("tracker").fill(tracker)
         page.get_by_label("tracker").blur()
         expect(page.locator("#verdict")).to_contain_text(words)
@@ -106,3 +109,22 @@ def test_a_tracker_that_does_not_wrap_would_be_noticed(
     assert page.viewport_size == {"width": 1280, "height": 720}
     page.reload()
     overflow.found.clear()
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "reason"),
+    [(503, '{"detail": "It is starting."}', "It is starting."), (502, "<html>", "502"), (200, "{}", "no network")],
+)
+def test_a_gateways_failure_is_no_verdict(
+    network: Cluster, open_page: OpenPage, receipt: dict[str, Any], tmp_path: Path, status: int, body: str, reason: str
+) -> None:
+    page = open_page(f"{network.gateway_url}/check")
+    page.route("**/api/network", lambda route: route.fulfill(status=status, body=body))
+    page.reload()
+    (tmp_path / "receipt.json").write_text(json.dumps(receipt))
+    page.locator("#file").set_input_files(tmp_path / "receipt.json")
+    expect(page.get_by_role("heading", name="could not be checked")).to_be_visible()
+    expect(page.locator("#verdict")).to_contain_text(reason)
+    page.unroute("**/api/network")
+    page.get_by_role("button", name="Try again").click()
+    expect(page.get_by_role("heading", name="Valid", exact=True)).to_be_visible()

@@ -4,6 +4,7 @@ import csv
 import json
 import uuid
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
 from playwright.sync_api import Route, expect
@@ -70,10 +71,14 @@ def test_a_factory_registers_products_and_a_customer_checks_one(
     sent: list[str] = []
     page.on("request", lambda request: sent.append(request.url + (request.post_data or "")))
     page.get_by_label("List of products").set_input_files(file)
+    page.get_by_label("The first line is").select_option("a heading")
     expect(page.get_by_text("Line 3 is empty")).to_be_visible()
     file = tmp_path / "fixed.csv"
     file.write_bytes("\r\n".join(rows[:2] + rows[3:]).encode("utf-8-sig"))
     page.get_by_label("List of products").set_input_files(file)
+    expect(page.get_by_text("a heading, or the first product?")).to_be_visible()
+    page.get_by_role("button", name="Anchor the batch").click()
+    page.get_by_label("The first line is").select_option("a heading")
     expect(page.get_by_text("Line 6: 'K-2' is the same as an earlier product")).to_be_visible()
     expect(page.get_by_text("Left out as the heading")).to_be_visible()
     page.get_by_label("Name of the batch").fill(name)
@@ -105,10 +110,16 @@ def test_a_factory_registers_products_and_a_customer_checks_one(
     path, _, fragment = link.partition("#")
     index, proof, product = fragment.split(".", 2)
     cut = [link[:-1], link[:-4], f"{path}#{index}.{proof[:43]}", f"{path}#{index}.{proof[:43]}.{product}", path]
-    for incomplete in (*cut, path[:-3], f"{path[:-3]}#{fragment}", path[:-36], link.replace("#", "%23")):
+    for incomplete in (*cut, path[:-3], f"{path[:-3]}#{fragment}", path[:-36], f"{link}Thanks"):
         phone.goto("about:blank")
         phone.goto(incomplete)
         expect(phone.get_by_role("heading", name="Cannot be checked", exact=True)).to_be_visible()
+
+    for tail, heading in ((fragment, "GENUINE"), (fragment.replace("%203", "%204"), "NOT GENUINE")):
+        for changed in (f"#{tail}.", f"#{tail})%E2%80%9D", f"#{tail}?utm_id=1", f"%23{tail}", quote(f"#{tail}")):
+            phone.goto("about:blank")
+            phone.goto(path + changed)
+            expect(phone.get_by_role("heading", name=heading, exact=True)).to_be_visible()
 
     def forge(route: Route) -> None:
         receipt = route.fetch().json()

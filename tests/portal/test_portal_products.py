@@ -84,11 +84,13 @@ def test_excels_separator_line_names_the_delimiter_and_is_no_product(tmp_path: P
 def test_the_page_guesses_how_to_read_common_files() -> None:
     cases = [
         ("a.csv", "colour,serial\nblue,A\nblue,B\n", (",", True, 1)),
-        ("a.csv", "Preis;Nr\n1,5;7\n1,5;8\n", (";", True, 1)),
-        ("a.csv", "SN-1\nSN-2\n", (",", False, 0)),
+        ("a.csv", "Preis;Nr\n1,5;7\n1,5;8\n", (";", None, 1)),
+        ("a.csv", "SN-1\nSN-2\n", (",", None, 0)),
+        ("a.csv", "ean13\n4006381333931\n", (",", None, 0)),
+        ("a.csv", "ABC\nAB1\n", (",", None, 0)),
         ("a.CSV", "serial\nSN-1\n", (",", True, 0)),
         ("a.csv", "line 1,Serial No\nblue,A\nred,B\n", (",", True, 1)),
-        ("a.tsv", "SN-1\tblue\n", ("\t", False, 0)),
+        ("a.tsv", "SN-1\tblue\n", ("\t", None, 0)),
         ("a.csv", "sep=;\r\nsize, colour, kind;serial\r\n1, red, a;A\r\n", (";", True, 1)),
         ("a.txt", "serial\nSN,1\n", ("", False, None)),
     ]

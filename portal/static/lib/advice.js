@@ -43,3 +43,6 @@ export function revival({ started_by: how }, name) {
  * @param {Network} network */
 export const forPhones = ({ started_by: how }) =>
   `${how === 'up' ? '“psephos up --lan”, or ' : ''}an address that phones reach, named in its setting [pages] url`
+
+/** Whether only this computer can open links to a site. @param {string} site */
+export const isLocal = (site) => /^((.+\.)?localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/.test(new URL(site).hostname)

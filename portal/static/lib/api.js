@@ -73,10 +73,18 @@ export async function ask(path, { body, wait } = {}) {
     }
     document = await response.json()
   } catch {
+    if (response && !response.ok)
+      // a proxy's page
+      throw new Refusal(`The gateway does not answer (status ${response.status}).`, 0, 'no-answer', {})
     throw new Refusal('The gateway does not answer. Is this device still in the network?', 0, 'no-answer', {})
   }
   if (response.ok) return document
-  throw new Refusal(document.detail ?? response.statusText, response.status, document.code ?? '', document)
+  throw new Refusal(
+    document.detail ?? `The gateway answers with status ${response.status}.`,
+    response.status,
+    document.code ?? '',
+    document,
+  )
 }
 
 /** @param {number} ms */

@@ -3,13 +3,16 @@
 
 import { base64Of, hexOf, joined, numberOf, textBytes, word } from './bytes.js'
 import { sha256 } from './hashes.js'
-import { leafHash, node } from './tree.js'
+import { decoded } from './links.js'
+import { leafHash, node, rootFromProof } from './tree.js'
 
 /** @typedef {{ products: string[], levels: Uint8Array[][], root: string }} Tree - `root` has 64 hex digits. */
 
 const HASH_BYTES = 32
 const LENGTH_BYTES = 2
 const LENGTH_MAX = 0xffff
+export const LINK_CHARS_MAX = 2331 // the largest QR code holds no more
+const APPENDED = /^[^\p{L}\p{N}]*$|^\W*[?&#]\w+=/u // a sentence's punctuation, or a mail filter's query
 
 /** The tree (RFC 6962) with all its levels, the leaves first; an unpaired last node moves up.
  * @param {string[]} products at least one @returns {Tree} */
@@ -61,6 +64,23 @@ export function readFragment(fragment) {
   } catch {
     return null
   }
+}
+
+/** The product that a label's proof shows to be in a batch; null if the proof is false.
+ * A link may have been encoded twice, or have gained an end. Only the true product leads to the root, so a repair is
+ * certain. But the link `isDamaged` if its end reads like a part of the product, as in SN-10 with the proof of SN-1.
+ * @param {{ index: number, proof: Uint8Array[], product: string }} label @param {number} size the batch's
+ * @param {string} root in hex, with 0x */
+export function provenProduct({ index, proof, product }, size, root) {
+  if (index >= size || proof.length !== proofLength(index, size)) return null
+  for (const text of new Set([product, decoded(product) ?? product])) {
+    for (let end = text.length; end >= 0; end = Math.min(end - 1, LINK_CHARS_MAX)) {
+      const candidate = text.slice(0, end)
+      if (hexOf(rootFromProof(index, size, leafHash(textBytes(candidate)), proof)) === root)
+        return { product: candidate, isDamaged: !APPENDED.test(text.slice(end)) }
+    }
+  }
+  return null
 }
 
 /** The number of hashes in the proof of a product. @param {number} index @param {number} size */

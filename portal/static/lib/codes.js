@@ -24,3 +24,11 @@ export function readCode(text) {
   const symbols = text.toUpperCase().replace(/[-\s]/g, '')
   return symbols.length === 22 && [...symbols].every((symbol) => SYMBOLS.includes(symbol)) ? grouped(symbols) : null
 }
+
+/** The code in what a voter typed or pasted, which may be a whole link, even a changed one; else null.
+ * `chain/secret/codes.py` does the same. @param {string} text */
+export function codeIn(text) {
+  const plain = text.replace(/%(?:25)*([0-9a-f]{2})/gi, (_, hex) => String.fromCharCode(parseInt(hex, 16)))
+  const parts = plain.slice(plain.indexOf('#') + 1).split(/[^a-z0-9\s-]/i)
+  return parts.map(readCode).find(Boolean) ?? null
+}

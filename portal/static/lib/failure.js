@@ -12,7 +12,8 @@ function showFailure(reason) {
   notice.setAttribute('role', 'alert')
   const lines = [
     ['strong', 'This page has met an error, and may not go on.'],
-    ['p', 'Save what it shows, if you need that. Then open your link again, or try another browser.'],
+    ['p', 'Save what it shows, if you need that. Then open your link again.'],
+    ['p', 'If that fails, update this device, or use another one. Voting needs iOS 15 or Chrome 86, or later.'],
     ['code', String(reason).slice(0, 300)],
   ]
   for (const [tag, text] of lines) notice.appendChild(document.createElement(tag)).textContent = text

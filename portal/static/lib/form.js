@@ -82,6 +82,9 @@ function formOf(document) {
   return { ...head, log: { ...log, ...entry }, record: orNull(anchors ? anchor : ballot) }
 }
 
+/** `Object.hasOwn` needs newer browsers than voting does. @param {object} object @param {string} name */
+export const hasField = (object, name) => Object.getOwnPropertyDescriptor(object, name) !== undefined
+
 /** @param {boolean} holds @param {string} what */
 export function must(holds, what) {
   if (!holds) throw new Error(what)
@@ -104,11 +107,11 @@ function fit(value, form, name) {
     return value.forEach((/** @type {any} */ item, /** @type {number} */ at) => fit(item, form[0], `${name}[${at}]`))
   if (form.each) return Object.values(value).forEach((item) => fit(item, form.each, name))
   for (const key of new Set([...Object.keys(form), ...Object.keys(value)])) {
-    must(Object.hasOwn(value, key), `${name} lacks “${key}”`)
-    must(Object.hasOwn(form, key), `${name} has the unknown field “${key.slice(0, 60)}”`)
+    must(hasField(value, key), `${name} lacks “${key}”`)
+    must(hasField(form, key), `${name} has the unknown field “${key.slice(0, 60)}”`)
     fit(value[key], form[key], key)
   }
-  if (Object.hasOwn(form, 'version'))
+  if (hasField(form, 'version'))
     must(value.version === 1, `${name} is of version ${value.version}, and this page reads version 1`)
 }
 

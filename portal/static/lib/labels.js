@@ -1,16 +1,14 @@
 // Shows a batch's labels in #labels, and in #made the buttons that print them and save their links.
 
-import { forPhones } from './advice.js'
+import { forPhones, isLocal } from './advice.js'
 import { ask } from './api.js'
-import { fragmentOf } from './batch.js'
+import { LINK_CHARS_MAX, fragmentOf } from './batch.js'
 import { writeCsv } from './csv.js'
 import { button, count, h, save, show } from './dom.js'
 import { qr } from './qr.js'
 
 const MODULE_CM = 0.04 // size of a QR module: the smallest that a phone's camera reads from about 10 cm
 const AT_ONCE = 60 // the most labels shown and printed at once
-const LINK_CHARS_MAX = 2331 // the largest QR code holds no more
-const LOCAL = /^https?:\/\/(localhost|127\.[\d.]+|\[::1\])(:|$)/
 
 /** Show the first labels. Throws Refusal.
  * @param {string} batch its id @param {import('./batch.js').Tree} tree @param {string} name printed on each label */
@@ -54,7 +52,7 @@ export async function showLabels(batch, tree, name) {
         `Labels ${count(first + 1)} to ${count(last)} of ${count(products.length)}. ` +
           `Print each code at least ${width} cm wide.`,
       ),
-      LOCAL.test(site) &&
+      isLocal(site) &&
         h(
           'p',
           { class: 'warn' },

@@ -135,20 +135,17 @@ function* tablesIn(text) {
   }
 }
 
-/** Guess how to read the rows of a table: whether it has a heading, and which column names the products.
- * @param {Row[]} rows @param {string} delimiter @returns {Reading} */
+/** Guess which column of a table names the products. `header` is null if the user must say whether there is a heading:
+ * `ean13` may be one, or a product.
+ * @param {Row[]} rows @param {string} delimiter */
 export function guessColumn(rows, delimiter) {
   if (!delimiter) return { delimiter, header: false, column: null }
-  const [first = [], second = []] = rows.slice(0, 2).map(({ cells }) => cells),
+  const first = rows[0]?.cells ?? [],
     filled = rows.filter(({ cells }) => cells.length)
-  const header =
-    first.some((name) => HEADING.test(name)) ||
-    (rows.length > 1 &&
-      !/\d/.test(first.join('')) &&
-      (/\d/.test(second.join('')) || first.some((name) => NAMES.test(name))))
+  const header = first.some((name) => HEADING.test(name)) || null
   const rank = (/** @type {number} */ at) =>
-    2 * +(header && /serial/i.test(first[at])) +
-    +(header && NAMES.test(first[at])) +
+    2 * +/serial/i.test(first[at]) +
+    +NAMES.test(first[at]) +
     (2 * new Set(filled.map(({ cells }) => cells[at])).size) / filled.length
   const ranks = first.map((_, at) => rank(at))
   return { delimiter, header, column: Math.max(ranks.indexOf(Math.max(...ranks)), 0) }

@@ -315,7 +315,7 @@ function* ballotSteps({ log, record }, block) {
 export function checkTracker(documents, tracker) {
   const found = documents.map((document) => document.record?.tracker).filter(Boolean)
   must(found.length > 0, 'the file has no ballot, so it shows no tracker: ask for a receipt that includes your ballot')
-  must(found.includes(tracker), 'this is the receipt of another ballot: its tracker is not yours')
+  must(found.includes(tracker.replace(/\s|=$/g, '')), 'this is the receipt of another ballot: its tracker is not yours')
   return 'The tracker is the one that you entered.'
 }
 
@@ -380,8 +380,10 @@ export function* steps(document, genesisHash, recoveries) {
     'it is not in the list',
   )
   yield `This record is number ${log.index + 1} in that list.`
-  if (document.record === null && log.of !== 'anchors')
+  if (document.record === null && log.of !== 'anchors') {
     yield 'The receipt leaves the ballot out. But by this number, anybody can find an open ballot, and read its choice.'
+    yield 'The receipt does not show whose ballot this is, or whether a later ballot replaced it.'
+  }
   if (document.record === null) return
   must(same(leafHash(leafOf(document)), bytesOf(log.leafHash)), 'the record is not the one in the list')
   if (log.of === 'ballots') yield* ballotSteps(document, block)

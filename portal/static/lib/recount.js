@@ -23,8 +23,8 @@ class Log {
   /** @param {Uint8Array} leaf */
   add(leaf) {
     let tree = { hash: leafHash(leaf), size: 1 }
-    for (let last = this.#trees.at(-1); last?.size === tree.size; last = this.#trees.at(-1)) {
-      this.#trees.pop()
+    while (this.#trees[this.#trees.length - 1]?.size === tree.size) {
+      const [last] = this.#trees.splice(-1)
       tree = { hash: node(last.hash, tree.hash), size: 2 * tree.size }
     }
     this.#trees.push(tree)

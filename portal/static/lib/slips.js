@@ -6,7 +6,7 @@ import { newCode } from './codes.js'
 import { askBeforeLeaving, button, byId, count, counted, fullDate, h, save, show, tell } from './dom.js'
 import { settle } from './live.js'
 import { pathOf } from './paper.js'
-import { forPhones } from './advice.js'
+import { forPhones, isLocal } from './advice.js'
 import { qr } from './qr.js'
 import { TABLE_NOT_KEPT, entriesOf, isTableUnsaved, linksCsv, tableCsv, weightsOf } from './roll.js'
 import { browserStore } from './storage.js'
@@ -164,7 +164,7 @@ const siteOf = (network) => network.pages_url || location.origin
  * @param {import('./api.js').Network} network @returns {[string, string] | null}
  */
 export function reachWarning(network) {
-  if (!/^((.+\.)?localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/.test(new URL(siteOf(network)).hostname)) return null
+  if (!isLocal(siteOf(network))) return null
   return [
     'Phones cannot open these links: the slips lead to this computer alone.',
     `To try it here, save the links. For real voters, the gateway needs ${forPhones(network)}. ` +

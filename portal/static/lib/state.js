@@ -8,7 +8,7 @@ import { byId, counted, h, moment, show } from './dom.js'
 
 const names = (/** @type {Validator[]} */ validators) => {
   const shown = validators.map((one) => one.name ?? one.address)
-  return shown.length < 2 ? shown.join('') : `${shown.slice(0, -1).join(', ')} and ${shown.at(-1)}`
+  return shown.length < 2 ? shown.join('') : `${shown.slice(0, -1).join(', ')} and ${shown[shown.length - 1]}`
 }
 const isOrAre = (/** @type {number} */ number) => (number === 1 ? 'is' : 'are')
 

@@ -1,7 +1,7 @@
 // Merkle trees for product batches and for the chain's logs. docs/reference/receipt-format.md specifies both kinds.
 
 import { bytesOf, hexOf, joined, same, textBytes } from './bytes.js'
-import { must } from './form.js'
+import { hasField, must } from './form.js'
 import { sha256 } from './hashes.js'
 
 /** @typedef {(left: Uint8Array, right: Uint8Array) => Uint8Array} Join */
@@ -37,7 +37,7 @@ const TREES = {
 export const SAFE = 'rfc6962-sha256'
 
 /** Whether this page knows how an algorithm builds trees. @param {string} algorithm */
-export const isKnown = (algorithm) => Object.hasOwn(TREES, algorithm)
+export const isKnown = (algorithm) => hasField(TREES, algorithm)
 
 /** Compute the root from a leaf's inclusion proof (RFC 9162, 2.1.3.2).
  * @param {number} index

@@ -2,6 +2,7 @@
 
 import { ask } from '../lib/api.js'
 import { coins, copyable, count, counted, h, link, pairs, say, show, tell } from '../lib/dom.js'
+import { ownLink } from '../lib/links.js'
 
 const ROLES = {
   validator: 'Validator: it proposes and seals blocks.',
@@ -11,7 +12,7 @@ const ROLES = {
 }
 
 async function load() {
-  const found = await ask(`/api/addresses/${location.pathname.split('/')[2]}`),
+  const found = await ask(`/api/addresses/${ownLink().id}`),
     size = found.code.length / 2 - 1
   const title = found.contract
     ? `Built-in contract ${found.contract}`

@@ -4,13 +4,14 @@ import { Refusal, ask, useApiKey } from '../lib/api.js'
 import { treeOf } from '../lib/batch.js'
 import { byId, counted, h, link, moment, pairs, say, copyable, show, tell } from '../lib/dom.js'
 import { showLabels } from '../lib/labels.js'
+import { ownLink } from '../lib/links.js'
 import { polled } from '../lib/live.js'
 import { addressLink } from '../lib/names.js'
 import { listsIn } from '../lib/products.js'
 
 const AGAIN_MS = 1000
 const SAFE = /^(rfc6962-sha256|unspecified)$/
-const batch = location.pathname.split('/')[2]
+const batch = ownLink().id
 /** @type {import('../lib/batch.js').Tree | null} */
 let tree = null
 /** @type {import('../lib/api.js').Anchor | null} the gateway's response about the batch */
@@ -122,6 +123,7 @@ async function watch() {
 
 /** Find the batch's products in a file, in whichever way it was read when they were anchored. @param {File} file */
 async function read(file) {
+  if (!anchor) throw new Error('The list could not be checked: the gateway does not show the batch just now.')
   say('read', 'Reading the list …')
   tree = null
   for (const products of listsIn(new Uint8Array(await file.arrayBuffer()))) {

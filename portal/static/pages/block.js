@@ -2,10 +2,11 @@
 
 import { ask } from '../lib/api.js'
 import { byId, counted, h, link, moment, pairs, say, copyable, show, tell } from '../lib/dom.js'
+import { ownLink } from '../lib/links.js'
 import { validatorNames } from '../lib/names.js'
 import { showTrace } from '../lib/trace.js'
 
-const id = location.pathname.split('/')[2]
+const id = ownLink().id
 
 /** @param {import('../lib/api.js').Block['contents'][number]} one */
 const line = (one) =>

@@ -1,11 +1,15 @@
 // The page that checks a receipt. It also works offline, as a saved file.
 
-import { byId, h, say, show } from '../lib/dom.js'
+import { ask } from '../lib/api.js'
+import { button, byId, h, say, show } from '../lib/dom.js'
 import { BYTES_MAX, readDocument } from '../lib/form.js'
 import { allSteps } from '../lib/publication.js'
 import { checkTracker } from '../lib/receipt.js'
 
 /** @typedef {{ hash: string, recoveries: import('../lib/receipt.js').RecoveryPoint[] }} Genesis */
+
+const input = /** @type {HTMLInputElement} */ (byId('file'))
+const trackerBox = /** @type {HTMLInputElement} */ (byId('tracker'))
 
 /** A fact that the saved file holds. @param {string} name */
 function written(name) {
@@ -20,26 +24,54 @@ async function trusted() {
     const pairs = (written('recoveries')?.split(' ') ?? []).map((pair) => pair.split(':').map(Number))
     return { hash, recoveries: pairs.map(([height, timestamp]) => ({ height, timestamp })) }
   }
-  const network = await (await fetch('/api/network')).json()
+  const network = await ask('/api/network')
+  if (!network?.genesis_hash || !network.recoveries) throw new Error('The gateway’s answer names no network.')
   return { hash: network.genesis_hash, recoveries: network.recoveries }
 }
 
-/** @param {FileList} files - A receipt and, optionally, the publication of its block.
- * @param {Promise<Genesis>} genesis */
-async function check(files, genesis) {
+/** Say that something other than the receipt has failed. @param {string} title @param {unknown} error */
+function showNoVerdict(title, error) {
+  show(
+    'verdict',
+    h(
+      'div',
+      { class: 'notice warn' },
+      h('h2', {}, title),
+      h('p', {}, /** @type {Error} */ (error).message),
+      h('p', {}, 'This says nothing about your receipt. Try again later, or use a saved checker.'),
+      button('Try again', update),
+    ),
+  )
+}
+
+/** @type {Genesis | null} */
+let genesis = null
+
+/** Check what the boxes hold. Only `judge` gives a verdict, once the network is known and the files are read. */
+async function update() {
+  try {
+    genesis ??= await trusted()
+    say('genesis', genesis.hash)
+    const files = [...(input.files ?? [])]
+    if (!files.length) return askForReceipt(trackerBox.value)
+    judge(files, await Promise.all(files.map((file) => file.slice(0, BYTES_MAX + 1).arrayBuffer())), genesis)
+  } catch (error) {
+    showNoVerdict(input.files?.length ? 'The receipt could not be checked' : 'Receipts cannot be checked now', error)
+  }
+}
+
+/** @param {File[]} files - A receipt and, optionally, the publication of its block.
+ * @param {ArrayBuffer[]} contents @param {Genesis} genesis */
+function judge(files, contents, { hash, recoveries }) {
   /** @type {HTMLLIElement[]} */
   const lines = []
   let errorText = ''
   /** @type {any[]} */
   const documents = []
   try {
-    for (const file of files) {
-      if (file.size > BYTES_MAX) throw new Error('the file is too large: a receipt has at most 16 MiB')
-      documents.push(readDocument(new Uint8Array(await file.arrayBuffer())))
-    }
-    const { hash, recoveries } = await genesis
+    for (const content of contents) documents.push(readDocument(new Uint8Array(content)))
     for (const words of allSteps(documents, hash, recoveries)) lines.push(h('li', {}, words))
-    const tracker = /** @type {HTMLInputElement} */ (byId('tracker')).value.trim()
+    const tracker = trackerBox.value.trim()
     if (tracker) lines.push(h('li', {}, checkTracker(documents, tracker)))
   } catch (error) {
     errorText = /** @type {Error} */ (error).message
@@ -90,31 +122,15 @@ function askForReceipt(tracker) {
 }
 
 function start() {
-  const genesis = trusted()
-  genesis.then(
-    ({ hash }) => say('genesis', hash),
-    () =>
-      show(
-        'verdict',
-        h(
-          'p',
-          { class: 'notice bad' },
-          'This gateway does not say which network it serves. Load the page again later, or use a saved checker.',
-        ),
-      ),
-  )
-  const input = /** @type {HTMLInputElement} */ (byId('file'))
-  const tracker = /** @type {HTMLInputElement} */ (byId('tracker'))
-  const update = () => (input.files?.length ? check(input.files, genesis) : askForReceipt(tracker.value))
-  for (const field of [input, tracker]) field.addEventListener('change', update)
-  tracker.addEventListener('input', () => input.files?.length || askForReceipt(tracker.value))
+  for (const field of [input, trackerBox]) field.addEventListener('change', update)
+  trackerBox.addEventListener('input', () => input.files?.length || askForReceipt(trackerBox.value))
   update() // the boxes may have been filled before this script had loaded
   addEventListener('dragover', (event) => event.preventDefault())
   addEventListener('drop', (event) => {
     event.preventDefault()
     if (!event.dataTransfer?.files.length) return
     input.files = event.dataTransfer.files
-    check(input.files, genesis)
+    update()
   })
 }
 

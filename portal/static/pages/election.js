@@ -19,6 +19,7 @@ import {
   show,
   tell,
 } from '../lib/dom.js'
+import { ownLink } from '../lib/links.js'
 import { follow, throttle } from '../lib/live.js'
 import { awaitsKey, isShuffled, paperOf, pathOf } from '../lib/paper.js'
 import { decidedBy, warningOf } from '../lib/questions.js'
@@ -40,7 +41,7 @@ const ROLL_DIFFERS = 'THE ROLL DIFFERS FROM IT.'
 const MAIN_FACTS = ['Turnout', 'On their way', 'Quorum']
 // Nobody knows whether the silent gateway held any vote, so this must not say that votes were lost.
 const TIMEOUT_WARNING = 'Delivery timed out: votes may be missing.'
-const id = decodeURIComponent(location.pathname.split('/')[2]),
+const id = decodeURIComponent(ownLink().id),
   path = pathOf(id)
 const askResults = () => ask(`/api/votes/results?election_id=${encodeURIComponent(id)}`)
 /** @type {Paper} */
@@ -465,8 +466,10 @@ async function countAgain(pressed, said) {
       : `Counted here: ${words}. This is NOT the reported result.${why}`
     if (reported.delivery === 'timed-out') said.append(h('span', { class: 'warn' }, ` ${TIMEOUT_WARNING}`))
   } catch (error) {
-    said.className = 'bad'
-    said.textContent = `The recount failed: ${/** @type {Error} */ (error).message}`
+    const [tone, words] =
+      error instanceof Refusal ? ['warn', 'The result could not be checked'] : ['bad', 'The recount failed']
+    said.className = tone
+    said.textContent = `${words}: ${/** @type {Error} */ (error).message}`
   }
   pressed.disabled = false
 }
@@ -494,9 +497,10 @@ async function load() {
     if (results.stale || (election.counted && !results.verified && !results.disputed)) again()
   } catch (error) {
     if (!(error instanceof Refusal)) throw error
-    if (error.status === 404) say('title', 'There is no such election')
+    const isUnknown = error.code === 'unknown-election'
+    if (isUnknown) say('title', 'There is no such election')
     isAway = true
-    tell(error.status === 404 ? 'bad' : 'warn', error.message)
+    tell(isUnknown ? 'bad' : 'warn', error.message)
     if (error.isPassing) again()
   }
 }

@@ -19,6 +19,7 @@ import {
   show,
   tell,
 } from '../lib/dom.js'
+import { ownLink } from '../lib/links.js'
 import { follow, throttle } from '../lib/live.js'
 import { isShuffled, paperOf, pathOf } from '../lib/paper.js'
 import { westernTextOf } from '../lib/products.js'
@@ -46,7 +47,7 @@ import { addressesIn, nameKey, withColumns } from '../lib/voterlist.js'
 
 const ROWS_SHOWN = 100
 const DAY_S = 24 * 3600
-const id = decodeURIComponent(location.pathname.split('/')[2]),
+const id = decodeURIComponent(ownLink().id),
   path = pathOf(id),
   readBallots = ballotReader(id)
 const box = (/** @type {string} */ name) => /** @type {HTMLInputElement} */ (byId(name))

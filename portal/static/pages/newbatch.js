@@ -63,14 +63,20 @@ function split() {
     h('option', { value: '' }, 'all: the whole row is the product'),
   )
   field('column').value = String(column ?? '')
-  field('header').checked = header
+  field('header').value = String(header ?? '')
   preview()
 }
 
 /** Show what will be anchored. */
 function preview() {
+  if (list.rows.length && !field('header').value) {
+    const first = list.rows[0].cells.join(field('delimiter').value).slice(0, 80)
+    show('preview', h('p', {}, `Is “${first}” a heading, or the first product? Choose above.`)).className =
+      'notice warn'
+    return
+  }
   const column = field('column').value ? Number(field('column').value) : null
-  const reading = { delimiter: field('delimiter').value, header: field('header').checked, column }
+  const reading = { delimiter: field('delimiter').value, header: field('header').value === 'true', column }
   const products = productsOf(list.rows, reading),
     shown = (/** @type {string} */ text) => h('code', {}, text.slice(0, 80))
   const doubts = [
@@ -88,7 +94,7 @@ function preview() {
       h('br'),
       'Last: ',
       shown(products[products.length - 1]),
-      field('header').checked && [
+      reading.header && [
         h('br'),
         'Left out as the heading: ',
         shown(list.rows[0].cells.join(field('delimiter').value)),

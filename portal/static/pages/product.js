@@ -2,13 +2,13 @@
 // Only a complete link and a proven anchor give a verdict. Any other error says nothing about the product.
 
 import { Refusal, ask } from '../lib/api.js'
-import { proofLength, readFragment } from '../lib/batch.js'
-import { hexOf, textBytes } from '../lib/bytes.js'
+import { proofLength, provenProduct, readFragment } from '../lib/batch.js'
 import { fullDate, h, link, show } from '../lib/dom.js'
+import { ownLink } from '../lib/links.js'
 import { steps } from '../lib/receipt.js'
-import { SAFE, leafHash, rootFromProof } from '../lib/tree.js'
+import { SAFE } from '../lib/tree.js'
 
-const batch = location.pathname.split('/')[2] ?? ''
+const batch = ownLink().id
 
 /** @param {'good' | 'bad' | 'unsure'} tone @param {string} title @param {import('../lib/dom.js').Child[]} lines */
 function say(tone, title, ...lines) {
@@ -21,11 +21,11 @@ function say(tone, title, ...lines) {
 
 const NO_VERDICT = 'This says nothing about the product.'
 const again = () => h('button', { type: 'button', onclick: start }, 'Try again')
-const incomplete = () =>
+const damaged = () =>
   say(
     'unsure',
     'Cannot be checked',
-    'The link is incomplete. Scan the label again, or open the whole link.',
+    'The link is incomplete or damaged. Scan the label again, or open the whole link.',
     NO_VERDICT,
   )
 
@@ -54,10 +54,10 @@ function genuine(product, { anchored_at: published, updated_at: final, anchored_
 }
 
 async function judge() {
-  const label = readFragment(location.hash),
+  const label = readFragment(ownLink().fragment),
     digits = batch.replaceAll('-', '').toLowerCase()
-  if (!label || !/^[0-9a-f]{32}$/.test(digits)) return incomplete()
-  const { index, proof, product } = label,
+  if (!label || !/^[0-9a-f]{32}$/.test(digits)) return damaged()
+  const { index, proof } = label,
     network = await ask('/api/network')
   /** @type {any} */
   const receipt = await ask(`/v1/anchor/${batch}/receipt`)
@@ -74,11 +74,10 @@ async function judge() {
   if (batchId !== `0x${digits.padEnd(64, '0')}`) throw new Error('it shows another batch than the label names')
   if (algorithm !== SAFE && algorithm !== 'unspecified')
     return say('unsure', 'Cannot be checked', 'This batch was built in a way that labels do not support.', NO_VERDICT)
-  if (index < size && proof.length < proofLength(index, size)) return incomplete()
-  const fits = index < size && proof.length === proofLength(index, size)
-  if (fits && hexOf(rootFromProof(index, size, leafHash(textBytes(product)), proof)) === merkleRoot)
-    return genuine(product, await ask(`/v1/anchor/${batch}`))
-  return say('bad', 'NOT GENUINE', 'No product with this number is in the batch that the label names.')
+  if (index < size && proof.length < proofLength(index, size)) return damaged()
+  const proven = provenProduct(label, size, merkleRoot)
+  if (!proven) return say('bad', 'NOT GENUINE', 'No product with this number is in the batch that the label names.')
+  return proven.isDamaged ? damaged() : genuine(proven.product, await ask(`/v1/anchor/${batch}`))
 }
 
 async function start() {

@@ -2,11 +2,12 @@
 
 import { ask } from '../lib/api.js'
 import { byId, coins, copyable, count, counted, h, link, moment, onPress, pairs, show, tell } from '../lib/dom.js'
+import { ownLink } from '../lib/links.js'
 import { addressLink } from '../lib/names.js'
 
 /** @typedef {import('../lib/api.js').Got<'/api/transactions/hash'>} Transaction */
 
-const hash = location.pathname.split('/')[2]
+const hash = ownLink().id
 
 /** Named values; those that have the form of an address are links. @param {Record<string, string>} values */
 const listed = (values) =>

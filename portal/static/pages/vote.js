@@ -5,7 +5,7 @@
 
 import { Refusal, ask, pause } from '../lib/api.js'
 import { makeBallot, publicCredentials, readElection, signBallot } from '../lib/ballot.js'
-import { readCode } from '../lib/codes.js'
+import { codeIn } from '../lib/codes.js'
 import {
   askBeforeLeaving,
   button,
@@ -21,6 +21,7 @@ import {
   show,
   tell,
 } from '../lib/dom.js'
+import { ownLink } from '../lib/links.js'
 import { polled, posted, settle, useNoNewsWords } from '../lib/live.js'
 import { awaitsKey, paperOf, pathOf } from '../lib/paper.js'
 import { qr } from '../lib/qr.js'
@@ -38,20 +39,17 @@ import { areUnequal, reader, secrecy } from '../lib/texts.js'
 
 const AGAIN_MS = 2000
 const WAIT_S = 10
-const id = decodeURIComponent(location.pathname.split('/')[2]),
+const id = decodeURIComponent(ownLink().id),
   path = pathOf(id)
 let text = reader() // the voter's texts, in the organiser's language once the election is known
 
 /** @type {typeof text.statement} */
 const said = (name, values) => text.statement(name, values)
 
-/** The code in what a voter typed or pasted, which may be the whole link; else null. @param {string} typed */
-const codeIn = (typed) => readCode(typed.slice(typed.lastIndexOf('#') + 1).replaceAll('%20', ' '))
-
 /** Take the code out of the address bar, and out of this tab's history. */
 function takeCode() {
-  const given = location.hash.slice(1)
-  history.replaceState(null, '', location.pathname)
+  const given = ownLink().fragment
+  history.replaceState(null, '', `/v/${ownLink().id}`)
   return given
 }
 
@@ -85,7 +83,7 @@ async function begun(hasCode) {
       )
     } catch (error) {
       if (!(error instanceof Refusal)) throw error
-      if (error.status === 404 || error.status === 422) {
+      if (error.code === 'unknown-election' || error.status === 422) {
         say('title', 'There is no such election')
         return tell('bad', 'This address leads nowhere.', 'Compare it with the one on your slip of paper.')
       }

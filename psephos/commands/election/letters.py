@@ -14,29 +14,33 @@ from psephos.helpers.output import printable
 
 _ATOM = r"[\w!#$%&'*+/=^`{|}~-]+"
 _ADDRESS = re.compile(rf"({_ATOM}(?:\.{_ATOM})*)@([\w-]+(?:\.[\w-]+)*)")
-# The greeting, the invitation, a reminder's subject, and the reminder.
+# The greeting, the invitation, the way without its link, a reminder's subject, and the reminder.
 _WORDS = {
     "en": (
         "Hello{},",
         "To vote, open this link. It contains your code, so do not forward this message:",
+        "If the link does not work, open",
         "Reminder: {}",
         "You have not voted yet. To vote, use your slip, or the link that you were sent.",
     ),
     "de": (
         "Guten Tag{},",
         "Öffnen Sie zum Abstimmen diesen Link. Er enthält Ihren Code, leiten Sie diese Nachricht also nicht weiter:",
+        "Falls der Link nicht funktioniert, öffnen Sie",
         "Erinnerung: {}",
         "Sie haben noch nicht abgestimmt. Nutzen Sie dazu den Code oder den Link, den Sie erhalten haben.",
     ),
     "fr": (
         "Bonjour{},",
         "Pour voter, ouvrez ce lien. Il contient votre code, ne transférez donc pas ce message :",
+        "Si le lien ne fonctionne pas, ouvrez",
         "Rappel : {}",
         "Vous n'avez pas encore voté. Pour voter, utilisez le code ou le lien que vous avez reçu.",
     ),
     "es": (
         "Hola{}:",
         "Para votar, abra este enlace. Contiene su código, así que no reenvíe este mensaje:",
+        "Si el enlace no funciona, abra",
         "Recordatorio: {}",
         "Todavía no ha votado. Para votar, use el código o el enlace que recibió.",
     ),
@@ -74,12 +78,13 @@ def _header(text: str) -> str:
 def message_of(letter: Letter, election: dict[str, Any], sender: Address) -> EmailMessage:
     """The message, for an election as GET /api/elections/ID shows it. Raises ValueError if the address is none."""
     language = election["texts"].get("lang", "en").partition("-")[0]
-    greeting, invitation, subject, reminder = _WORDS.get(language, _WORDS["en"])
+    greeting, invitation, by_hand, subject, reminder = _WORDS.get(language, _WORDS["en"])
     texts = our_texts(language)
     title = election["title"]
     parts = [greeting.format(f" {letter.name}".rstrip()), title]
     guard = texts["guard_revote" if election["revote"] else "guard"]
-    parts += [invitation, letter.link, guard] if letter.link else [reminder]
+    address, _, code = letter.link.partition("#")
+    parts += [invitation, letter.link, by_hand, address, texts["type"], code, guard] if letter.link else [reminder]
     if election["state"] == "scheduled":
         parts.append(f"{texts['not_begun']} {texts['begins'].format(time=date_text(election['opens_at']))}")
     if election["closes_at"]:

@@ -26,7 +26,7 @@ from chain.secret import archive
 from chain.secret.archive import BLOCK_BYTES, Entry, InvalidArchive, Read, read_entry
 from chain.secret.audit import AuditResult, BallotBox, audit_election
 from chain.secret.ballot import UnsupportedElection, derive_credential
-from chain.secret.codes import read_code
+from chain.secret.codes import code_in
 from chain.secret.group import multiply_base
 from cluster.console import make_console
 from light.checking.completeness import TIMEOUT_REASON, TIMEOUT_WARNING, delivery_outcome
@@ -148,7 +148,7 @@ def ask_credential(uuid: str) -> int:
     """Read a voter's code or link, unseen or from standard input. Returns its secret key; raises CommandError."""
     typed = getpass.getpass("your code: ") if sys.stdin.isatty() else sys.stdin.readline().removeprefix("\ufeff")
     with as_command_error(ValueError):
-        return derive_credential(uuid, read_code(typed.rpartition("#")[2].strip()))
+        return derive_credential(uuid, code_in(typed))
 
 
 def network_mark(genesis_hash: bytes) -> str:

@@ -759,3 +759,26 @@ def test_a_small_network_with_values_at_the_edges_of_their_encodings(version: in
     chain.play(*((RICH, NOBODY, bytes(size)) for size in range(258)))  # a position takes one, two or three bytes
     stores = " ".join(f"{1 << bits} {bits} SSTORE" for bits in (0, 7, *range(8, 256, 8)))
     chain.take([chain.sign(RICH, b"", assemble(stores), gas_limit=1_000_000)])
+
+
+def test_offsets_and_lengths_that_no_encoder_writes(version: int) -> None:
+    chain = with_key(version)
+    chain.play(*(call(ELECTIONS, "create", id_, document(chain.domain, id_, roll=id_ == 2)) for id_ in (1, 2)))
+    chain.create(3, questions=(question("a", "b", type="rank", method="stv"),))
+    for sender, to, name, *arguments in (
+        (GATEWAY, ANCHORS, "anchor", word(1), word(2), 3, "sha256"),
+        (GATEWAY, ELECTIONS, "create", 4, document(chain.domain, 4)),
+        (GATEWAY, ELECTIONS, "cast", 1, word(2), word(2), KIND_OPEN, one_of(2)),
+        (GATEWAY, ELECTIONS, "castBatch", 1, ballot(1)),
+        (GATEWAY, ELECTIONS, "changeRoll", 2, False, roll.pack_entries([(word(99), 1)])),
+        (TRUSTED[0], ELECTIONS, "upload", 3, 1, 0, b"chunk"),
+        (TRUSTED[0], ELECTIONS, "decrypt", 3, b"part"),
+    ):
+        data = ABIS[to].encode_call(name, *arguments)
+        offset = 32 * len(arguments)  # of the last argument's length and bytes
+        head = data[: 4 + offset - 32]
+        tail = data[4 + offset :]
+        variants = [head + word(other) + tail for other in (0, offset - 1, offset, offset + 1, 2**255 + offset)]
+        variants.append(head + word(offset + 32) + word(0) + tail)  # valid in Solidity's ABI
+        variants.append(head + word(offset) + word(len(tail) - 31) + tail[32:])  # one byte is missing
+        chain.probe(*((sender, to, variant) for variant in variants))

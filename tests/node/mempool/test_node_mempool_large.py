@@ -102,7 +102,7 @@ def test_one_account_does_not_lock_the_others_out() -> None:
 
 def test_a_trustee_passes_a_flood_at_its_own_pace(monkeypatch: pytest.MonkeyPatch) -> None:
     chain = SecretChain()
-    chain.make_key()
+    chain.propose(TRUSTED)
     accounts = Accounts()
     monkeypatch.setattr(accounts, "storage", chain.state().storage)
     flooders = outsiders(24, accounts)

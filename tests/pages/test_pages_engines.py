@@ -1,0 +1,82 @@
+"""In WebKit and Firefox, printed slips and labels scan, a secret vote counts, and its receipt is valid."""
+
+import shutil
+import subprocess
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from pathlib import Path
+
+import pytest
+
+from tests.support.cluster.processes import Cluster
+from tests.support.pages.engines import Window, firefox, webkit
+
+HAS_SCANNER = shutil.which("pdftoppm") and shutil.which("zbarimg")
+pytestmark = [
+    pytest.mark.pages,
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(not HAS_SCANNER, reason="NOT RUN: no scanner (Debian: apt install poppler-utils zbar-tools)"),
+]
+
+COUNT = 50
+PAPERS_CM = {"A4": (21.0, 29.7), "Letter": (21.59, 27.94)}
+KEEP_DOWNLOADS = """
+URL.createObjectURL = (blob) => void blob.text().then((text) => (window.saved = text)),
+HTMLAnchorElement.prototype.click = () => {}
+"""
+
+
+def print_and_scan(window: Window, folder: Path) -> str:
+    """Check that all QR codes of the page scan on each paper. Returns the link in one of them."""
+    folder.mkdir()
+    for paper, size in PAPERS_CM.items():
+        window.print(folder / f"{paper}.pdf", *size)
+        subprocess.run(["pdftoppm", "-gray", "-r", "200", f"{paper}.pdf", paper], cwd=folder, check=True)
+        scan = ["zbarimg", "-q", "--raw", "-Sdisable", "-Sqrcode.enable", *map(str, folder.glob(f"{paper}-*"))]
+        links = set(subprocess.run(scan, capture_output=True, text=True, check=False).stdout.split())
+        assert len(links) == COUNT, f"{folder.name} on {paper}"
+    return links.pop()
+
+
+def fill(window: Window, label: str, text: object) -> None:
+    names = "[one.ariaLabel, one.labels[0]?.textContent.trim()]"
+    box = f"[...document.querySelectorAll('input')].find((one) => {names}.includes({label!r}))"
+    window.wait_for(box)
+    window.run(f"{box}.value = '{text}', {box}.dispatchEvent(new Event('input', {{ bubbles: true }}))")
+
+
+@pytest.mark.parametrize("engine", [webkit, firefox])
+def test_printing_voting_and_checking(
+    network: Cluster, tmp_path: Path, engine: Callable[[Path], AbstractContextManager[Window]]
+) -> None:
+    with engine(tmp_path) as window:
+        window.visit(f"{network.gateway_url}/elections/new")
+        for label, text in {"Question": "Which?", "Option 1": "ash", "Option 2": "elm", "Codes": COUNT}.items():
+            fill(window, label, text)
+        window.press("Review")
+        window.press("Create the election")
+        window.wait_for(f"$('#slips').children.length === {COUNT}")
+        window.run(KEEP_DOWNLOADS)
+        window.press("Save the links")  # else the page asks before it is left
+
+        window.visit(print_and_scan(window, tmp_path / "slips"))
+        window.wait_for("$('[type=radio]')")
+        window.run("$('[type=radio]').click()")
+        window.run(KEEP_DOWNLOADS)
+        for name in ("Review", "Cast", "Keep the receipt"):
+            window.press(name)
+        window.wait_for("window.saved")
+        receipt = window.run("window.saved")
+
+        window.visit(f"{network.gateway_url}/check")
+        window.choose_file("receipt.json", receipt)
+        window.wait_for("$('#verdict h2')?.innerText === 'Valid'")
+        assert "the encrypted ballot" in window.run("$('#verdict').innerText")
+
+        window.visit(f"{network.gateway_url}/anchors/new")
+        window.choose_file("products.txt", "".join(f"SN-{number}\n" for number in range(COUNT)))
+        window.wait_for("$('#preview.good')")
+        window.press("Anchor the batch")
+        window.wait_for("$('.label')")
+        window.visit(print_and_scan(window, tmp_path / "labels"))
+        window.wait_for("$('#verdict h1')?.innerText === 'GENUINE'")
