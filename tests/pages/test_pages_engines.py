@@ -31,9 +31,13 @@ def print_and_scan(window: Window, folder: Path) -> str:
     folder.mkdir()
     for paper, size in PAPERS_CM.items():
         window.print(folder / f"{paper}.pdf", *size)
-        subprocess.run(["pdftoppm", "-gray", "-r", "200", f"{paper}.pdf", paper], cwd=folder, check=True)
-        scan = ["zbarimg", "-q", "--raw", "-Sdisable", "-Sqrcode.enable", *map(str, folder.glob(f"{paper}-*"))]
-        links = set(subprocess.run(scan, capture_output=True, text=True, check=False).stdout.split())
+        links: set[str] = set()
+        for dpi in ("200", "240", "300"):  # among many whole codes on a page, zbar sometimes overlooks one
+            subprocess.run(["pdftoppm", "-gray", "-r", dpi, f"{paper}.pdf", paper], cwd=folder, check=True)
+            scan = ["zbarimg", "-q", "--raw", "-Sdisable", "-Sqrcode.enable", *map(str, folder.glob(f"{paper}-*"))]
+            links.update(subprocess.run(scan, capture_output=True, text=True, check=False).stdout.split())
+            if len(links) == COUNT:
+                break
         assert len(links) == COUNT, f"{folder.name} on {paper}"
     return links.pop()
 

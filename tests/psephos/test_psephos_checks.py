@@ -517,6 +517,8 @@ class TestMonitor:
         for proof in (b"{}", b"[]", b'{"proof": ["0x00"]}', b'{"proof": [5]}', b'{"proof": []}'):
             site.responses[path] = proof
             assert watch.look() == 1
+        site.responses[path] = b"<html>Please log in</html>"
+        assert watch.look() == 2, "a proxy's page is no verdict"
 
     def test_state_file_pins_the_network_and_must_be_intact(self, watch: Watch, site: Site) -> None:
         site.show(grown(3), 1)

@@ -48,9 +48,9 @@ const said = (name, values) => text.statement(name, values)
 
 /** Take the code out of the address bar, and out of this tab's history. */
 function takeCode() {
-  const given = ownLink().fragment
-  history.replaceState(null, '', `/v/${ownLink().id}`)
-  return given
+  const link = ownLink()
+  history.replaceState(null, '', `/v/${link.id}`)
+  return link.fragment && `#${link.fragment}`
 }
 
 /** Leave nothing of this voter on the screen, and load the page again. */
