@@ -6,8 +6,9 @@ from ipaddress import ip_address, ip_network
 from urllib.parse import urlsplit
 
 from chain.errors import CommandError
-from serving.http.hosts import is_loopback
 from serving.network.endpoint import Endpoint
+
+_LOOPBACK = ("localhost", "127.0.0.0/8", "::1")
 
 
 def proxy_for(url: str) -> str | None:
@@ -21,9 +22,10 @@ def proxy_for(url: str) -> str | None:
     except ValueError:  # the call itself will say what is wrong
         return None
     proxy = _variable("HTTPS_PROXY")
-    if not proxy or parts.scheme != "https" or is_loopback(target.host):
+    if not proxy or parts.scheme != "https":
         return None
-    if any(_covers(entry, target) for entry in _variable("NO_PROXY").lower().replace(",", " ").split()):
+    exceptions = _variable("NO_PROXY").lower().replace(",", " ").split()
+    if any(_covers(entry, target) for entry in (*_LOOPBACK, *exceptions)):
         return None
     with contextlib.suppress(ValueError):
         parts = urlsplit(proxy if "://" in proxy else f"http://{proxy}")

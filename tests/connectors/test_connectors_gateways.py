@@ -36,7 +36,7 @@ async def test_hostile_response_is_given_up_with_its_reason(
     reader = publications.PublicationReader("http://gateway", DOMAIN)
     deliveries = delivery.Deliveries(("http://gateway",), 137, None)
     async with httpx.AsyncClient(transport=httpx.MockTransport(lambda _: RESPONSES[reason]()), timeout=0.05) as http:
-        reader._http = deliveries._http = http
+        reader._http = deliveries._clients["http://gateway"] = http
         assert await reader.read() == []
         await deliveries.deliver([Path("7.json")])
     assert [reason in message for message in caplog.messages if "cannot" in message] == [True, True]

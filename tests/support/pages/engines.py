@@ -89,7 +89,7 @@ def firefox(home: Path) -> Iterator[Window]:
         pytest.skip("NOT RUN: no Firefox (Debian: apt install firefox-esr)")
     with _running(["firefox-esr", "--headless", "--profile", str(home), "--remote-debugging-port", "0"], home):
         server = home / "WebDriverBiDiServer.json"
-        until(lambda: server.exists() and server.read_text(), WITHIN_S, "Firefox listens")
+        until(lambda: server.exists() and bool(server.read_text()), WITHIN_S, "Firefox listens")
         url = "ws://{ws_host}:{ws_port}/session".format_map(json.loads(server.read_text()))
         with connect(url, max_size=None, proxy=None, open_timeout=WITHIN_S, ping_interval=None) as socket:
 
