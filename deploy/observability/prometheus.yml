@@ -12,7 +12,10 @@ scrape_configs:
       - targets: ["validator-1:9700", "validator-2:9700", "validator-3:9700"]
     # These are optional. With DNS discovery, an absent one does not count as down.
     dns_sd_configs:
-      - {names: [observer, validator-4], type: A, port: 9700}
+      - {names: [validator-4], type: A, port: 9700}
+  - job_name: psephos-observer
+    dns_sd_configs:
+      - {names: [observer], type: A, port: 9700}
   - job_name: psephos-gateway
     static_configs:
       - targets: ["gateway:9700"]

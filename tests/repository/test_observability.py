@@ -1,11 +1,13 @@
 """Checks that the metrics, the files in deploy/observability and docs/reference/alerts.md match each other."""
 
 import re
+import shlex
 from typing import Any
 
 import pytest
 import yaml  # type: ignore[import-untyped]
 
+from psephos.cli import build_parser
 from scripts.reference.metrics import EVERY, PATH, page
 from serving.monitoring.conditions import Code
 from tests.support.docs.documents import section
@@ -60,18 +62,20 @@ def test_counters_are_queried_as_rates() -> None:
 
 
 @pytest.mark.parametrize("rule", alerts(), ids=lambda rule: rule["alert"])
-def test_each_alert_is_well_formed_and_has_a_line_in_the_runbook(rule: dict[str, Any]) -> None:
+def test_each_alert_is_well_formed_and_has_a_section_in_the_runbook(rule: dict[str, Any]) -> None:
     assert set(rule) <= {"alert", "expr", "for", "labels", "annotations"}
     assert rule["labels"]["severity"] in ("warning", "critical")
     assert rule["annotations"]["summary"]
     assert re.fullmatch(r"\d+[smh]", rule.get("for", "0s"))
-    lines = [line for line in RUNBOOK.splitlines() if line.startswith(f"| `{rule['alert']}` |")]
-    assert len(lines) == 1, f"docs/reference/alerts.md says nothing of {rule['alert']}, or says it twice"
-    assert all(len(cell.strip()) > 10 for cell in lines[0].strip("|").split("|")[1:])
+    assert rule["annotations"]["runbook"] == f"docs/reference/alerts.md#{rule['alert'].lower()}"
+    (command,) = re.findall(rf"## {rule['alert']}\n\n(?:.+\n)+\nFirst run `(.+?)`", RUNBOOK)
+    program, *words = shlex.split(command)
+    if program == "psephos":
+        build_parser(words).parse_args(words)
 
 
 def test_runbook_lists_exactly_the_defined_alerts() -> None:
-    told = set(re.findall(r"^\| `(Psephos\w+)` \|", RUNBOOK, re.MULTILINE))
+    told = set(re.findall(r"^## (Psephos\w+)", RUNBOOK, re.MULTILINE))
     assert told == {rule["alert"] for rule in alerts()}
 
 
@@ -100,7 +104,7 @@ def test_prometheus_and_grafana_configurations_are_complete() -> None:
     prometheus = yaml.safe_load((FOLDER / "prometheus.yml").read_text())
     assert prometheus["rule_files"] == ["alerts.yml"]
     jobs = {job["job_name"]: job for job in prometheus["scrape_configs"]}
-    assert set(jobs) == {"psephos-node", "psephos-gateway", "psephos-bootnode", "psephos-beside"}
+    assert set(jobs) == {"psephos-node", "psephos-observer", "psephos-gateway", "psephos-bootnode", "psephos-beside"}
     targets = [
         target for job in jobs.values() for group in job.get("static_configs", ()) for target in group["targets"]
     ]

@@ -30,8 +30,8 @@ export function revival({ started_by: how }, name) {
       `kubectl logs --previous ${name}`,
     ],
     operator: [
-      'On its host, read its log, and start it as you did before. With systemd',
-      'systemctl start psephos-validator',
+      'On its host, read its log, and restart it. With systemd',
+      'systemctl restart psephos-validator',
       'By hand, in its folder',
       'psephos node --config node.toml',
     ],

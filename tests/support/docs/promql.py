@@ -14,8 +14,16 @@ FOLDER = ROOT / "deploy" / "observability"
 CHART = FOLDER.with_name("helm")
 
 
-# Metrics that Prometheus and its client library add, with their labels.
-GIVEN = {"up": {"job", "instance"}, "process_cpu_seconds_total": set(), "process_resident_memory_bytes": set()}
+# Metrics that Prometheus, its client library and its exporters add, with their labels.
+GIVEN = {
+    "up": {"job", "instance"},
+    "process_cpu_seconds_total": set(),
+    "process_resident_memory_bytes": set(),
+    "process_start_time_seconds": set(),
+    "probe_success": {"route"},
+    "probe_ssl_earliest_cert_expiry": set(),
+    "psephos_backup_success_timestamp_seconds": set(),
+}
 
 
 WORDS = {"by", "without", "on", "ignoring", "group_left", "group_right", "and", "or", "unless", "bool", "offset"}
