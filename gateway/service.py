@@ -146,7 +146,7 @@ class Gateway:
             genesis.ballots_min,
             boards,
         )
-        self.known_loss = KnownLoss(self.pool, self.follower, self.chain, journal, self.sender)
+        self.known_loss = KnownLoss(self.pool, self.follower, self.chain, journal, self.sender, self.genesis)
         self.endings = Endings(
             self.chain, self.follower, state, self.elections, self.outbox, self.sender, self.known_loss
         )

@@ -20,9 +20,11 @@ from functools import partial
 from itertools import islice
 
 from chain.contracts.elections import storage
+from chain.domain import RecoveryPoint
 from chain.finality import quorum
+from chain.genesis import Genesis
 from gateway.outbox.journal import Journal
-from gateway.outbox.marks import LossMark
+from gateway.outbox.marks import Cause, LossMark
 from gateway.outbox.sender import Sender
 from light.following.follower import Follower
 from light.following.pool import NoValidator, Pool
@@ -39,7 +41,7 @@ CLAIM_WAIT_S = 5.0  # so long a gateway waits for a block that only a few valida
 AT_ONCE = 64  # so many elections are read in one request
 NAMED_MAX = 10
 CAUSES = {
-    "replaced": "its journal is new, but its account has sent transactions before",
+    "replaced": "its journal is new, but its account is not",
     "repair": "its journal was damaged, and has been repaired",
     "rewind": "blocks were lost, and its journal did not hold all their records",
     "refused": "the validators have refused a ballot that it had accepted",
@@ -53,10 +55,29 @@ def _name_elections(ids: Sequence[int]) -> str:
     return ", ".join(map(str, ids[:NAMED_MAX])) + more
 
 
+def recovered_height(points: Sequence[RecoveryPoint]) -> int:
+    """The height of the latest recovery, which may be lower than that of an earlier one. `points` is not empty."""
+    return max(points, key=lambda point: point.timestamp).height
+
+
+def describe_resending(cause: Cause, points: Sequence[RecoveryPoint]) -> str:
+    """Say who must send what again. With a recovery point, even confirmed records may be gone from the chain."""
+    records = "their unconfirmed votes"
+    if points and cause != "refused":
+        records = f"every record that was not confirmed at or below block {recovered_height(points)}"
+    return (
+        f"Let the backends resend {records}, in the original order. Voters with codes must vote again, unless their "
+        "link shows that their last ballot counts. See docs/guides/restore-gateway.md#a-damaged-or-lost-journal"
+    )
+
+
 class KnownLoss:
     """Completes the journal's `LossMark`, and keeps it current. Call `hold_sender` and `run` after `Journal.load`."""
 
-    def __init__(self, pool: Pool, follower: Follower, chain: ChainReader, journal: Journal, sender: Sender) -> None:
+    def __init__(
+        self, pool: Pool, follower: Follower, chain: ChainReader, journal: Journal, sender: Sender, genesis: Genesis
+    ) -> None:
+        self._genesis = genesis
         self._pool = pool
         self._follower = follower
         self._chain = chain
@@ -85,8 +106,7 @@ class KnownLoss:
         which = f"these unfinished elections ({named})" if named else "the elections that are unfinished now"
         message = (
             f"this gateway may have lost accepted votes: {CAUSES[mark.cause]}. So {which} will wait out their grace, "
-            "and say `timed-out`. Let the backends send their unconfirmed votes again. Only if you know that no vote "
-            "is missing, run `psephos journal declare-intact FOLDER --yes`"
+            f"and say `timed-out`. {describe_resending(mark.cause, self._genesis.recoveries)}"
         )
         return [Condition(Code.JOURNAL_LOSS, message)]
 
@@ -185,8 +205,13 @@ class KnownLoss:
             raise NoValidator("this gateway has not verified the validators' head yet")
 
     async def _has_had_journal(self) -> bool:
-        """Whether the account has sent transactions. One that is marked as a client has done so without a journal."""
+        """Whether the account has sent transactions. One that is marked as a client has done so without a journal.
+
+        A gateway of the genesis may have sent all its transactions in blocks that a recovery has given up.
+        """
         address = self._sender.address
+        if self._genesis.recoveries and address in self._genesis.gateways:
+            return True
         account, _ = await prove_account(self._pool, self._follower.head.header, address)
         return account.nonce > 0 and not await self._chain.read_storage(partial(storage.is_client, account=address))
 

@@ -33,6 +33,7 @@ class StoppedJournal:
         self.records = [record.accepted for record in self._records]
         self.pending = [record.accepted for record in self._records if record.pending and not record.is_rewound]
         self.loss = self._main.loss
+        self.is_new = not self._main.replay.sizes and not self._main.is_unused()
         self.first = self._main.replay.first  # the oldest record that is kept
         self.has_deleted = bool(self.first.sequence if self.first else self._main.replay.next_sequence)
 

@@ -14,7 +14,7 @@ from cluster.network import CONFIG_FILES
 from gateway.config import GatewayConfig
 from gateway.elections.ballots import BallotKind
 from gateway.elections.calls import CHANGES, CallKind, election_of
-from gateway.elections.known_loss import CAUSES
+from gateway.elections.known_loss import CAUSES, describe_resending
 from gateway.messages.timestamps import format_time
 from gateway.outbox.check import JournalCheck, check_journal, folders_of
 from gateway.outbox.disk import Disk, InUse, lock_folder
@@ -60,7 +60,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "declare-intact",
         help="declare that a gateway with the condition journal-loss has lost no vote",
         description="Lets the affected elections say `complete` again. Use it only if you know that no accepted vote "
-        "is missing, for example because the backends have sent all of them again. The gateway may be running.",
+        "is missing, for example because the backends have sent all of them again. Never use it while an affected "
+        "election has codes: no backend has those ballots. The gateway may be running.",
     )
     declare.add_argument("--yes", action="store_true", help="declare it; without this, the command only reports")
     for action in (repair, declare):
@@ -121,8 +122,8 @@ def _repair(options: argparse.Namespace) -> None:
             _show_pending_calls(repair.pending)
     if is_repaired:
         print(
-            "Nobody can tell which records are lost. Start the gateway, and let the backends send their unconfirmed "
-            "votes again. The elections that are unfinished now will say `timed-out`."
+            "Nobody can tell which records are lost. The elections that are unfinished now will say `timed-out`. "
+            f"Start the gateway. {describe_resending('repair', domain.recoveries)}"
         )
 
 
@@ -156,7 +157,8 @@ def _describe_call(call: CallRecord) -> str | None:
 
 
 def _declare_intact(options: argparse.Namespace) -> None:
-    journal, _ = _journal_and_spool(options.folder, _load_config(options.folder))
+    config = _load_config(options.folder)
+    journal, _ = _journal_and_spool(options.folder, config)
     loss = LossFile(journal, Disk())
     mark = loss.load()
     if mark is None or mark.cause == "new":
@@ -165,7 +167,9 @@ def _declare_intact(options: argparse.Namespace) -> None:
     print(f"This gateway may have lost accepted votes: {CAUSES[mark.cause]}.")
     if not options.yes:
         command = f"psephos journal declare-intact {shell_word(options.folder)} --yes"
-        print(f"Nothing was changed. If a vote is missing, results would hide that. If none is, run: {command}")
+        print(describe_resending(mark.cause, load_genesis(config.genesis).recoveries if config else ()))
+        print("Nothing was changed. If a vote is missing, results would hide that.")
+        print(f"Only if no affected election has codes, and no vote is missing, run: {command}")
         return
     loss.mark = None
     loss.save()

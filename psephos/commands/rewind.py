@@ -13,6 +13,7 @@ from connectors.publish.config import PublishConfig
 from connectors.publish.rewind import rewind_publisher
 from connectors.publish.state import load_state
 from gateway.config import load_config
+from gateway.elections.known_loss import describe_resending
 from gateway.messages.timestamps import format_time
 from gateway.outbox.disk import FileLock, InUse
 from gateway.outbox.format import JournalCorrupt
@@ -27,7 +28,7 @@ from psephos.helpers.rewind_report import UntoldReport
 from psephos.helpers.rewinding import RewindResult, rewind_gateway
 from serving.disk.keyfiles import load_key
 from serving.monitoring.forks import Forks
-from serving.settings import load_settings
+from serving.settings import load_genesis, load_settings
 from serving.text.encoding import as_utf8
 from serving.text.plural import counted
 from serving.text.shell import shell_word
@@ -85,7 +86,10 @@ def run(options: argparse.Namespace) -> int:
             "rewound": options.yes and bool(loss.blocks),
         }
         if not loss.blocks and not loss.forks:
-            print("✓ nothing to do: no fork is open, and no block is known to be lost")
+            if report.is_journal_lost:
+                print("There is nothing to rewind: start the gateway, and follow the warning.")
+            else:
+                print("✓ nothing to do: no fork is open, and no block is known to be lost")
         elif options.yes:
             step = "mind the warning before you start the process" if report.exposed else "start the process again"
             print(f"✓ {'rewound' if loss.blocks else 'the fork is acknowledged'}: {step}")
@@ -128,7 +132,13 @@ def _gateway(path: Path, options: argparse.Namespace) -> _Outcome:
         print(f"To deliver again: {records}, and {calls}.")
     if report.elections:
         print(f"Elections with ballots in lost blocks: {', '.join(map(str, report.elections))}. {WARNING}")
-    if report.missing:
+    if report.is_journal_lost:
+        advice = describe_resending("replaced", load_genesis(config.genesis).recoveries)
+        print(
+            f"⚠ The blocks above the recovery point are lost, and this journal may lack their records. {advice}",
+            file=sys.stderr if options.json else sys.stdout,
+        )
+    elif report.missing:
         span = " until ".join(map(format_time, report.missing))
         print(f"⚠ The journal does not reach back far enough. Backends must resend what was confirmed from {span}.")
     if report.exposed:

@@ -31,7 +31,8 @@ class UntoldReport:
     def completed(self, report: RewindResult) -> RewindResult:
         """The earlier report if `report` is only what a killed run has left of the same loss; otherwise `report`."""
         if self._earlier is not None and report.loss.blocks <= self._earlier.loss.blocks:
-            return replace(self._earlier, exposed=report.exposed)  # no rewind erases what that is made from
+            # No rewind erases what these two are made from.
+            return replace(self._earlier, exposed=report.exposed, is_journal_lost=report.is_journal_lost)
         return report
 
     def keep(self, report: RewindResult) -> None:

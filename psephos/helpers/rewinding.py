@@ -18,6 +18,7 @@ from gateway.anchors.kind import AnchorKind
 from gateway.config import GatewayConfig
 from gateway.elections.ballots import BallotKind
 from gateway.elections.calls import CallKind, election_of
+from gateway.elections.known_loss import recovered_height
 from gateway.messages.requests import show_batch_id
 from gateway.outbox.disk import lock_folder
 from gateway.outbox.format import Accepted
@@ -43,7 +44,7 @@ class RewindResult:
     `records` are the record ids of ballots and the batch ids of anchors, in the order of delivery. `calls` counts the
     changes of elections among them. `elections` have ballots in lost blocks. Records that were confirmed between the
     two Unix times of `missing` may be in lost blocks, although the journal does not hold them. For `exposed`,
-    see `_exposed_elections`.
+    see `_exposed_elections`. `is_journal_lost` says that blocks were given up whose records the journal may lack.
     """
 
     loss: Loss
@@ -52,6 +53,7 @@ class RewindResult:
     elections: Sequence[int] = ()
     missing: tuple[float, float] | None = None
     exposed: Sequence[int] = ()
+    is_journal_lost: bool = False
 
 
 async def rewind_gateway(
@@ -69,6 +71,7 @@ async def rewind_gateway(
         for folder in (config.journal, config.spool):
             locks.callback(lock_folder(folder).release)
         journal = StoppedJournal(config.journal, config.spool, domain)
+        is_lost = bool(genesis.recoveries) and _is_lost_since(journal, recovered_height(genesis.recoveries))
         forks = Forks(config.state.parent)
         known = load_state(config.state, domain, genesis, overrides)
         head = known.head.header
@@ -85,13 +88,13 @@ async def rewind_gateway(
             if not loss.blocks:
                 if apply:
                     forks.accept()
-                return RewindResult(loss, exposed=exposed)
+                return RewindResult(loss, exposed=exposed, is_journal_lost=is_lost)
             if (head.number, head.hash) in loss.blocks:
                 loss = replace(loss, needed_point=await chain.point_against(head.number, head.timestamp))
             gone = (await chain.loss(journal.all_confirmed_histories(), ())).blocks
             missing = None if journal.reaches_back(gone) else await _missing(config, journal, chain, loss)
         records = _in_order(journal.lost(gone))
-        report = replace(_report(loss, records, missing), exposed=exposed)
+        report = replace(_report(loss, records, missing), exposed=exposed, is_journal_lost=is_lost)
         if apply:
             keep(report)
             if missing or _may_omit_elections(journal.loss.load(), loss):
@@ -109,6 +112,14 @@ async def rewind_gateway(
             await state.save()
             forks.accept(*loss.forks)
     return report
+
+
+def _is_lost_since(journal: StoppedJournal, height: int) -> bool:
+    """Whether the journal is new, or has been replaced or repaired since the block at this height."""
+    mark = journal.loss.load()
+    if journal.is_new or mark is None or mark.cause in ("refused", "rewind"):
+        return journal.is_new
+    return mark.height is None or mark.height >= height
 
 
 async def _exposed_elections(pending: Iterable[Accepted], chain: AgreedChain) -> list[int]:

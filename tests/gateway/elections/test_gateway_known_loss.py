@@ -6,11 +6,14 @@ import functools
 import os
 import shutil
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from chain.domain import RecoveryPoint
+from gateway.elections.known_loss import describe_resending
 from gateway.outbox.disk import Disk
 from gateway.outbox.format import FRAME_OVERHEAD_BYTES, SEAL
 from gateway.outbox.marks import END, LOSS
@@ -210,5 +213,27 @@ def test_a_disk_that_was_full_from_the_first_start_is_no_loss_and_hides_none(
                 path.unlink()
             await start(second)
             assert await conditions(second) == ["journal-loss"]
+
+    run_on_fake_time(run())
+
+
+def test_the_advice_names_the_latest_recovery_point_and_never_a_declaration() -> None:
+    points = [RecoveryPoint(40, 2_000), RecoveryPoint(70, 1_000)]
+    assert "not confirmed at or below block 40, in the original order" in describe_resending("replaced", points)
+    for advice in (describe_resending("replaced", []), describe_resending("refused", points)):
+        assert "their unconfirmed votes" in advice
+        assert "Voters with codes must vote again" in advice
+        assert "declare-intact" not in advice
+
+
+def test_after_a_recovery_a_new_journal_is_a_loss_even_if_the_chain_shows_no_transaction(tmp_path: Path) -> None:
+    async def run() -> None:
+        async with two_sites(tmp_path) as (network, first, second):
+            await start(first)
+            await create(first, 1)
+            chain = network.node.chain
+            chain.genesis = replace(chain.genesis, recoveries=(RecoveryPoint(chain.head.number, chain.head.timestamp),))
+            await start(second)
+            assert "journal-loss" in await conditions(second)
 
     run_on_fake_time(run())
