@@ -2,6 +2,12 @@
 
 from serving.monitoring.conditions import Code, Condition
 
+NO_SECRETS = Condition(
+    Code.SHARE_MISSING,
+    "this node is voted in as a trustee, but takes no part: its node.toml lacks the line "
+    '`secrets = "trustee.json"` under [trustee]. Add that line, or remove the # before it, and restart the node',
+)
+
 
 def describe_missing(key: int) -> Condition:
     """Explain that the trustee has no share, or a wrong one, of the key of the ceremony with this number."""

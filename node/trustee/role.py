@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from chain.contracts.addresses import TRUSTEES
-from chain.contracts.trustees import key_in_force
+from chain.contracts.trustees import key_in_force, newest, read_ceremony
 from chain.errors import InvalidTransaction
 from chain.receipt import TransactionReceipt
 from chain.signing import SigningKey
@@ -21,8 +21,8 @@ from chain.transaction import intrinsic_gas_of, sign_transaction, usable_gas
 from node.consensus.link_quality import Link
 from node.mempool.pool import Mempool
 from node.storage.ledger import Ledger
-from node.trustee.concerns import describe_missing
-from node.trustee.duties import Duty, lacks_share
+from node.trustee.concerns import NO_SECRETS
+from node.trustee.duties import Duty
 from node.trustee.planner import RETRY_AFTER_S, Job, Planner, elections_in, has_only_records
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from serving.disk.keyfiles import random_scalar
@@ -163,7 +163,7 @@ class Trustee:
 
 
 class AbsentTrustee:
-    """Stands in on a node whose configuration names no secrets. It only says so if the key in force needs the node."""
+    """Stands in on a node whose configuration names no secrets. It only says so if the node is one of the trustees."""
 
     def __init__(self, address: bytes, ledger: Ledger) -> None:
         self._address = address
@@ -171,13 +171,15 @@ class AbsentTrustee:
         self._look()
 
     def head_advanced(self, receipts: Sequence[TransactionReceipt]) -> None:
-        """Look again if the block with these receipts may have confirmed a key."""
+        """Look again if the block with these receipts may have begun or ended a ceremony."""
         if any(receipt.event_logs and receipt.event_logs[0].address == TRUSTEES for receipt in receipts):
             self._look()
 
     def _look(self) -> None:
-        key = key_in_force(state := self._ledger.state())
-        self.conditions = (describe_missing(key),) if lacks_share(state, key, self._address, None) else ()
+        state = self._ledger.state()
+        ceremonies = (read_ceremony(state, number) for number in (key_in_force(state), newest(state)))
+        is_member = any(one is not None and self._address in one.members for one in ceremonies)
+        self.conditions = (NO_SECRETS,) if is_member else ()
         for condition in self.conditions:
             log.warning("%s", condition.message)
 

@@ -110,13 +110,19 @@ def _status(options: argparse.Namespace, document: Document) -> int:
             print(f"  The node is catching up: {height} of {int(behind['highestBlock'], 16)} blocks.")
         in_force, newest = newest_ceremonies(node)
         codes = (Code.SHARE_MISSING, Code.DECRYPTION_REFUSED)
-        conditions = {condition for condition in node.conditions() if condition.code in codes}
+        reported = node.conditions()
+        conditions = {condition for condition in reported if condition.code in codes}
+        is_cut_off = not int(node.ask("net_peerCount"), 16) and not has_code(reported, Code.NOT_ADMITTED)
         account = bytes.fromhex(address[2:])
         usable = [key for key, share in kept.shares.items() if not lacks_share(node, key, account, share)]
     if in_force is not None and address in in_force.members and in_force.number not in kept.shares and not behind:
         conditions.add(describe_missing(in_force.number))  # the node may still have it in memory, until it stops
     document |= {"answers": True, "height": height, "syncing": bool(behind), **ceremonies_document(in_force, newest)}
-    if newest is None or address not in newest.members:
+    if is_cut_off:
+        print(f"✗ Height {height}. This trustee reaches no validator, so it cannot tell what they have decided.")
+        print("  If that lasts, ask the operators to open their firewalls to this computer. It must reach a bootnode")
+        print(f"  ({', '.join(config.p2p.bootnodes)}), and the validators' p2p ports (usually {Ports().p2p}).")
+    elif newest is None or address not in newest.members:
         print(f"  Height {height}. The validators have not voted for this trustee, or have replaced it.")
         print("  This trustee gets no new blocks: the validators refuse its connections until they vote for it.")
     elif newest.phase is not Phase.CONFIRMED:

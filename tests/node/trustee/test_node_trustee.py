@@ -15,7 +15,7 @@ from chain.errors import InvalidTransaction
 from chain.receipt import TransactionReceipt
 from chain.state import State
 from node.storage.ledger import Ledger
-from node.trustee.concerns import describe_missing, describe_refusal
+from node.trustee.concerns import NO_SECRETS, describe_missing, describe_refusal
 from node.trustee.duties import TrusteeSecrets
 from node.trustee.planner import RETRY_AFTER_S, Planner, elections_in, has_only_records
 from node.trustee.role import LANE_SIZES, AbsentTrustee, Trustee
@@ -232,10 +232,11 @@ def test_a_missing_share_is_a_concern_for_as_long_as_it_is_needed(network: Trust
 
 def test_a_trustee_whose_configuration_names_no_secrets_says_so_too(network: Trustees) -> None:
     absent = [AbsentTrustee(address, cast(Ledger, network.chain)) for address in (VALIDATORS[0], GATEWAY.address)]
+    assert [one.conditions for one in absent] == [(NO_SECRETS,), ()], "the first ceremony would wait for it for ever"
     network.work()
     for one in absent:
         one.head_advanced(network.chain.receipts[-1])
-    assert [one.conditions for one in absent] == [(describe_missing(1),), ()]
+    assert [one.conditions for one in absent] == [(NO_SECRETS,), ()]
 
 
 class CountingReader:
