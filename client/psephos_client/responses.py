@@ -219,7 +219,11 @@ class ElectionResponse(_ElectionResponse):
     codes_issued: int
 
 
-class ShownElection(ElectionResponse):
+class _ShownElection(ElectionResponse, total=False):
+    own_url: str | None
+
+
+class ShownElection(_ShownElection):
     """An election, with the texts that voters read."""
 
     definition: str

@@ -71,7 +71,13 @@ async def show(request: web.Request) -> Json[responses.ShownElection]:
     """One election's definition and state, and its translated texts for voters."""
     gateway, id_ = election_named(request)
     election = await election_for_voter(gateway, id_)
-    return respond(shown_election(gateway.elections, election, gateway.follower.now_s()))
+    shown = shown_election(gateway.elections, election, gateway.follower.now_s())
+    pages = gateway.config.pages
+    registrars = election.definition.registrars
+    if pages.shared_url and (registrars or shown["voter_key"] in ("random", "elsewhere")):
+        can_serve = shown["voter_key"] != "elsewhere" and (not registrars or gateway.address in registrars)
+        shown["own_url"] = pages.url if can_serve else None
+    return respond(shown)
 
 
 @operation(

@@ -241,6 +241,16 @@ class ShownElection(ElectionResponse):
         ),
     ]
     texts: Annotated[dict[str, str], Field(description="translations of the texts that voters read", examples=[{}])]
+    own_url: NotRequired[
+        Annotated[
+            str | None,
+            Field(
+                description="only if gateways share a URL, but not all can serve this election: the address for "
+                "voters' links, which is this gateway's own; null if this gateway cannot serve it",
+                examples=["https://vote-1.example"],
+            ),
+        ]
+    ]
 
 
 class Credential(Response):

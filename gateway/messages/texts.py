@@ -12,6 +12,10 @@ from chain.secret.group import compact_json
 _FILES = resources.files("gateway.messages")
 ENGLISH: Mapping[str, str] = json.loads((_FILES / "texts.json").read_bytes())
 TRANSLATIONS: Mapping[str, Mapping[str, str]] = json.loads((_FILES / "translations.json").read_bytes())
+NO_TRUSTEES = (  # for organisers
+    "this network has no trustees, so nobody can vote in a secret election until its operators appoint some "
+    "(docs/guides/trustees.md)"
+)
 TEXT_CHARS_MAX = 300
 _LANGUAGE = "[a-z]{2,3}(-[A-Z][a-z]{3})?(-([A-Z]{2}|[0-9]{3}))?"  # the common forms of BCP 47 language tags
 

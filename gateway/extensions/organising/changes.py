@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Literal
 
+from chain.contracts import trustees
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections.roll import call_slot
 from chain.contracts.elections.storage import Flag
@@ -33,6 +34,7 @@ from gateway.messages.problems import (
     refused,
 )
 from gateway.messages.requests import ElectionBody, RollBody
+from gateway.messages.texts import NO_TRUSTEES
 from gateway.outbox.entry import Entry
 from gateway.service import Gateway
 from gateway.votes.views import location_view
@@ -74,6 +76,10 @@ async def create(
     definition = replace(definition, key_check=key.check)
     shown, is_new = await _create(gateway, body, definition, wait_s, caller)
     _add_warning(shown, _misleading_number(definition))
+    if definition.is_secret and not shown.get("takes_ballots"):
+        with contextlib.suppress(NoValidator):
+            if not await gateway.chain.read_storage(trustees.newest):
+                _add_warning(shown, NO_TRUSTEES)
     return shown, is_new
 
 

@@ -58,6 +58,7 @@ async def create(request: web.Request) -> Json[responses.ElectionChanged]:
     """Create an election. The status is 201 if it is final, 202 if it is pending, and 200 if it already exists.
 
     The response has a `warning` if one option's name is another option's number, as with the options "1" to "5".
+    It also has one if the election is secret, and the network has no trustees yet.
     """
     gateway = request.app[GATEWAY]
     body = await read_body(request, ElectionBody)

@@ -35,7 +35,8 @@ function showNoNews() {
   byId('main').prepend(h('div', { id: 'no-news', class: 'notice bad screen', role: 'alert' }, words))
 }
 
-function noteNews() {
+/** Take that notice away, since the gateway has responded. */
+export function noteNews() {
   heardAtMs = Date.now()
   document.getElementById('no-news')?.remove()
 }
@@ -74,9 +75,10 @@ export const posted = (path, body) => polled(ask(path, { body, wait: WAIT_S }))
  * @param {string} path @param {object} body
  * @param {(error: Refusal | null) => void} waits - A callback that runs before each retry. It receives the error,
  *   or null if the gateway has stored the request and the result is still pending.
+ * @param {() => Promise<void>} [beforeRetry] - Awaited at the last moment before each retry. It may throw, to end them.
  * @returns {Promise<any>}
  */
-export async function settle(path, body, waits) {
+export async function settle(path, body, waits, beforeRetry) {
   for (let mayBeKept = false; ; ) {
     try {
       const response = await posted(path, body)
@@ -92,6 +94,7 @@ export async function settle(path, body, waits) {
       if (!error.isOverloaded) mayBeKept = true
     }
     await pause(RETRY_MS * (0.5 + Math.random())) // so that those who were refused together do not return together
+    await beforeRetry?.()
   }
 }
 

@@ -181,7 +181,7 @@ export async function handOut(heading, paper, slips, table) {
   const { id } = paper,
     isUnequal = areUnequal(await requireListed(id, slips))
   const [network, election] = await patiently(() => Promise.all([ask('/api/network'), ask(pathOf(id))])),
-    site = siteOf(network)
+    site = paper.election.own_url || siteOf(network)
   const unsaved = new Set(isTableUnsaved(paper.uuid) ? ['codes', 'table'] : ['codes'])
   const taken = (/** @type {string} */ what, /** @type {() => void} */ take) => () => {
     unsaved.delete(what)

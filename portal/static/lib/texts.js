@@ -67,6 +67,7 @@ export function reader(own = {}) {
  */
 export function whoCanRead(trustees) {
   if (!trustees) return ['read_by_all']
+  if (!trustees.needed) return ['no_trustees']
   if (trustees.on_this_computer) return ['read_by_computer']
   return ['read_by_trustees', { needed: trustees.needed, trustees: trustees.names.join(', ') }]
 }

@@ -140,6 +140,10 @@ function setTable(rows) {
  * @param {import('../lib/voterlist.js').Voter | null} voter
  */
 async function changeRoll(lost, voter) {
+  if (voter && paper.election.own_url === null) {
+    const advice = 'This gateway cannot take this election’s votes. Make slips at the own address of one that can.'
+    throw new Refusal(advice, 409, 'other-gateway', {})
+  }
   const before = keptTable(paper.uuid) ?? table ?? [],
     number = before.reduce((most, row) => Math.max(most, row.number), 0) + 1
   const made = await makeSlips(paper.uuid, voter ? [voter] : [], number)

@@ -1,7 +1,7 @@
 // The page on which an organiser enters a whole meeting, reviews it, creates it, and prints the voters' slips.
 // The browser makes the codes, and sends only their public keys to the gateway.
 
-import { Refusal, ask, useApiKey } from '../lib/api.js'
+import { Refusal, apiKey, ask, useApiKey } from '../lib/api.js'
 import {
   button,
   byId,
@@ -35,6 +35,9 @@ const MADE_PUBLIC =
   'A rare one can identify a voter, ' +
   'for example one who was told to cast it. The ballot says so.'
 const NO_AUDIT = 'Nobody outside this project has audited the cryptography of secret ballots.'
+const NO_TRUSTEES =
+  'This network has no trustees, so nobody could vote in a secret election. Ask its operators to appoint some, and ' +
+  'then load this page again. Untick “Secret” only if everybody may read the votes.'
 const TRIES = 30
 const WEEK_MS = 7 * 24 * 3600 * 1000
 const DRAFT = 'psephos-election-draft'
@@ -98,6 +101,8 @@ function wanted() {
   }
 }
 
+const lacksTrustees = () => field('secret').checked && trustees?.needed === 0
+
 /** Who can read a vote, as slips and ballots will say it. */
 function readers() {
   if (field('sealed').checked) return 'Only your own service can read a vote.'
@@ -119,6 +124,8 @@ function update() {
   byId('secrecy').hidden = field('least').disabled = !field('secret').checked
   byId('unaudited').hidden = !field('secret').checked
   say('readers', `Voters are told: “${readers()}”`)
+  byId('no-trustees').hidden = !lacksTrustees()
+  field('secret').setCustomValidity(lacksTrustees() ? NO_TRUSTEES : '')
   field('codes').min = String(Math.max(named.length, 1))
   field('closes').setCustomValidity(
     end <= Math.max(begin, Date.now() / 1000) ? 'The end must be in the future, and after the beginning.' : '',
@@ -330,10 +337,22 @@ async function create() {
   throw new Refusal('No free number was found for this election. Please try again.', 409, 'no-number', {})
 }
 
+/** Throw Refusal if the election is known to be of no use: nobody could vote in it, or list its voters. */
+async function requireUsable() {
+  if (field('secret').checked) trustees ??= await ask('/api/trustees').catch(() => null)
+  if (lacksTrustees()) throw new Refusal(NO_TRUSTEES, 409, 'no-trustees', {})
+  if (field('sealed').checked || !apiKey()) return
+  if ((await ask('/api/network').catch(() => null))?.may_organise === false)
+    throw new Refusal('This API key is unknown, or lacks the scope “organise”.', 403, 'scope-missing', {})
+}
+
 async function createAndHandOut() {
   tell('', 'The network is creating the election …')
   byId('notice').scrollIntoView()
+  await requireUsable()
   madeId ||= await create()
+  say('stage', `Election ${madeId} is created, but has no slips yet.`)
+  say('create', 'Create the slips')
   browserStore.remove(DRAFT)
   const id = madeId,
     manage = `/elections/${id}/manage`
@@ -412,6 +431,7 @@ byId('texts').append(
     ),
   ),
 )
+byId('no-trustees').append(h('span', {}, NO_TRUSTEES))
 say('no-audit', NO_AUDIT)
 say('made-public', MADE_PUBLIC)
 field('closes').value = localTime(Date.now() + WEEK_MS)

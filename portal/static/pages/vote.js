@@ -22,7 +22,7 @@ import {
   tell,
 } from '../lib/dom.js'
 import { ownLink } from '../lib/links.js'
-import { polled, posted, settle, useNoNewsWords } from '../lib/live.js'
+import { noteNews, polled, posted, settle, useNoNewsWords } from '../lib/live.js'
 import { awaitsKey, paperOf, pathOf } from '../lib/paper.js'
 import { qr } from '../lib/qr.js'
 import { answerLines, questionBox } from '../lib/questions.js'
@@ -33,8 +33,8 @@ import { areUnequal, reader, secrecy } from '../lib/texts.js'
 
 /** @import { Paper } from '../lib/paper.js' */
 /**
- * @typedef {{ body: object, tracker: string, isCounted?: boolean }} Ballot - `body` is the request, which retries send
- * again.
+ * @typedef {{ body: object, tracker: string, isCounted?: boolean, replaces?: string | null }} Ballot - `body` is the
+ * request, which retries send again. `replaces` is the tracker of a ballot that the voter has agreed to replace.
  */
 
 const AGAIN_MS = 2000
@@ -124,6 +124,9 @@ function typedCode() {
   })
 }
 
+/** What the gateway knows of a code; null if it cannot tell now. @param {string} uuid @param {string} code */
+const voterOf = (uuid, code) => optional(ask(`${path}/voters/${publicCredentials(uuid, [code])[0]}`))
+
 /**
  * Get a code that is on the roll. `standing` is the tracker of its ballot that counts, null if there is none, and
  * undefined if that cannot be read just now. Then the voter goes on: the gateway takes ballots in an outage.
@@ -137,7 +140,7 @@ async function admitted({ uuid }, given) {
       tell('bad', said('code_wrong'), said('compare'))
       continue
     }
-    const voter = await optional(ask(`${path}/voters/${publicCredentials(uuid, [code])[0]}`))
+    const voter = await voterOf(uuid, code)
     if (!voter || voter.weight) return { code, standing: voter?.tracker, weight: voter?.weight ?? 1 }
     if (voter.revoked) tell('bad', said('code_void'))
     else tell('bad', said('code_unknown'), said('compare'))
@@ -314,24 +317,70 @@ function keepBallot(name, ballot) {
   if ('encrypted_vote' in ballot.body) tabStore.set(name, JSON.stringify(ballot))
 }
 
+/** Ask whether to send a ballot again. @param {'resend_other' | 'resend_unknown'} why @returns {Promise<boolean>} */
+function askToResend(why) {
+  return new Promise((resolve) =>
+    show(
+      'review',
+      h('p', { role: 'alert' }, said(why)),
+      button(text('resend'), () => resolve(true), { class: 'wide' }),
+      button(text('resend_not'), () => resolve(false), { class: 'wide quiet' }),
+    ),
+  )
+}
+
+/**
+ * Wait until a ballot may be sent again. Another gateway would take the copy as new, so with `revote` it could replace
+ * what the voter has cast elsewhere since. Unless a read rules that out, the voter decides. Throws Refusal for a no.
+ * @param {Paper} paper @param {string} code @param {Ballot} ballot
+ */
+async function clearResend({ uuid, definition, election }, code, ballot) {
+  if (!definition.revote || election.state === 'closed') return
+  let voter = await voterOf(uuid, code)
+  /** @type {boolean | undefined} */
+  let isWanted
+  if (!voter) {
+    const answer = askToResend('resend_unknown')
+    const readAgain = () => pause(AGAIN_MS).then(() => voterOf(uuid, code))
+    while (!voter && isWanted === undefined) {
+      const first = await Promise.race([answer, readAgain()])
+      if (typeof first === 'boolean') isWanted = first
+      else voter = first
+    }
+  }
+  if (voter) noteNews()
+  if (voter?.tracker && ![ballot.tracker, ballot.replaces].includes(voter.tracker)) {
+    byId('notice').hidden = true // it says that the page goes on by itself
+    isWanted = await askToResend('resend_other')
+    ballot.replaces = voter.tracker
+    tell('', said('sending'), said('keep_open'))
+  }
+  byId('review').hidden = true
+  if (isWanted === false) throw new Refusal('The voter has stopped the retries.', 409, 'not-resent', {})
+}
+
 /**
  * Send a ballot until it is final or refused, and say which.
- * @param {Ballot} ballot
- * @param {string} name see `keptAs`
+ * @param {Paper} paper @param {string} code @param {Ballot} ballot
+ * @param {{ isResent?: boolean }} [options] `isResent`: this tab has sent it before a reload
  */
-async function cast(ballot, name) {
+async function cast(paper, code, ballot, { isResent } = {}) {
+  const name = keptAs(paper, code)
   byId('form').hidden = true
   tell('', said('sending'), said('keep_open'))
   keepBallot(name, ballot)
-  askBeforeLeaving(true)
   /** @type {'busy' | 'not_sent' | 'kept' | undefined} */
   let state
+  const waits = (/** @type {Refusal | null} */ error) => {
+    // `overloaded` says nothing of earlier attempts
+    state = error?.isOverloaded ? state || 'busy' : error ? 'not_sent' : 'kept'
+    tell('warn', said(state), said('keep_open'))
+  }
+  const beforeRetry = () => clearResend(paper, code, ballot)
   try {
-    const found = await settle(`${path}/ballot`, ballot.body, (error) => {
-      // `overloaded` says nothing of earlier attempts
-      state = error?.isOverloaded ? state || 'busy' : error ? 'not_sent' : 'kept'
-      tell('warn', said(state), said('keep_open'))
-    }).finally(() => askBeforeLeaving(false))
+    if (isResent) await beforeRetry()
+    askBeforeLeaving(true)
+    const found = await settle(`${path}/ballot`, ballot.body, waits, beforeRetry).finally(() => askBeforeLeaving(false))
     if (found.status === 'confirmed' && found.tracker === ballot.tracker && !found.superseded) {
       keepBallot(name, { ...ballot, isCounted: true })
       return await showCounted(ballot, found)
@@ -342,6 +391,7 @@ async function cast(ballot, name) {
   } catch (error) {
     if (!(error instanceof Refusal)) throw error
     if (error.code === 'already-cast') tell('warn', said('used'), said('used_help'))
+    else if (error.code === 'not-resent') tell('', said('not_resent'), said('look_up'))
     else if (error.code === 'election-not-open')
       tell('warn', said('over'), said(state === 'busy' ? 'ended_first' : 'late'))
     else if (error.code === 'unlisted-code' || error.code === 'not-on-roll')
@@ -369,9 +419,8 @@ async function lookBack(paper, given) {
   if (paper.definition.credentials !== 'codes') return tell('', said('over'), result)
   tell('', said('over'), !given && said('look_up'), result)
   const { code, standing } = await admitted(paper, given),
-    name = keptAs(paper, code),
-    kept = keptBallot(name)
-  if (kept && !kept.isCounted) return cast(kept, name) // it may have come in time
+    kept = keptBallot(keptAs(paper, code))
+  if (kept && !kept.isCounted) return cast(paper, code, kept, { isResent: true }) // it may have come in time
   show('form').hidden = true
   tell('', said('over'), fate(paper, standing), result)
 }
@@ -385,14 +434,14 @@ async function main() {
   if (credentials !== 'codes') return tell('', said('no_codes'))
   byId('notice').hidden = true
   const { code, standing, weight } = await admitted(paper, given),
-    name = keptAs(paper, code),
-    kept = keptBallot(name)
+    kept = keptBallot(keptAs(paper, code))
   show('form').hidden = true
-  if (kept && !(revote && kept.isCounted)) return cast(kept, name)
+  if (kept && !(revote && kept.isCounted)) return cast(paper, code, kept, { isResent: true })
   if (standing) tell('warn', said(revote ? 'replaces' : 'used'), fate(paper, standing))
   else show('notice', fate(paper, standing)).className = 'notice'
   if (standing && !revote) return
-  await cast(await ballotOf(paper, code, await answersFrom(paper, weight)), name)
+  const ballot = await ballotOf(paper, code, await answersFrom(paper, weight))
+  await cast(paper, code, { ...ballot, replaces: standing })
 }
 
 useNoNewsWords((since) => [h('strong', {}, said('no_news', { time: since.toLocaleTimeString(text.lang) }))])

@@ -128,6 +128,15 @@ def read_election_id(text: str) -> int:
         return election_id_of_text(text)
 
 
+def describe_wrong_site(site: str, election: dict[str, Any]) -> str:
+    """Why links to `site` may fail, for an election as GET /api/elections/ID shows it; "" if no reason is known."""
+    own_url = election.get("own_url", "")
+    if own_url in ("", site.rstrip("/")):
+        return ""
+    right = own_url or "the own URL of a gateway that can"
+    return f"the links lead to {site}, but not every gateway can serve this election. Let them lead to {right}"
+
+
 # --- the roll, as the validators prove it ------------------------------------------------------------------------
 
 
@@ -230,6 +239,7 @@ class _Clerk:
         if begun and wanted and _listed(wanted) != _listed(list(begun.values())):
             raise CommandError(f"{options.out} is taken by the slips of other voters: name a new file with --out")
         if options.out and not begun:
+            await self._check_site()
             self._check_voters(wanted, void)  # first, since a revocation cannot be undone
         await self._revoke(void)
         if options.out:
@@ -343,6 +353,14 @@ class _Clerk:
                 "nothing was changed, since no slip can be revoked after --freeze. Check the warnings above, and "
                 "correct the list. If it is right, add --yes"
             )
+
+    async def _check_site(self) -> None:
+        if not self._options.site:
+            return
+        with closing(find_gateway(self._options)) as gateway:
+            election = await asyncio.to_thread(gateway.get, f"/api/elections/{self._id}")
+        if problem := describe_wrong_site(self._options.site, election):
+            raise CommandError(f"--site: {problem}, and name that gateway with --gateway. Nothing was changed")
 
     def _warn(self, warning: str) -> None:
         self._has_warned = True

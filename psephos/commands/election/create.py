@@ -2,7 +2,7 @@
 
 import argparse
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -10,9 +10,10 @@ from chain.election.definition import KINDS
 from chain.election.question import UNRANKED
 from chain.errors import CommandError, as_command_error
 from chain.rules import NEWEST, rules
+from gateway.messages.texts import NO_TRUSTEES
 from light.checking.strictjson import loads
 from psephos.commands.election.times import WHEN, date_text, parse_time
-from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
+from psephos.helpers.gatewayclient import GatewayClient, GatewayError, add_gateway_options, find_gateway
 from psephos.helpers.options import add_data_dir, same_network
 from psephos.helpers.output import printable
 from serving.text.encoding import as_utf8
@@ -67,6 +68,8 @@ def run(options: argparse.Namespace) -> int:
     """Create the election, and print the next steps."""
     body = _body(options, time.time())
     with closing(find_gateway(options)) as gateway:
+        if body.get("kinds") == "secret":
+            _require_trustees(gateway)
         made = gateway.post("/api/elections", body)
     id_ = made["election_id"]
     print(f"✓ election {id_} is created: {printable(made['title'])}")
@@ -90,6 +93,13 @@ def run(options: argparse.Namespace) -> int:
         print(f"  The tally can be decrypted with as few as {counted(made['ballots_min'], 'ballot')}.")
         print("  Such a small tally may reveal individual votes: see --ballots-min")
     return 0
+
+
+def _require_trustees(gateway: GatewayClient) -> None:
+    """Raise CommandError if the network has no trustees. If the gateway cannot tell now, it warns at the creation."""
+    with suppress(GatewayError):
+        if not gateway.get("/api/trustees")["needed"]:
+            raise CommandError(f"{NO_TRUSTEES}. Nothing was created. If everybody may read the votes, add --kind open")
 
 
 def _body(options: argparse.Namespace, now: float) -> dict[str, Any]:

@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 from chain.errors import CommandError, as_command_error, describe
 from chain.secret.codes import public_credential, read_code
 from chain.secret.group import point_text
-from psephos.commands.election.codes import UNCHECKED, read_election_id
+from psephos.commands.election.codes import UNCHECKED, describe_wrong_site, read_election_id
 from psephos.commands.election.letters import Letter, address_of, message_of
 from psephos.commands.election.mailserver import VARIABLE, MailServer, QuotaReached, TryLater
 from psephos.commands.election.verify import network_mark
@@ -92,7 +92,7 @@ def run(options: argparse.Namespace) -> int:
         if options.remind:
             letters = _not_voted(gateway, id_, letters)
     letters = list({letter.mark: letter for letter in _with_address(letters)}.values())
-    warnings = list(_warnings(letters))
+    warnings = list(_warnings(letters, election))
     for warning in warnings:
         print(printable(f"! Warning: {warning}"), flush=True)
     compose = partial(message_of, election=election, sender=sender)
@@ -236,11 +236,13 @@ def _with_address(letters: Sequence[Letter]) -> Iterator[Letter]:
             print(f"! {_named(letter)} has no address, and gets no mail")
 
 
-def _warnings(letters: Sequence[Letter]) -> Iterator[str]:
+def _warnings(letters: Sequence[Letter], election: dict[str, Any]) -> Iterator[str]:
     invitations = [letter for letter in letters if letter.link]
     for site in dict.fromkeys(map(_site_of, invitations)):
         if reach := _limited_reach(site):
             yield f"the links lead to {site}, which opens only {reach}. Voters elsewhere cannot use them"
+        if problem := describe_wrong_site(site, election):
+            yield problem
     addresses = Counter(address for letter in invitations for address in addresses_in([letter.email]))
     for address, codes in addresses.items():
         if codes > 1:

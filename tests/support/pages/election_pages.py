@@ -25,12 +25,12 @@ def unfold(page: Page) -> None:
         summary.click()
 
 
-def submit(page: Page, title: str, options: list[str], codes: int, *, secret: bool) -> None:
+def submit(page: Page, title: str, options: list[str], codes: int, *, secret: bool, ballots_min: int = 1) -> None:
     """Fill in the form with one question, review it and press Create."""
     fill_question(page, title, options)
     unfold(page)
     page.get_by_label("Codes", exact=True).fill(str(codes))
-    page.get_by_label("Fewest ballots").fill("1")
+    page.get_by_label("Fewest ballots").fill(str(ballots_min))
     page.get_by_label("Secret", exact=True).set_checked(secret)
     page.get_by_role("button", name="Review").click()
     page.get_by_role("button", name="Create the election").click()
