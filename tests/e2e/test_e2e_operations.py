@@ -73,7 +73,7 @@ class Hosts:
             folder = words[-1].removeprefix("psephos-")
             verb = "node" if folder == "validator" else folder
             return self.stop(host, verb) if words[1] == "stop" else self.start(host, verb, f"{folder}/{verb}.toml")
-        if words[0] == "git":
+        if "/opt/psephos" in line:
             return "there is nothing newer"
         if words[0] == "curl":
             until_it_succeeds(shlex.split(self.for_host(line, host)), 120)
@@ -386,3 +386,25 @@ def test_a_gateway_is_added_and_retired(hosts: Hosts) -> None:
     assert not {"validator-4", "gateway-2"} & hosts.status_finds(set()).keys()
     hosts.run("admin", f"sed -i.old 's/: {hosts.port(8001)},/: 1,/g' network/cluster.json")  # as behind a firewall
     assert not {"validator-4", "gateway-2"} & hosts.status_finds(set()).keys()
+
+
+@needs_loopback_addresses
+def test_a_leaked_key_is_swapped_and_no_pending_vote_is_lost(hosts: Hosts) -> None:
+    hosts.go_live()
+    hosts.post("/api/elections", {"election_id": ELECTION, "title": "Leak", "options": ["a", "b"]}).raise_for_status()
+    hosts.vote()
+    for host in VALIDATORS:
+        hosts.stop(host, "node", signal.SIGKILL)
+    assert hosts.post("/api/votes/submit", {"election_id": ELECTION, "voter_id": "ada", "choice": 0}).status_code == 202
+    new_key, stop, *swap, start = commands("A leaked gateway key")
+    hosts.run(*new_key)
+    hosts.run(*stop)
+    for line in ("systemctl start psephos-validator", "curl -fsS http://127.0.0.1:8001/ready"):
+        for host in VALIDATORS:
+            hosts.run(host, line)
+    hosts.post(f"/api/elections/{ELECTION}/close", {}, "host-6").raise_for_status()
+    for host, line in (*swap, start):
+        hosts.run(host, line.replace("0xOLD", hosts.addresses[4]).replace("0xNEW", hosts.addresses[-1]))
+    results = f"/api/votes/results?election_id={ELECTION}"
+    until(lambda: hosts.get(results, "host-6").get("delivery") == "complete", 90, "the new key has delivered")
+    assert hosts.get(results, "host-6")["total"] == 2

@@ -20,23 +20,27 @@ from tests.support.cluster.processes import ROOT
 
 NAMES = (*(f"host-{number}" for number in range(1, 9)), "admin")
 PUBLIC = {"vote-1.example": "host-5", "vote-2.example": "host-6", "vote-3.example": "host-7"}
-TOOLS = ("nginx", "prometheus", "openssl", "curl", "scp", "make", "nsenter", "setpriv", "useradd")
+SHARED = "vote.example"  # it has a record for host-5, and then one for host-6
+EXPORTERS = ("prometheus-blackbox-exporter", "prometheus-node-exporter")
+TOOLS = ("nginx", "nft", "prometheus", *EXPORTERS, "openssl", "curl", "scp", "make", "nsenter", "setpriv", "useradd")
 
 # The arguments: the machine's name, the folder that all machines share, this checkout, its Python, and that Python's
 # file of certificate authorities. A Python from conda has its own, and does not read the system's.
 _BOOT = """
 disk=$2/disk root=$2/disk/root
-mount -t tmpfs disk "$disk"
+mount -t tmpfs -o size=16g disk "$disk"
 overlay() {
     mkdir -p "$disk/$1/upper" "$disk/$1/work" "$root$2"
     mount -t overlay disk -o "lowerdir=$2,upperdir=$disk/$1/upper,workdir=$disk/$1/work" "$root$2"
 }
 overlay system /
-for folder in /root /home /run /srv /opt /tmp /var/lib/prometheus; do mount -t tmpfs disk "$root$folder"; done
+for folder in /root /home /run /srv /opt /tmp /var/lib/prometheus; do
+    mount -t tmpfs -o size=16g disk "$root$folder"
+done
 overlay python "$4"
 overlay checkout "$3"
 for folder in /proc /dev; do mount --rbind $folder "$root$folder"; done
-mkdir -p "$root/run/machines" "$root/home/operator"
+mkdir -p "$root/run/machines" "$root/home/operator" "$root/var/lib/prometheus/node-exporter"
 mount --bind "$2" "$root/run/machines"
 hostname "$1"
 exec chroot "$root" sh -ec '
@@ -87,9 +91,12 @@ def running_machines(folder: Path) -> Iterator[Machines]:
     (folder / "disk").mkdir()
     public = {name: namespaces.addresses[host] for name, host in PUBLIC.items()}
     names = {"localhost": "127.0.0.1", "factory.example": namespaces.addresses["admin"]} | namespaces.addresses | public
-    (folder / "hosts").write_text("".join(f"{address} {name}\n" for name, address in names.items()))
-    subjects = "subjectAltName=" + ",".join(f"DNS:{name},IP:{address}" for name, address in public.items())
-    request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -addext"
+    records = [*names.items(), *((SHARED, namespaces.addresses[host]) for host in ("host-5", "host-6"))]
+    (folder / "hosts").write_text("".join(f"{address} {name}\n" for name, address in records))
+    subjects = f"subjectAltName=DNS:{SHARED}," + ",".join(
+        f"DNS:{name},IP:{address}" for name, address in public.items()
+    )
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -addext"
     tool(*request.split(), subjects, "-keyout", f"{folder}/key.pem", "-out", f"{folder}/chain.pem")
     with ExitStack() as stack:
         stack.callback(namespaces.destroy)

@@ -1,6 +1,7 @@
 """Runs the commands of "Going to production" unchanged, behind firewalls, with real nginx and Prometheus.
 
-It then rotates the API key and replaces a host by their guides, while votes arrive.
+One test then rotates the API key and replaces a host by their guides, while votes arrive. The other stops the
+proxies during a secret election, and restores the network from its archives.
 """
 
 import json
@@ -10,19 +11,22 @@ import ssl
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
+from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from psephos_client import Client
-from tests.netns.machines import TOOLS, Machines, running_machines
+from tests.netns.machines import SHARED, TOOLS, Machines, running_machines
 from tests.netns.namespaces import SUBNET
 from tests.support.cluster.processes import until
 from tests.support.docs.documents import section
-from tests.support.docs.manual import script
+from tests.support.docs.manual import commands, script
+from tests.support.pages.browser import chromium
+from tests.support.pages.election_pages import COUNTED, api_of, links_of, submit, vote
 
 LACKING = [name for name in TOOLS if not shutil.which(name)]
 pytestmark = [
@@ -33,7 +37,9 @@ pytestmark = [
 
 WITHIN_S = 180
 VOTES_MAX = 10_000
-ELECTION = 999  # the page creates it, and casts one vote
+ELECTION = 1000
+ARCHIVES = "/var/backups/psephos"
+BUSY = "Psephos(FinalitySlow|DiskSlow|EventLoopLags|ManyRounds)"  # what a busy test machine may cause
 VALIDATORS = ("host-1", "host-2", "host-3", "host-4")
 GATEWAYS = ("host-5", "host-6")
 SECRET = "/srv/psephos/gateway/master.secret"
@@ -49,10 +55,15 @@ def machines(tmp_path: Path) -> Iterator[Machines]:
 
 def set_firewalls(machines: Machines, hosts: tuple[str, ...], validators: tuple[str, ...]) -> None:
     """Let `hosts` drop every packet that the page's table does not allow, except those of this test."""
-    callers = {"the validators": validators, "the gateways": GATEWAYS, "`admin`": ("admin",)}
+    callers = {
+        "the validators": validators,
+        "the gateways": GATEWAYS,
+        "the trustees": ("host-7",),
+        "`admin`": ("admin",),
+    }
     rules = ["-i lo", f"-s {SUBNET}.254", "-p tcp ! --syn"]
     for ports, who in re.findall(r"(?m)^\| (\d[\d, ]*) \|.*\| (.*) \|$", section("1. Set up the firewalls")):
-        sources = ",".join(callers[who.rpartition(" and ")[2]])
+        sources = ",".join(host for name, group in callers.items() if name in who for host in group)
         rules += [f"-p tcp --dport {port} -s {sources}" for port in ports.split(", ")]
     for host in hosts:
         machines.run(
@@ -75,10 +86,17 @@ def prometheus_finds(machines: Machines, query: str) -> None:
     until(lambda: '"value"' in machines.run("admin", line), WITHIN_S, f"Prometheus finds {query}")
 
 
+def call(machines: Machines, path: str, body: object = None) -> Any:
+    """The second gateway's response to the backend."""
+    line = f"curl -sS 'https://vote-2.example{path}' -H \"X-API-Key: $(cat api.key)\" -H 'Prefer: wait=60'"
+    return json.loads(machines.run("admin", line if body is None else f"{line} --json '{json.dumps(body)}'"))
+
+
 def wait_until_healthy(machines: Machines, *hosts: str) -> None:
     for host in hosts:
         until(lambda: not findings(machines, host), WITHIN_S, f"status lists nothing on {host}")  # noqa: B023
-    prometheus_finds(machines, 'sum(up{job=~"psephos-.*"}) == 8')
+    prometheus_finds(machines, 'sum(up{job=~"psephos-.*"}) == 14')
+    prometheus_finds(machines, "sum(probe_success) == 5 and count(process_start_time_seconds) == 9")
 
 
 class Load:
@@ -132,6 +150,9 @@ def go_live(machines: Machines) -> None:
     assert "warning" not in printed
     machines.run("admin", f"grep -r -e $(cat api.key) -e $(ssh host-5 cut -c 3- {SECRET}) network", code=1)
     wait_until_healthy(machines, "admin", "host-1")
+    prometheus_finds(machines, "psephos_backup_success_timestamp_seconds")
+    prometheus_finds(machines, f'absent(ALERTS{{alertname!~"{BUSY}"}})')
+    assert call(machines, "/api/votes/results?election_id=999&final=true")["delivery"] == "complete"
 
 
 def rotate_the_key(machines: Machines, load: Load) -> None:
@@ -155,8 +176,11 @@ def replace_host_1(machines: Machines, load: Load) -> None:
     lost = {("unreachable", "validator-1"), ("validator-unreachable", "gateway-1", "gateway-2")}
     until(lambda: lost <= findings(machines), WITHIN_S, "status names the dead validator")
 
+    machines.run("admin", "systemctl start psephos-backup", code=1)
+    assert "NOT saved: host-1. " in machines.run("admin", "journalctl --unit psephos-backup")
+
     restore, wait, *tell_the_others = script("Replacing a dead host")
-    archived = machines.run("admin", "cp backup-*/host-1.tgz . && tar -tf host-1.tgz")
+    archived = machines.run("admin", f"tar -tf {ARCHIVES}/validators/host-1.tgz")
     assert not re.search("guard|peers.json|records.json", archived)
     set_firewalls(machines, ("host-2", "host-3"), validators)
     set_firewalls(machines, ("host-8",), ("host-2", "host-3"))  # at first, the operator forgets host-4
@@ -200,6 +224,7 @@ def avoid_the_traps(machines: Machines) -> None:
 
 def test_a_network_goes_live_rotates_its_key_and_replaces_a_host(machines: Machines) -> None:
     go_live(machines)
+    call(machines, "/api/elections", {"election_id": ELECTION, "title": "Load", "options": ["yes", "no"]})
     load = Load(machines)
     with ThreadPoolExecutor() as threads:
         tasks = [threads.submit(load.vote), threads.submit(load.watch_signers)]
@@ -214,8 +239,157 @@ def test_a_network_goes_live_rotates_its_key_and_replaces_a_host(machines: Machi
         client.close_election(ELECTION)  # the old key has created it
         until(lambda: not client.get_election_results(ELECTION)["preliminary"], WITHIN_S, "the result is final")
         result = client.get_election_results(ELECTION)
-    assert (result["delivery"], [row["count"] for row in result["results"]]) == ("complete", [1, load.count])
+    assert (result["delivery"], [row["count"] for row in result["results"]]) == ("complete", [0, load.count])
     wait_until_healthy(machines, "admin", "host-5")
     prometheus_finds(machines, "sum(psephos_equivocations_total) == 0")
+    prometheus_finds(machines, 'absent(ALERTS{alertname="PsephosProcessRestarts"})')
     status_follows_the_move(machines)
     avoid_the_traps(machines)
+
+
+# It prints how many of 2,100 idle connections it could open, and whether another address is served meanwhile.
+FLOOD = """ulimit -n 4096; /opt/psephos/.venv/bin/python - <<END
+import contextlib, os, socket
+held = []
+with contextlib.suppress(ConnectionRefusedError):
+    while len(held) < 2100:
+        held.append(socket.create_connection(("host-5", 443)))
+print(len(held), flush=True)
+os.system("ssh admin curl -sm 30 -o /dev/null -w %{http_code}/%{http_version} https://vote-1.example/ready")
+END"""
+
+
+def flood_a_site(machines: Machines) -> None:
+    machines.run("host-5", "iptables -A INPUT -p tcp --dport 443 -j ACCEPT")
+    held, other = machines.run("host-8", FLOOD).split()
+    assert 1980 <= int(held) <= 2020
+    assert other == "200/2"
+    machines.run("admin", script("A load balancer")[0].replace("10.0.0.9", machines.addresses["host-8"]))
+    assert machines.run("host-8", FLOOD).split() == ["2100", "200/2"]
+
+
+@contextmanager
+def voters_browser(machines: Machines) -> Iterator[Browser]:
+    """A Chromium that knows the machines' names. Its own resolver would read only one address for each."""
+    (machines.folder / "host.conf").write_text("multi on\n")
+    program = machines.folder / "chromium"
+    start = f'mount --bind {machines.folder}/hosts /etc/hosts && exec "$0" "$@" --disable-features=AsyncDns'
+    program.write_text(
+        f"#!/bin/sh\nexport RESOLV_HOST_CONF={machines.folder}/host.conf\n"
+        f"exec unshare --mount sh -c '{start}' {chromium()} \"$@\"\n"
+    )
+    program.chmod(0o755)
+    options = ["--no-sandbox", "--disable-gpu", "--no-proxy-server", "--ignore-certificate-errors"]
+    expect.set_options(timeout=1000 * WITHIN_S)
+    with (
+        sync_playwright() as playwright,
+        closing(playwright.chromium.launch(executable_path=program, args=options)) as one,
+    ):
+        yield one
+
+
+def visit(browser: Browser, url: str) -> tuple[Page, str]:
+    """Open a URL in a new window. Also returns the address of the host that has answered."""
+    page = browser.new_page()
+    page.set_default_timeout(1000 * WITHIN_S)
+    response = page.goto(url)
+    assert response is not None
+    server = response.server_addr()
+    assert server is not None
+    return page, server["ipAddress"]
+
+
+def appoint_trustees(machines: Machines) -> None:
+    """Two validators, and a computer that a firewall shuts out at first."""
+    machines.run("admin", "scp network/genesis.json host-7:")
+    machines.run("host-7", "ln -s /opt/psephos/.venv/bin/psephos /usr/local/bin/; iptables -A INPUT -i eth0 -j DROP")
+    printed = machines.run("host-7", "psephos trustee init --genesis genesis.json --bootnode http://host-1:30300")
+    machines.run("host-7", "setsid psephos node --config trustee/node.toml &> /run/trustee.log &")
+
+    def status_says(words: str) -> None:
+        until(lambda: words in machines.run("host-7", "psephos trustee status || true"), WITHIN_S, words)
+
+    status_says("reaches no validator")
+    machines.run("host-7", "iptables -F INPUT")
+    status_says("have not voted for this trustee")
+    validators = json.loads(machines.run("admin", "cat network/genesis.json"))["validators"]
+    members = " ".join([*validators[:2], *re.findall(r"0x\w{40}", printed)])
+    (line,) = re.findall(r"`(psephos trustees propose .*)`", section("The ceremony, for three people"))
+    for host in VALIDATORS[:3]:
+        machines.run(host, "cd /srv/psephos\n" + re.sub("0xADA.*…", members, line))
+    status_says("has its share of key 1")
+
+
+def hold_a_secret_election(machines: Machines, browser: Browser) -> None:
+    form, _ = visit(browser, "https://vote-1.example/elections/new")
+    expect(form.get_by_text("This network has no trustees")).to_be_visible()
+    appoint_trustees(machines)
+    form.reload()
+    submit(form, "Which tree?", ["ash", "elm"], 5, secret=True, ballots_min=5)
+    form.get_by_label("API key").fill(machines.run("admin", "cat api.key").strip())
+    form.get_by_role("button", name="Create the election").click()
+    links = links_of(form, 5)
+    assert links[0].startswith(f"https://{SHARED}/v/")
+
+    open_page, address = visit(browser, links[0])
+    assert address == machines.addresses["host-5"]
+    expect(open_page.get_by_role("radio", name="elm")).to_be_visible()
+    machines.run("host-5", "systemctl stop nginx psephos-gateway")
+    for page in (open_page, *(visit(browser, link)[0] for link in links[1:])):
+        vote(page, "elm")
+        expect(page.get_by_text(COUNTED)).to_be_visible()
+    id_ = api_of(links[0]).rpartition("/")[2]
+    call(machines, f"/api/elections/{id_}/close", {})
+    prometheus_finds(machines, 'count(ALERTS{alertname="PsephosSiteDown",alertstate="firing",route!="dns"}) == 2')
+    prometheus_finds(machines, 'absent(ALERTS{alertname="PsephosNobodyCanVote"})')
+    assert call(machines, f"/api/elections/{id_}")["state"] == "delivering"
+    machines.run("host-5", "systemctl start psephos-gateway")
+    result = call(machines, f"/api/votes/results?election_id={id_}&final=true")
+    assert (result["delivery"], [row["count"] for row in result["results"]]) == ("complete", [0, 5])
+
+
+def restore_from_archives_alone(machines: Machines) -> None:
+    election = {"election_id": ELECTION, "title": "Restore", "options": ["yes", "no"], "voter_key": "random"}
+    ballot = {"election_id": ELECTION, "voter_id": "ada", "choice": "yes", "transaction_id": "first"}
+    call(machines, "/api/elections", election)
+    machines.run("admin", "systemctl start psephos-backup")
+    assert call(machines, "/api/votes/submit", ballot)["status"] == "confirmed"
+    machines.run("host-6", "systemctl stop nginx")
+    prometheus_finds(machines, 'ALERTS{alertname="PsephosNobodyCanVote",alertstate="firing",severity="critical"}')
+
+    machines.destroy("host-7")
+    kinds = dict.fromkeys(VALIDATORS, "validator") | dict.fromkeys(GATEWAYS, "gateway")
+    for host, kind in kinds.items():
+        machines.run(host, f"systemctl stop psephos-{kind}; rm -r /srv/psephos/{kind}")
+        for archive in (f"{kind}s/{host}", "chain"):
+            machines.run("admin", f"ssh {host} tar -xzC /srv/psephos < {ARCHIVES}/{archive}.tgz")
+    height = json.loads(machines.run("host-1", "cat /srv/psephos/backups/latest/backup.json"))["height"]
+    point = f"--height {height} --timestamp {int(machines.run('admin', 'date +%s')) + 1}"
+    for host, kind in kinds.items():
+        machines.run(host, f"psephos recovery /srv/psephos/{kind}/genesis.json {point} --yes")
+    resume = f"psephos restore backups/latest --node validator; psephos guard resume validator --above {height} --yes"
+    for host in VALIDATORS:
+        machines.run(host, f"cd /srv/psephos; {resume}; systemctl start psephos-validator")
+    ready = "curl -fs --retry 90 --retry-delay 2 --retry-all-errors"
+    for host in VALIDATORS:
+        assert "share-missing" not in machines.run(host, f"{ready} http://127.0.0.1:8001/ready")
+    advice = f"every record that was not confirmed at or below block {height}, in the original order"
+    for host in GATEWAYS:
+        assert advice in machines.run(host, "psephos rewind /srv/psephos/gateway --yes")
+        machines.run(host, "systemctl start psephos-gateway nginx")
+    until(lambda: advice in machines.run("admin", f"{ready} https://vote-2.example/ready"), WITHIN_S, advice)
+    results = f"/api/votes/results?election_id={ELECTION}"
+    assert call(machines, results)["total"] == 0
+    assert call(machines, "/api/votes/submit", ballot)["status"] == "confirmed"
+    assert call(machines, results)["total"] == 1
+
+
+@pytest.mark.skipif(chromium() is None, reason="NOT RUN: chromium is not installed")
+def test_outages_raise_alarms_slips_outlive_a_host_and_archives_restore(machines: Machines) -> None:
+    go_live(machines)
+    machines.run("host-1", next(line for _, line in commands("On plain hosts") if line.startswith("cp ")))
+    machines.run("admin", script("Alerts, backup and proxy")[0])
+    flood_a_site(machines)
+    with voters_browser(machines) as browser:
+        hold_a_secret_election(machines, browser)
+    restore_from_archives_alone(machines)

@@ -55,6 +55,18 @@ def test_systemd_finds_the_units_correct_and_hardened(check: str) -> None:
     assert (done.returncode, "psephos" in done.stderr) == (0, False), done.stdout + done.stderr
 
 
+@pytest.mark.slow
+def test_systemd_finds_the_units_of_backup_and_proxy_correct() -> None:
+    tool("nft")
+    units = [*ROOT.glob("deploy/backup/psephos-*"), *ROOT.glob("deploy/proxy/psephos-*")]
+    done = subprocess.run([tool("systemd-analyze"), "verify", *units], capture_output=True, text=True, check=False)
+    assert (done.returncode, "psephos" in done.stderr) == (0, False), done.stderr
+
+
+def test_the_page_stays_short() -> None:
+    assert len((ROOT / "docs/guides/production.md").read_text().split()) <= 2000
+
+
 def block(language: str) -> str:
     return "".join(re.findall(rf"(?ms)^```{language}\n(.*?)^```", RECIPE))
 

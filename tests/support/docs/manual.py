@@ -19,6 +19,5 @@ def script(title: str) -> list[str]:
 
 
 def backup_command() -> str:
-    """The command of "Going to production" that writes an archive of a host's current folder to standard output."""
-    (line,) = re.findall(r"ls -d .* -(?=')", section("8. Make a backup"))
-    return str(line).replace("/opt/psephos", shlex.quote(str(ROOT)))
+    """A command that writes an archive of what the backup selects in the current folder to standard output."""
+    return f"ls -d */* | grep -Ef {shlex.quote(str(ROOT / 'deploy/backup.patterns'))} | tar -czT -"
