@@ -303,16 +303,20 @@ class Budget(FairLock):
 
     def spend(self, seconds: float) -> None:
         """Record how long the holder has worked."""
+        self._charge(seconds, may_owe=self._is_contended())
+
+    def _charge(self, seconds: float, *, may_owe: bool) -> None:
         now_s = time.monotonic()
         full_at_s = max(self._full_at_s, now_s) + seconds / self._share
-        latest_s = now_s + self._burst_s / self._share + (self._pause_s_max if self._is_contended() else 0.0)
+        latest_s = now_s + self._burst_s / self._share + (self._pause_s_max if may_owe else 0.0)
         self._full_at_s = max(self._full_at_s, min(full_at_s, latest_s))
         self._since_yield_s += seconds
 
     async def run(self, work: Callable[[], Result], thread: Executor | None = None) -> Result:
         """Run `work` in a thread, under the lock, and return its result.
 
-        A thread cannot be stopped. So if this is cancelled, the lock stays held until `work` has ended.
+        A thread cannot be stopped. So if this is cancelled, the lock stays held until `work` has ended. Nor
+        can it give way when urgent work arrives, so work that outlasts SLICE_S runs up debt even if nothing competes.
         """
 
         took_s = 0.0
@@ -326,7 +330,7 @@ class Budget(FairLock):
                 took_s = time.monotonic() - began_s
 
         def end(done: asyncio.Future[Result]) -> None:
-            self.spend(took_s)  # here, since `is_contended` must run on the event loop
+            self._charge(took_s, may_owe=took_s > SLICE_S or self._is_contended())
             self.release()
             mark_retrieved(done)
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import pytest
 
-from serving.admission.fairness import CLIENT, Allowance, Budget
+from serving.admission.fairness import CLIENT, SLICE_S, Allowance, Budget
 from tests.support.harness.fake_time import run_on_fake_time
 
 ROUNDING_S = 0.002  # an event loop's timer may fire up to this many seconds early
@@ -115,3 +115,11 @@ async def test_a_caller_who_leaves_does_not_let_a_second_thread_start() -> None:
     assert budget.locked()
     may_end.set()
     assert await budget.run(lambda: "next") == "next"
+
+
+async def test_long_work_in_a_thread_runs_up_debt_even_if_nothing_competes() -> None:
+    budget = Budget(1e-9, burst_s=0.0, is_contended=lambda: False)
+    await budget.run(lambda: time.sleep(2 * SLICE_S))
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(0.01):
+            await budget.acquire()
