@@ -1,5 +1,7 @@
 """Tests the stored form of a block's receipts, which has everything except the blooms."""
 
+from functools import partial
+
 import msgpack
 import pytest
 from hypothesis import given
@@ -59,6 +61,6 @@ def test_damaged_receipts_raise_ledger_error(value: bytes) -> None:
 
 def test_wrong_number_of_receipts_is_reported_as_damage() -> None:
     value = pack_receipts([make_receipt(2, True, 21_000, []).encoded()] * 2)
-    for read in (lambda: unpack_receipts(value, [bytes(BLOOM_BYTES)]), lambda: split_receipts(value, 3)):
+    for read in (partial(unpack_receipts, value, [bytes(BLOOM_BYTES)]), partial(split_receipts, value, 3)):
         with pytest.raises(LedgerError, match="stored receipts are damaged"):
             read()

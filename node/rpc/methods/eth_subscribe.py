@@ -33,7 +33,9 @@ Notify = Callable[[str, object], Awaitable[int]]  # takes a subscription's id an
 NOTIFICATION_COST_S = 0.000_05  # estimated seconds to send one notification
 BYTE_COST_S = 3e-9  # estimated extra seconds per byte, which adds up to milliseconds for a large transaction
 NOTIFICATIONS_PER_TURN = 20
-PAGE_BYTES = 256 << 10  # event logs are read ahead of their subscriber by this much, plus one block
+# Event logs are read ahead of their subscriber by this much, plus one block. Subscribers take turns page by page, so
+# a larger page would let some get far ahead of the others.
+PAGE_BYTES = 16 << 10
 KINDS = ("newHeads", "logs", "newPendingTransactions", "syncing", "consensus")
 EVERY_LOG = LogQuery(LATEST, LATEST, frozenset(), ())
 
