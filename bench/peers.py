@@ -204,8 +204,8 @@ def reads_table(found: Comparison) -> str:
     lines = [tables.row(heading), "|" + "---|" * len(heading)]
     for name in peer_reads.READS:
         cells = [name]
-        for figure in (_read_cpu_us, _rate):
-            cells += [_median(found.values(node, name, figure), ",.0f") for node in (ONE, ANVIL)]
+        for figure, form in ((_read_cpu_us, ",.0f"), (_rate, ",.1f")):
+            cells += [_median(found.values(node, name, figure), form) for node in (ONE, ANVIL)]
             cells.append(_median(found.ratios(ONE, name, figure), ".2f"))
         lines.append(tables.row(cells))
     return "\n".join(lines)

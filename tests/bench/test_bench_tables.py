@@ -95,7 +95,10 @@ def test_anvil_comparison_pairs_runs_and_lists_failures() -> None:
         found.runs[peers.ANVIL, "single", number] = figures_of(other, spent_us=7.0)
     found.runs[peers.THREE, "batch", 1] = figures_of(20.0)
     found.failures.append("anvil: run 1, batch: it fell")
+    found.runs[peers.ONE, "a cold receipt", 1] = {"cpu_us": 6, "per_second": 10}
+    found.runs[peers.ANVIL, "a cold receipt", 1] = {"cpu_us": 2, "per_second": 20}
     text = peers.text_of(found, 400, "Machine: this.")
+    assert "| a cold receipt | **6** (6 – 6) | **2** (2 – 2) | **3.00** (3.00 – 3.00) | **10.0** " in text
     assert "| anvil (anvil/v1) | single | **100** (50 – 100) |  | **7** (7 – 7) |  |" in text
     assert "three validators (not run) | single | **90** (10 – 100) | **0.90** (0.10 – 2.00) |" in text
     assert "one validator (not run) | single | – | – | – | – |" in text
