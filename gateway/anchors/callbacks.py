@@ -162,14 +162,14 @@ class Callbacks:
         batch_id = anchor.batch_id
         async with self._lock(batch_id):
             owner = caller
+            known = self._find(batch_id)
             earlier = self._open.get(batch_id) or await self._read_failed(batch_id)
             if earlier is not None and earlier.is_foreign_to(caller):
                 if earlier.url != url:
                     raise Conflict("callback-exists", CALLBACK_EXISTS)
-                if earlier.status != "failed":
+                if known is not None and known.status == "pending":
                     return
                 owner = earlier.owner
-            known = self._find(batch_id)
             callback = Callback(batch_id, url, anchor, owner, attempts=0 if known is None else known.attempts)
             try:
                 await in_thread(files.write, self._config.folder, callback)

@@ -404,6 +404,7 @@ async def test_another_name_cannot_take_over_a_callback(
             assert "The anchor stands" in refusal.text
             if path is not None:  # neither makes the callback the rival's
                 assert (await api.post(path, detour, Authorization="Bearer rival")).status_code in (200, 400)
+        assert not attempts_max or backend.calls == 3, "both have sent the failed callback again"
         assert (await api.post("/v1/anchor", stolen, Authorization="Bearer factory")).status_code == 200
         backend.refuse = 0
         await api.post("/v1/anchor", own, Authorization="Bearer factory")
