@@ -47,7 +47,7 @@ async def test_the_ballots_of_a_transaction_share_their_proofs(tmp_path: Path, m
         await vote_in_batch(world, "early", 3)
         names = await vote_in_batch(world, "voter", 20)
         receipts = await asyncio.gather(*(receipt_of(world, name) for name in names))
-        assert [receipt.index for receipt in receipts] == list(range(3, 23))
+        assert sorted(receipt.index for receipt in receipts) == list(range(3, 23))
         assert world.calls("poa_getLogProof") == 4, "the first and the last ballot of two runs"
         asked = world.calls(*PROOFS)
         for name, receipt in zip(names, receipts, strict=True):

@@ -181,6 +181,7 @@ async def test_recount_names_lying_validators_and_continues_without_them(network
 
 async def test_validators_are_shown_and_probed(network: Network) -> None:
     async with network.gateway() as (gateway, api):
+        await until(lambda: gateway.pool.level() == 1, "the first probes are answered")  # a start waits only a second
         health = (await api.get("/api/admin/validators/health")).json()
         assert health["summary"] == {"healthy": 3, "total": 3, "health_percentage": 100.0}
         network.proxies[1].alive = False
