@@ -6,6 +6,7 @@ from collections.abc import Sequence
 import pytest
 
 from chain.contracts.elections.roll import pack_entries
+from chain.secret.group import point_text
 from gateway.elections.contents import voter_key
 from gateway.service import Gateway
 from light.checking.records import Ballot, ballots_of, roll_call
@@ -77,7 +78,7 @@ async def test_secret_ballots_are_sorted_and_a_voters_last_vote_counts(network: 
             *[None] * 10,
         ]
         keys = await keys_of(gateway, MEMBERS[:10])
-        assert await public_roll(gateway) == sorted(keys)
+        assert await public_roll(gateway) == sorted(keys, key=point_text)
         assert [ballot.nullifier for ballot in public_ballots(network)] == sorted(keys * 2)
 
 

@@ -14,7 +14,7 @@ from chain.contracts.elections.storage import Flag
 from chain.election.definition import Definition, write_definition
 from chain.election.state import ElectionState
 from chain.rules import NEWEST, UnknownRules
-from chain.secret.group import read_point
+from chain.secret.group import point_text, read_point
 from gateway.access import Need
 from gateway.config import ApiKeyConfig
 from gateway.elections.calls import election_of
@@ -243,8 +243,9 @@ async def change_roll(
         keys = await compute(lambda: [voter_key(key, election.paper, name) for name in names])
     weights = [voter.weight for voter in body.add]
     wanted = list(zip(keys, weights + [0] * len(body.revoke), strict=True))
-    # The roll is public, and the caller's order may be that of the voters' names.
-    order = sorted(range(len(keys)), key=keys.__getitem__)
+    # The roll is public, and the caller's order may be that of the voters' names. Our page and command sort the keys
+    # as text, too, so their calls are the same at a gateway of release 2.1.0.
+    order = sorted(range(len(keys)), key=lambda place: point_text(keys[place]))
     call = roll_call(id_, [wanted[place] for place in order], freeze=body.freeze)
     entry = await _send(gateway, election, call, wait_s)
     if (refusal := entry.refusal) is not None:

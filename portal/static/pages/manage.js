@@ -382,8 +382,8 @@ byId('add').onclick = () => {
 byId('forget').onclick = () =>
   confirmed(
     'Delete the table from this browser?',
-    'Without a saved copy, you cannot replace a lost slip, or see who has not voted. The ballots and the result stay. ' +
-      'Delete the files that you have saved yourself.',
+    'Without a saved copy, you cannot replace a lost slip, or see who has not voted. ' +
+      'The ballots and the result stay. Delete the files that you have saved yourself.',
     'Yes, delete it',
     async () => {
       forgetTable(paper.uuid)
