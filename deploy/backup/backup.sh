@@ -54,7 +54,7 @@ height_in() { grep -oP '"height": ?\K\d+'; }
 # Prints the validators' hosts, the one with the longest chain first. Also deletes a copy that a power cut has left.
 by_height() {
     for host in $VALIDATORS; do
-        echo "$(on "$host" 'rm -rf .backup; curl -sm 20 http://127.0.0.1:8001/health' | height_in) $host"
+        echo "$(on "$host" 'rm -rf .backup; curl -sm 20 http://localhost:8001/health' | height_in) $host"
     done | sort -snrt ' ' -k 1,1 | cut -d ' ' -f 2
 }
 
