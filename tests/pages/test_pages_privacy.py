@@ -47,4 +47,4 @@ def test_the_result_sheet_says_why_a_download_is_missing(network: Cluster, open_
     expect(page.get_by_text("No record to download. This gateway gives the ballots only to")).to_be_visible()
     expect(page.get_by_role("link", name="Download")).to_have_count(0)
     page.get_by_role("button", name="Count all ballots here").click()
-    expect(page.get_by_text("The recount failed: This gateway gives the ballots only to")).to_be_visible()
+    expect(page.get_by_text("could not be checked: This gateway gives the ballots only to")).to_be_visible()

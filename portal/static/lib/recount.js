@@ -1,6 +1,6 @@
 // Recounts an election's ballots in the browser, and checks them against the Merkle root that the gateway reports.
 
-import { ask } from './api.js'
+import { Refusal, ask } from './api.js'
 import { bytesOf, hexOf, numberOf } from './bytes.js'
 import { sha256 } from './hashes.js'
 import { leafHash, node } from './tree.js'
@@ -66,7 +66,7 @@ export function ballotReader(id) {
       const { leaves } = await ask(
         `/log/${id}/leaves?from=${ballots.length}&count=${Math.min(1000, all - ballots.length)}`,
       ).catch((error) => {
-        throw error.needsKey ? new Error(BALLOTS_CLOSED) : error
+        throw error.needsKey ? new Refusal(BALLOTS_CLOSED, error.status, error.code, error.problem) : error
       })
       if (!leaves.length) throw new Error(`the gateway has no ballot ${ballots.length + 1}, though there are ${all}`)
       for (const { leaf } of leaves) {
