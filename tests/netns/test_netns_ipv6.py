@@ -45,6 +45,7 @@ start host-2 validator validator-2
 start host-5 gateway gateway
 scp network/gateway/nginx.conf host-5:/etc/nginx/conf.d/psephos.conf
 ssh host-5 'nft -f /opt/psephos/deploy/proxy/connections.nft && systemctl restart nginx'
+ip address add 127.0.0.1/8 dev lo  # without it, Prometheus and its exporter listen on IPv4 only
 cp network/prometheus.yml /opt/psephos/deploy/helm/alerts.yml /etc/prometheus/
 systemctl restart prometheus prometheus-blackbox-exporter
 curl -fsS --retry 90 --retry-delay 2 --retry-all-errors 'https://[fd01::5]/ready?max_level=1'
