@@ -33,9 +33,10 @@ store() {
 }
 
 # save_files HOST KIND OTHER_KIND NEEDED...: archives a host, without the folder of the other kind of process.
+# It also leaves out backups/, which the patterns name for operators who still run the commands of release 2.1.0.
 save_files() {
     local files listed needed
-    files=$(on "$1" 'ls -d */*' | grep -E "$patterns" | grep -v "^$3")
+    files=$(on "$1" 'ls -d */*' | grep -E "$patterns" | grep -v -e "^$3" -e ^backups/)
     on "$1" 'tar -chzT -' <<< "$files" > .incoming/newest
     listed=$(tar -tzf .incoming/newest)
     for needed in '[^/]*\.key' genesis.json "${@:4}"; do

@@ -52,6 +52,7 @@ def test_it_saves_what_it_can_and_evicts_no_good_archive(cluster: Cluster, tmp_p
     for place, name in (("a/validator", "validator-1"), ("b/validator", "validator-2"), ("b/gateway", "gateway")):
         (tmp_path / place).parent.mkdir(exist_ok=True)
         (tmp_path / place).symlink_to(cluster.data_dir / name)
+    (tmp_path / "a/backups/monday").mkdir(parents=True)
     (tmp_path / "ssh").write_text(SSH)
     (tmp_path / "ssh").chmod(0o755)
     saved = tmp_path / "saved"
@@ -65,6 +66,9 @@ def test_it_saves_what_it_can_and_evicts_no_good_archive(cluster: Cluster, tmp_p
     assert metric.stat().st_mode & 0o777 == 0o644
     assert holding(saved, "gateway/election-keys/7.key") == [Path("gateways/b.tgz")]
     assert {path.parts[0] for path in holding(saved, "gateway/master.secret")} == {"gateways"}
+    assert not holding(saved, "backups/monday")
+    by_hand = subprocess.check_output(["grep", "-Ef", ROOT / "deploy/backup.patterns"], input=b"backups/latest")
+    assert by_hand, "the commands of release 2.1.0 would archive no chain"
 
     def last_good() -> dict[Path, bytes]:
         paths = (metric, saved / "chain.tgz", *saved.glob("chain/*"), *saved.glob("validators/a/*"))
