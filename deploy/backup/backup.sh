@@ -6,11 +6,15 @@ set -euo pipefail
 : "${GATEWAYS?expected the hosts of the gateways, like \"host-5 host-6\", in /etc/psephos/backup.env}"
 : "${KEEP:=7}" "${ARCHIVES:=/var/backups/psephos}" "${METRICS:=/var/lib/prometheus/node-exporter}"
 RESERVE_KIB=1048576 # with less free space, a node refuses outsiders' transactions
+CHAIN_MEMBER='^[-d](\S+ +){5}backups/latest/(backup\.json|chain(/\w[\w.-]*)*/?)$' # a line of `tar -tv`
 
 fail() { echo "backup: $*" >&2; exit 1; }
 
-# on HOST COMMAND
-on() { ssh -oBatchMode=yes -oConnectTimeout=20 -oServerAliveInterval=20 "$1" "set -e; cd /srv/psephos; $2"; }
+# on HOST COMMAND [TIME_LIMIT]. A host with a hung disk still answers ssh, and must not hold up the others.
+on() {
+    timeout --foreground --verbose "${3:-10m}" \
+        ssh -oBatchMode=yes -oConnectTimeout=20 -oServerAliveInterval=20 "$1" "set -e; cd /srv/psephos; $2"
+}
 
 # Runs a step up to its first error, and sets `status`. In a condition, bash would ignore `set -e`.
 attempt() {
@@ -50,7 +54,7 @@ save_files() {
 
 manifest_of() { tar -xzOf "$1" --occurrence backups/latest/backup.json; }
 
-height_in() { grep -oP '"height": ?\K\d+'; }
+height_in() { grep -oP '"height": ?\K\d+' | sed -n 1p; }
 
 # Prints the validators' hosts, the one with the longest chain first. Also deletes a copy that a power cut has left.
 by_height() {
@@ -64,13 +68,18 @@ require_room() { [ "$3" -gt "$2" ] || fail "$1 has $3 KiB free, and a copy of th
 
 # save_chain HOST
 save_chain() {
-    local size_kib listed found height last_height
+    local size_kib members listed found height last_height
     size_kib=$(on "$1" 'du -sk validator/chain/ || true' | grep -oE '^[0-9]+') # files may vanish while du counts
     require_room "$1" $((size_kib + RESERVE_KIB)) "$(on "$1" 'df -k --output=avail .' | tail -n 1)"
     require_room "$PWD" $((size_kib + RESERVE_KIB)) "$(df -k --output=avail . | tail -n 1)"
     on "$1" 'trap "rm -rf .backup" EXIT
         psephos backup .backup/backups/latest --node validator >&2
-        tar -czC .backup backups/latest/backup.json backups/latest/chain' > .incoming/chain
+        tar -czC .backup backups/latest/backup.json backups/latest/chain' 5h > .incoming/chain
+    # Other hosts unpack this archive beside their own keys and settings.
+    members=$(tar --numeric-owner -tvzf .incoming/chain)
+    if grep -m 1 -vP "$CHAIN_MEMBER" <<< "$members" >&2; then
+        fail "$1 has sent the file above, which is not part of a chain. Check that host for a break-in"
+    fi
     listed=$(manifest_of .incoming/chain | grep -oP '"sha256": "0x\K\w+' | sort)
     found=$(tar -xzf .incoming/chain -C .incoming --to-command=sha256sum backups/latest/chain | cut -c -64 | sort)
     [ "$found" = "$listed" ] || fail "the chain from $1 does not match its checksums"

@@ -1,5 +1,7 @@
 """The nightly backup, against real validators. Its hosts are folders; tests/netns runs it between machines."""
 
+import hashlib
+import json
 import os
 import subprocess
 import sys
@@ -83,3 +85,51 @@ def test_it_saves_what_it_can_and_evicts_no_good_archive(cluster: Cluster, tmp_p
         assert "NOT saved: a chain." in told
     assert last_good() == before
     assert others.isdisjoint(saved.glob("gateways/b/*"))
+
+
+# Host `a` has a chain of one file. Host `hung` accepts connections, but its commands never end.
+HOSTILE_SSH = r"""#!/bin/bash
+echo "${*: -2:1}" >> "$HOSTS/called"
+case "${*: -2}" in
+    hung*) exec sleep 600 ;;
+    *health*) echo '{"height": 2130706433, "height": 1}' ;;
+    *"du -sk"*) echo 1 ;;
+    *"df -k"*) echo 999999999 ;;
+    *"psephos backup"*) cd "$HOSTS/a" && find * ! -type d | tar -czT - ;;
+esac
+"""
+
+
+@pytest.fixture
+def hostile_host(tmp_path: Path) -> Path:
+    (tmp_path / "ssh").write_text(HOSTILE_SSH)
+    (tmp_path / "ssh").chmod(0o755)
+    copy = tmp_path / "a/backups/latest"
+    (copy / "chain").mkdir(parents=True)
+    (copy / "chain/CURRENT").touch()
+    (copy / "backup.json").write_text(json.dumps({"height": 1, "sha256": "0x" + hashlib.sha256().hexdigest()}))
+    return tmp_path / "a"
+
+
+@pytest.mark.parametrize("planting", ["mkdir validator; touch validator/node.toml", "ln -s /etc backups/latest/chain"])
+def test_a_chain_carries_no_other_files_to_a_new_host(hostile_host: Path, tmp_path: Path, planting: str) -> None:
+    back_up(tmp_path, 1, VALIDATORS="a", GATEWAYS="")
+    good = (tmp_path / "saved/chain.tgz").read_bytes()
+    subprocess.run(["sh", "-c", planting], cwd=hostile_host, check=True)
+    assert "not part of a chain" in back_up(tmp_path, 1, VALIDATORS="a", GATEWAYS="")
+    assert (tmp_path / "saved/chain.tgz").read_bytes() == good
+
+
+@pytest.mark.usefixtures("hostile_host")
+def test_a_host_cannot_name_another_to_call(tmp_path: Path) -> None:
+    back_up(tmp_path, 1, VALIDATORS="a", GATEWAYS="")
+    assert set((tmp_path / "called").read_text().split()) == {"a"}
+
+
+@pytest.mark.usefixtures("hostile_host")
+def test_a_hung_host_does_not_stop_the_others(tmp_path: Path) -> None:
+    impatient = '#!/bin/bash\n[[ ${*: -2:1} == hung ]] && set -- "${@/#10m/0.1}"\ncommand -p timeout "$@"\n'
+    (tmp_path / "timeout").write_text(impatient)
+    (tmp_path / "timeout").chmod(0o755)
+    back_up(tmp_path, 1, VALIDATORS="hung a", GATEWAYS="")
+    assert (tmp_path / "saved/chain.tgz").exists()
