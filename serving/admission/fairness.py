@@ -290,16 +290,19 @@ class Budget(FairLock):
     async def acquire(self) -> None:
         """Wait for the lock. If the budget is overdrawn, also wait until it has recovered."""
         await super().acquire()
+        try:
+            await self._pause()
+        except asyncio.CancelledError:
+            self.release()
+            raise
+
+    async def _pause(self) -> None:
         # This is a token bucket, stored as the time at which it will be full. Filling an empty bucket takes
         # burst_s / share seconds. If that time lies further ahead, the bucket is overdrawn by the difference.
         pause_s = self._full_at_s - self._burst_s / self._share - time.monotonic()
         if pause_s > 0 or self._since_yield_s >= SLICE_S:
             self._since_yield_s = 0.0
-            try:
-                await asyncio.sleep(max(pause_s, 0))
-            except asyncio.CancelledError:
-                self.release()
-                raise
+            await asyncio.sleep(max(pause_s, 0))
 
     def spend(self, seconds: float) -> None:
         """Record how long the holder has worked."""

@@ -16,6 +16,8 @@ _PAUSE_S = 0.000_05
 _WORK_BETWEEN_PAUSES_S = 0.000_2
 IMMEDIATE_SLICE_S = 0.0005  # how long a read may run before it must queue for a time slice (see `Turns`)
 
+PAUSE_PASSES = 16  # a request or a step of consensus needs several passes, and must not wait for a slice in each
+
 SMALL_BATCH_MAX = 16  # a batch up to this size is checked without queueing, because that takes only about 1 ms
 
 T = TypeVar("T")
@@ -56,6 +58,23 @@ def make_gil_yielder(deadline_s: float) -> OnTick:
             pause_due_s = time.monotonic() + _WORK_BETWEEN_PAUSES_S
 
     return on_tick
+
+
+class ReadingBudget(Budget):
+    """A Budget that lets the event loop make several passes between two slices, even while nothing competes.
+
+    A transaction needs several passes from its socket to the mempool, and only then counts as urgent work.
+    """
+
+    async def _pause(self) -> None:
+        if self._since_yield_s >= IMMEDIATE_SLICE_S and not self._is_contended():
+            end_s = time.monotonic() + READ_SLICE_S
+            for _ in range(PAUSE_PASSES):
+                if time.monotonic() < end_s:
+                    await asyncio.sleep(0)
+            if self._is_contended():
+                self.spend(READ_SLICE_S)  # the slice during which the urgent work has arrived
+        await super()._pause()
 
 
 class Turn:

@@ -15,6 +15,8 @@ from node.rpc.methods.common.params import BlockRef, LogQuery
 from node.rpc.methods.eth_subscribe import NOTIFICATIONS_PER_TURN, Subscriptions
 from node.rpc.server import RpcServer
 from serving.admission import pacing
+from serving.admission.pacing import READ_SLICE_S, ReadingBudget
+from tests.support.harness.fake_time import on_fake_time
 from tests.support.node.lone_node import ALICE, BOB, LoneNode
 
 
@@ -196,3 +198,22 @@ async def test_a_batch_ends_when_its_caller_has_gone(
         writer.transport.abort()
         await over.wait()
     assert len(calls) < 2_000
+
+
+@on_fake_time
+async def test_a_request_of_several_passes_waits_for_one_slice_of_an_unthrottled_reader() -> None:
+    budget = ReadingBudget(0.2, is_contended=lambda: False)
+    slices = 0
+
+    async def read() -> None:
+        nonlocal slices
+        for _ in range(10):
+            async with budget:
+                budget.spend(READ_SLICE_S)
+                slices += 1
+
+    reader = asyncio.create_task(read())
+    for _ in range(8):  # as a transaction does on its way to the mempool
+        await asyncio.sleep(0)
+    assert slices == 1
+    await reader

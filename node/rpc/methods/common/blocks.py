@@ -18,7 +18,7 @@ from node.rpc.methods.common.params import BlockRef
 from node.rpc.working_memory import WorkingMemory, hold
 from node.storage.ledger import Ledger
 from serving.admission.fairness import Allowance, Budget
-from serving.admission.pacing import OnTick, Turn, Turns, make_gil_yielder
+from serving.admission.pacing import OnTick, ReadingBudget, Turn, Turns, make_gil_yielder
 
 T = TypeVar("T")
 Needs = Callable[[LoadedBlock], Sequence[Need]]
@@ -42,7 +42,7 @@ class Blocks:
         self._limits = limits
         self._cache: OrderedDict[int, LoadedBlock] = OrderedDict()
         self.event_log_heights = chain.event_log_heights
-        self.budget = Budget(limits.reading_share, is_contended=is_contended)  # for long reads and notifications
+        self.budget = ReadingBudget(limits.reading_share, is_contended=is_contended)  # for long reads and notifications
         self.turns = Turns(self.budget)  # for long reads
         self.memory = WorkingMemory(limits)
         self.filter_terms = Allowance(limits.filter_terms_max)
