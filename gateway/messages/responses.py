@@ -247,7 +247,7 @@ class ShownElection(ElectionResponse):
             Field(
                 description="only if gateways share a URL, but not all can serve this election: the address for "
                 "voters' links, which is this gateway's own; null if this gateway cannot serve it",
-                examples=["https://vote-1.example"],
+                examples=["http://127.0.0.1:8000"],
             ),
         ]
     ]

@@ -208,13 +208,12 @@ class RpcClient:
         # A call made on behalf of a client reuses the client's request id. Any other call gets a new id.
         request_id = REQUEST_ID.get() or f"{self._name}-{next(self._numbers)}"
         sent = orjson.dumps(body)
-        proxy = proxy_for(url) if self._uses_proxy else None
         try:
             while True:
                 with contextlib.suppress(_LeftUnread):
                     async with transfer.limit(len(sent), idle_timeout_s):
                         await self._await_link(server)
-                        response = await self._exchange(url, proxy, sent, request_id, transfer)
+                        response = await self._exchange(url, sent, request_id, transfer)
                         await self._await_link(server)  # a cut also holds back a long poll that began before it
                         return response
         except TimeoutError:
@@ -225,7 +224,7 @@ class RpcClient:
             )
         except RpcFailure as error:
             failure = error
-        failure.args = (naming_proxy(str(failure), proxy),)
+        failure.args = (naming_proxy(str(failure), self._proxy_for(url)),)
         log.debug("request %s to %s: %s", request_id, url, failure)
         raise failure
 
@@ -233,9 +232,13 @@ class RpcClient:
         if self._relays is not None:
             await self._relays.await_link(url)
 
-    async def _exchange(self, url: str, proxy: str | None, body: bytes, request_id: str, transfer: Transfer) -> Any:
+    def _proxy_for(self, url: str) -> str | None:
+        return proxy_for(url) if self._uses_proxy else None
+
+    async def _exchange(self, url: str, body: bytes, request_id: str, transfer: Transfer) -> Any:
         session = self._session_for(url, len(body) >= UPLOAD_BYTES_MIN)
         headers = {"Content-Type": "application/json", REQUEST_ID_HEADER: request_id}
+        proxy = self._proxy_for(url)
         try:
             async with session.post(url, data=body, headers=headers, allow_redirects=False, proxy=proxy) as response:
                 status = response.status

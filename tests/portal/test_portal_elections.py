@@ -22,6 +22,7 @@ async def test_pages_can_read_the_roll_and_look_up_a_code(network: Network, monk
         cast = (await api.post(f"{API}/ballot", {"code": write_code(0), "choice": 1}, Prefer="wait=20")).json()
 
         pages = [(await api.get(f"{API}/voters", **{"from": first})).json() for first in (0, 3, 9)]
+        added.sort(key=lambda entry: str(entry["credential"]))
         assert [page["entries"] for page in pages] == [added, [{"credential": keys[2], "weight": 0}], []]
         assert {page["total"] for page in pages} == {4}
         found = [tuple((await api.get(f"{API}/voters/{key}")).json().values()) for key in keys]

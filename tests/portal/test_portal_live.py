@@ -47,7 +47,7 @@ async def test_each_viewer_receives_every_block_once(network: Network) -> None:
         async with viewer(api) as early:
             first = await next_message(early)
             developers = {"rpc_url": gateway.config.validators[0].rpc_url, "kill_command": None}
-            only_by_http = {"pages_url": None, "demo": True, "developers": developers}
+            only_by_http = {"may_organise": True, "pages_url": None, "demo": True, "developers": developers}
             assert first["network"] | only_by_http == (await api.get("/api/network")).json()
             known = [one["height"] for one in first["blocks"]]
             await asyncio.gather(*(api.vote(f"voter-{number}") for number in range(20)))
