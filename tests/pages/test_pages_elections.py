@@ -350,7 +350,7 @@ def test_pages_do_not_believe_a_gateway_that_only_says_yes(network: Cluster, ope
     expect(organiser.get_by_text("no slip is printed")).to_be_visible()
     expect(organiser.locator(".slip")).to_have_count(0)
     organiser.unroute("**/roll")
-    organiser.get_by_role("button", name="Create the election").click()
+    organiser.get_by_role("button", name="Create the slips").click()
     voter = open_page(links_of(organiser, 1)[0])
     voter.route("**/ballot", say_yes)
     vote(voter, "yes")
