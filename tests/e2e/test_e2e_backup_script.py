@@ -92,7 +92,7 @@ HOSTILE_SSH = r"""#!/bin/bash
 echo "${*: -2:1}" >> "$HOSTS/called"
 case "${*: -2}" in
     hung*) exec sleep 600 ;;
-    *health*) echo '{"height": 2130706433, "height": 1}' ;;
+    *health*) echo '{"height": 424242, "height": 1}' ;;
     *"du -sk"*) echo 1 ;;
     *"df -k"*) echo 999999999 ;;
     *"psephos backup"*) cd "$HOSTS/a" && find * ! -type d | tar -czT - ;;
