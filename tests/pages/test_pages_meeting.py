@@ -166,7 +166,7 @@ def test_a_club_holds_its_meeting_while_a_validator_dies(
     secretary = open_page(f"{network.gateway_url}/elections/new")
     links = create_meeting(secretary, secret=kinds == "secret")
     table = downloaded(secretary, "Save the table")
-    (hers,) = re.findall(r"http\S+", mailed(downloaded(secretary, "Save the links"), links[0])["m1@club.example"])
+    (hers,) = re.findall(r"http\S+#\S+", mailed(downloaded(secretary, "Save the links"), links[0])["m1@club.example"])
     with ThreadPoolExecutor(len(BY_HTTP)) as threads:
         list(threads.map(cast_by_http, links[1:], BY_HTTP))
     network.verb("kill", "validator-2")
