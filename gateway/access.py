@@ -6,12 +6,14 @@ import logging
 import secrets
 from collections.abc import Sequence
 from contextvars import ContextVar
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from gateway.config import ApiKeyConfig, RatesConfig
 from gateway.messages.problems import Forbidden, RateLimited, Unauthenticated, Unavailable
-from light.reading.definitions import ProvenElection
 from serving.admission.rate_limit import RateLimiter
+
+if TYPE_CHECKING:  # commands that only make a key must not load the light client
+    from light.reading.definitions import ProvenElection
 
 log = logging.getLogger(__name__)
 
@@ -109,7 +111,7 @@ class Gatekeeper:
         """Whether this API key has a scope, or the gateway asks for no keys. Charges no rate limit."""
         return not self._keys or ((key := self.find(presented)) is not None and permits(key, need))
 
-    def admit_to_election(self, key: ApiKeyConfig | None, election: ProvenElection | None) -> None:
+    def admit_to_election(self, key: ApiKeyConfig | None, election: "ProvenElection | None") -> None:
         """Check that a caller may name a voter or a transaction id in an election. Raises Forbidden or Unavailable.
 
         `election` is None if it has not been read from the chain. A creation in this gateway's journal cannot stand in
