@@ -31,7 +31,7 @@ def has_proposed(node: Process) -> bool:
 def test_every_code_block_of_the_research_guide_runs(cluster: Cluster, tmp_path: Path) -> None:
     text = (ROOT / "docs/guides/research.md").read_text()
     blocks = re.findall(r"^```(\w+)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
-    assert {language for language, _ in blocks} == {"sh", "python"}
+    assert {language for language, _ in blocks} == {"sh", "python", "toml"}
     cluster.up()
     *commands, stop = (body for language, body in blocks if language == "sh")
     try:

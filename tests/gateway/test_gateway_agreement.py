@@ -629,6 +629,9 @@ async def test_the_id_of_a_copy_yields_to_the_ballot_that_has_it_on_the_chain(tm
         await until(lambda: first.gateway.health.level() == 3, "the stall", WITHIN_S)
         await check_the_other_is_shown()
         await first.cut_off()
+        _, kept = await status_and_receipt(first, transaction_id="shared")
+        assert kept.json()["log"]["index"] == 1, "the other ballot is a proven fact by now"
+        first.gateway.chain.facts.shrink_to(0)
         assert (await status_and_receipt(first, transaction_id="shared"))[1].status_code == 503
 
 

@@ -3,9 +3,9 @@
 import asyncio
 import gc
 import sys
+import traceback
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
@@ -203,18 +203,19 @@ async def test_a_kept_status_needs_no_validator_whatever_its_id_looks_like(tmp_p
 async def test_statuses_hash_a_transaction_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with replicas(tmp_path) as world:
         name, *_ = await vote_in_batch(world, "voter", 50)
-        await world.settle()
-        status = await world.writer.get("/api/votes/transaction-status", election_id=1, transaction_id=name)
-        hashes = [status.json()["transaction_hash"]]
-        for host in world.hosts:  # each hashes it at its first lookup, which must not count as the gateway's work
-            await host.respond({"jsonrpc": "2.0", "id": 1, "method": "eth_getTransactionReceipt", "params": hashes})
-        hashing = Mock(wraps=keccak256)
+        sizes: list[int] = []
+
+        def hashing(data: bytes) -> bytes:
+            if not any("/node/" in frame.f_code.co_filename for frame, _ in traceback.walk_stack(None)):
+                sizes.append(len(data))  # the validators run in this process, too
+            return keccak256(data)
+
         monkeypatch.setattr("chain.transaction.keccak256", hashing)
         monkeypatch.setattr("light.checking.proofs.keccak256", hashing)
         for _ in range(3):
             response = await world.reader.get("/api/votes/transaction-status", election_id=1, transaction_id=name)
             name = response.json()["transaction_hash"]
-        assert sum(len(call.args[0]) > 1_000 for call in hashing.call_args_list) == 1
+        assert sum(size > 1_000 for size in sizes) == 1
 
 
 async def test_the_size_of_the_cache_is_a_setting(network: Network) -> None:
