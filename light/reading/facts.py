@@ -7,9 +7,10 @@ block can change, such as an absence or a voter's latest ballot; nor a response,
 from collections import OrderedDict
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
-from light.following.pool import Pool
+if TYPE_CHECKING:  # the gateway's settings name FACTS_BYTES_MAX, and must not load aiohttp for it
+    from light.following.pool import Pool
 
 T = TypeVar("T")
 
@@ -31,7 +32,7 @@ class _Kept:
 class ProvenFacts:
     """Facts by their keys. A fact may have many keys, as the ballots of one transaction have."""
 
-    def __init__(self, pool: Pool, bytes_max: int) -> None:
+    def __init__(self, pool: "Pool", bytes_max: int) -> None:
         self.bytes_max = bytes_max
         self._pool = pool
         self._by_key: dict[Hashable, _Kept] = {}
