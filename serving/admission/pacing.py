@@ -16,8 +16,6 @@ _PAUSE_S = 0.000_05
 _WORK_BETWEEN_PAUSES_S = 0.000_2
 IMMEDIATE_SLICE_S = 0.0005  # how long a read may run before it must queue for a time slice (see `Turns`)
 
-PAUSE_PASSES = 16  # a request or a step of consensus needs several passes, and must not wait for a slice in each
-
 SMALL_BATCH_MAX = 16  # a batch up to this size is checked without queueing, because that takes only about 1 ms
 
 T = TypeVar("T")
@@ -61,19 +59,18 @@ def make_gil_yielder(deadline_s: float) -> OnTick:
 
 
 class ReadingBudget(Budget):
-    """A Budget that lets the event loop make several passes between two slices, even while nothing competes.
+    """A Budget that rests for half as long as each slice has cost while nothing competes, unless its share is 1.
 
-    A transaction needs several passes from its socket to the mempool, and only then counts as urgent work.
+    A vote counts as urgent work only once it is in the mempool. On its way there, it needs several passes of the event
+    loop, and on a shared host also a core for the gateway. Merely yielding to the event loop would free no core.
     """
 
     async def _pause(self) -> None:
-        if self._since_yield_s >= IMMEDIATE_SLICE_S and not self._is_contended():
-            end_s = time.monotonic() + READ_SLICE_S
-            for _ in range(PAUSE_PASSES):
-                if time.monotonic() < end_s:
-                    await asyncio.sleep(0)
+        if self._share < 1 and self._since_yield_s >= READ_SLICE_S and not self._is_contended():
+            cost_s = min(self._since_yield_s, SLICE_S)
+            await asyncio.sleep(cost_s / 2)
             if self._is_contended():
-                self.spend(READ_SLICE_S)  # the slice during which the urgent work has arrived
+                self.spend(cost_s)  # the slice during which the urgent work has arrived
         await super()._pause()
 
 

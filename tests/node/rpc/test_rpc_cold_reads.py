@@ -99,6 +99,17 @@ async def test_a_cold_read_of_a_large_block_waits_for_the_budget(node: LoneNode,
             assert await call(api, "eth_getTransactionByHash", large[1]), "the block is cached now"
 
 
+async def test_a_cold_read_also_pays_for_its_request_and_response(
+    node: LoneNode, api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hashes = include_anchors(node)
+    spent_s: list[float] = []
+    monkeypatch.setattr(api.blocks.budget, "spend", spent_s.append)
+    for transaction_hash in hashes[:2]:  # the second one finds the block in the cache
+        await call(api, "eth_getTransactionByHash", transaction_hash)
+    assert spent_s.count(pacing.READ_SLICE_S) == 1
+
+
 @pytest.mark.parametrize("work", ["hashing", "counting"])
 async def test_hashing_a_block_and_counting_its_logs_pause(
     node: LoneNode, api: Api, monkeypatch: pytest.MonkeyPatch, work: str

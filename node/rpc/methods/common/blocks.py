@@ -18,7 +18,7 @@ from node.rpc.methods.common.params import BlockRef
 from node.rpc.working_memory import WorkingMemory, hold
 from node.storage.ledger import Ledger
 from serving.admission.fairness import Allowance, Budget
-from serving.admission.pacing import OnTick, ReadingBudget, Turn, Turns, make_gil_yielder
+from serving.admission.pacing import READ_SLICE_S, OnTick, ReadingBudget, Turn, Turns, make_gil_yielder
 
 T = TypeVar("T")
 Needs = Callable[[LoadedBlock], Sequence[Need]]
@@ -168,6 +168,8 @@ class Blocks:
         if (loaded := self._load_inline(height, needs)) is not None:
             return loaded
         async with self.turns.take() as turn:
+            # The request and the response are handled outside the turn, and can cost as much as the read itself.
+            self.budget.spend(READ_SLICE_S)
             return await self.load_in_turn(height, needs, turn)
 
     def _load_inline(self, height: int, needs: Needs) -> LoadedBlock | None:
