@@ -8,20 +8,26 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import aiohttp
 import httpx
 
 from chain import hexes
 from chain.errors import CommandError
+from chain.transaction import sign_transaction
 from cluster.network import NetworkLayout
 from laboratory.bench import transactions
-from laboratory.bench.machine import snapshot
+from laboratory.bench.machine import Snapshot, snapshot
 from laboratory.bench.testbed import CHAIN_ID, Testbed
+from node.rpc.methods.common.dev_accounts import MNEMONIC, derive
 
 SENDERS = 50
 TRANSFERS = 2_000  # in each block
 BLOCKS = 8
 CACHED_BLOCKS = BLOCKS // 4  # so that a short chain is four times the size of the validator's cache
 READ_S = 1.0
+SUBSCRIBERS = 200
+EVENT_LOGS = 100  # that each subscriber gets
+EMIT_LOG = bytes.fromhex("60206000a0")  # PUSH1 32, PUSH1 0, LOG0
 FINAL_WITHIN_S = 60.0
 POLL_S = 0.1
 JSON = {"Content-Type": "application/json"}
@@ -61,6 +67,8 @@ READS = {
     "a cold block's receipts": Read(lambda block: ("eth_getBlockReceipts", block["number"])),
     "`eth_getLogs` of all blocks": Read(lambda _: ("eth_getLogs", {"fromBlock": "0x0"})),
 }
+NOTIFICATION = f"a notification, with {SUBSCRIBERS} subscribers to `logs`"
+ROWS = (*READS, NOTIFICATION)
 
 
 async def fill(bed: Testbed, count: int) -> list[Block]:
@@ -101,9 +109,48 @@ async def measure(bed: Testbed, blocks: Sequence[Block], read: Read, seconds: fl
                 raise CommandError(f"{name} returned null for an item of block {block['number']}")
             rounds += 1
         after = snapshot(pids)
-    calls = rounds * read.callers
+    return _figures(name, rounds * read.callers, before, after)
+
+
+def _figures(name: str, calls: int, before: Snapshot, after: Snapshot) -> dict[str, float]:
     cpu_s = after.usage[name].cpu_s - before.usage[name].cpu_s
     return {"per_second": calls / (after.at_s - before.at_s), "cpu_us": 1e6 * cpu_s / calls}
+
+
+async def measure_notifications(bed: Testbed) -> dict[str, float]:
+    """Like `measure`, for the event logs of one new contract. The rate includes the wait for the contract's block.
+
+    Raises CommandError, TimeoutError or aiohttp.ClientError.
+    """
+    name, url = next(iter(bed.rpc_urls.items()))
+    creation = sign_transaction(
+        derive(MNEMONIC, SENDERS + 1)[-1],
+        chain_id=CHAIN_ID,
+        nonce=0,
+        to=b"",
+        data=EMIT_LOG * EVENT_LOGS,
+        gas_limit=1_000_000,
+        max_fee_per_gas=transactions.MAX_FEE_WEI,
+    )
+
+    async def receive_all(socket: aiohttp.ClientWebSocketResponse) -> None:
+        for _ in range(EVENT_LOGS):
+            if (await socket.receive()).type is not aiohttp.WSMsgType.TEXT:
+                raise CommandError(f"{name} disconnected a subscriber")
+
+    async with (
+        aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=SUBSCRIBERS)) as session,
+        asyncio.timeout(FINAL_WITHIN_S),
+    ):
+        sockets = [await session.ws_connect(url) for _ in range(SUBSCRIBERS)]
+        for socket in sockets:
+            await socket.send_json({"jsonrpc": "2.0", "id": 1, "method": "eth_subscribe", "params": ["logs", {}]})
+            if "result" not in (response := await socket.receive_json()):
+                raise CommandError(f"{name} refused a subscriber: {response}")
+        before = snapshot(bed.pids())
+        await bed.call("eth_sendRawTransaction", hexes.data(creation.raw))
+        await asyncio.gather(*map(receive_all, sockets))
+        return _figures(name, SUBSCRIBERS * EVENT_LOGS, before, snapshot(bed.pids()))
 
 
 async def shrink_cache(network: NetworkLayout, data_dir: Path) -> None:

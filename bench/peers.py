@@ -23,11 +23,13 @@ from itertools import product
 from pathlib import Path
 from typing import Any
 
+import aiohttp
 import httpx
 import uvloop
 
 from bench import peer_reads, tables
 from chain.errors import CommandError
+from chain.evm.settings import EvmSettings
 from cluster.ports import free_ports
 from laboratory.bench import testbed, transactions
 from laboratory.bench.run import SendingPace, measure
@@ -62,7 +64,7 @@ Figures = dict[str, Any]
 class Comparison:
     """The results of the comparison. `runs` maps (node, mode, run number) to figures. `failures` lists the errors.
 
-    A mode is one of MODES, or the name of one of `peer_reads.READS`.
+    A mode is one of MODES, or the name of one of `peer_reads.ROWS`.
     """
 
     runs: dict[tuple[str, str, int], Figures] = field(default_factory=dict)
@@ -165,12 +167,13 @@ async def run_once(found: Comparison, node: str, mode: str, number: int, count: 
 
 
 async def read_once(found: Comparison, node: str, number: int) -> None:
-    """Measure each read on a fresh node. Raises CommandError, OSError or httpx.HTTPError."""
+    """Measure each read on a fresh node. Raises CommandError, OSError, httpx.HTTPError or aiohttp.ClientError."""
     own = partial(testbed.fresh_network, validators=1, has_gateway=False, configure=peer_reads.shrink_cache)
-    async with anvil() if node == ANVIL else own() as bed:
+    async with anvil() if node == ANVIL else own(evm=EvmSettings()) as bed:
         blocks = await peer_reads.fill(bed, peer_reads.BLOCKS)
         for name, read in peer_reads.READS.items():
             found.runs[node, name, number] = await peer_reads.measure(bed, blocks, read)
+        found.runs[node, peer_reads.NOTIFICATION, number] = await peer_reads.measure_notifications(bed)
 
 
 async def compare(found: Comparison, count: int, runs: int, save_results: Callable[[], None]) -> None:
@@ -184,7 +187,7 @@ async def compare(found: Comparison, count: int, runs: int, save_results: Callab
                 else:
                     await run_once(found, node, mode, number, count)
                     print(f"  {_rate(found.runs[node, mode, number]):,.0f} transfers a second", flush=True)
-            except (CommandError, OSError, httpx.HTTPError) as error:
+            except (CommandError, OSError, httpx.HTTPError, aiohttp.ClientError) as error:
                 found.failures.append(f"{node}: run {number}, {mode}: {' '.join(str(error).split())}")
                 print(f"  ✗ {error}", flush=True)
             save_results()
@@ -202,7 +205,7 @@ def reads_table(found: Comparison) -> str:
     """The reads at one validator and at anvil, in Markdown."""
     heading = ("read", "CPU µs a call: psephos", "anvil", "÷ anvil", "calls a second: psephos", "anvil", "÷ anvil")
     lines = [tables.row(heading), "|" + "---|" * len(heading)]
-    for name in peer_reads.READS:
+    for name in peer_reads.ROWS:
         cells = [name]
         for figure, form in ((_read_cpu_us, ",.0f"), (_rate, ",.1f")):
             cells += [_median(found.values(node, name, figure), form) for node in (ONE, ANVIL)]
@@ -246,7 +249,7 @@ def document(found: Comparison) -> Figures:
         "per_second": {node: medians(node, _rate) for node in NODES},
         "cpu_us": {node: medians(node, _cpu_us) for node in NODES},
         "psephos_ratio": {mode: statistics.median(values) for mode, values in ratios.items() if values},
-        "read_cpu_us": {node: medians(node, _read_cpu_us, peer_reads.READS) for node in (ONE, ANVIL)},
+        "read_cpu_us": {node: medians(node, _read_cpu_us, peer_reads.ROWS) for node in (ONE, ANVIL)},
         "failures": found.failures,
     }
 
