@@ -59,7 +59,9 @@ def make_gil_yielder(deadline_s: float) -> OnTick:
 
 
 class ReadingBudget(Budget):
-    """A Budget that rests for half as long as each slice has cost while nothing competes, unless its share is 1.
+    """A Budget that rests between slices while nothing competes, unless its share is 1.
+
+    A rest takes half of what the last slice was charged, and at most half of SLICE_S.
 
     A vote counts as urgent work only once it is in the mempool. On its way there, it needs several passes of the event
     loop, and on a shared host also a core for the gateway. Merely yielding to the event loop would free no core.

@@ -99,15 +99,19 @@ async def test_a_cold_read_of_a_large_block_waits_for_the_budget(node: LoneNode,
             assert await call(api, "eth_getTransactionByHash", large[1]), "the block is cached now"
 
 
-async def test_a_cold_read_also_pays_for_its_request_and_response(
+async def test_a_cold_read_pays_in_its_own_turn_also_for_its_request_and_response(
     node: LoneNode, api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hashes = include_anchors(node)
     spent_s: list[float] = []
     monkeypatch.setattr(api.blocks.budget, "spend", spent_s.append)
-    for transaction_hash in hashes[:2]:  # the second one finds the block in the cache
-        await call(api, "eth_getTransactionByHash", transaction_hash)
-    assert spent_s.count(pacing.READ_SLICE_S) == 1
+    fetches = watch(monkeypatch, node.chain, "packed_block")
+    async with api.blocks.budget:
+        reads = asyncio.gather(*(call(api, "eth_getTransactionByHash", one) for one in hashes[:2]))
+        await until(lambda: len(fetches) == 2, "both reads have queued")
+        assert not spent_s
+    await reads
+    assert spent_s.count(pacing.READ_SLICE_S) == 1, "the second read finds the block in the cache"
 
 
 @pytest.mark.parametrize("work", ["hashing", "counting"])

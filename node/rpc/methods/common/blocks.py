@@ -165,21 +165,22 @@ class Blocks:
 
         Little work is done at once. Anything more is a long read, which queues and counts against `reading_share`.
         """
+        began_s = time.monotonic()
         if (loaded := self._load_inline(height, needs)) is not None:
             return loaded
+        attempt_s = time.monotonic() - began_s
         async with self.turns.take() as turn:
-            # The request and the response are handled outside the turn, and can cost as much as the read itself.
-            self.budget.spend(READ_SLICE_S)
+            self.budget.spend(attempt_s)  # not earlier: other clients would wait for the debt of all queued calls
+            if height not in self._cache:
+                self.budget.spend(READ_SLICE_S)  # for the request and the response, which cost as much as the read
             return await self.load_in_turn(height, needs, turn)
 
     def _load_inline(self, height: int, needs: Needs) -> LoadedBlock | None:
         """Like `load`, but returns None instead of unpacking or decoding more than INLINE_BYTES_MAX."""
         loaded = self._cache.get(height)
         if loaded is None:
-            began_s = time.monotonic()
             packed = self._chain.packed_block(height)
             if sum(map(len, packed)) > INLINE_BYTES_MAX:
-                self.budget.spend(time.monotonic() - began_s)
                 return None  # it will be fetched again, so that a caller in the queue holds no memory
             loaded = LoadedBlock(*packed)
         missing = []
