@@ -13,7 +13,7 @@ from chain.transaction import Transaction, decode_transaction, usable_gas
 from node.mempool.pool import Mempool
 from node.storage.ledger import Ledger
 from serving.admission.fairness import Budget, FairLock, FairQueue
-from serving.admission.pacing import SMALL_BATCH_MAX, Pace, Turn, Turns
+from serving.admission.pacing import PAUSE_PASSES, SMALL_BATCH_MAX, Pace, Turn, Turns
 from serving.process.tasks import call_later
 
 SMALL_SLICE_S = 0.0001  # time budget for small batches per event loop pass; kept low so consensus is not delayed
@@ -27,7 +27,6 @@ STATE_USES_MAX = 65_536
 # Call data is cheap to decode, but other fields are not: the access lists of one request could take seconds. After this
 # many bytes of those fields, a submission queues for a later pass of the event loop.
 STRUCTURE_BYTES_AT_ONCE = 256 << 10
-PAUSE_PASSES = 16  # a request or a step of consensus needs several passes, and must not wait for decoding in each
 
 
 class SenderRecovery:

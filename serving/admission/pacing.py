@@ -16,6 +16,8 @@ _PAUSE_S = 0.000_05
 _WORK_BETWEEN_PAUSES_S = 0.000_2
 IMMEDIATE_SLICE_S = 0.0005  # how long a read may run before it must queue for a time slice (see `Turns`)
 
+PAUSE_PASSES = 16  # a request or a step of consensus needs several passes, and must not wait for a slice in each
+
 SMALL_BATCH_MAX = 16  # a batch up to this size is checked without queueing, because that takes only about 1 ms
 
 T = TypeVar("T")
@@ -59,20 +61,34 @@ def make_gil_yielder(deadline_s: float) -> OnTick:
 
 
 class ReadingBudget(Budget):
-    """A Budget that rests between slices while nothing competes, unless its share is 1.
+    """A Budget that lets the event loop make several passes between two slices, even while nothing competes.
 
-    A rest takes half of what the last slice was charged, and at most half of SLICE_S.
-
-    A vote counts as urgent work only once it is in the mempool. On its way there, it needs several passes of the event
-    loop, and on a shared host also a core for the gateway. Merely yielding to the event loop would free no core.
+    A transaction needs several passes from its socket to the mempool, and only then counts as urgent work.
     """
 
+    _needs_rest = False
+
+    def spend_on_request(self) -> None:
+        """Charge one slice for a short read's request and response, unless readers may use a whole core.
+
+        While nothing competes, the next holder sleeps that long. A stream of short reads keeps its client busy, too, so
+        on a shared host, a gateway would otherwise find no free core for a new vote.
+        """
+        if self._share < 1:
+            self.spend(READ_SLICE_S)
+            self._needs_rest = True
+
     async def _pause(self) -> None:
-        if self._share < 1 and self._since_yield_s >= READ_SLICE_S and not self._is_contended():
-            cost_s = min(self._since_yield_s, SLICE_S)
-            await asyncio.sleep(cost_s / 2)
+        if self._since_yield_s >= READ_SLICE_S and not self._is_contended():
+            end_s = time.monotonic() + READ_SLICE_S
+            if self._needs_rest:
+                await asyncio.sleep(READ_SLICE_S)
+            for _ in range(PAUSE_PASSES):
+                if time.monotonic() < end_s:
+                    await asyncio.sleep(0)
             if self._is_contended():
-                self.spend(cost_s)  # the slice during which the urgent work has arrived
+                self.spend(min(self._since_yield_s, SLICE_S))  # the slice during which the urgent work has arrived
+        self._needs_rest = False
         await super()._pause()
 
 

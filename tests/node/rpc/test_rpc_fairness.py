@@ -201,24 +201,42 @@ async def test_a_batch_ends_when_its_caller_has_gone(
     assert len(calls) < 2_000
 
 
-@pytest.mark.parametrize(
-    ("share", "work_s", "rest_s"),
-    [(0.2, READ_SLICE_S / 2, 0), (0.2, READ_SLICE_S, READ_SLICE_S / 2), (0.2, 9, READ_SLICE_S), (1, READ_SLICE_S, 0)],
-)
 @on_fake_time
-async def test_readers_of_an_idle_node_rest_between_slices(share: float, work_s: float, rest_s: float) -> None:
+async def test_a_request_of_several_passes_waits_for_one_slice_of_an_unthrottled_reader() -> None:
+    budget = ReadingBudget(0.2, is_contended=lambda: False)
+    slices = 0
+
+    async def read() -> None:
+        nonlocal slices
+        for _ in range(10):
+            async with budget:
+                budget.spend(READ_SLICE_S)
+                slices += 1
+
+    reader = asyncio.create_task(read())
+    for _ in range(8):  # as a transaction does on its way to the mempool
+        await asyncio.sleep(0)
+    assert slices == 1
+    await reader
+
+
+@pytest.mark.parametrize(("share", "rest_s"), [(0.2, READ_SLICE_S), (1, 0)])
+@on_fake_time
+async def test_an_idle_node_rests_once_after_a_request(share: float, rest_s: float) -> None:
     budget = ReadingBudget(share, is_contended=lambda: False)
-    budget.spend(work_s)
+    budget.spend_on_request()
     began_s = time.monotonic()
-    async with budget:
-        assert time.monotonic() - began_s == pytest.approx(rest_s, abs=1e-4)
+    for _ in range(3):
+        async with budget:
+            budget.spend(READ_SLICE_S)
+    assert time.monotonic() - began_s == pytest.approx(rest_s, abs=1e-4)
 
 
 @on_fake_time
 async def test_a_vote_that_arrives_during_a_rest_delays_the_next_slice() -> None:
     has_vote = asyncio.Event()
     budget = ReadingBudget(0.2, burst_s=0, is_contended=has_vote.is_set)
-    budget.spend(READ_SLICE_S)
+    budget.spend_on_request()
     asyncio.get_running_loop().call_soon(has_vote.set)
     began_s = time.monotonic()
     async with budget:

@@ -18,7 +18,7 @@ from node.rpc.methods.common.params import BlockRef
 from node.rpc.working_memory import WorkingMemory, hold
 from node.storage.ledger import Ledger
 from serving.admission.fairness import Allowance, Budget
-from serving.admission.pacing import READ_SLICE_S, OnTick, ReadingBudget, Turn, Turns, make_gil_yielder
+from serving.admission.pacing import OnTick, ReadingBudget, Turn, Turns, make_gil_yielder
 
 T = TypeVar("T")
 Needs = Callable[[LoadedBlock], Sequence[Need]]
@@ -172,7 +172,7 @@ class Blocks:
         async with self.turns.take() as turn:
             self.budget.spend(attempt_s)  # not earlier: other clients would wait for the debt of all queued calls
             if height not in self._cache:
-                self.budget.spend(READ_SLICE_S)  # for the request and the response, which cost as much as the read
+                self.budget.spend_on_request()
             return await self.load_in_turn(height, needs, turn)
 
     def _load_inline(self, height: int, needs: Needs) -> LoadedBlock | None:
