@@ -92,6 +92,9 @@ async def fill(bed: Testbed, count: int) -> list[Block]:
             block = await bed.call("eth_getBlockByNumber", receipt["blockNumber"], False)
             if len(block["transactions"]) == TRANSFERS:  # else a block was made while the first ones arrived
                 blocks.append(block)
+        # A validator counts as busy, and holds readers back, until it has made an empty block.
+        while await bed.call("eth_getBlockTransactionCountByNumber", "latest") != "0x0":  # noqa: ASYNC110
+            await asyncio.sleep(POLL_S)
     return blocks
 
 
