@@ -13,6 +13,7 @@ from hypothesis.internal.constants_ast import Constants
 
 import tests.support.cluster.processes  # noqa: F401  # it sets PSEPHOS_COMMAND, which no test may get by luck of order
 from tests.support.chain.next_rules import NEXT, knowing_rules
+from tests.support.cluster.ports import RESERVATIONS
 
 pytest_plugins = ["tests.support.harness.leaks", "tests.support.harness.tiers", "tests.support.docs.witness"]
 
@@ -69,6 +70,13 @@ def _restore_root_logger() -> Iterator[None]:
     yield
     root.handlers[:] = handlers
     root.setLevel(level)
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _release_ports() -> Iterator[None]:
+    """A test file keeps its ports until it ends. Each reservation is an open socket, so they must not pile up."""
+    with RESERVATIONS:
+        yield
 
 
 @pytest.fixture

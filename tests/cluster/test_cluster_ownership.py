@@ -14,9 +14,9 @@ from chain.errors import CommandError
 from cluster import processes
 from cluster.fault_injection import LinkFault
 from cluster.network import Ports, Process, local_network
-from cluster.ports import free_ports
 from cluster.processes import SUPERVISOR, ProcessTable, identify
 from cluster.supervisor import sole_supervisor
+from tests.support.cluster.ports import free_ports
 from tests.support.cluster.processes import until
 from tests.support.harness.system import needs_linux
 

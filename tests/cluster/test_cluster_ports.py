@@ -9,6 +9,7 @@ import pytest
 from chain.errors import CommandError
 from cluster import ports
 from cluster.network import GATEWAYS_MAX, LOCAL, VALIDATORS_MAX, local_network
+from tests.support.cluster.processes import free_ports
 
 
 def test_reserved_used_and_avoided_ports_are_not_given_out(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -39,3 +40,10 @@ def test_the_listener_is_named_without_root(monkeypatch: pytest.MonkeyPatch, is_
     with socket.create_server((LOCAL, 0)) as server, socket.create_connection(server.getsockname()) as client:
         assert ports.listeners(server.getsockname()[1]) == [os.getpid()]
         assert ports.listeners(client.getsockname()[1]) == []
+
+
+def test_the_ports_of_a_test_stay_reserved_while_nothing_listens(monkeypatch: pytest.MonkeyPatch) -> None:
+    first = free_ports()
+    monkeypatch.setattr(ports, "FIRST_PORTS", range(first, first + 1))
+    with pytest.raises(CommandError):
+        ports.free_ports()

@@ -9,12 +9,12 @@ from pathlib import Path
 import httpx
 import pytest
 
-from cluster.ports import free_ports as free_ports
 from node.config import load_config
 from node.p2p.connection import monotonic_ms
 from node.service import Service
 from serving.process.tasks import cancel_and_wait
 from tests.support.cluster.organiser import in_process
+from tests.support.cluster.ports import free_ports as free_ports
 from tests.support.gateway.network import until
 from tests.support.node.rpc_requests import post
 

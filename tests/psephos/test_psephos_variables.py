@@ -11,9 +11,9 @@ import pytest
 
 from cluster.creation import create
 from cluster.network import Ports, local_network
-from cluster.ports import free_ports
 from psephos.cli import main
 from psephos.helpers.variables import SETTINGS, warnings_about
+from tests.support.cluster.ports import free_ports
 from tests.support.cluster.processes import ENVIRONMENT, ROOT, command
 
 CONFIGS = {"node": "validator-1/node.toml", "gateway": "gateway/gateway.toml", "bootnode": "bootnode/bootnode.toml"}

@@ -7,7 +7,7 @@ from typing import Any
 
 from aiosmtpd.controller import Controller
 
-from cluster.ports import free_ports
+from tests.support.cluster.ports import free_ports
 
 
 class Mailbox:

@@ -12,9 +12,9 @@ from typing import Any
 
 import httpx
 
-from cluster.ports import free_ports as free_ports
 from psephos_client.testing import Network
 from psephos_client.testing import command as command
+from tests.support.cluster.ports import free_ports as free_ports
 
 ROOT = Path(__file__).resolve().parents[3]
 PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"  # lets commands from the documents find `psephos`
