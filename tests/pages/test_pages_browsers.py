@@ -7,7 +7,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from chain.secret.codes import code_in
 from tests.support.cluster.processes import Cluster
-from tests.support.pages.browser import OpenPage
+from tests.support.pages.browser import OpenPage, choose_file
 from tests.support.pages.election_pages import COUNTED, SLOW_MS, confirm, create, downloaded, page_of, vote
 
 pytestmark = pytest.mark.pages
@@ -55,7 +55,7 @@ def test_an_election_is_held_without_storage(
 
     manage = visit(page_of(link, "/manage"))
     expect(manage.get_by_text("does not have your table")).to_be_visible()
-    manage.get_by_label("Load a table").set_input_files(table)
+    choose_file(manage.get_by_label("Load a table"), table)
     expect(manage.get_by_text(NOT_KEPT)).to_be_visible()
     confirm(manage, "Replace slip 2")
     expect(manage.get_by_text("Ready to print: slip 3")).to_be_visible()
@@ -95,7 +95,7 @@ def test_an_old_phone_votes_by_a_changed_link_and_checks(network: Cluster, open_
     assert code not in "".join(log.read_text() for log in (network.data_dir / "logs").iterdir())
 
     page.goto(f"{network.gateway_url}/check")
-    page.locator("#file").set_input_files(receipt)
+    choose_file(page.locator("#file"), receipt)
     expect(page.get_by_role("heading", name="Valid", exact=True)).to_be_visible()
 
     page.goto(page_of(link, "."))

@@ -11,7 +11,7 @@ from chain.domain import Domain, RecoveryPoint
 from chain.genesis import RECOVERY_TIMESTAMP_MAX
 from portal.sources import checker
 from tests.support.cluster.processes import Cluster
-from tests.support.pages.browser import OpenPage
+from tests.support.pages.browser import OpenPage, choose_file
 from tests.support.pages.overflow import OverflowWatch
 
 pytestmark = pytest.mark.pages
@@ -31,8 +31,8 @@ def receipt(network: Cluster) -> dict[str, Any]:
 
 def verdict_on(page: Page, content: bytes) -> str:
     """The page's verdict on a file with this content."""
-    page.locator("input[type=file]").set_input_files(
-        {"name": "receipt.json", "mimeType": "application/json", "buffer": content}
+    choose_file(
+        page.locator("input[type=file]"), {"name": "receipt.json", "mimeType": "application/json", "buffer": content}
     )
     expect(page.get_by_role("heading", name="Valid").or_(page.get_by_role("heading", name="Not valid"))).to_be_visible()
     return page.locator("#verdict h2").inner_text()
@@ -122,7 +122,7 @@ def test_a_gateways_failure_is_no_verdict(
     page.route("**/api/network", lambda route: route.fulfill(status=status, body=body))
     page.reload()
     (tmp_path / "receipt.json").write_text(json.dumps(receipt))
-    page.locator("#file").set_input_files(tmp_path / "receipt.json")
+    choose_file(page.locator("#file"), tmp_path / "receipt.json")
     expect(page.get_by_role("heading", name="could not be checked")).to_be_visible()
     expect(page.locator("#verdict")).to_contain_text(reason)
     page.unroute("**/api/network")

@@ -16,7 +16,7 @@ from chain.secret.codes import public_credential, write_code
 from chain.secret.group import point_text
 from gateway.messages.texts import ENGLISH, our_texts
 from tests.support.cluster.processes import Cluster
-from tests.support.pages.browser import PHONE, OpenPage
+from tests.support.pages.browser import PHONE, OpenPage, choose_file
 from tests.support.pages.election_pages import (
     COUNTED,
     api_of,
@@ -75,7 +75,7 @@ def test_secret_election_works_from_creation_to_tally(network: Cluster, open_pag
     assert "the encrypted ballot" in told
     assert voters[0].locator(".tracker").inner_text() in told
     checker = open_page(f"{network.gateway_url}/check", **phone)
-    checker.locator("input[type=file]").set_input_files(receipt)
+    choose_file(checker.locator("input[type=file]"), receipt)
     expect(checker.get_by_role("heading", name="Valid", exact=True)).to_be_visible()
     expect(checker.locator("#verdict")).to_contain_text("one computer may have them all")
 
@@ -320,7 +320,7 @@ def test_organiser_sees_a_strange_voter_and_can_extend_and_cancel(network: Clust
     table, api = downloaded(organiser, "Save the table"), api_of(links[0])
     add_voter(network, api, STRANGE_CODE)
     elsewhere = open_page(page_of(links[0], "/manage"), viewport=PHONE)
-    elsewhere.get_by_label("Load a table").set_input_files(table)
+    choose_file(elsewhere.get_by_label("Load a table"), table)
     expect(elsewhere.get_by_text("Somebody else has added the voter")).to_be_visible()
     assert elsewhere.evaluate("document.documentElement.scrollWidth") <= PHONE["width"]
     confirm(elsewhere, "Void slip 2")
@@ -477,7 +477,7 @@ def test_words_without_a_break_fit_every_page(network: Cluster, open_page: OpenP
     page.get_by_role("button", name="Count all ballots here").click()
     expect(page.get_by_text("This is the reported result")).to_be_visible()
     page.goto(f"{network.gateway_url}/check")
-    page.locator("input[type=file]").set_input_files(receipt)
+    choose_file(page.locator("input[type=file]"), receipt)
     expect(page.get_by_role("heading", name="Valid", exact=True)).to_be_visible()
     for path in ("/elections", "/blocks"):
         page.goto(network.gateway_url + path)

@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import Page, Route, expect
 
 from tests.support.cluster.processes import Cluster, until
-from tests.support.pages.browser import AXE, PHONE, OpenPage, axe_findings
+from tests.support.pages.browser import AXE, PHONE, OpenPage, axe_findings, choose_file
 from tests.support.pages.election_pages import unfold
 
 pytestmark = pytest.mark.pages
@@ -166,7 +166,7 @@ def test_an_untrusted_client_gets_no_demonstration_and_a_factory_needs_its_key(
     expect(page.get_by_role("button", name="demonstration")).to_be_hidden()
     expect(page.locator("#developers")).to_be_hidden()
     page.get_by_role("link", name="Register products").click()
-    page.get_by_label("List of products").set_input_files({"name": "a.txt", "mimeType": "text/plain", "buffer": b"L-1"})
+    choose_file(page.get_by_label("List of products"), {"name": "a.txt", "mimeType": "text/plain", "buffer": b"L-1"})
     expect(page.get_by_text("1 product", exact=True)).to_be_visible()
     page.get_by_role("button", name="Anchor the batch").click()
     expect(page.get_by_role("status")).to_contain_text("needs an API key")

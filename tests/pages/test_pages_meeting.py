@@ -10,7 +10,7 @@ from playwright.sync_api import Page, expect
 from tests.support.cluster.mailbox import mailbox
 from tests.support.cluster.organiser import in_process
 from tests.support.cluster.processes import Cluster
-from tests.support.pages.browser import PHONE, OpenPage
+from tests.support.pages.browser import PHONE, OpenPage, choose_file
 from tests.support.pages.election_pages import (
     COUNTED,
     SLOW_MS,
@@ -43,7 +43,7 @@ def load_spreadsheet(page: Page) -> None:
     expect(page.locator("textarea:invalid")).to_have_count(0)
     lines = [f"{number:04};{name};1;m{number}@club.example" for number, name in enumerate(MEMBERS, 1)]
     sheet = "\r\n".join(["Number;Name;Votes;Email", *lines]).encode("utf-8-sig")
-    page.get_by_label("load a spreadsheet").set_input_files({"name": "a.csv", "mimeType": "text/csv", "buffer": sheet})
+    choose_file(page.get_by_label("load a spreadsheet"), {"name": "a.csv", "mimeType": "text/csv", "buffer": sheet})
     expect(page.locator("#understood")).to_contain_text("Read 40 voters with 40 votes")
     expect(page.locator("#understood tr").nth(7).locator("td")).to_have_text(
         ["Member 7", "1", "0007", "m7@club.example"]

@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import Route, expect
 
 from tests.support.cluster.processes import Cluster, until
-from tests.support.pages.browser import PHONE, OpenPage
+from tests.support.pages.browser import PHONE, OpenPage, choose_file
 
 pytestmark = pytest.mark.pages
 
@@ -32,8 +32,7 @@ def test_a_label_shows_whether_its_product_is_genuine(
 
     page = open_page(f"{url}/anchors")
     page.get_by_role("link", name=batch).click()
-    expect(page.get_by_label("List of products")).to_be_visible()
-    page.get_by_label("List of products").set_input_files(file)
+    choose_file(page.get_by_label("List of products"), file)
     expect(page.get_by_text("The list is that of this batch")).to_be_visible(timeout=60_000)
     page.emulate_media(media="print")
     expect(page.locator(".label").first).to_be_visible()
@@ -70,12 +69,12 @@ def test_a_factory_registers_products_and_a_customer_checks_one(
     page = open_page(f"{network.gateway_url}/anchors/new")
     sent: list[str] = []
     page.on("request", lambda request: sent.append(request.url + (request.post_data or "")))
-    page.get_by_label("List of products").set_input_files(file)
+    choose_file(page.get_by_label("List of products"), file)
     page.get_by_label("The first line is").select_option("a heading")
     expect(page.get_by_text("Line 3 is empty")).to_be_visible()
     file = tmp_path / "fixed.csv"
     file.write_bytes("\r\n".join(rows[:2] + rows[3:]).encode("utf-8-sig"))
-    page.get_by_label("List of products").set_input_files(file)
+    choose_file(page.get_by_label("List of products"), file)
     expect(page.get_by_text("a heading, or the first product?")).to_be_visible()
     page.get_by_role("button", name="Anchor the batch").click()
     page.get_by_label("The first line is").select_option("a heading")

@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import Locator, Page, Route, expect
 
 from tests.support.cluster.processes import Cluster
-from tests.support.pages.browser import AXE, OpenPage, axe_findings
+from tests.support.pages.browser import AXE, OpenPage, axe_findings, choose_file
 from tests.support.pages.election_pages import (
     COUNTED,
     SLOW_MS,
@@ -113,7 +113,7 @@ def check_receipt(voter: Page, words: str) -> None:
     tracker, receipt = voter.locator(".tracker").inner_text(), downloaded(voter, "Keep the receipt")
     voter.get_by_role("link", name="Check a receipt").click()
     voter.get_by_label("tracker").fill(tracker)
-    voter.locator("input[type=file]").set_input_files(receipt)
+    choose_file(voter.locator("input[type=file]"), receipt)
     expect(voter.get_by_role("heading", name="Valid", exact=True)).to_be_visible()
     expect(voter.locator("#verdict")).to_contain_text(words)
 

@@ -4,7 +4,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from playwright.sync_api import Page
+from playwright.sync_api import FilePayload, Locator, Page
 
 NAMES = ("chromium", "chromium-browser", "google-chrome")
 WITHIN_MS = 20_000  # long enough for a busy machine
@@ -21,6 +21,15 @@ def axe_findings(page: Page) -> list[str]:
     page.add_script_tag(path=AXE)
     found: list[str] = page.evaluate(RUN_AXE)
     return found
+
+
+def choose_file(field: Locator, file: Path | FilePayload) -> None:
+    """Choose a file once the page shows its field, as a person would.
+
+    Playwright waits before it clicks or types, but it would give a file to a field that is still hidden.
+    """
+    field.wait_for(state="visible")
+    field.set_input_files(file)
 
 
 def chromium() -> str | None:
