@@ -8,7 +8,7 @@ from playwright.sync_api import Browser, Page, expect
 from chain.secret.codes import code_in
 from tests.support.cluster.processes import Cluster
 from tests.support.pages.browser import OpenPage, choose_file
-from tests.support.pages.election_pages import COUNTED, SLOW_MS, confirm, create, downloaded, page_of, vote
+from tests.support.pages.election_pages import COUNTED, SLOW_MS, confirm, create, downloaded, page_of, unfold, vote
 
 pytestmark = pytest.mark.pages
 
@@ -103,3 +103,25 @@ def test_an_old_phone_votes_by_a_changed_link_and_checks(network: Cluster, open_
     for words in ("The result could not be checked", "This is the reported result"):
         page.get_by_role("button", name="count").click()
         expect(page.get_by_text(words)).to_be_visible()
+
+
+@pytest.mark.parametrize(
+    ("path", "script", "words"),
+    [
+        ("/elections/new", "newelection.js", "Read 2 voters"),
+        ("/anchors/new", "newbatch.js", "2 products"),
+        ("/check", "check.js", "not a receipt"),
+    ],
+)
+def test_a_file_that_is_chosen_before_the_script_arrives_is_read(
+    network: Cluster, open_page: OpenPage, path: str, script: str, words: str
+) -> None:
+    page = open_page(network.gateway_url)
+    page.route(f"**/pages/{script}", lambda _: None)  # holds the request
+    with page.expect_request(f"**/pages/{script}"):
+        page.goto(network.gateway_url + path, wait_until="commit")
+    expect(page.get_by_role("contentinfo")).to_be_visible()
+    unfold(page)
+    choose_file(page.locator("input[type=file]"), {"name": "a.txt", "mimeType": "text/plain", "buffer": b"Ann\nBo\n"})
+    page.unroute_all()  # lets the held request go on
+    expect(page.get_by_role("main")).to_contain_text(words)

@@ -48,14 +48,16 @@ export function voterBox(box) {
   const file = /** @type {HTMLInputElement} */ (byId('roll-file'))
   /** @type {{ text: string, voters: Voter[], warnings: string[], error: string }} */
   let read = { text: '', voters: [], warnings: [], error: '' }
-  file.addEventListener('change', async () => {
+  async function loadFile() {
     if (!file.files?.length) return
     const text = textOf(new Uint8Array(await file.files[0].arrayBuffer()))
     file.value = '' // so that the same file can be chosen again, once it is fixed
     if (text === null) return void refuse('This file was not loaded. Save the table as “CSV UTF-8”, or paste it.')
     box.value = text
     box.dispatchEvent(new Event('input', { bubbles: true }))
-  })
+  }
+  file.addEventListener('change', loadFile)
+  loadFile() // a file may have been chosen before this script had loaded
   return () => {
     if (box.value === read.text) return read
     read = { text: box.value, voters: [], warnings: [], error: '' }
