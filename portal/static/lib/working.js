@@ -20,6 +20,7 @@ import { count, counted, h, s } from './dom.js'
 
 export const ABSTENTIONS = 'Abstentions (blank)'
 const LABELLED_MIN = 4 // percent of a bar's width: a narrower part has no room for its round's number
+const PRINTED_COLUMNS = 5
 
 /** Votes with up to five decimals. @param {number} votes */
 const exact = (votes) => votes.toLocaleString('en', { maximumFractionDigits: 5 })
@@ -59,15 +60,14 @@ export function bars(rows) {
   )
 }
 
-/** A table of figures. If it is wider than the page, it scrolls, by the keyboard too.
+/** A table of figures. If it is wider than the screen, it scrolls, by the keyboard too. On paper, it is split.
  * @param {string} label
  * @param {string} corner
  * @param {string[]} columns
  * @param {[string, HTMLElement[]][]} lines each with its name and cells */
-const figures = (label, corner, columns, lines, kind = '') =>
-  h(
-    'div',
-    { class: 'figures', role: 'group', 'aria-label': label, tabindex: 0 },
+function figures(label, corner, columns, lines, kind = '') {
+  /** @param {number} from @param {number} to */
+  const table = (from, to) =>
     h(
       'table',
       { class: kind },
@@ -78,16 +78,28 @@ const figures = (label, corner, columns, lines, kind = '') =>
           'tr',
           {},
           h('th', { scope: 'col' }, corner),
-          columns.map((name) => h('th', { scope: 'col' }, h('bdi', {}, name))),
+          columns.slice(from, to).map((name) => h('th', { scope: 'col' }, h('bdi', {}, name))),
         ),
       ),
       h(
         'tbody',
         {},
-        lines.map(([name, cells]) => h('tr', {}, h('th', { scope: 'row' }, h('bdi', {}, name)), cells)),
+        lines.map(([name, cells]) =>
+          h(
+            'tr',
+            {},
+            h('th', { scope: 'row' }, h('bdi', {}, name)),
+            cells.slice(from, to).map((cell) => cell.cloneNode(true)),
+          ),
+        ),
       ),
-    ),
-  )
+    )
+  const starts = [...columns.keys()].filter((at) => at % PRINTED_COLUMNS === 0)
+  return [
+    h('div', { class: 'figures screen', role: 'group', 'aria-label': label, tabindex: 0 }, table(0, columns.length)),
+    ...starts.map((at) => h('div', { class: 'figures paper' }, table(at, at + PRINTED_COLUMNS))),
+  ]
+}
 
 /** Each option's own count, the highest first once the result is final.
  * @param {QuestionResult} result @param {MarkOf} markOf @param {boolean} isSorted @returns {Row[]} */
