@@ -60,22 +60,24 @@ export async function ask(path, { body, wait } = {}) {
   /** @type {Record<string, string>} */
   const headers = {}
   const key = apiKey()
-  if (key) headers.Authorization = `Bearer ${key}`
+  if (key) headers['X-API-Key'] = key // `Authorization` may be needed for a proxy's password
   if (body) headers['Content-Type'] = 'application/json'
   if (wait !== undefined) headers.Prefer = `wait=${wait}`
+  const url = location.origin + path // fetch refuses a relative URL if the page's own has a password
   let response, document
   try {
-    response = await fetch(path, body ? { method: 'POST', headers, body: JSON.stringify(body) } : { headers })
+    response = await fetch(url, body ? { method: 'POST', headers, body: JSON.stringify(body) } : { headers })
     if (key && !body && response.status === 401) {
       // what is public needs no key, but refuses one that the gateway does not know
-      const plain = await fetch(path)
+      const plain = await fetch(url)
       if (plain.status !== 401) response = plain
     }
     document = await response.json()
   } catch {
-    if (response && !response.ok)
+    const redirect = response?.redirected ? `, after a redirect to ${response.url}` : ''
+    if (response && (redirect || !response.ok))
       // a proxy's page
-      throw new Refusal(`The gateway does not answer (status ${response.status}).`, 0, 'no-answer', {})
+      throw new Refusal(`The gateway does not answer (status ${response.status}${redirect}).`, 0, 'no-answer', {})
     throw new Refusal('The gateway does not answer. Is this device still in the network?', 0, 'no-answer', {})
   }
   if (response.ok) return document
