@@ -12,6 +12,9 @@ from chain.secret.group import compact_json
 _FILES = resources.files("gateway.messages")
 ENGLISH: Mapping[str, str] = json.loads((_FILES / "texts.json").read_bytes())
 TRANSLATIONS: Mapping[str, Mapping[str, str]] = json.loads((_FILES / "translations.json").read_bytes())
+UNEQUAL_WEIGHTS = (  # the organiser's version of the voters' text `unequal_weights`
+    "voters have unequal weights. So the result alone can reveal how a voter chose, even if the ballots are encrypted"
+)
 NO_TRUSTEES = (  # for organisers
     "this network has no trustees, so nobody can vote in a secret election until its operators appoint some "
     "(docs/guides/trustees.md)"

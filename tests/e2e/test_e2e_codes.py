@@ -108,7 +108,7 @@ def test_the_order_of_the_public_roll_does_not_tell_whose_the_credentials_are(se
 def test_voters_of_a_spreadsheet_get_one_slip_each(secretary: Secretary) -> None:
     Path("voters.csv").write_text("\ufeffName;Weight;Mail\r\nZoë, B.;7;z@example.org\r\n=Bo;1;b@example.org\r\n")
     options = ("--voters", "voters.csv", "--site", "https://vote.example/", "--out")
-    assert "weights are rare" in secretary.codes(*options, "slips.csv")
+    assert "voters have unequal weights" in secretary.codes(*options, "slips.csv")
     zoe, bo = rows("slips.csv")
     assert (zoe["name"], zoe["weight"], zoe["mail"], bo["name"]) == ("Zoë, B.", "7", "z@example.org", "'=Bo")
     assert zoe["link"] == f"https://vote.example/v/{secretary.id}#{zoe['code']}"

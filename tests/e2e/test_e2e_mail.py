@@ -77,6 +77,27 @@ def test_each_voter_gets_her_link_once_and_then_a_reminder(running: Cluster, id_
         assert not any(link.partition("#")[2] in str(box.got) for link in links.values())
 
 
+def test_the_only_column_of_addresses_is_used_and_named(running: Cluster, id_: str) -> None:
+    def make_slips(name: str, voters: str) -> str:
+        Path("list.csv").write_text(voters)
+        options = f"--voters list.csv --out {name} --table table.csv --site {running.gateway_url}"
+        return in_process(running, "election", "codes", id_, *options.split())
+
+    lists = {"name": "ann@x.example\nbo@x.example", "email address": "Name,Email Address\nCy,cy@x.example"}
+    with mailbox() as box:
+        for column, voters in lists.items():
+            file = f"links-{len(voters)}.csv"
+            assert f"the column '{column}'" in make_slips(file, voters)
+            printed = in_process(None, *words(id_, box.url, file))
+            assert printed.index(f"the column '{column}'") < printed.index("Sending message 1")
+        refusal = "not mailed: the columns 'home' and 'manager'"
+        assert refusal in make_slips("two.csv", "Name,Home,Manager\nDi,di@x.example,boss@x.example")
+        assert refusal in in_process(None, *words(id_, box.url, "two.csv"), code=1)
+        Path("table.csv").write_text(Path("table.csv").read_text().replace(",email,", ",private,"))
+        assert "not mailed" in in_process(running, *words(id_, box.url, "table.csv"), "--remind", code=1)
+    assert [to for to, _ in box.got] == ["ann@x.example", "bo@x.example", "cy@x.example"]
+
+
 def test_the_election_is_that_of_the_links_and_never_one_of_another_network(
     running: Cluster, id_: str, cluster: Cluster
 ) -> None:

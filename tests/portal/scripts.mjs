@@ -12,7 +12,7 @@ import { modulesOf } from '../../portal/static/lib/qr.js'
 import { readLeaf, sumsOf } from '../../portal/static/lib/recount.js'
 import { percentage, resultOf } from '../../portal/static/lib/result.js'
 import { differences, readTable, tableCsv, weightsOf } from '../../portal/static/lib/roll.js'
-import { readVoters } from '../../portal/static/lib/voterlist.js'
+import { mailNotes, readVoters } from '../../portal/static/lib/voterlist.js'
 import { rowsBesideOptions } from '../../portal/static/lib/working.js'
 
 /** Make a fake random source that returns the given numbers in order. @param {string[]} numbers */
@@ -50,6 +50,7 @@ const jobs = {
   csv: ({ rows }) => [writeCsv(rows), readCsv(writeCsv(rows))],
   table: ({ text }) => tableCsv(readTable(text)),
   voters: ({ text }) => readVoters(text),
+  mail: ({ text }) => [...mailNotes(readVoters(text).voters)],
   beside: ({ asked, result, standing }) => rowsBesideOptions(asked, result, standing).map((row) => row.votes),
   credentials: ({ uuid, codes }) => publicCredentials(uuid, codes),
   read: ({ typed }) => readCode(typed),

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from psephos.commands.election.voterlist import parse_voters
+from psephos.commands.election.voterlist import mail_notes, parse_voters
 from psephos.commands.election.votertable import Slip, read_table, write_table
 from tests.support.pages.scripts import NEEDS_NODE, run
 
@@ -24,6 +24,8 @@ READ = {
         ("Bo", 1, {"flat": "12a", "phone": "", "born": "", "note": ""}),
     ],
     "Ann,\nBo,": [("Ann", 1, {}), ("Bo", 1, {})],
+    "E-Mail\na@b.c": [("a@b.c", 1, {})],
+    "Votes,Email Address\n3,a@b.c": [("a@b.c", 3, {})],
     "Ann;5\nBo;5": [("Ann", 5, {}), ("Bo", 5, {})],
     "Ann;1\nBo;2\nTotal Oil Ltd;4": [("Ann", 1, {}), ("Bo", 2, {}), ("Total Oil Ltd", 4, {})],
 }
@@ -36,6 +38,19 @@ WARNED = {
     "Ann\nBo\nTotal:": (3, "is read as a voter"),
     "Name;Email\nAnn;a@b.c\nBo;\nCy;\nDi;A@B.c": (5, "'a@b.c' is in line 2 too"),
     "Name;Mail;Second\nAnn;a@b.c;a@b.c\nBo;b@b.c;Bo <a@b.c>": (3, "'a@b.c' is in line 2 too"),
+    "Ann <a@b.c>\nBo <a@b.c>": (2, "'a@b.c' is in line 1 too"),
+}
+# For each sentence on where a list's mail would go, some of its words.
+MAIL_NOTES = {
+    "a@b.c\nb@b.c": ["the column 'name'"],
+    "Ann <a@b.c>\nBo": ["the column 'name'", "1 voter without a valid address, such as 'Bo'"],
+    "Name,Email Address\nAnn,a@b.c": ["the column 'email address'"],
+    "Name;Courriel;Note;Social\nAnn;a@b.c;ask b@b.c;@ann": ["the column 'courriel'"],
+    "Name;Manager;E-Mail\nAnn;boss@b.c;a@b.c": [],
+    "Name;Manager;Email\nAnn;boss@b.c;": ["1 voter without a valid address"],
+    "Name;Email\nAnn;a@b.c, b@b.c\nBo;mailto:c@b.c\nCy;c.b.c": ["3 voters without a valid address"],
+    "Name;Manager;Mail\nAnn;boss@b.c;n/a\nBo;;b@b.c": ["not mailed: the columns 'manager' and 'mail' hold"],
+    "Ann\nBo": ["not mailed: no column holds addresses"],
 }
 GAPS = ("", "-", "–", "?", "n/a", "#N/A", "#REF!")  # such a cell does not hide a column of numbers
 SHARES = ("900", "0042", "1,500", "1.500,50", "1\xa0500", "12.5 %", "125/1000", "$50", *GAPS)
@@ -95,6 +110,14 @@ def test_lists_are_read_or_refused_with_their_line() -> None:
                 assert words in warning, text
             else:
                 assert str(read).startswith(f"Line {REFUSED[text]}: "), text
+
+
+def test_page_and_command_say_where_mail_would_go() -> None:
+    by_the_page = run(*({"job": "mail", "text": text} for text in MAIL_NOTES))
+    for (text, expected), page in zip(MAIL_NOTES.items(), by_the_page, strict=True):
+        notes = list(mail_notes(parse_voters(text).voters))
+        assert notes == page["made"], text
+        assert all(words in note for words, note in zip(expected, notes, strict=True)), text
 
 
 def test_a_fault_of_many_lines_is_counted() -> None:

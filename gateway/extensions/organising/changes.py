@@ -2,7 +2,6 @@
 
 import contextlib
 import unicodedata
-from collections import Counter
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import Literal
@@ -34,7 +33,7 @@ from gateway.messages.problems import (
     refused,
 )
 from gateway.messages.requests import ElectionBody, RollBody
-from gateway.messages.texts import NO_TRUSTEES
+from gateway.messages.texts import NO_TRUSTEES, UNEQUAL_WEIGHTS
 from gateway.outbox.entry import Entry
 from gateway.service import Gateway
 from gateway.votes.views import location_view
@@ -44,7 +43,6 @@ from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
 from serving.process.workers import compute
 
-RARE_BELOW = 5  # a weight that fewer voters share is rare
 # The refusals whose first argument is the place of an entry in the call.
 _OF_AN_ENTRY = (
     "InvalidCredential",
@@ -255,8 +253,8 @@ async def change_roll(
         named = {"field": fields[order[place]]} if isinstance(place, int) and place < len(fields) else {}
         raise _refusal(gateway, await gateway.elections.require(id_), refusal, **named)
     shown = await _changed(gateway, id_, entry)
-    if election.definition.kinds != "sealed":
-        _add_warning(shown, _rare_weights(await _weights(gateway, entry, id_, weights)))
+    if election.definition.kinds != "sealed" and len(set(await _weights(gateway, entry, id_, weights))) > 1:
+        _add_warning(shown, UNEQUAL_WEIGHTS)
     return shown
 
 
@@ -282,18 +280,6 @@ async def _weights(gateway: Gateway, entry: Entry[CallRecord], id_: int, added: 
             voters = await gateway.elections.voters(election)
             return () if election.roll.weight == election.roll.voters else (weight for _, weight in voters.listed())
     return added
-
-
-def _rare_weights(weights: Iterable[int]) -> str | None:
-    counts = Counter(weights)
-    rare = sorted((weight for weight, count in counts.items() if count < RARE_BELOW), reverse=True)
-    if len(counts) < 2 or not rare:
-        return None
-    listed = ", ".join(map(str, rare[:5])) + ", …" * (len(rare) > 5)
-    return (
-        f"a rare weight can reveal its voter's choice, even in a secret election: fewer than {RARE_BELOW} voters "
-        f"share each of these weights: {listed}"
-    )
 
 
 async def _own(gateway: Gateway, id_: int, caller: ApiKeyConfig | None, otherwise: Need) -> ProvenElection:

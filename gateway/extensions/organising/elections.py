@@ -105,7 +105,7 @@ async def roll(request: web.Request) -> Json[responses.ElectionChanged]:
     """Add and revoke voters, before or during the vote: all of them or none. A repeat changes nothing.
 
     A voter who has voted cannot be revoked, a revoked one never returns, and a weight never changes. `freeze` ends all
-    changes. The response has a `warning` if a weight is so rare that the result could reveal its voter's choice.
+    changes. The response has a `warning` if the weights are unequal, since the result can then reveal a choice.
     """
     gateway, id_ = election_named(request)
     body = await read_body(request, RollBody)

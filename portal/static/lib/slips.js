@@ -11,6 +11,7 @@ import { qr } from './qr.js'
 import { TABLE_NOT_KEPT, entriesOf, isTableUnsaved, linksCsv, tableCsv, weightsOf } from './roll.js'
 import { browserStore } from './storage.js'
 import { areUnequal, reader, secrecy } from './texts.js'
+import { mailNotes } from './voterlist.js'
 
 /** @import { Paper } from './paper.js' */
 /** @import { Row } from './roll.js' */
@@ -216,6 +217,7 @@ export async function handOut(heading, paper, slips, table) {
         taken('codes', () => save(`links-${id}-from-${slips[0].row.number}.csv`, links())),
       ),
     ),
+    Array.from(mailNotes(slips.map(({ row }) => row).filter((row) => row.name)), (note) => h('p', {}, note)),
     h(
       'p',
       {},

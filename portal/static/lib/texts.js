@@ -75,6 +75,10 @@ export function whoCanRead(trustees) {
 /** Whether voters' weights differ. @param {Map<string, number>} weights by credential; 0 if revoked */
 export const areUnequal = (weights) => new Set([...weights.values()].filter(Boolean)).size > 1
 
+/** The organiser's version of the voters' text `unequal_weights`. */
+export const UNEQUAL_WEIGHTS =
+  'If voters have unequal weights, the result alone can reveal how a voter chose, even if the ballots are encrypted.'
+
 const PADLOCK = 'M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4M12 15v2'
 const EYE = 'M2 12c5-9 15-9 20 0c-5 9-15 9-20 0zM9.5 12a2.5 2.5 0 1 0 5 0a2.5 2.5 0 1 0-5 0'
 

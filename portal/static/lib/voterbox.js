@@ -2,7 +2,7 @@
 
 import { byId, count, counted, h, show } from './dom.js'
 import { textOf } from './bytes.js'
-import { readVoters, withColumns } from './voterlist.js'
+import { mailNotes, readVoters, withColumns } from './voterlist.js'
 
 /** @import { Voter } from './voterlist.js' */
 
@@ -29,6 +29,7 @@ function understood(voters) {
   const line = (tag, cells) => h('tr', {}, ...cells.map((cell) => h(tag, { dir: 'auto' }, String(cell))))
   return [
     h('p', { role: 'status' }, `Read ${counted(voters.length, 'voter')} with ${counted(weight, 'vote')}.${rest}`),
+    ...Array.from(mailNotes(voters), (note) => h('p', { class: 'soft small' }, note)),
     h(
       'div',
       { class: 'roll', tabindex: 0, role: 'region', 'aria-label': 'The roll, as it was read' },

@@ -2,6 +2,7 @@
 // refused.
 
 import { csvLines, delimiterOf } from './csv.js'
+import { counted } from './dom.js'
 
 /** @typedef {{ name: string, weight: number, more?: Record<string, string> }} Voter - `more` has further columns. */
 
@@ -9,7 +10,7 @@ export const WEIGHT_MAX = 10 ** 10
 /** The columns that the table and the file of links add to a voter's. */
 export const OUR_COLUMNS = ['number', 'credential', 'revoked', 'pending', 'code', 'link', 'election', 'network']
 const HEADING = new RegExp(
-  '^(((full|first|last|member|voter)[ _]|sur)?names?|weight|votes|e-?mail' +
+  '^(((full|first|last|member|voter)[ _]|sur)?names?|weight|votes|e-?mail( address)?' +
     '|members?|voters?|shares|nom|nombre|mitglied(er)?)$',
 )
 const COLUMNS = new Map(OUR_COLUMNS.map((name) => [name, `voter_${name}`]))
@@ -24,6 +25,7 @@ const TOTAL =
   /^((grand|sub)?tota(ls?|le|les|al|ux)|sum|sum(a|me)|somm[ae]|soma|(ins)?gesamt|(gesamt|zwischen)summe|σ|∑)$/
 const BETWEEN_WORDS = /[- .,:=()*_]+/
 const BETWEEN_ADDRESSES = /[ <>,;"]+/
+const ADDRESS = /^([^<>@]*<)?[^ <>@,;:"]+@[^ <>@,;:"]+>?$/ // ann@club.example, or Ann <ann@club.example>
 
 /** @param {number} line @param {string} words */
 const atLine = (line, words) => `Line ${line}: ${words}.`
@@ -37,6 +39,8 @@ export const nameKey = (name) => name.normalize('NFKC').toLowerCase().trim().rep
 function columnsOf(line, head) {
   const columns = head.map((cell) => COLUMNS.get(cell.toLowerCase()) ?? cell.toLowerCase()),
     twice = columns.find((one, at) => one && columns.includes(one, at + 1))
+  const labels = columns.filter((column) => column !== 'weight')
+  if (/^e-?mail( address)?$/.test(labels.join())) columns[columns.indexOf(labels[0])] = 'name' // addresses serve as names
   if (!columns.includes('name')) throw errorAt(line, `this heading has no column 'name'. ${NAME_COLUMNS}`)
   if (twice) throw errorAt(line, `two columns give the ${twice}. Rename one`)
   return columns
@@ -147,7 +151,7 @@ function* totals(byLine) {
 function* sharedAddresses(byLine) {
   const seen = new Map()
   for (const [line, voter] of byLine) {
-    for (const address of addressesIn(Object.values(voter.more ?? {}))) {
+    for (const address of addressesOf(voter)) {
       if (seen.has(address))
         yield atLine(line, `the address '${address}' is in line ${seen.get(address)} too. Its reader can vote for both`)
       else seen.set(address, line)
@@ -159,6 +163,40 @@ function* sharedAddresses(byLine) {
 export function addressesIn(cells) {
   const words = cells.flatMap((cell) => nameKey(cell).split(BETWEEN_ADDRESSES))
   return [...new Set(words.filter((word) => word.slice(1, -1).includes('@')))]
+}
+
+/** A voter's name and further cells, by column. @param {Voter} voter @returns {Record<string, string>} */
+const cellsByColumn = ({ name, more }) => ({ name, ...more })
+
+/** @param {Voter} voter */
+export const addressesOf = (voter) => addressesIn(Object.values(cellsByColumn(voter)))
+
+/** The column `email`, or else all columns in which a cell is a mail address. Mail needs exactly one.
+ * @param {Voter[]} voters */
+export function addressColumns(voters) {
+  const rows = voters.map(cellsByColumn)
+  const columns = [...new Set(rows.flatMap(Object.keys))]
+  if (columns.includes('email')) return ['email']
+  return columns.filter((column) => rows.some((row) => ADDRESS.test(row[column] ?? '')))
+}
+
+/** Sentences on where these voters' mail would go, and who would get none. None if all have an `email`.
+ * @param {Voter[]} voters */
+export function* mailNotes(voters) {
+  if (!voters.length) return
+  const columns = addressColumns(voters)
+  if (columns.length !== 1) {
+    const found = columns.map((column) => `'${column}'`).join(' and ')
+    const reason = found ? `the columns ${found} hold addresses` : 'no column holds addresses'
+    yield `This list can be printed, but not mailed: ${reason}. For mail, head the voters' own addresses 'email'.`
+    return
+  }
+  const [column] = columns
+  if (column !== 'email')
+    yield `Mail goes to the addresses in the column '${column}'. Check that they are the voters' own.`
+  const lacking = voters.filter((voter) => !ADDRESS.test(cellsByColumn(voter)[column] ?? ''))
+  if (lacking.length)
+    yield `No mail can go to ${counted(lacking.length, 'voter')} without a valid address, such as '${lacking[0].name}'.`
 }
 
 /** A heading and a row for each voter: first the given cells, then the voters' further columns.

@@ -40,8 +40,9 @@ import {
   weightsOf,
 } from '../lib/roll.js'
 import { handOut, listSlips, makeSlips, sent } from '../lib/slips.js'
+import { UNEQUAL_WEIGHTS, areUnequal } from '../lib/texts.js'
 import { deliveryTag, stateTag, turnoutOf } from '../lib/turnout.js'
-import { addressesIn, nameKey, withColumns } from '../lib/voterlist.js'
+import { addressColumns, addressesIn, addressesOf, nameKey, withColumns } from '../lib/voterlist.js'
 
 /** @import { Entry, Row } from '../lib/roll.js' */
 
@@ -248,6 +249,7 @@ function showTable() {
           ),
         )
       : h('p', {}, `✓ The roll agrees with your table. Not voted: ${count(missing().length)}.`),
+    mayChange && areUnequal(weights) && h('p', { class: 'notice warn' }, h('span', {}, UNEQUAL_WEIGHTS)),
   )
   const unlisted = [...weights]
     .filter(([credential, weight]) => weight && !own.has(credential))
@@ -354,7 +356,9 @@ byId('add').onclick = () => {
   /** @type {[string, HTMLInputElement][]} */
   const boxes = [['Name', name]]
   if (!isOneEach) boxes.push(['Votes', weight])
-  if (table?.some((row) => row.more?.email)) boxes.push(['Email', email])
+  const [column, rival] = addressColumns(table ?? [])
+  const isMailed = column && column !== 'name' && !rival
+  if (isMailed) boxes.push([column === 'email' ? 'Email' : `Email (column “${column}”)`, email])
   name.oninput = () => {
     const twin = table?.find((row) => row.name && !row.revoked && nameKey(row.name) === nameKey(name.value))
     name.setCustomValidity(twin ? `There is ${slipName(twin)} already. Give two people different names.` : '')
@@ -362,19 +366,19 @@ byId('add').onclick = () => {
   const shared = h('p', { class: 'warn', role: 'status' })
   email.oninput = () => {
     const [address] = addressesIn([email.value]),
-      holder = table?.find((row) => !row.revoked && addressesIn(Object.values(row.more ?? {})).includes(address))
+      holder = table?.find((row) => !row.revoked && addressesOf(row).includes(address))
     shared.textContent = holder ? `This is the address of ${slipName(holder)}, too. Its reader can vote for both.` : ''
     email.parentElement?.after(shared)
   }
   confirmed(
     'Add a voter?',
-    `You get a new slip.${isOneEach ? '' : ' A rare number of votes can show how its voter chose.'}`,
+    `You get a new slip.${isOneEach ? '' : ` ${UNEQUAL_WEIGHTS}`}`,
     'Yes, make the slip',
     () =>
       changeRoll(null, {
         name: name.value.trim(),
         weight: Number(weight.value),
-        more: email.value ? { email: email.value } : {},
+        more: email.value ? { [column]: email.value } : {},
       }),
     boxes,
   )

@@ -24,7 +24,7 @@ import { decidedBy, questionBox } from '../lib/questions.js'
 import { TABLE_NOT_KEPT, canKeepTable, keepTable } from '../lib/roll.js'
 import { handOut, listSlips, makeSlips, patiently, reachWarning, sent } from '../lib/slips.js'
 import { browserStore, tabStore } from '../lib/storage.js'
-import { ENGLISH, reader, whoCanRead } from '../lib/texts.js'
+import { ENGLISH, UNEQUAL_WEIGHTS, reader, whoCanRead } from '../lib/texts.js'
 import { listWarnings, voterBox } from '../lib/voterbox.js'
 import { WEIGHT_MAX } from '../lib/voterlist.js'
 
@@ -241,8 +241,7 @@ function review() {
   const warnings = [
     all.length > 0 && !canKeepTable(all) && TABLE_NOT_KEPT,
     all.length > 0 && network && reachWarning(network)?.join(' '),
-    new Set(all.map((voter) => voter.weight)).size > 1 &&
-      'Voters have different numbers of votes. A rare number can show, even in the sums alone, how its voter chose.',
+    new Set(all.map((voter) => voter.weight)).size > 1 && UNEQUAL_WEIGHTS,
     one.kinds === 'secret' && NO_AUDIT,
     isShuffled(one) && MADE_PUBLIC,
     all.length < least &&

@@ -13,7 +13,6 @@ import argparse
 import asyncio
 import secrets
 import time
-from collections import Counter
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
@@ -25,6 +24,7 @@ from chain.contracts.elections.roll import ENTRIES_PER_CALL_MAX, VOTERS_MAX, WEI
 from chain.errors import CommandError, as_command_error
 from chain.secret.codes import CODES, public_credential, read_code, write_code
 from chain.secret.group import point_text
+from gateway.messages.texts import UNEQUAL_WEIGHTS
 from light.checking.identifiers import election_id_of_text
 from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
@@ -33,7 +33,7 @@ from light.reading.reads import ChainReader
 from light.source import Source
 from merkle.log import Frontier, leaf_hash
 from psephos.commands.election.verify import network_mark
-from psephos.commands.election.voterlist import addresses_in, name_key, read_voters, voter_lines
+from psephos.commands.election.voterlist import addresses_in, mail_notes, name_key, read_voters, voter_lines
 from psephos.commands.election.votertable import (
     CREDENTIAL,
     Row,
@@ -56,7 +56,6 @@ from serving.text.plural import counted
 PROVEN_WITHIN_S = 30.0
 POLL_INTERVAL_S = 0.2
 DIFFERENCES_SHOWN_MAX = 20
-RARE_BELOW = 5  # a weight that fewer voters have can reveal their choices
 UNCHECKED = ".unchecked"
 
 
@@ -332,7 +331,7 @@ class _Clerk:
             return [{"name": "", "weight": "1"}] * int(options.count)
         if options.out and not void and not is_begun:
             raise CommandError("--out needs --count, --voters or --revoke, which say whom the slips are for")
-        return [{"name": slip.name, "weight": str(slip.weight), **dict(slip.more)} for slip in dict.fromkeys(void)]
+        return [slip.voter for slip in dict.fromkeys(void)]
 
     def _check_voters(self, voters: Sequence[Row], void: Sequence[Slip]) -> None:
         """Check that the voters can be added once the `void` slips are revoked, and warn. Raises CommandError."""
@@ -345,9 +344,8 @@ class _Clerk:
         self._check_limits(voters, weights)
         if self._options.voters:
             self._warn_of_held_addresses(voters, held)
-        counts = Counter(weights)
-        if len(counts) > 1 and min(counts.values()) < RARE_BELOW:
-            self._warn("some weights are rare. The result can reveal how the voters with these weights chose")
+        if len(set(weights)) > 1:
+            self._warn(UNEQUAL_WEIGHTS)
         if self._has_warned and self._options.freeze and not self._options.yes:
             raise CommandError(
                 "nothing was changed, since no slip can be revoked after --freeze. Check the warnings above, and "
@@ -394,9 +392,9 @@ class _Clerk:
                 raise CommandError(f"the roll would have {size:,} voters: {rule} it can have at most {most:,}")
 
     def _warn_of_held_addresses(self, voters: Sequence[Row], held: Sequence[Slip]) -> None:
-        holders = {address: slip for slip in held for address in addresses_in(dict(slip.more).values())}
+        holders = {address: slip for slip in held for address in addresses_in(slip.voter.values())}
         for voter in voters:
-            for address in addresses_in(dict(further(voter)).values()):
+            for address in addresses_in(voter.values()):
                 if holder := holders.get(address):
                     warning = f"{holder} has the address of '{voter['name']}', {address}. Its reader can vote for both"
                     self._warn(warning)
@@ -434,6 +432,9 @@ class _Clerk:
         print(f"✓ {out} holds {counted(len(slips), 'slip')}{advice}.")
         may = "cast or replace" if roll.election.definition.revote else "cast"
         print(f"  Whoever has a code can {may} its ballot. Hand the slips out, then destroy the file.")
+        named = [slip.voter for slip in slips if slip.name]
+        for note in mail_notes(named) if named else ():
+            print(printable(f"  {note}"))
 
     async def _show_missing(self) -> list[Document]:
         voted = await self._roll.voted()

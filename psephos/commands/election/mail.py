@@ -24,8 +24,8 @@ from psephos.commands.election.codes import UNCHECKED, describe_wrong_site, read
 from psephos.commands.election.letters import Letter, address_of, message_of
 from psephos.commands.election.mailserver import VARIABLE, MailServer, QuotaReached, TryLater
 from psephos.commands.election.verify import network_mark
-from psephos.commands.election.voterlist import addresses_in
-from psephos.commands.election.votertable import Row, read_rows, read_table
+from psephos.commands.election.voterlist import address_columns, addresses_in, mail_notes
+from psephos.commands.election.votertable import Row, further, read_rows, read_table
 from psephos.helpers.gatewayclient import GatewayClient, add_gateway_options, find_gateway
 from psephos.helpers.output import printable
 from psephos.helpers.progress import progress
@@ -51,7 +51,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("election", metavar="ID", help="an election that was created with codes")
     parser.add_argument(
-        "file", type=Path, metavar="FILE", help="the links from `election codes` or the page, with a column email"
+        "file", type=Path, metavar="FILE", help="the links from `election codes` or the page, with addresses"
     )
     parser.add_argument(
         "--smtp",
@@ -79,10 +79,8 @@ def run(options: argparse.Namespace) -> int:
     path = options.file
     with as_command_error(ValueError, prefix=f"--from {options.sender!r}: "):
         sender = address_of(options.sender)
-    rows = [] if options.remind else read_rows(path, "email")
+    rows = [] if options.remind else read_rows(path)
     letters = _reminders(path) if options.remind else _invitations(path, rows, id_, options.site)
-    if not any(letter.email for letter in letters):
-        raise CommandError(f"{path} has no addresses: add a column `email`")
     with closing(_gateway(options, letters[0])) as gateway:
         election = gateway.get(f"/api/elections/{id_}")
         _require_network(gateway, id_, path, {row["network"] for row in rows if row.get("network")})
@@ -115,7 +113,8 @@ def _invitations(path: Path, rows: Sequence[Row], id_: int, site: str | None) ->
     if path.suffix == UNCHECKED:
         raise CommandError(f"the codes in {path} may not be on the roll: repeat `psephos election codes` first")
     letters = []
-    for row in rows:
+    voters = [{"name": row.get("name", ""), **dict(further(row))} for row in rows]
+    for row, address in zip(rows, _addresses(path, voters), strict=True):
         name = row.get("name", "")
         link = row.get("link")
         if not link and not (site and row.get("code")):
@@ -124,13 +123,26 @@ def _invitations(path: Path, rows: Sequence[Row], id_: int, site: str | None) ->
         link = link or f"{str(site).rstrip('/')}/v/{id_}#{row['code']}"
         if not re.fullmatch(rf"https?://[^\s#]+/v/{id_}#\S+", link) or row.get("election", str(id_)) != str(id_):
             raise CommandError(f"{path}: the link of {name!r} does not lead to election {id_}. Check ID and FILE")
-        letters.append(Letter(name, row["email"], link))
+        letters.append(Letter(name, address, link))
     return letters
 
 
 def _reminders(path: Path) -> list[Letter]:
     slips = [slip for slip in read_table(path).values() if not slip.revoked and not slip.pending]
-    return [Letter(slip.name, dict(slip.more).get("email", ""), credential=slip.credential) for slip in slips]
+    addresses = _addresses(path, [slip.voter for slip in slips])
+    return [Letter(slip.name, one, credential=slip.credential) for slip, one in zip(slips, addresses, strict=True)]
+
+
+def _addresses(path: Path, voters: Sequence[Row]) -> list[str]:
+    """Each voter's address, or "". Names their column, since it might be a manager's. Raises CommandError."""
+    columns = address_columns(voters)
+    notes = " ".join(mail_notes(voters))
+    if len(columns) != 1 or not any(voter.get(columns[0]) for voter in voters):
+        raise CommandError(f"{path}: {notes}")
+    if notes:
+        print(printable(notes), flush=True)
+    (column,) = columns
+    return [voter[column] if column != "name" or "@" in voter[column] else "" for voter in voters]
 
 
 def _site_of(letter: Letter) -> str:

@@ -14,7 +14,7 @@ from serving.text.plural import counted
 
 SHOWN_MAX = 50
 _HEADING = re.compile(
-    "((full|first|last|member|voter)[ _]|sur)?names?|weight|votes|e-?mail"
+    "((full|first|last|member|voter)[ _]|sur)?names?|weight|votes|e-?mail( address)?"
     "|members?|voters?|shares|nom|nombre|mitglied(er)?"
 )
 _COLUMNS = {"votes": "weight", "e-mail": "email"} | {
@@ -30,6 +30,7 @@ _TOTAL = re.compile(
 )
 _BETWEEN_WORDS = re.compile("[- .,:=()*_]+")
 _BETWEEN_ADDRESSES = re.compile('[ <>,;"]+')
+_ADDRESS = re.compile('([^<>@]*<)?[^ <>@,;:"]+@[^ <>@,;:"]+>?')  # ann@club.example, or Ann <ann@club.example>
 
 
 class VoterList(NamedTuple):
@@ -131,7 +132,7 @@ def _totals(voters: dict[int, Row]) -> Iterator[str]:
 def _shared_addresses(voters: dict[int, Row]) -> Iterator[str]:
     seen: dict[str, int] = {}
     for line, voter in voters.items():
-        for address in addresses_in(cell for column, cell in voter.items() if column != "name"):
+        for address in addresses_in(voter.values()):
             if (other := seen.setdefault(address, line)) != line:
                 yield f"line {line}: the address '{address}' is in line {other} too. Its reader can vote for both"
 
@@ -142,6 +143,29 @@ def addresses_in(cells: Iterable[str]) -> list[str]:
     return list(dict.fromkeys(word for word in words if "@" in word[1:-1]))
 
 
+def address_columns(voters: Sequence[Row]) -> list[str]:
+    """The column `email`, or else all columns in which a cell is a mail address. Mail needs exactly one."""
+    columns = dict.fromkeys(column for voter in voters for column in voter)
+    if "email" in columns:
+        return ["email"]
+    return [column for column in columns if any(_ADDRESS.fullmatch(voter.get(column, "")) for voter in voters)]
+
+
+def mail_notes(voters: Sequence[Row]) -> Iterator[str]:
+    """Sentences on where these voters' mail would go, and who would get none. None if all have an `email`."""
+    columns = address_columns(voters)
+    if len(columns) != 1:
+        found = " and ".join(f"'{column}'" for column in columns)
+        reason = f"the columns {found} hold addresses" if columns else "no column holds addresses"
+        yield f"This list can be printed, but not mailed: {reason}. For mail, head the voters' own addresses 'email'."
+        return
+    (column,) = columns
+    if column != "email":
+        yield f"Mail goes to the addresses in the column '{column}'. Check that they are the voters' own."
+    if lacking := [voter["name"] for voter in voters if not _ADDRESS.fullmatch(voter.get(column, ""))]:
+        yield f"No mail can go to {counted(len(lacking), 'voter')} without a valid address, such as '{lacking[0]}'."
+
+
 def name_key(name: str) -> str:
     """The common form of two names that differ only in case, spaces or encoding."""
     return " ".join(unicodedata.normalize("NFKC", name).lower().split())
@@ -149,6 +173,9 @@ def name_key(name: str) -> str:
 
 def _columns(line: int, head: Sequence[str]) -> list[str]:
     columns = [_COLUMNS.get(cell.lower(), cell.lower()) for cell in head]
+    labels = [column for column in columns if column != "weight"]
+    if re.fullmatch("e-?mail( address)?", ",".join(labels)):  # the addresses serve as names
+        columns[columns.index(labels[0])] = "name"
     if "name" not in columns:
         raise ValueError(f"line {line}: this heading has no column 'name'. {_NAME_COLUMNS}")
     if twice := next((one for one in columns if one and columns.count(one) > 1), None):

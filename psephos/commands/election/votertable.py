@@ -37,6 +37,11 @@ class Slip(NamedTuple):
     pending: bool = False
     more: tuple[tuple[str, str], ...] = ()  # the voter's further columns, such as `email`
 
+    @property
+    def voter(self) -> Row:
+        """The slip's line in a list of voters."""
+        return {"name": self.name, "weight": str(self.weight), **dict(self.more)}
+
     def __str__(self) -> str:
         return f"slip {self.number} ({printable(self.name)})" if self.name else f"slip {self.number}"
 
@@ -75,12 +80,12 @@ def csv_lines(text: str, first: int = 1) -> Iterator[tuple[int, list[str]]]:
         raise ValueError(f"line {line + 1}: check the quotation marks ({error})") from None
 
 
-def read_rows(path: Path, known: str) -> list[Row]:
-    """Read a CSV file whose first line names the columns, with `known` among them. Raises CommandError."""
+def read_rows(path: Path, known: str | None = None) -> list[Row]:
+    """Read a CSV file whose first line names the columns, with any `known` among them. Raises CommandError."""
     with as_command_error(OSError, ValueError, prefix=f"{path} cannot be read as CSV: "):
         lines = [cells for _, cells in csv_lines(read_text(path))]
     columns = [cell.lower() for cell in lines.pop(0)] if lines else []
-    if known not in columns:
+    if known and known not in columns:
         raise CommandError(f"{path} is not the expected file: its first line names no column `{known}`")
     if long := next((line for line in lines if any(line[len(columns) :])), None):
         raise CommandError(f"{path}: {long[0]!r} has {len(long)} cells, expected {', '.join(columns)}")

@@ -38,7 +38,7 @@ async def test_weighted_meeting_has_winners_a_tie_a_motion_and_a_quorum(network:
         assert (made["delivery_grace_s"], made["roll"]) == (3600, {"voters": 0, "weight": 0, "frozen": False})
         assert made["questions"][0]["options"][1] == {"name": "Bo", "description": "Treasurer"}
         listed = await roll(api, add={"a": 4, "b": 2, "c": 2, "d": 1, "e": 1, "absent": 10})
-        assert "rare weight" in listed.json()["warning"]
+        assert "voters have unequal weights" in listed.json()["warning"]
         for voter, *answers in (("a", ["Ada"], ["Yes"]), ("b", [0, "Bo"], [1]), ("c", ["Cy"], []), ("d", [], [])):
             assert (await answer(api, voter, answers)).status_code == 200
         early = await results(api)
@@ -53,6 +53,16 @@ async def test_weighted_meeting_has_winners_a_tie_a_motion_and_a_quorum(network:
     assert (board["winners"], board["tied"], board["passed"]) == (["Ada"], ["Bo", "Cy"], None)
     assert (motion["passed"], motion["blank_count"], motion["results"][0]["percentage"]) == (True, 4, 66.67)
     assert (shown["results"], shown["verified"], audit["valid"]) == (board["results"], True, True)
+
+
+@pytest.mark.parametrize("heavy", [1, 35])
+async def test_organiser_is_warned_of_any_unequal_weights(network: Network, heavy: int) -> None:
+    """If one of five voters with 35 votes takes part, the result 2 : 38 shows that voter's choice."""
+    async with network.gateway() as (_, api):
+        await create(api, roll=True)
+        assert "warning" not in (await roll(api, add={f"light-{at}": 1 for at in range(10)})).json()
+        listed = await roll(api, add={f"heavy-{at}": heavy for at in range(5)})
+    assert ("the result alone can reveal" in listed.json().get("warning", "")) == (heavy > 1)
 
 
 async def test_short_form_keeps_the_meaning_of_the_first_fields(network: Network) -> None:
