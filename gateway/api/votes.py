@@ -25,6 +25,7 @@ from gateway.api.common import (
 )
 from gateway.api.elections import ELECTION_PARAMETER
 from gateway.api.operations import Admission, Parameter, Reply, election_in, in_query, operation
+from gateway.elections.contents import AGE_PATTERN
 from gateway.messages import responses
 from gateway.messages.problems import Problem, not_valid, unknown_election
 from gateway.messages.requests import BallotBody, VoteBatchBody, VoteBody, VoteRequest, read_vote, read_votes
@@ -62,6 +63,8 @@ _TRANSACTION = Parameter(
 )
 RECORD_QUERY = in_query("record_id", HASH_PATTERN, responses.HASH, "the ballot, if no `transaction_id` is given")
 _FINAL = Parameter("final", {"type": "boolean"}, False, "whether to wait until the results can no longer change")
+_AGE_TEXT = "for a retry with `revote`: the ballot's age in milliseconds, and the voter's signature of that age"
+_AGE = Parameter("Ballot-Age", {"type": "string", "pattern": AGE_PATTERN}, "900 31 41", _AGE_TEXT, where="header")
 FINAL_RESULTS: web.AppKey[FinalResults] = web.AppKey("final_results", FinalResults)
 PENDING = {
     "status": "pending",
@@ -109,6 +112,7 @@ async def submit(request: web.Request) -> Json[responses.VoteResponse]:
     "votes",
     _CAST_BY_CODE,
     ELECTION_PARAMETER,
+    _AGE,
     problems=(404, 409, 503),
     body=BallotBody,
     example={"code": "7KQ4R-2MXWPA-9TCHD-3VNEJF", "transaction_id": _ID, "answers": [["Ada"]]},
@@ -121,7 +125,7 @@ async def ballot(request: web.Request) -> Json[responses.CodedVoteResponse]:
     body = await read_body(request, BallotBody)
     if await _is_unknown(request, id_):  # a mistyped id must not create an election
         raise unknown_election(id_)
-    vote = body.vote(id_, code=body.code)
+    vote = body.vote(id_, code=body.code)._replace(signed_age=request.headers.get(_AGE.name))
     if body.code is None:  # anybody can copy such a ballot from the chain, and must not take up an id with it
         vote = vote._replace(transaction_id=None)
     shown, status = await cast(request, vote, is_keyless=True)

@@ -1,19 +1,20 @@
 """Turns a vote into the voter's key and the ballot's content: plain, sealed, signed or secret."""
 
 import base64
+import re
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 
-from chain.election.content import KIND_OPEN, KIND_SEALED, KIND_SECRET, KIND_SIGNED, Paper, kinds_taken
+from chain.election.content import KIND_OPEN, KIND_SEALED, KIND_SECRET, KIND_SIGNED, Paper, kinds_taken, tracker
 from chain.election.question import OPTIONS_MAX, Answer, InvalidAnswer, Question, marks_of
 from chain.election.signed import check_signed, sign_ballot
 from chain.rules import Rules
 from chain.secret.ballot import InvalidBallot, check_signature, derive_credential, read_ballot_leniently
 from chain.secret.codes import public_credential, read_code
-from chain.secret.group import multiply_base
+from chain.secret.group import Proof, holds, multiply_base
 from chain.secret.packed import check_and_pack, decode_packed, encrypt_and_pack, unpack_ballot
 from gateway.elections.nullifier import ElectionKey
-from gateway.messages.problems import Invalid, Problem, Unavailable
+from gateway.messages.problems import Invalid, Problem, Unavailable, not_valid
 from gateway.messages.requests import VoteRequest
 from light.checking.records import Ballot
 from light.reading.definitions import option_number
@@ -30,6 +31,7 @@ GATHER_S = 0.08  # after a check of several ballots, the next ones gather for th
 PACKED_BYTES = 2 << 10  # a packed ballot weighs one place in the threads, and one more for each so many bytes
 SIGNED_SHARE = 4  # a signature weighs this many times less than a ballot's encryption
 CODED_WEIGHT = 4  # a packed ballot weighs this many times more if its signature is checked on its own first
+AGE_PATTERN = "^([0-9]{1,20}) ([0-9]{1,76}) ([0-9]{1,76})$"  # milliseconds, challenge and response
 
 # Takes a voter's key, and a ballot's signature if the voter has made one. Raises Problem to refuse the voter.
 Admit = Callable[[bytes, bytes], None]
@@ -246,6 +248,21 @@ async def signed_content(
     content = await compute(encrypt_and_pack, paper.form, secret, marks, random_scalar)
     # An id that derives from the marks would show a secret choice to whoever gets the election's key.
     return credential, vote.transaction_id or str(uuid.uuid4()), kind, content
+
+
+def checked_age_ms(paper: Paper, made: Content, header: str) -> int:
+    """The age in a header Ballot-Age (docs/reference/protocol.md#the-age-of-a-retry). Raises Invalid.
+
+    Only the voter may state it. Else anybody could copy a pending ballot, and have it superseded as an old one.
+    """
+    if (found := re.match(AGE_PATTERN, header)) is None:
+        raise not_valid("Ballot-Age", header, "milliseconds, challenge and response, as decimal numbers between spaces")
+    age_ms, challenge, response = map(int, found.groups())
+    credential, _, kind, content = made
+    prefix = f"age|{age_ms}|{tracker(paper.form, credential, b'', kind, content)}|"
+    if not holds(prefix, Proof(challenge, response), [credential]):
+        raise not_valid("Ballot-Age", header, "the voter's signature of this age and this ballot")
+    return age_ms
 
 
 def _code(key: ElectionKey, paper: Paper, vote: VoteRequest, name: str) -> str:

@@ -637,6 +637,7 @@ class VoteRequest(NamedTuple):
     answers: Sequence[Sequence[int | str] | Mapping[str, int]] | None = None
     signed_vote: str | None = None
     code: str | None = None  # the voter's code, instead of `voter_id`
+    signed_age: str | None = None  # the header Ballot-Age, not yet checked
 
 
 def read_vote(document: object) -> VoteRequest:

@@ -19,6 +19,8 @@ NO_TRUSTEES = (  # for organisers
     "this network has no trustees, so nobody can vote in a secret election until its operators appoint some "
     "(docs/guides/trustees.md)"
 )
+_RETIRED = ("resend", "resend_not", "resend_other", "resend_unknown", "not_resent")  # only release 2.2 shows these
+_ALLOWED = {**ENGLISH, **dict.fromkeys(_RETIRED, "no longer shown")}
 TEXT_CHARS_MAX = 300
 _LANGUAGE = "[a-z]{2,3}(-[A-Z][a-z]{3})?(-([A-Z]{2}|[0-9]{3}))?"  # the common forms of BCP 47 language tags
 
@@ -29,7 +31,7 @@ TEXTS_SCHEMA: dict[str, Any] = {
     f"Plain text only, at most {TEXTS_BYTES_MAX:,} bytes of JSON in total. The page inserts values in place of {{…}}",
     "properties": {
         name: {"type": "string", "minLength": 1, "maxLength": TEXT_CHARS_MAX, "description": english}
-        for name, english in ENGLISH.items()
+        for name, english in _ALLOWED.items()
     }
     | {"lang": {"type": "string", "pattern": f"^{_LANGUAGE}$", "description": "the language (BCP 47): de, pt-BR"}},
     "additionalProperties": False,
@@ -44,7 +46,7 @@ def our_texts(lang: str) -> Mapping[str, str]:
 def check_texts(texts: dict[str, str]) -> dict[str, str]:
     """Check that an election can have these texts, and return them. Raises ValueError."""
     for name, text in texts.items():
-        if name not in ENGLISH:
+        if name not in _ALLOWED:
             raise ValueError(f"unknown text {name[:TEXT_CHARS_MAX]!r}; expected {', '.join(ENGLISH)}")
         if name == "lang" and not re.fullmatch(_LANGUAGE, text):
             raise ValueError(f"lang: expected a language as in BCP 47, like de or pt-BR, not {text[:20]!r}")
@@ -58,6 +60,6 @@ def check_texts(texts: dict[str, str]) -> dict[str, str]:
 def known_texts(texts: Iterable[tuple[str, str]]) -> dict[str, str]:
     """The texts of a definition that pages know. Returns an empty dict if one of them is invalid."""
     try:
-        return check_texts({name: text for name, text in texts if name in ENGLISH})
+        return check_texts({name: text for name, text in texts if name in _ALLOWED})
     except ValueError:
         return {}

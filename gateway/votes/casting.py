@@ -58,7 +58,7 @@ from chain.election.definition import Definition
 from chain.election.state import ElectionState
 from gateway.config import ApiKeyConfig
 from gateway.elections.ballots import KEY_CHECKED, REPEATS
-from gateway.elections.contents import Content, signed_content, weight_of
+from gateway.elections.contents import Content, checked_age_ms, signed_content, weight_of
 from gateway.elections.creations import digest_of
 from gateway.elections.nullifier import ElectionKey
 from gateway.elections.registry import READ_S, state_name, state_now
@@ -78,6 +78,7 @@ from light.reading.definitions import ProvenElection
 from light.reading.finding import Consistency
 from light.reading.reads import ChainRecord
 from serving.admission.overload import THREAD_WEIGHT_MAX, Overloaded
+from serving.process.workers import compute
 
 T = TypeVar("T")
 
@@ -165,7 +166,8 @@ async def _cast(
     if not box.is_signed:
         return box.store(box.plain(vote), is_keyless)
     async with gateway.overload.threads(box.weight(vote), is_batch=False):
-        return box.store(await box.signed(vote), is_keyless)
+        made = await box.signed(vote)
+        return box.store(made, is_keyless, await box.age_ms(vote, made))
 
 
 def cast_at_once(gateway: Gateway, vote: VoteRequest, caller: ApiKeyConfig | None = None) -> Cast | None:
@@ -299,6 +301,13 @@ class _BallotBox:
         checks = self._gateway.elections.packed_checks
         return await signed_content(self._key, self._election.paper, checks, vote, partial(self._admit_listed, vote))
 
+    async def age_ms(self, vote: VoteRequest, made: Content) -> int | None:
+        """The age that the voter has signed for the result of `signed`, if any. Raises Invalid."""
+        assert self._election is not None
+        if vote.signed_age is None:
+            return None
+        return await compute(checked_age_ms, self._election.paper, made, vote.signed_age)
+
     def weight(self, vote: VoteRequest) -> int:
         """The work that `signed` gives the worker threads, as `weight_of` counts it."""
         assert self._election is not None
@@ -317,10 +326,11 @@ class _BallotBox:
                 raise Unavailable("no-validator", "No validator can provide the election's roll now: try again.")
         self._admit(key, signature)
 
-    def store(self, made: Content, is_keyless: bool = False) -> Cast:
+    def store(self, made: Content, is_keyless: bool = False, age_ms: int | None = None) -> Cast:
         """Accept a ballot now, unless it is stored already. Raises Problem, such as EarlierBallot or ElectionOver.
 
         Nothing is awaited between reading the election's state and storing. So no ballot can follow `delivered`.
+        With `revote`, the ballot is dated `age_ms` earlier, but only after all checks: they go by the real time.
         """
         gateway = self._gateway
         ballots = self._gateway.ballots
@@ -350,9 +360,13 @@ class _BallotBox:
             if (original := next((entry for entry in known if entry.record.has_content(content)), None)) is not None:
                 ballots.alias(ballot.record_id, original)  # a copy is free, so it must take no room
                 return Cast(original, transaction_id, is_retry=True)
-            require_room(ballot, known, has_own_rate=gateway.config.rates.voter_per_minute > 0)
+            require_room(known, has_own_rate=gateway.config.rates.voter_per_minute > 0)
         if not gateway.membership.is_gateway:  # the id may be that of a rejected ballot, so this is no retry
             _require_right_to_cast(gateway, definition)
+        if age_ms is not None and election is not None and election.definition.revote:
+            ballot = ballot._replace(cast_at=max(int(1000 * now_s) - age_ms, 1000 * election.stored.opens_at, 1))
+            while gateway.outbox.find(ballot) is not None:  # the date is part of an entry's key
+                ballot = ballot._replace(cast_at=ballot.cast_at + 1)
         gateway.upkeep.touched.add(self._id)
         return Cast(gateway.outbox.add(ballot, self._note), transaction_id, is_retry=False, is_first=self._is_first)
 

@@ -42,7 +42,7 @@ class ContentDigest(bytes):
 class Ballot(NamedTuple):
     """A ballot as it is sent to the chain. `election` is a uint256. `nullifier` and `record_id` are 32 bytes each.
 
-    `cast_at` is the Unix millisecond at which a gateway accepted the ballot; 0 until then.
+    `cast_at` is the date that a gateway gives the ballot when it accepts it, in Unix milliseconds; 0 until then.
     This is a named tuple for speed: creating a frozen dataclass takes three times as long.
     """
 

@@ -122,7 +122,7 @@ def _notes(receipt: Receipt, tracker: str | None) -> Iterator[str]:
         yield MAKER_CAVEAT.format(batch=batch_text(receipt.record.batch_id))
     elif isinstance(receipt.record, Ballot):
         at = datetime.fromtimestamp(min(receipt.record.cast_at // 1000, _TIME_MAX), UTC)
-        yield f"The ballot's registrar says that it accepted the ballot at {at:%Y-%m-%d %H:%M:%S} UTC."
+        yield f"The ballot's registrar has dated it {at:%Y-%m-%d %H:%M:%S} UTC."
         if tracker is None:
             yield "To be sure that this ballot is yours, give the tracker that you saw when you voted: --tracker."
 

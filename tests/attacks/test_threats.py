@@ -49,7 +49,7 @@ from tests.support.chain.memory_chain import GATEWAY, KEYS, TRUSTEES, create_ele
 from tests.support.chain.ranked import SCHULZE
 from tests.support.chain.secret_chain import TRUSTED, SecretChain
 from tests.support.gateway.fixtures import *  # noqa: F403  # pytest finds fixtures by their names in this module
-from tests.support.gateway.meetings import MEETING, answer, change, create
+from tests.support.gateway.meetings import MEETING, answer, change, create, send_ballot, signed_age
 from tests.support.gateway.network import Network, key_for, until
 from tests.support.node.lone_node import ALICE, VALIDATOR_KEYS, LoneNode
 
@@ -161,6 +161,25 @@ def test_a_replaced_or_superseded_ballot_never_returns(kinds: str) -> None:
         meeting, meeting.anew(first._replace(content=first.content[:-32] + response.to_bytes(32, "little")))
     )
     assert counts(meeting) == [0, 0, 1, 0, 0, 1]
+
+
+@pytest.mark.slow
+@cannot("whoever has seen a ballot", "have it dated earlier, so that it loses")
+@both_kinds
+async def test_a_thief_cannot_give_a_pending_revote_an_age(kinds: str, network: Network) -> None:
+    meeting = Meeting(network.node).create(kinds, FIVE, revote=True)
+    old, new = meeting.ballot(0, YES), meeting.ballot(0, NO)  # the thief has both from a validator's JSON-RPC
+    day_ms = 86_400_000
+    overheard = signed_age(meeting, new, 2000).partition(" ")[2]
+    forged = [f"{day_ms}", f"{day_ms} {overheard}", signed_age(meeting, old, day_ms)]
+    forged.append(signed_age(meeting, new, day_ms, signer=1))  # the thief is a voter, too
+    halves = (int.from_bytes(half, "little") for half in (new.content[-64:-32], new.content[-32:]))
+    forged.append(" ".join(map(str, (day_ms, *halves))))  # the ballot's own signature
+    async with network.gateway() as (_, api):
+        assert (await send_ballot(api, meeting, old)).status_code == 200
+        assert [(await send_ballot(api, meeting, new, age)).status_code for age in forged] == [422] * 5
+        shown = (await send_ballot(api, meeting, new)).json()
+    assert (shown["status"], shown["ballot_index"], "superseded" in shown) == ("confirmed", 1, False)
 
 
 @cannot("whoever has seen a ballot", "cast it in another election")

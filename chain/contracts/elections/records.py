@@ -34,7 +34,7 @@ _TOPIC = ABI.events["BallotsCast"].id
 
 
 class Record(NamedTuple):
-    """A ballot as a registrar casts it. `cast_at` is the Unix millisecond at which a gateway accepted it.
+    """A ballot as a registrar casts it. `cast_at` is the date that a gateway gave it, in Unix milliseconds.
 
     `nullifier` is the voter's key. `kind` is one of `chain.election.content`.
     """

@@ -53,16 +53,18 @@ export const useApiKey = (key) => (key ? tabStore.set(KEY, key) : tabStore.remov
  * @template {string} P
  * @template {object | undefined} [B=undefined]
  * @param {P} path
- * @param {{ body?: B, wait?: number }} [options] `wait`: how long the gateway may wait for a final result, in seconds
+ * @param {{ body?: B, wait?: number, age?: string }} [options] `wait`: how long the gateway may wait for a final
+ *   result, in seconds. `age`: the header Ballot-Age
  * @returns {Promise<import('responses').Response<[B] extends [object] ? 'post' : 'get', P>>}
  */
-export async function ask(path, { body, wait } = {}) {
+export async function ask(path, { body, wait, age } = {}) {
   /** @type {Record<string, string>} */
   const headers = {}
   const key = apiKey()
   if (key) headers['X-API-Key'] = key // `Authorization` may be needed for a proxy's password
   if (body) headers['Content-Type'] = 'application/json'
   if (wait !== undefined) headers.Prefer = `wait=${wait}`
+  if (age) headers['Ballot-Age'] = age
   const url = location.origin + path // fetch refuses a relative URL if the page's own has a password
   let response, document
   try {

@@ -250,6 +250,13 @@ export function signBallot({ uuid, hash, questions }, code, chosen, draw = drawn
   return { signed: base64Of(ballot), tracker: base64Of(sha256(ballot)).replace('=', '') }
 }
 
+/** The header Ballot-Age for a retry: see docs/reference/protocol.md#the-age-of-a-retry.
+ * @param {string} uuid @param {string} code @param {string} tracker the ballot's @param {number} ageMs */
+export function signAge(uuid, code, tracker, ageMs) {
+  const { challenge, response } = sign(`age|${ageMs}|${tracker}|`, deriveCredential(uuid, code), drawn)
+  return `${ageMs} ${challenge} ${response}`
+}
+
 /**
  * Prove that one branch is true. The false branches get random challenges. The true branch's challenge is then
  * chosen so that all challenges add up to the hash.

@@ -67,21 +67,21 @@ export async function polled(request, { late } = {}) {
 }
 
 /** POST a request, and let the gateway wait for its final result. Throws Refusal.
- * @param {string} path @param {object} body @returns {Promise<any>} */
-export const posted = (path, body) => polled(ask(path, { body, wait: WAIT_S }))
+ * @param {string} path @param {object} body @param {string} [age] see `ask` @returns {Promise<any>} */
+export const posted = (path, body, age) => polled(ask(path, { body, wait: WAIT_S, age }))
 
 /**
  * Repeat an idempotent POST until its result is final, and return the response. Throws Refusal if it is refused.
  * @param {string} path @param {object} body
  * @param {(error: Refusal | null) => void} waits - A callback that runs before each retry. It receives the error,
  *   or null if the gateway has stored the request and the result is still pending.
- * @param {() => Promise<void>} [beforeRetry] - Awaited at the last moment before each retry. It may throw, to end them.
+ * @param {(attempt: number) => string | undefined} [ageAt] - Makes the header Ballot-Age for attempt 0, 1, …
  * @returns {Promise<any>}
  */
-export async function settle(path, body, waits, beforeRetry) {
-  for (let mayBeKept = false; ; ) {
+export async function settle(path, body, waits, ageAt) {
+  for (let attempt = 0, mayBeKept = false; ; attempt++) {
     try {
-      const response = await posted(path, body)
+      const response = await posted(path, body, ageAt?.(attempt))
       if (response.status !== 'pending') return response
       mayBeKept = true
       waits(null)
@@ -94,7 +94,6 @@ export async function settle(path, body, waits, beforeRetry) {
       if (!error.isOverloaded) mayBeKept = true
     }
     await pause(RETRY_MS * (0.5 + Math.random())) // so that those who were refused together do not return together
-    await beforeRetry?.()
   }
 }
 

@@ -4,7 +4,7 @@
 // device.
 
 import { Refusal, ask, pause } from '../lib/api.js'
-import { makeBallot, publicCredentials, readElection, signBallot } from '../lib/ballot.js'
+import { makeBallot, publicCredentials, readElection, signAge, signBallot } from '../lib/ballot.js'
 import { codeIn } from '../lib/codes.js'
 import {
   askBeforeLeaving,
@@ -22,7 +22,7 @@ import {
   tell,
 } from '../lib/dom.js'
 import { ownLink } from '../lib/links.js'
-import { noteNews, polled, posted, settle, useNoNewsWords } from '../lib/live.js'
+import { polled, posted, settle, useNoNewsWords } from '../lib/live.js'
 import { awaitsKey, paperOf, pathOf } from '../lib/paper.js'
 import { qr } from '../lib/qr.js'
 import { answerLines, questionBox } from '../lib/questions.js'
@@ -33,8 +33,8 @@ import { areUnequal, reader, secrecy } from '../lib/texts.js'
 
 /** @import { Paper } from '../lib/paper.js' */
 /**
- * @typedef {{ body: object, tracker: string, isCounted?: boolean, replaces?: string | null }} Ballot - `body` is the
- * request, which retries send again. `replaces` is the tracker of a ballot that the voter has agreed to replace.
+ * @typedef {{ body: object, tracker: string, isCounted?: boolean, clickedAtMs?: number }} Ballot - `body` is the
+ * request, which retries send again. `clickedAtMs` is when the voter cast it; release 2.2 did not keep that.
  */
 
 const AGAIN_MS = 2000
@@ -225,28 +225,30 @@ async function answersFrom(paper, weight) {
  * @returns {Promise<Ballot>}
  */
 async function ballotOf(paper, code, answers) {
+  const clickedAtMs = Date.now()
   for (const part of ['form', 'review']) show(part).hidden = true // emptied, since the next voter may use this device
   byId('form').onsubmit = null
   if (paper.definition.kinds !== 'secret') {
     const { signed, tracker } = signBallot(paper, code, answers)
-    return { body: { signed_vote: signed }, tracker }
+    return { body: { signed_vote: signed }, tracker, clickedAtMs }
   }
   tell('', said('encrypting'))
   await pause(50) // let the browser render the notice before encryption blocks the main thread
   const { packed, tracker } = makeBallot(readElection(paper.encryption), code, answers)
-  return { body: { encrypted_vote: packed }, tracker }
+  return { body: { encrypted_vote: packed }, tracker, clickedAtMs }
 }
 
 /**
  * Tell the voter that the ballot counts, and offer its receipt.
  * @param {Ballot} ballot
  * @param {any} found the gateway's response
+ * @param {() => string | undefined} age see `ageOf`: asking for the receipt sends the ballot again
  */
-async function showCounted({ body, tracker }, found) {
+async function showCounted({ body, tracker }, found, age) {
   const keep = button(
     text('keep'),
     async () => {
-      const { receipt } = await posted(`${path}/ballot`, { ...body, receipt: true }).catch(() => ({}))
+      const { receipt } = await posted(`${path}/ballot`, { ...body, receipt: true }, age()).catch(() => ({}))
       if (!receipt) return tell('warn', said('no_receipt'))
       if (receipt.record?.tracker !== tracker) return tell('bad', said('other_ballot'))
       save(`receipt-${id}-${found.ballot_index + 1}.json`, JSON.stringify(receipt, null, 1), 'application/json')
@@ -317,54 +319,23 @@ function keepBallot(name, ballot) {
   if ('encrypted_vote' in ballot.body) tabStore.set(name, JSON.stringify(ballot))
 }
 
-/** Ask whether to send a ballot again. @param {'resend_other' | 'resend_unknown'} why @returns {Promise<boolean>} */
-function askToResend(why) {
-  return new Promise((resolve) =>
-    show(
-      'review',
-      h('p', { role: 'alert' }, said(why)),
-      button(text('resend'), () => resolve(true), { class: 'wide' }),
-      button(text('resend_not'), () => resolve(false), { class: 'wide quiet' }),
-    ),
-  )
-}
-
 /**
- * Wait until a ballot may be sent again. Another gateway would take the copy as new, so with `revote` it could replace
- * what the voter has cast elsewhere since. Unless a read rules that out, the voter decides. Throws Refusal for a no.
+ * The signed age for a retry. With `revote`, a late copy would otherwise replace what the voter has cast since.
+ * The time is that of `Date`, since other clocks may stop while the device sleeps.
  * @param {Paper} paper @param {string} code @param {Ballot} ballot
  */
-async function clearResend({ uuid, definition, election }, code, ballot) {
-  if (!definition.revote || election.state === 'closed') return
-  let voter = await voterOf(uuid, code)
-  /** @type {boolean | undefined} */
-  let isWanted
-  if (!voter) {
-    const answer = askToResend('resend_unknown')
-    const readAgain = () => pause(AGAIN_MS).then(() => voterOf(uuid, code))
-    while (!voter && isWanted === undefined) {
-      const first = await Promise.race([answer, readAgain()])
-      if (typeof first === 'boolean') isWanted = first
-      else voter = first
-    }
-  }
-  if (voter) noteNews()
-  if (voter?.tracker && ![ballot.tracker, ballot.replaces].includes(voter.tracker)) {
-    byId('notice').hidden = true // it says that the page goes on by itself
-    isWanted = await askToResend('resend_other')
-    ballot.replaces = voter.tracker
-    tell('', said('sending'), said('keep_open'))
-  }
-  byId('review').hidden = true
-  if (isWanted === false) throw new Refusal('The voter has stopped the retries.', 409, 'not-resent', {})
+function ageOf({ uuid, definition }, code, { tracker, clickedAtMs }) {
+  if (!definition.revote || clickedAtMs === undefined) return undefined
+  return signAge(uuid, code, tracker, Math.abs(Date.now() - clickedAtMs)) // 0 would win if the clock was set back
 }
 
 /**
  * Send a ballot until it is final or refused, and say which.
  * @param {Paper} paper @param {string} code @param {Ballot} ballot
- * @param {{ isResent?: boolean }} [options] `isResent`: this tab has sent it before a reload
+ * @param {{ isResent?: boolean, voteAgain?: () => Promise<void> }} [options] `isResent`: this tab has sent it before a
+ *   reload. `voteAgain` runs if another ballot counts, since a clock that jumps can make even the newest one lose
  */
-async function cast(paper, code, ballot, { isResent } = {}) {
+async function cast(paper, code, ballot, { isResent, voteAgain } = {}) {
   const name = keptAs(paper, code)
   byId('form').hidden = true
   tell('', said('sending'), said('keep_open'))
@@ -376,22 +347,23 @@ async function cast(paper, code, ballot, { isResent } = {}) {
     state = error?.isOverloaded ? state || 'busy' : error ? 'not_sent' : 'kept'
     tell('warn', said(state), said('keep_open'))
   }
-  const beforeRetry = () => clearResend(paper, code, ballot)
+  const age = () => ageOf(paper, code, ballot)
+  const ageAt = (/** @type {number} */ attempt) => (attempt || isResent ? age() : undefined)
+  let isReplaced = false
   try {
-    if (isResent) await beforeRetry()
     askBeforeLeaving(true)
-    const found = await settle(`${path}/ballot`, ballot.body, waits, beforeRetry).finally(() => askBeforeLeaving(false))
+    const found = await settle(`${path}/ballot`, ballot.body, waits, ageAt).finally(() => askBeforeLeaving(false))
     if (found.status === 'confirmed' && found.tracker === ballot.tracker && !found.superseded) {
       keepBallot(name, { ...ballot, isCounted: true })
-      return await showCounted(ballot, found)
+      return await showCounted(ballot, found, age)
     }
-    if (found.tracker !== ballot.tracker) tell('bad', said('other_ballot'))
-    else if (found.superseded) tell('warn', said('replaced'), said('used_other'))
+    isReplaced = found.tracker === ballot.tracker && found.superseded
+    if (isReplaced) tell('warn', said('replaced'), said('used_other'), voteAgain && said('replaces'))
+    else if (found.tracker !== ballot.tracker) tell('bad', said('other_ballot'))
     else tell('bad', said('not_taken'))
   } catch (error) {
     if (!(error instanceof Refusal)) throw error
     if (error.code === 'already-cast') tell('warn', said('used'), said('used_help'))
-    else if (error.code === 'not-resent') tell('', said('not_resent'), said('look_up'))
     else if (error.code === 'election-not-open')
       tell('warn', said('over'), said(state === 'busy' ? 'ended_first' : 'late'))
     else if (error.code === 'unlisted-code' || error.code === 'not-on-roll')
@@ -399,6 +371,7 @@ async function cast(paper, code, ballot, { isResent } = {}) {
     else tell('bad', said('not_taken'), h('span', { lang: 'en' }, error.message))
   }
   tabStore.remove(name)
+  if (isReplaced) await voteAgain?.()
 }
 
 /**
@@ -436,12 +409,15 @@ async function main() {
   const { code, standing, weight } = await admitted(paper, given),
     kept = keptBallot(keptAs(paper, code))
   show('form').hidden = true
-  if (kept && !(revote && kept.isCounted)) return cast(paper, code, kept, { isResent: true })
+  /** @type {() => Promise<void>} */
+  const vote = async () => {
+    const ballot = await ballotOf(paper, code, await answersFrom(paper, weight))
+    await cast(paper, code, ballot, { voteAgain: vote })
+  }
+  if (kept && !(revote && kept.isCounted)) return cast(paper, code, kept, { isResent: true, voteAgain: vote })
   if (standing) tell('warn', said(revote ? 'replaces' : 'used'), fate(paper, standing))
   else show('notice', fate(paper, standing)).className = 'notice'
-  if (standing && !revote) return
-  const ballot = await ballotOf(paper, code, await answersFrom(paper, weight))
-  await cast(paper, code, { ...ballot, replaces: standing })
+  if (revote || !standing) await vote()
 }
 
 useNoNewsWords((since) => [h('strong', {}, said('no_news', { time: since.toLocaleTimeString(text.lang) }))])

@@ -155,7 +155,8 @@ async def test_the_default_rate_counts_no_copies(network: Network, monkeypatch: 
         assert [one.status_code for one in own] == [200, 200, 429, 200]
         for entry in gateway.ballots.all_of(1, meeting.key_of(0)):
             assert (await cast(api, **made(meeting, entry.record.content))).status_code == 200
-        monkeypatch.setattr(gateway.follower, "now_s", lambda: time.time() + 61)
+        for entry in gateway.ballots.all_of(1, meeting.key_of(0)):
+            entry.received_at_ms -= 61_000
         body = {"code": write_code(0), "answers": NO, "transaction_id": "c"}
         assert (await change(api, "ballot", body, wait=0)).status_code == 202
 
@@ -227,6 +228,7 @@ async def test_credential_is_only_for_a_listed_voter_of_an_open_election(network
 
 async def test_voters_texts_are_the_same_at_every_gateway(network: Network) -> None:
     texts = {"lang": "ar", "counted": "تم احتساب صوتك"}
+    texts |= dict.fromkeys(("resend", "resend_not", "resend_other", "resend_unknown", "not_resent"), "of release 2.2")
     wanted = ELECTION | {"texts": texts}
     async with network.gateway("one") as (_, api):
         made = [await api.post("/api/elections", wanted, Prefer="wait=20") for _ in range(2)]

@@ -1,12 +1,15 @@
 """Calls with which tests hold a meeting, election 1, through a gateway's HTTP API."""
 
 import asyncio
+import base64
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 import httpx
 
+from chain.contracts.elections.records import Record
+from chain.secret.group import prove_knowledge
 from tests.support.chain.meeting import Meeting
 from tests.support.gateway.network import Caller
 from tests.support.node.lone_node import VALIDATOR_KEYS
@@ -44,6 +47,21 @@ async def answer(
     api: Caller, voter: str, answers: object, transaction_id: str | None = None, *, wait: float = 20
 ) -> httpx.Response:
     return await api.vote(voter, None, answers=answers, transaction_id=transaction_id, wait=wait)
+
+
+def signed_age(meeting: Meeting, ballot: Record, age_ms: int, signer: int = 0) -> str:
+    """The header Ballot-Age, as protocol.md defines it."""
+    proof = prove_knowledge(f"age|{age_ms}|{meeting.tracker(ballot)}|", meeting.secret_of(signer), meeting.draw)
+    return f"{age_ms} {proof.challenge} {proof.response}"
+
+
+async def send_ballot(
+    api: Caller, meeting: Meeting, ballot: Record, age: str | None = None, *, wait: float = 20
+) -> httpx.Response:
+    """Send a ballot as the voting page does. `age` is the header Ballot-Age."""
+    body = {"encrypted_vote" if meeting.stored.is_secret else "signed_vote": base64.b64encode(ballot.content).decode()}
+    headers = {} if age is None else {"Ballot-Age": age}
+    return await api.post("/api/elections/1/ballot", body, Prefer=f"wait={wait}", **headers)
 
 
 async def results(api: Caller, **expected: object) -> dict[str, Any]:
