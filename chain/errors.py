@@ -50,7 +50,10 @@ class OperatorError(RuntimeError):
 
 
 class CommandError(OperatorError):
-    """An error that the user can correct; its message says what is wrong and what to do."""
+    """An error that the user can correct. Its message says what is wrong and what to do; each argument is one line."""
+
+    def __str__(self) -> str:
+        return "\n".join(self.args)
 
 
 @contextmanager

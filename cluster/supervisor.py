@@ -152,7 +152,7 @@ class Supervisor:
             raise CommandError("the start was interrupted by a signal")
         if errors:
             stays = f"Whatever runs keeps running: {self.table.command_line('down')} stops it"
-            raise CommandError("\n  ".join(["the network is not ready:", *errors]) + f"\n{stays}")
+            raise CommandError("the network is not ready:", *(f"  {error}" for error in errors), stays)
         self._print_welcome(detach=True)
         return 0
 

@@ -22,6 +22,7 @@ from psephos.parser import Parser
 from serving.process.interrupts import run_interruptibly
 from serving.process.logs import EARLY_WARNINGS
 from serving.process.outputs import outlive_outputs
+from serving.text.terminal import filtered_output, printable
 from serving.version import VERSION
 
 DESCRIPTION = "Psephos: a proof-of-authority validator network for ballots and Merkle anchors, and its gateway."
@@ -135,7 +136,7 @@ def _loading() -> Iterator[None]:
 
 def _warn(warnings: Iterable[str]) -> None:
     for warning in warnings:
-        print(f"psephos: {warning}", file=sys.stderr)
+        print(f"psephos: {printable(warning)}", file=sys.stderr)
 
 
 def _run(options: argparse.Namespace) -> int:
@@ -144,7 +145,8 @@ def _run(options: argparse.Namespace) -> int:
     else:
         _warn(warnings_about(os.environ))
     try:
-        return int(options.run(options))
+        with nullcontext() if options.command in SERVERS else filtered_output():  # a server's log has its own filter
+            return int(options.run(options))
     except CommandError as error:
         from cluster.network import NoNetwork
 
@@ -185,10 +187,11 @@ def _report_errors(command: str, words: Sequence[str], loading: AbstractContextM
         return 141  # as a shell reports SIGPIPE
     except PermissionError as error:
         advice = "Run the command as the owner of that path, or use another folder"
-        print(f"psephos: no permission to access {error.filename}. {advice}", file=sys.stderr)
+        _warn([f"no permission to access {error.filename}. {advice}"])
         return 1
     except (OperatorError, OSError) as error:
-        print(f"psephos: {describe(error)}", file=sys.stderr)
+        first, *others = error.args if isinstance(error, CommandError) else [describe(error)]
+        print(*map(printable, [f"psephos: {first}", *others]), sep="\n", file=sys.stderr)
         return getattr(error, "exit_code", 1)
     except KeyboardInterrupt:
         return 130

@@ -19,7 +19,7 @@ from psephos.helpers.batchfile import Batch, add_file_options, build_tree, check
 from psephos.helpers.gatewayclient import GatewayClient, GatewayError, add_gateway_options, find_gateway
 from psephos.helpers.labels import batch_id_of, labels_of, write_links, write_sheet
 from psephos.helpers.options import add_data_dir
-from psephos.helpers.output import add_json
+from psephos.helpers.output import add_json, print_data
 from serving.http.hosts import is_loopback
 from serving.network.endpoint import is_wildcard
 from serving.text.plural import counted
@@ -82,7 +82,7 @@ def run(options: argparse.Namespace) -> int:
     page = f"{site}/anchors/{batch_id}"
     if options.json:
         written = {"tree": str(batch.tree), "links": str(links), "labels": str(sheet) if has_sheet else None}
-        print(json.dumps({**anchor, "name": name, "page": page, **written}, indent=1))
+        print_data(json.dumps({**anchor, "name": name, "page": page, **written}, indent=1))
         return 0
     print(f"✓ {counted(batch.size, 'product')} anchored as batch {batch_id}, and final")
     print(f"  root     {batch.root.hex()}")

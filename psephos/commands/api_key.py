@@ -59,7 +59,7 @@ def run(options: argparse.Namespace) -> int:
         files = ", ".join(map(str, _add_to_gateways(options.data_dir, lines)))
         note = f"Its hash is now in {files}. A gateway reads its file when it starts"
     print(key)
-    print(f"# The key is shown only once. {note}", file=sys.stderr)
+    print(*f"# The key is shown only once. {note}".split("\n"), sep="\n", file=sys.stderr)
     return 0
 
 

@@ -6,6 +6,7 @@ from pathlib import Path
 import shtab
 
 from psephos.cli import build_parser
+from psephos.helpers.output import print_data
 
 EXAMPLES = (
     "psephos completion bash > ~/.local/share/bash-completion/completions/psephos",
@@ -29,5 +30,5 @@ def run(options: argparse.Namespace) -> int:
         for argument in parser.arguments:
             if argument.type is Path:
                 argument.complete = shtab.FILE  # type: ignore[attr-defined]
-    print(shtab.complete(root, options.shell))
+    print_data(shtab.complete(root, options.shell))
     return 0

@@ -32,7 +32,7 @@ from node.storage.store import KEY_CLASSES
 from psephos.helpers.integrity import IntegrityReport, verify
 from psephos.helpers.offline import StoppedNode, open_stopped_node
 from psephos.helpers.options import add_database_options
-from psephos.helpers.output import add_json
+from psephos.helpers.output import add_json, print_data
 from psephos.helpers.progress import UpdateBar, progress
 from serving.text.plural import counted
 
@@ -87,7 +87,7 @@ def run(options: argparse.Namespace) -> int:
     if verdict is not None:
         document["integrity"] = _verdict_document(verdict)
     if options.json:
-        print(json.dumps(document, indent=2))
+        print_data(json.dumps(document, indent=2))
     else:
         _show(document, make_console())
     return 0 if verdict is None or verdict.is_intact else 1

@@ -7,7 +7,7 @@ from pathlib import Path
 from chain.errors import CommandError
 from chain.signing import SigningKey
 from cluster.creation import KEY_FILES, finish_gateway, join, new_keys
-from psephos.helpers.output import add_json, result
+from psephos.helpers.output import add_json, print_data, result
 from serving.disk.files import SHARED, make_folder
 from serving.disk.keyfiles import SecretError, describe_key, key_text, load_key, read_new_password, store_key
 
@@ -130,7 +130,7 @@ def _export(options: argparse.Namespace) -> int:
     password = _password(options.new_password_file)
     key = open_key(options.file, options.password_file)
     if options.stdout:
-        print(key_text(key, password), end="")
+        print_data(key_text(key, password), end="")
         return 0
     _store(options.out, key, password)
     print(f"{options.out}: 0x{key.address.hex()}")

@@ -58,7 +58,7 @@ class LogFile:
 
     def __init__(self, path: Path, prefix: str) -> None:
         self._path = path
-        self._prefix = prefix.encode()
+        self._prefix = prefix
         self._inode = self._offset = 0
 
     def skip_to_last(self, lines: int) -> None:
@@ -97,5 +97,5 @@ class LogFile:
                 if not (unfinished or line.endswith(b"\n")):
                     break
                 self._offset += len(line)
-                sys.stdout.buffer.write(self._prefix + line.removesuffix(b"\n") + b"\n")
-        sys.stdout.buffer.flush()
+                print(self._prefix + line.removesuffix(b"\n").decode(errors="backslashreplace"))
+        sys.stdout.flush()

@@ -20,7 +20,7 @@ from merkle import trees
 from merkle.errors import InvalidProof
 from merkle.leaves import leaf_of
 from psephos.helpers.batchfile import add_file_options, build_tree, check_files, proof_in
-from psephos.helpers.output import add_json, result
+from psephos.helpers.output import add_json, print_data, result
 from psephos.helpers.treefile import TreeFile
 from psephos.helpers.trust import parse_hash, parse_proof, read_document
 
@@ -119,7 +119,7 @@ def prove(options: argparse.Namespace) -> int:
             raise CommandError(f"{options.anchor} is not an anchor's receipt")
         check_match(proof, anchor)
         document = product_document(ProductReceipt(proof, anchor))
-    print(json.dumps(document, indent=1))
+    print_data(json.dumps(document, indent=1))
     return 0
 
 

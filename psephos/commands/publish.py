@@ -19,6 +19,7 @@ from serving.disk.keyfiles import create_key, load_key, read_new_password, read_
 from serving.process.logs import configure
 from serving.process.stopping import run_until_stopped
 from serving.settings import load_settings, make_folders, with_sources
+from serving.text.terminal import printable
 
 EXAMPLES = ("psephos publish --config publish.toml --check",)
 
@@ -82,6 +83,6 @@ async def _check(config: PublishConfig, account: str) -> Document:
     findings = []
     async for finding in check_endpoints(config, account):
         findings.append(finding)
-        print(f"{'✓' if finding.passed else '✗'} {finding.description}", flush=True)
+        print(f"{'✓' if finding.passed else '✗'} {printable(finding.description)}", flush=True)
     is_valid = all(finding.passed for finding in findings)
     return {"valid": is_valid, "account": account, "findings": [finding._asdict() for finding in findings]}

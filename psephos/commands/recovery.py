@@ -75,7 +75,7 @@ def run(options: argparse.Namespace) -> int:
             when = f"{datetime.fromtimestamp(point.timestamp, UTC):%Y-%m-%d %H:%M:%S} UTC"
             advice = _NOW_ADVICE if options.timestamp is None else ""
             print(_MEANING.format(**point._asdict(), when=when, advice=advice, manual=MANUAL))
-            print(f"Nothing was changed. To add the point, run:\n{command}")
+            print("Nothing was changed. To add the point, run:", command, sep="\n")
         changed = [str(path) for path in lacking] if options.yes else []
         document |= point._asdict() | {"command": command, "changed": changed}
     return 0

@@ -217,7 +217,8 @@ def _warn_if_final(point: NeededPoint | None, genesis: Path, options: argparse.N
         step = "Run this on every genesis.json, first on those of gateways, publishers and mirrors, and restart each"
         command += f" --timestamp {point.timestamp} --yes"
     print(
-        f"⚠ No recovery point rules out the lost blocks, so one Byzantine validator could revive them. "
-        f"{step}:\n  {command}",
+        f"⚠ No recovery point rules out the lost blocks, so one Byzantine validator could revive them. {step}:",
+        command,
+        sep="\n  ",
         file=sys.stderr if options.json else sys.stdout,
     )

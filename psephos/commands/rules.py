@@ -120,11 +120,11 @@ def _propose(options: argparse.Namespace, node: NodeClient, network: _Network) -
     unready = network.unready(version)
     if unready and not options.yes:
         raise CommandError(
-            f"not every validator is ready for version {version}:\n"
-            + "".join(f"  {network.describe(address, version)}\n" for address in unready)
-            + "Update these validators first, or pass --yes to vote anyway. With --yes, the rules change only when "
+            f"not every validator is ready for version {version}:",
+            *(f"  {network.describe(address, version)}" for address in unready),
+            "Update these validators first, or pass --yes to vote anyway. With --yes, the rules change only when "
             f"{quorum(len(network.validators))} validators (a quorum) are ready. "
-            "After the change, a validator that is not ready stops until you update it."
+            "After the change, a validator that is not ready stops until you update it.",
         )
     proposed = [found for _, found in _open_proposals(node) if found.version == version]
     height = options.height or (proposed[-1].height if proposed else network.height + AHEAD_BLOCKS)

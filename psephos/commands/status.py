@@ -24,7 +24,7 @@ from cluster.network import COMMANDS, NetworkLayout, Process
 from cluster.probe import REMOTE_TIMEOUT_S, TIMEOUT_S, Health, Prober, can_sign
 from cluster.processes import SUPERVISOR, ProcessTable
 from cluster.survey import Survey, process_at
-from psephos.helpers.output import add_json
+from psephos.helpers.output import add_json, print_data
 from psephos.helpers.target import add_target, find_configs, open_target
 from serving.monitoring.conditions import Code, Condition
 
@@ -101,7 +101,7 @@ def run(options: argparse.Namespace) -> int:
             "advice": report.advice,
             "findings": [asdict(finding) for finding in report.findings],
         }
-        print(json.dumps(document, indent=2))
+        print_data(json.dumps(document, indent=2))
     else:
         console.print(f"{heading}\n", soft_wrap=True)
         console.print(view.status_table(_brief(report.rows), folder if table else None))

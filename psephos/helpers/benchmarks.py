@@ -13,7 +13,7 @@ from chain.errors import CommandError
 from laboratory.bench import report
 from laboratory.bench.chart import require_library
 from laboratory.bench.testbed import Testbed
-from psephos.helpers.output import add_json
+from psephos.helpers.output import add_json, print_data
 from serving.disk.files import writing_output
 
 Result = TypeVar("Result")
@@ -95,5 +95,5 @@ def finish(summary: dict[str, Any], options: argparse.Namespace, console: Consol
     """Show the checks, and print the JSON if it was asked for. Returns exit code 1 if a check failed, else 0."""
     report.show_checks(console, summary)
     if options.json:
-        print(json.dumps(summary, indent=1))
+        print_data(json.dumps(summary, indent=1))
     return 1 if any(run["problems"] for run in summary["runs"]) else 0

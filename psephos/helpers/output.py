@@ -1,17 +1,16 @@
-"""The output of commands: with --json, one JSON object instead of text; and other people's texts, made harmless."""
+"""The output of commands: with --json, one JSON object instead of text."""
 
 import argparse
 import io
 import json
-import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stdout
 from typing import Any
 
-Document = dict[str, Any]
+from serving.text.terminal import unfiltered
 
-_CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+Document = dict[str, Any]
 
 
 def add_json(parser: argparse.ArgumentParser) -> None:
@@ -35,6 +34,6 @@ def result(options: argparse.Namespace, *, has_progress: bool = False) -> Iterat
     print(json.dumps(document), flush=True)
 
 
-def printable(text: str) -> str:
-    """A text from a file without control characters, with which it could forge lines on a terminal."""
-    return _CONTROL.sub(" ", text)
+def print_data(text: str, end: str = "\n") -> None:
+    """Print a text for programs as it is. `print` would make one line of it (`serving.text.terminal`)."""
+    print(text, end=end, file=unfiltered(sys.stdout))

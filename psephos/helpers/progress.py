@@ -7,6 +7,7 @@ from functools import partial
 from rich.progress import BarColumn, DownloadColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
 from cluster.console import make_console
+from serving.text.terminal import filtered_output
 
 UpdateBar = Callable[..., None]  # takes the keywords of rich's `Progress.update`: completed, total, description …
 
@@ -20,5 +21,6 @@ def progress(what: str, total: int | None = None, *, of_file: bool = False) -> I
     console = make_console(stderr=True)
     numbers = DownloadColumn() if of_file else MofNCompleteColumn()
     columns = (TextColumn("{task.description}", markup=False), BarColumn(), numbers, TimeRemainingColumn())
-    with Progress(*columns, console=console, disable=not console.is_terminal, transient=not of_file) as bar:
+    bar = Progress(*columns, console=console, disable=not console.is_terminal, transient=not of_file)
+    with bar, filtered_output():  # the bar replaces both streams, and would obey the escape codes that it is given
         yield partial(bar.update, bar.add_task(what, total=total))

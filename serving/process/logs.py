@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import Literal
 
+from serving.text.terminal import CONTROL, unfiltered
+
 Format = Literal["text", "json"]
 Level = Literal["DEBUG", "INFO", "WARNING", "ERROR"]
 
@@ -22,9 +24,6 @@ EARLY_WARNINGS: list[str] = []
 REQUEST_ID_HEADER = "X-Request-Id"
 REQUEST_IDS_AT_ONCE = 256
 _REQUEST_ID_FORM = re.compile(r"[A-Za-z0-9._-]{1,64}", re.ASCII)
-# Characters that could end a line, move the cursor or hide text. They are escaped, because log messages can contain
-# untrusted text from peers and callers.
-_CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]")
 
 
 def read_request_id(given: str | None) -> str:
@@ -64,9 +63,10 @@ class TextFormatter(logging.Formatter):
         """Format the record as one line of text. Any stack trace follows on separate lines."""
         moment = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(record.created))
         asked = f" [{request_id}]" if (request_id := REQUEST_ID.get()) else ""
-        message = _CONTROL.sub(_escape_control, record.getMessage())
-        line = f"{moment},{record.msecs:03.0f} {record.levelname:<7} {self._name} {message}{asked}"
-        return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
+        lines = [f"{moment},{record.msecs:03.0f} {record.levelname:<7} {self._name} {record.getMessage()}{asked}"]
+        if record.exc_info:
+            lines += self.formatException(record.exc_info).split("\n")
+        return "\n".join(CONTROL.sub(_escape_control, line) for line in lines)
 
 
 class JsonFormatter(logging.Formatter):
@@ -97,7 +97,7 @@ class JsonFormatter(logging.Formatter):
 
 def configure(name: str, level: str, format_: Format) -> None:
     """Send everything that this process logs to standard error, in this format."""
-    handler = logging.StreamHandler(sys.stderr)
+    handler = logging.StreamHandler(unfiltered(sys.stderr))
     handler.setFormatter(JsonFormatter(name) if format_ == "json" else TextFormatter(name))
     logging.basicConfig(level=level, handlers=[handler], force=True)
     logging.getLogger("aiohttp.server").addFilter(_is_a_failure)

@@ -78,7 +78,7 @@ def test_status_prints_once_without_a_terminal(data_dir: Path, capsys: pytest.Ca
 def test_status_refreshes_in_a_terminal_until_interrupted(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     out = io.StringIO()
     terminal = Console(file=out, force_terminal=True, width=140)
-    monkeypatch.setattr("cluster.console.Console", lambda **_: terminal)
+    monkeypatch.setattr("cluster.console._Console", lambda **_: terminal)
     pauses: list[float] = []
 
     def pause(seconds: float) -> None:

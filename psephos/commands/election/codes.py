@@ -48,10 +48,11 @@ from psephos.commands.election.votertable import (
 )
 from psephos.helpers.follow import add_source_options, open_source
 from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
-from psephos.helpers.output import Document, add_json, printable, result
+from psephos.helpers.output import Document, add_json, result
 from psephos.helpers.progress import progress
 from serving.disk.files import rename
 from serving.text.plural import counted
+from serving.text.terminal import printable
 
 PROVEN_WITHIN_S = 30.0
 POLL_INTERVAL_S = 0.2
@@ -206,11 +207,13 @@ def require_equal(table: dict[str, Slip], weights: dict[str, int], path: Path) -
         )
     if found := differences(table, weights):
         more = len(found) - DIFFERENCES_SHOWN_MAX
-        lines = "".join(f"\n  ✗ {line}" for line in found[:DIFFERENCES_SHOWN_MAX] + [f"and {more:,} more"] * (more > 0))
+        lines = found[:DIFFERENCES_SHOWN_MAX] + [f"and {more:,} more"] * (more > 0)
         raise CommandError(
-            f"the roll differs from {path}:{lines}\nIf a command did not finish, repeat it with the same --out. If "
+            f"the roll differs from {path}:",
+            *(f"  ✗ {line}" for line in lines),
+            "If a command did not finish, repeat it with the same --out. If "
             "this is not your newest table of this election, name that with --table. Otherwise, ask the gateway's "
-            "operator who changed the roll, and --revoke what is wrong, or cancel the election"
+            "operator who changed the roll, and --revoke what is wrong, or cancel the election",
         )
 
 
@@ -293,7 +296,7 @@ class _Clerk:
         entries = [{"credential": one} for one in sorted(credentials & self._roll.weights.keys())]
         await self._send("revoke", entries, lambda: credentials.isdisjoint(self._roll.weights))
         self._save([slip._replace(revoked=True, pending=False) for slip in slips])
-        print("\n".join(f"✓ {slip} is revoked" for slip in slips))
+        print(*(f"✓ {slip} is revoked" for slip in slips), sep="\n")
 
     # Adding
 
@@ -324,7 +327,7 @@ class _Clerk:
         options = self._options
         if options.voters:
             listed = read_voters(options.voters)
-            print("\n".join(voter_lines(listed)), flush=True)
+            print(*voter_lines(listed), sep="\n", flush=True)
             self._has_warned = bool(listed.warnings)
             return listed.voters
         if options.count:
@@ -440,7 +443,7 @@ class _Clerk:
         voted = await self._roll.voted()
         slips = [slip for slip in self._table.values() if not slip.revoked]
         missing = [slip for slip in slips if slip.credential not in voted]
-        print(f"{len(missing):,} of {len(slips):,} have not voted" + "".join(f"\n  {slip}" for slip in missing))
+        print(f"{len(missing):,} of {len(slips):,} have not voted", *missing, sep="\n  ")
         return [{"slip": slip.number, "name": slip.name, "weight": slip.weight} for slip in missing]
 
 

@@ -15,9 +15,9 @@ from light.checking.strictjson import loads
 from psephos.commands.election.times import WHEN, date_text, parse_time
 from psephos.helpers.gatewayclient import GatewayClient, GatewayError, add_gateway_options, find_gateway
 from psephos.helpers.options import add_data_dir, same_network
-from psephos.helpers.output import printable
 from serving.text.encoding import as_utf8
 from serving.text.plural import counted
+from serving.text.terminal import printable
 
 _TYPES = {method: type_ for type_, methods in rules(NEWEST).methods.items() for method in methods if method}
 FILE_BYTES_MAX = 1 << 20

@@ -20,9 +20,9 @@ from chain.secret.packed import encrypt_and_pack
 from light.checking.record_check import CheckedRecord
 from light.reading.definitions import option_number
 from psephos.commands.election.verify import ask_credential, check_with_options, network_mark, opened
-from psephos.helpers.output import printable
 from psephos.helpers.trust import add_trust_options
 from serving.disk.keyfiles import random_scalar
+from serving.text.terminal import printable
 
 _MARKED = re.compile(r"(.+)=(\d{1,9})", re.ASCII | re.DOTALL)
 

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from gateway.messages.texts import our_texts
 from psephos.commands.election.times import date_text
-from psephos.helpers.output import printable
+from serving.text.terminal import printable
 
 _ATOM = r"[\w!#$%&'*+/=^`{|}~-]+"
 _ADDRESS = re.compile(rf"({_ATOM}(?:\.{_ATOM})*)@([\w-]+(?:\.[\w-]+)*)")

@@ -27,11 +27,11 @@ from psephos.commands.election.verify import network_mark
 from psephos.commands.election.voterlist import address_columns, addresses_in, mail_notes
 from psephos.commands.election.votertable import Row, further, read_rows, read_table
 from psephos.helpers.gatewayclient import GatewayClient, add_gateway_options, find_gateway
-from psephos.helpers.output import printable
 from psephos.helpers.progress import progress
 from serving.disk.files import appending
 from serving.http.hosts import LOCAL, is_address
 from serving.text.plural import counted
+from serving.text.terminal import printable
 
 Compose = Callable[[Letter], EmailMessage]
 
@@ -293,7 +293,7 @@ def _show(letters: Sequence[Letter], compose: Compose) -> bool:
             _print_refusal(letter, error)
     for message in map(compose, good[:1]):
         head = [f"{name}: {message[name]}" for name in ("From", "To", "Subject")]
-        print("\n".join([*head, "", *message.get_content().splitlines(), ""]))
+        print(*head, "", *message.get_content().splitlines(), "", sep="\n")
     print(f"Nothing was sent. There are messages for {counted(len(good), 'voter')}.")
     return len(good) == len(letters)
 

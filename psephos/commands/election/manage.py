@@ -18,7 +18,7 @@ from psephos.commands.election.working import rows_beside_options, rule_lines, s
 from psephos.helpers.follow import add_source_options
 from psephos.helpers.gatewayclient import GatewayClient, GatewayError, add_gateway_options, find_gateway
 from psephos.helpers.options import add_data_dir
-from psephos.helpers.output import add_json, printable
+from psephos.helpers.output import add_json
 from serving.text.plural import counted
 
 Response = dict[str, Any]
@@ -57,7 +57,7 @@ def run(options: argparse.Namespace) -> int:
     """Ask the gateway, and print its response."""
     with closing(find_gateway(options)) as gateway:
         response, describe = _ask(gateway, options)
-    print(json.dumps(response) if options.json else "\n".join(map(printable, describe(response))))
+    print(*([json.dumps(response)] if options.json else describe(response)), sep="\n")
     if options.action == "results" and options.table is not None:
         asyncio.run(_compare(options))
     return 0

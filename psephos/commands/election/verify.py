@@ -33,10 +33,11 @@ from light.checking.completeness import TIMEOUT_REASON, TIMEOUT_WARNING, deliver
 from light.checking.record_check import CheckedRecord, check_record
 from light.following.overrides import load_overrides
 from psephos.commands.election.working import rows_beside_options, rule_lines, seat_lines, working_lines
-from psephos.helpers.output import add_json, printable
+from psephos.helpers.output import add_json
 from psephos.helpers.progress import progress
 from psephos.helpers.trust import add_trust_options, trusted_domain
 from serving.text.plural import counted
+from serving.text.terminal import printable
 
 VALID = 0
 FALSE = 1

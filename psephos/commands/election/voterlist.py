@@ -9,8 +9,8 @@ from typing import NamedTuple
 from chain.contracts.elections.roll import WEIGHT_MAX
 from chain.errors import as_command_error
 from psephos.commands.election.votertable import SLIP_COLUMNS, TABLE_COLUMNS, Row, csv_lines, delimiter_of, read_text
-from psephos.helpers.output import printable
 from serving.text.plural import counted
+from serving.text.terminal import printable
 
 SHOWN_MAX = 50
 _HEADING = re.compile(

@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 from chain.contracts.elections.roll import WEIGHT_MAX
 from chain.errors import CommandError, as_command_error
-from psephos.helpers.output import printable
 from serving.disk.files import write_atomically
 from serving.text.csv_escaping import inert, plain
 from serving.text.encoding import as_utf8
+from serving.text.terminal import printable
 
 Row = dict[str, str]
 
