@@ -17,6 +17,7 @@ KIND_SEALED = 1  # opaque bytes, which are kept and never counted
 KIND_SECRET = 2  # a packed encrypted ballot (`chain.secret.packed`)
 KIND_SIGNED = 3  # an open ballot of a voter who has a code (`chain.election.signed`)
 KIND_NAMES = {KIND_OPEN: "open", KIND_SEALED: "sealed", KIND_SECRET: "secret", KIND_SIGNED: "open"}
+_SECRET_TEXT_START = b'{"election_uuid":"'
 _TAKEN = {"open": (KIND_OPEN,), "sealed": (KIND_SEALED,), "both": (KIND_OPEN, KIND_SEALED), "secret": (KIND_SECRET,)}
 
 
@@ -106,6 +107,22 @@ def tracker(form: BallotForm | None, nullifier: bytes, record_id: bytes, kind: i
             raise ValueError("the tracker of a secret ballot needs the election's ballot form")
         return _base64(sha256(packed_text(form, content).encode()).digest())
     return _base64(sha256(content if kind == KIND_SIGNED else nullifier + record_id + content).digest())
+
+
+def has_borrowed_tracker(nullifier: bytes, record_id: bytes, kind: int, content: bytes) -> bool:
+    """Whether an open or sealed ballot has the tracker of a signed or secret one, of any election.
+
+    A gateway chooses all bytes of which such a tracker is the hash. So it could drop a voter's signed ballot, cut its
+    bytes into nullifier, record id and content, and cast them as a sealed ballot in another election.
+    """
+    if kind in (KIND_SECRET, KIND_SIGNED):
+        return False
+    tracked = nullifier + record_id + content
+    try:
+        signed.check_signed(tracked[:32], tracked)
+    except InvalidBallot:
+        return tracked.startswith(_SECRET_TEXT_START)
+    return True
 
 
 def _base64(digest: bytes) -> str:

@@ -60,7 +60,8 @@ Spread = Callable[[Callable[[Any], Any], Iterable[Any]], Iterable[Any]]
 class BallotBox:
     """Finds out which ballots count, as they come in order. It keeps what it needs to take a replaced ballot out.
 
-    `trackers` has every ballot's tracker, in order, and says whether that ballot counts. `weight` has voted in all.
+    `trackers` has every ballot's tracker, in order, and says whether that ballot counts. `sealed` has those of the
+    sealed ballots. `weight` has voted in all.
     """
 
     def __init__(self, weights: Mapping[bytes, int] | None, *, revote: bool, keeps_marks: bool = False) -> None:
@@ -71,6 +72,7 @@ class BallotBox:
         self._last = LastBallots()
         self._terms: defaultdict[int, list[bytes]] = defaultdict(list)
         self.trackers: dict[str, bool] = {}
+        self.sealed: set[str] = set()
         self.weight = 0
 
     @property
@@ -107,6 +109,8 @@ class BallotBox:
             self._terms[-weight].append(replaced.marks)
         self._terms[weight].append(marks)
         self.trackers[tracker] = True
+        if not marks:
+            self.sealed.add(tracker)
 
     def counted_marks(self) -> list[bytes]:
         """The marks of each ballot that counts. They are kept only with `revote` or `keeps_marks`."""

@@ -11,6 +11,7 @@ from light.checking.receipt import (
     DOCUMENT_BYTES_MAX,
     InvalidReceipt,
     LogHead,
+    NoVerdict,
     Receipt,
     checking,
     parse,
@@ -107,11 +108,11 @@ def iter_steps(
 ) -> Iterator[Step]:
     """Yield each successful step of the check. `trusted` may be None only for a tree proof, which has no network.
 
-    Raises InvalidReceipt.
+    Raises InvalidReceipt. For a true tree proof without its anchor's receipt, that error is a NoVerdict.
     """
     if isinstance(found, TreeProof):
         yield check_proof(found)
-        return
+        raise NoVerdict("the anchor", "its receipt is missing, and anybody can make up a batch and a proof for it")
     if trusted is None:
         raise InvalidReceipt("the network", "give the genesis of the network that you trust")
     if isinstance(found, ProductReceipt):
@@ -132,7 +133,8 @@ def check_proof(proof: TreeProof) -> Step:
             raise InvalidProof("the leaf's text does not match the leaf's hash")
         steps = steps_for(how, proof.index, proof.size, proof.proof)
         trees.verify(how, proof.leaf_hash, steps, proof.root)
-    words = f"The product is leaf {proof.index} of a batch of {proof.size}."
+    product = "A product that the file does not name" if proof.leaf is None else f"The product {proof.leaf!r}"
+    words = f"{product} is leaf {proof.index} of a batch of {proof.size}."
     if how.weakness is not None:
         words += f" Beware: the batch was built with {how.name}, which is unsafe: {how.weakness}."
     return Step(words, (("leaf hash", proof.leaf_hash.hex()), ("batch root", proof.root.hex())))

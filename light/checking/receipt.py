@@ -35,8 +35,8 @@ VERSION: Final = 1
 DOCUMENT_BYTES_MAX = 16 << 20
 SETS_MAX = 4_096
 PROOF_NODES_MAX = 64
-_KIND_NAMES = KIND_NAMES | {KIND_SIGNED: "signed"}
-_KINDS = {name: number for number, name in _KIND_NAMES.items()}
+RECEIPT_KINDS: Final = KIND_NAMES | {KIND_SIGNED: "signed"}
+_KINDS = {name: number for number, name in RECEIPT_KINDS.items()}
 
 
 class InvalidReceipt(PeerError):
@@ -46,6 +46,10 @@ class InvalidReceipt(PeerError):
         super().__init__(f"{step}: {reason}")
         self.step = step
         self.reason = reason
+
+
+class NoVerdict(InvalidReceipt):
+    """Nothing in a document is false, but it lacks a part without which it proves nothing."""
 
 
 @contextmanager
@@ -355,7 +359,7 @@ def _record_document(receipt: Receipt) -> dict[str, Any] | None:
         "nullifier": data(record.nullifier),
         "recordId": data(record.record_id),
         "castAt": record.cast_at,
-        "kind": _KIND_NAMES[record.kind],
+        "kind": RECEIPT_KINDS[record.kind],
         "content": data(record.content),
         "election": {
             "definition": election.document.decode(),

@@ -14,7 +14,7 @@ from chain.contracts.addresses import ANCHORS, ELECTIONS, TRUSTEES
 from chain.contracts.elections import records
 from chain.contracts.elections.storage import log_slots, paper_slots
 from chain.domain import Domain
-from chain.election.content import KIND_SECRET, KIND_SIGNED
+from chain.election.content import KIND_SECRET, KIND_SIGNED, has_borrowed_tracker
 from chain.election.definition import Definition
 from chain.finality import Certificate, LostBlock, quorum, verify_certificate
 from chain.hexes import data
@@ -29,6 +29,10 @@ from merkle.keccak import keccak256
 from serving.text.plural import counted
 
 _WHO_COULD_READ = "Whoever has enough of the trustees' keys could read this ballot, and one computer may have them all."
+_BORROWED = (
+    "it was made to show the tracker of a voter's signed or secret ballot, and is not that ballot. "
+    "The voter's ballot may have been dropped: tell the election's organiser"
+)
 _REVOTE_CAVEAT = "Voters may vote again in this election: a receipt cannot show that no later ballot replaced this one."
 
 
@@ -91,8 +95,13 @@ def iter_receipt_steps(
     if isinstance(receipt.record, Anchor):
         yield Step(_anchor_words(receipt.record), (("leaf", data(leaf)),))
         return
-    definition = check_paper(head.header, receipt.record.election, receipt.election)
-    yield Step(_ballot_words(receipt, receipt.record, definition), (("leaf", data(leaf)),))
+    ballot = receipt.record
+    definition = check_paper(head.header, ballot.election, receipt.election)
+    if definition.is_secret != (ballot.kind == KIND_SECRET):
+        raise InvalidReceipt("the ballot", "a secret election has secret ballots, and no other election has them")
+    if has_borrowed_tracker(ballot.nullifier, ballot.record_id, ballot.kind, ballot.content):
+        raise InvalidReceipt("the ballot", _BORROWED)
+    yield Step(_ballot_words(receipt, ballot, definition), (("leaf", data(leaf)),))
 
 
 def check_tracker(receipt: object, tracker: str) -> Step:

@@ -16,7 +16,7 @@ from chain.contracts.elections import roll as rolls
 from chain.contracts.elections.records import RECORD_HEAD_BYTES, Record, leaf, unpack_record
 from chain.contracts.elections.storage import Election, Flag, parse_paper
 from chain.domain import Domain
-from chain.election.content import KIND_OPEN, KIND_SEALED, Paper, kinds_taken, tracker
+from chain.election.content import KIND_OPEN, KIND_SEALED, Paper, has_borrowed_tracker, kinds_taken, tracker
 from chain.election.definition import DEFINITION_BYTES_MAX, uuid_of
 from chain.election.question import marks_count
 from chain.election.result import Result, Rows, Sums, rows_of
@@ -265,7 +265,10 @@ def _put_batch(ballots: Sequence[Record], facts: Facts, paper: Paper, box: Ballo
         marks = paper.marks(kind, content)
         if marks is None:
             raise InvalidArchive(f"ballot {number} breaks the rule of a question")
-        box.put(voter, tracker(paper.form, voter, record_id, kind, content), marks, cast_at)
+        found = tracker(paper.form, voter, record_id, kind, content)
+        if has_borrowed_tracker(voter, record_id, kind, content):  # the ballot counts, but no tracker may find it
+            found = f"borrowed {found}"
+        box.put(voter, found, marks, cast_at)
 
 
 def _end_ms(stored: Election) -> int:

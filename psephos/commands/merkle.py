@@ -137,6 +137,8 @@ def verify(options: argparse.Namespace) -> int:
             raise InvalidProof("the proof is for a leaf with a different text")
     with result(options) as document:
         print(f"✓ {step.words} Its root is {proof.root.hex()}.")
+        if root is None:
+            print("Anybody can make up a root. Name the one that you trust with --root, or use `psephos verify`.")
         document |= {"valid": True, "fault": None, "root": proof.root.hex()}
     return 0
 

@@ -14,7 +14,7 @@ from cluster.console import make_console
 from light.checking.identifiers import batch_text
 from light.checking.product import Checkable, ProductReceipt, TreeProof, check_match, iter_steps, parse_any
 from light.checking.publication import Published, check_publication, parse_publication
-from light.checking.receipt import InvalidReceipt, LogHead, Receipt
+from light.checking.receipt import RECEIPT_KINDS, InvalidReceipt, LogHead, NoVerdict, Receipt
 from light.checking.receipt_check import Step, check_tracker
 from light.checking.records import Anchor, Ballot
 from light.following.overrides import load_overrides
@@ -27,6 +27,10 @@ COLLUSION_CAVEAT = (
     "To rule that out, use --checkpoint to name a block that you know from another source."
 )
 UNREADABLE = "The file is incomplete or damaged, so it cannot be checked. This says nothing about the record itself."
+NO_ANCHOR_ADVICE = (
+    "Ask for the product's receipt, or give the anchor's receipt as FILE, and this file with --proof. "
+    "To compare the proof with a root that you trust, use `psephos merkle verify --root`."
+)
 MAKER_CAVEAT = (
     "This alone does not prove who made the products: whoever may use a gateway can anchor any number. "
     "The batch's page, /anchors/{batch}, names the gateway's account that anchored it; a receipt does not."
@@ -36,8 +40,8 @@ EXAMPLES = ("psephos verify receipt.json --genesis data/genesis.json",)
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
-        "Checks a document: a receipt (of a ballot, an anchor or a product), a log head, or a product's Merkle proof. "
-        "Exit code 0: the document is valid; 1: it is not."
+        "Checks a document: a receipt (of a ballot, an anchor or a product), or a log head. Exit code 0: the document "
+        "is valid; 1: it is not; 3: no verdict, since it is a product's Merkle proof without its anchor's receipt."
     )
     parser.add_argument("receipt", type=Path, metavar="FILE", help="the document; - for standard input")
     add_trust_options(parser)
@@ -65,11 +69,10 @@ def run(options: argparse.Namespace) -> int:
     """Check a document step by step, and print each step."""
     with result(options) as document:
         document |= {"valid": False, "fault": None, "steps": [], "notes": []}
-        _check(options, document)
-    return 0 if document["valid"] else 1
+        return _check(options, document)
 
 
-def _check(options: argparse.Namespace, document: Document) -> None:
+def _check(options: argparse.Namespace, document: Document) -> int:
     console = make_console(soft_wrap=True)
 
     def show(step: Step) -> None:
@@ -93,20 +96,45 @@ def _check(options: argparse.Namespace, document: Document) -> None:
             show(step)
         if options.tracker is not None:
             show(check_tracker(found, options.tracker))
+    except NoVerdict as error:
+        console.print(Text("? No verdict.", "yellow bold"), str(error))
+        console.print(NO_ANCHOR_ADVICE)
+        document["notes"] = [f"No verdict. {error}", NO_ANCHOR_ADVICE]
+        return 3
     except InvalidReceipt as error:
         console.print(Text("✗ The document is not valid.", "red"), f"{error.step}: {error.reason}")
         if error.step == "reading the file":
             console.print(UNREADABLE)
         document["fault"] = f"{error.step}: {error.reason}"
-        return
+        return 1
     console.print("The document is valid.", style="green bold")
     receipt = found.anchor if isinstance(found, ProductReceipt) else found
-    notes = list(_notes(receipt, options.tracker)) if isinstance(receipt, Receipt) else []
-    if checkpoint is None and head is not None:
+    notes = [_subject(found)]
+    if isinstance(receipt, Receipt):
+        notes += _notes(receipt, options.tracker)
+    if checkpoint is None:
         notes.append(COLLUSION_CAVEAT)
     for note in notes:
         console.print(note)
     document |= {"valid": True, "notes": notes}
+    return 0
+
+
+def _subject(found: Checkable) -> str:
+    """A sentence that says what a valid document is about."""
+    if isinstance(found, ProductReceipt):
+        if found.proof.leaf is None:
+            return "It names no product, so it could have come with any."
+        return f"It is about the product {found.proof.leaf!r}. Compare that with your product: a receipt can be copied."
+    head = _head_of(found)
+    log = "the anchors" if head is None or head.election is None else f"election {head.election}"
+    if not isinstance(found, Receipt):
+        return f"It is about the log of {log}, and shows none of its records."
+    if isinstance(found.record, Anchor):
+        return f"It is about the batch {batch_text(found.record.batch_id)}, and names no product."
+    if isinstance(found.record, Ballot):
+        return f"It is about a ballot in {log}. The ballot's kind is: {RECEIPT_KINDS[found.record.kind]}."
+    return f"It is about an entry in the log of {log}."
 
 
 def _notes(receipt: Receipt, tracker: str | None) -> Iterator[str]:
@@ -145,8 +173,8 @@ def _public_steps(head: LogHead | None, published: Published) -> Iterator[Step]:
 
     Raises InvalidReceipt if the receipt does not refer to the published block.
     """
-    if head is None or head.header.hash != published.named.block_hash:
-        height = published.named.height
+    height = published.named.height
+    if head is None or (head.header.number, head.header.hash) != (height, published.named.block_hash):
         reason = (
             f"block {height} was published, but the receipt does not refer to that block. "
             "Request the receipt with checkpoint=published"

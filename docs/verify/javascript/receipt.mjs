@@ -19,6 +19,9 @@ import { verifyMerkleProof } from '@ethereumjs/mpt'
 import { concat, decodeRlp, dataLength, encodeBase64, encodeRlp, getBytes, hexlify, keccak256, recoverAddress, sha256, toBeArray, toBeHex,
   toUtf8Bytes } from 'ethers'
 
+// Nothing in a document is false, but it lacks a part without which it proves nothing.
+export class NoVerdict extends Error {}
+
 function must(holds, what) {
   if (!holds) throw new Error(what)
 }
@@ -28,7 +31,7 @@ const word = (value) => toBeHex(value, 32)
 // Document schemas, called forms here. Every field must occur exactly once, and unknown fields are refused.
 // Each value has only one valid encoding.
 const [data, hash, address] = [/^0x[0-9a-f]*$/, /^0x[0-9a-f]{64}$/, /^0x[0-9a-f]{40}$/]
-const [quantity, decimal, plain, text] = [/^0x(0|[1-9a-f][0-9a-f]{0,63})$/, /^(0|[1-9][0-9]{0,77})$/, /^[0-9a-f]{64}$/, /^[^]*$/]
+const [quantity, decimal, plain, text] = [/^0x(0|[1-9a-f][0-9a-f]{0,63})$/, /^(0|[1-9][0-9]{0,77})$/, /^[0-9a-f]{64}$/, /^\P{Cs}*$/u]
 const orNull = (form) => ({ orNull: form })
 const certificate = { round: Number, seals: [/^0x[0-9a-f]{130}$/] }
 const slot = { key: hash, value: quantity, proof: [data] }
@@ -69,6 +72,7 @@ function checkForm(value, form, name) {
   if (Object.hasOwn(form, 'version')) must(value.version === 1, `${name} is not of version 1`)
 }
 function read(bytes) {
+  must(bytes.length <= 16 << 20, 'the file has more than 16 MiB')
   const source = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes)
   const document = JSON.parse(source)
   const names = (value) => value === null || typeof value !== 'object' ? 0
@@ -85,7 +89,8 @@ function read(bytes) {
 // extraData holds the hash of the next block's validator set.
 function decodeHeader(rlp) {
   const fields = decodeRlp(rlp)
-  must(fields.length === 16, 'a header must have sixteen fields')
+  must(encodeRlp(fields) === rlp, 'a header must be canonical RLP')
+  must(fields.length === 16 && !fields.some(Array.isArray), 'a header must have sixteen fields')
   return { hash: keccak256(rlp), miner: fields[2], stateRoot: fields[3], number: Number(fields[8] === '0x' ? 0 : fields[8]),
     extraData: fields[12] }
 }
@@ -196,7 +201,7 @@ function checkEntry({ chainId, genesisHash, log, record }, say) {
     : ['0x01', word(BigInt(log.election)), record.nullifier, record.recordId, toBeHex(record.castAt, 6), toBeHex(KINDS.indexOf(record.kind), 1)]
   const leaf = concat(['0x01', toBeHex(chainId, 8), genesisHash, ...parts, toBeHex(dataLength(content), 4), content])
   must(sha256(concat(['0x00', leaf])) === log.leafHash, 'the record does not match the leaf hash')
-  if (anchors) say('the entry is this record:', JSON.stringify(record))
+  if (anchors) say(`the entry is this record: ${JSON.stringify(record)}`)
 }
 
 const ORDER = 2n ** 252n + 27742317777372353535851937790883648493n // of Ed25519's group, in which secret ballots are encrypted
@@ -254,6 +259,7 @@ async function checkBallot({ log, record }, block, say) {
   must(sha256(toUtf8Bytes(written)) === word(digest), "the election's definition is not proven")
   must((kind === 'secret') === (trustees !== null), "only a secret ballot has, and needs, a trustees' key")
   const definition = JSON.parse(written)
+  must((kind === 'secret') === (definition.kinds === 'secret'), 'the election takes no ballot of this kind')
   const marks = [...getBytes(content).slice(kind === 'signed' ? 64 : 0)]
   const answers = !['open', 'signed'].includes(kind) ? null : definition.questions.map(({ type, options, blank }) => {
     const row = [...marks.splice(0, options.length + blank).slice(+blank).entries()].filter(([, mark]) => mark)
@@ -268,7 +274,11 @@ async function checkBallot({ log, record }, block, say) {
     tracked = toUtf8Bytes(beleniosText(definition, word(key), content))
   }
   must(record.tracker === fingerprint(tracked) && asText(record.answers) === asText(answers), 'wrong tracker or answers')
-  say(`the entry is the ${kind} ballot with the tracker ${record.tracker} and the answers ${JSON.stringify(answers)}`)
+  say(`the entry is the ${kind} ballot with the tracker ${record.tracker} and the answers ${JSON.stringify(answers)}, in election ${log.election}`)
+  if (kind === 'open' || kind === 'sealed') { // the gateway may have copied a signed ballot's bytes, which needs Ed25519 to see
+    must(!tracked.startsWith(hexlify(toUtf8Bytes('{"election_uuid":"'))), 'the ballot has borrowed the tracker of a secret ballot')
+    say('this kind of tracker proves nothing about a ballot that was cast with a code: use `psephos verify`')
+  }
   if (definition.revote) say('voters may vote again in this election: a later ballot may have replaced this one')
 }
 
@@ -297,11 +307,15 @@ function checkProduct({ algorithm, leaf, leaf_hash, index, tree_size: size, proo
   must(!repeats || (index < size && proof.length === levels), 'the proof has the wrong length')
   const found = climb(index, repeats ? 2 ** levels : size, `0x${leaf_hash}`, proof.map((part) => `0x${part}`), join)
   must(found === `0x${root}`, 'the proof does not lead to the root of the batch')
-  say(`the product is leaf ${index} of a batch of ${size}, ${algorithm}${algorithm === 'rfc6962-sha256' ? '' : ' (unsafe)'}`)
+  const product = leaf === null ? 'a product that the file does not name' : `the product ${JSON.stringify(leaf)}`
+  say(`${product} is leaf ${index} of a batch of ${size}, ${algorithm}${algorithm === 'rfc6962-sha256' ? '' : ' (unsafe)'}`)
 }
 
 async function check(document, trusted, say) {
-  if (document.format === 'psephos-tree-proof') return checkProduct(document, say)
+  if (document.format === 'psephos-tree-proof') {
+    checkProduct(document, say)
+    throw new NoVerdict("no verdict: the anchor's receipt is missing, and anybody can make up a batch and its proof")
+  }
   if (document.format === 'psephos-product-receipt') {
     const { proof, anchor } = document
     must(anchor.format === 'psephos-receipt' && anchor.log.of === 'anchors' && anchor.record, "the anchor's receipt is missing")

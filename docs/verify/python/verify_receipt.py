@@ -8,7 +8,8 @@ A program imports `verify_receipt` from this file instead.
 
 The file is the receipt of a ballot, an anchor or a product, or the head of a log. GENESIS_HASH is the only input that
 you must trust. Get it from the network's operators, not from the receipt. A ballot's receipt names
-its tracker: compare that with the one that you saw when you voted.
+its tracker: compare that with the one that you saw when you voted. The exit code is 0 if the file is valid, and 1 if
+it is not. A product's proof without its anchor's receipt gets no verdict: exit code 3.
 
 This script knows no recovery points, so it accepts the receipt of a block that a recovery has lost. If the network's
 genesis.json lists `recoveries`, use `psephos verify --genesis` as well.
@@ -41,7 +42,8 @@ ELECTIONS, ANCHORS, TRUSTEES = (b"psephos" + bytes(12) + bytes([last]) for last 
 # Document schemas, called forms here. Every field must occur exactly once, and unknown fields are refused.
 # Each value has only one valid encoding.
 DATA, HASH, ADDRESS = "0x[0-9a-f]*", "0x[0-9a-f]{64}", "0x[0-9a-f]{40}"
-QUANTITY, DECIMAL, PLAIN, TEXT = "0x(0|[1-9a-f][0-9a-f]{0,63})", "0|[1-9][0-9]{0,77}", "[0-9a-f]{64}", r"[\s\S]*"
+QUANTITY, DECIMAL, PLAIN = "0x(0|[1-9a-f][0-9a-f]{0,63})", "0|[1-9][0-9]{0,77}", "[0-9a-f]{64}"
+TEXT = r"[^\ud800-\udfff]*"  # no lone surrogate, which UTF-8 cannot encode
 CERTIFICATE = {"round": int, "seals": ["0x[0-9a-f]{130}"]}
 STATE = {
     "address": ADDRESS,
@@ -82,6 +84,10 @@ TREE_PROOF = {
     "proof": [PLAIN],
     "root": PLAIN,
 }
+
+
+class NoVerdict(ValueError):
+    """Nothing in a document is false, but it lacks a part without which it proves nothing."""
 
 
 def must(holds: object, what: str) -> None:
@@ -163,7 +169,7 @@ class Header:
 
     def __init__(self, encoded: str) -> None:
         fields = rlp.decode(raw(encoded))
-        must(len(fields) == 16, "a header must have sixteen fields")
+        must([type(field) for field in fields] == [bytes] * 16, "a header must have sixteen fields")
         self.hash = keccak(raw(encoded))
         self.miner, self.state_root, self.number, self.extra_data = fields[2], fields[3], number(fields[8]), fields[12]
 
@@ -271,7 +277,7 @@ TREES: dict[str, tuple[Callable[[bytes], bytes], Join]] = {
 def check_product(proof: dict[str, Any], say: Say) -> None:
     """Check that the product is in the batch."""
     name, index, size = proof["algorithm"], proof["index"], proof["tree_size"]
-    must(name in TREES, f"the algorithm {name} is unknown")
+    must(name in TREES, f"the algorithm {name!r} is unknown")
     hash_leaf, join = TREES[name]
     leaf_hash = raw(proof["leaf_hash"])
     must(proof["leaf"] is None or hash_leaf(proof["leaf"].encode()) == leaf_hash, "the leaf's hash does not match")
@@ -283,7 +289,8 @@ def check_product(proof: dict[str, Any], say: Say) -> None:
         size = 1 << levels
     must(climb(index, size, leaf_hash, proof["proof"], join) == raw(proof["root"]), "the proof leads to another root")
     unsafe = "" if name == SAFE else " (unsafe)"
-    say(f"the product is leaf {index} of a batch of {proof['tree_size']}, {name}{unsafe}")
+    product = "a product that the file does not name" if proof["leaf"] is None else f"the product {proof['leaf']!r}"
+    say(f"{product} is leaf {index} of a batch of {proof['tree_size']}, {name}{unsafe}")
 
 
 def leaf(receipt: dict[str, Any]) -> bytes:
@@ -375,6 +382,7 @@ def check_ballot(record: dict[str, Any], election: int, block: Header, say: Say)
     must(sha(paper["definition"].encode()) == word(digest), "the election's definition is not proven")
     must((kind == "secret") == (paper["trustees"] is not None), "only a secret ballot has, and needs, a trustees' key")
     definition, answers = json.loads(paper["definition"]), None
+    must((kind == "secret") == (definition["kinds"] == "secret"), "the election takes no ballot of this kind")
     if kind in ("open", "signed"):
         marks, answers = iter(content[64:] if kind == "signed" else content), []
         for one in definition["questions"]:
@@ -389,8 +397,12 @@ def check_ballot(record: dict[str, Any], election: int, block: Header, say: Say)
         content = belenios_text(definition, key, content)
     elif kind != "signed":
         content = raw(record["nullifier"]) + raw(record["recordId"]) + content
+        must(not content.startswith(b'{"election_uuid":"'), "the ballot has borrowed the tracker of a secret ballot")
     must((record["tracker"], record["answers"]) == (fingerprint(content), answers), "wrong tracker or answers")
-    say(f"the entry is the {kind} ballot with the tracker {record['tracker']} and the answers {json.dumps(answers)}")
+    tracked = f"the {kind} ballot with the tracker {record['tracker']}"
+    say(f"the entry is {tracked} and the answers {json.dumps(answers)}, in election {election}")
+    if kind in ("open", "sealed"):  # the gateway may have copied a signed ballot's bytes, which needs Ed25519 to see
+        say("this kind of tracker proves nothing about a ballot that was cast with a code: use `psephos verify`")
     if definition["revote"]:
         say("voters may vote again in this election: a later ballot may have replaced this one")
 
@@ -428,6 +440,10 @@ def check_match(proof: dict[str, Any], anchor: dict[str, Any]) -> None:
 def explain(data: bytes, genesis_hash: str, checkpoint: str | None, say: Say) -> dict[str, Any]:
     """Check the bytes of any kind of document, and return it. Raises ValueError unless it is valid."""
     try:
+        must(len(data) <= 16 << 20, "the file has more than 16 MiB")
+        # eth-account raises Python's recursion limit, so deep nesting would crash the process.
+        outside_texts = b"".join(re.sub(rb"\\.", b"", data).split(b'"')[::2])
+        must(outside_texts.count(b"[") + outside_texts.count(b"{") <= 20_000, "the file has too many lists and objects")
         document = json.loads(data.decode(), object_pairs_hook=refuse_duplicates)
         check_form(document, form_of(document), "the document")
         if document["format"] == "psephos-tree-proof":
@@ -440,6 +456,8 @@ def explain(data: bytes, genesis_hash: str, checkpoint: str | None, say: Say) ->
             check_receipt(document, raw(genesis_hash), checkpoint, say)
     except Exception as error:  # each library has its own errors for a false proof
         raise ValueError(f"the receipt is invalid: {error}") from error
+    if document["format"] == "psephos-tree-proof":
+        raise NoVerdict("no verdict: the anchor's receipt is missing, and anybody can make up a batch and its proof")
     return document
 
 
@@ -457,7 +475,8 @@ def main(file: str, genesis_hash: str, checkpoint: str | None = None) -> None:
     try:
         explain(data.decode(encoding).encode(), genesis_hash, checkpoint, print)
     except ValueError as error:
-        sys.exit(str(error))
+        print("".join(filter(str.isprintable, str(error))), file=sys.stderr)  # it may quote the file
+        sys.exit(3 if isinstance(error, NoVerdict) else 1)
     print("the receipt is valid")
 
 

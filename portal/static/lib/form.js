@@ -9,7 +9,7 @@ const data = /^0x[0-9a-f]*$/,
 const quantity = /^0x(0|[1-9a-f][0-9a-f]{0,63})$/,
   decimal = /^(0|[1-9][0-9]{0,77})$/,
   plain = /^[0-9a-f]{64}$/,
-  text = /^.*$/s
+  text = /^\P{Cs}*$/u // no lone surrogate, which UTF-8 cannot encode
 const whole = Number
 
 /** @param {any} form */
@@ -124,6 +124,9 @@ function names(value) {
   )
 }
 
+/** Throw an Error unless a document has exactly the fields of its format. @param {any} document */
+export const checkForm = (document) => fit(document, formOf(document), 'the file')
+
 /** The document in a file. Throws an Error that says what is wrong with it. @param {Uint8Array} bytes */
 export function readDocument(bytes) {
   must(bytes.length <= BYTES_MAX, 'the file is too large: a receipt has at most 16 MiB')
@@ -143,6 +146,6 @@ export function readDocument(bytes) {
   })
   must(named === names(document), 'an object has the same name twice')
   must(!/\d[.eE]/.test(bare), 'a number has a fraction or an exponent')
-  fit(document, formOf(document), 'the file')
+  checkForm(document)
   return document
 }

@@ -180,6 +180,18 @@ export function pointOfMarks(marks) {
 export const GENERATOR = readPoint('58'.padStart(64, '6')) // y is 4/5
 export const BASE = precomputeTable(GENERATOR)
 
+/**
+ * Whether a Schnorr proof shows that its maker knows the secret of a point, as `holds` in `chain/secret/group.py`.
+ * @param {string} prefix @param {Proof} proof @param {bigint} encoded the point: the sign of x, then 255 bits of y
+ */
+export function provesKnowledge(prefix, { challenge, response }, encoded) {
+  const point = challenge < ORDER && response < ORDER && pointAt(encoded % 2n ** 255n, encoded >> 255n)
+  if (!point) return false
+  const table = precomputeTable(point)
+  const [commitment] = pointTexts([add(multiply(BASE, response), multiply(table, challenge))])
+  return isValid(table) && hashToScalar(prefix + commitment) === challenge
+}
+
 /** A fresh random scalar, from the browser's random number generator. */
 export function draw() {
   // The random number is at least 128 bits longer than ORDER, so the modulo bias is negligible.

@@ -48,10 +48,6 @@ function transactionOf({ network, index, proof }, root) {
 /** @param {any} publication @param {any} receipt an already verified receipt @returns {Generator<string>} */
 function* publicSteps(publication, receipt) {
   const { chainId, genesisHash, block } = receipt.anchor ?? receipt
-  must(
-    block !== undefined,
-    'a batch proof alone cannot be checked against a publication, because it does not refer to a block',
-  )
   const ours = bytesOf(block.header),
     header = /** @type {Uint8Array[]} */ (decode(ours))
   const place = [word(chainId, 8), bytesOf(genesisHash), word(numberOf(header[8]), 8), keccak256(ours)]

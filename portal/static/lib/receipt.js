@@ -4,6 +4,7 @@
 import { bytesOf, decode, encode, hexOf, integer, joined, numberOf, same, textBytes, word } from './bytes.js'
 import { counted } from './dom.js'
 import { must } from './form.js'
+import { ORDER, provesKnowledge } from './group.js'
 import { sha256 } from './hashes.js'
 import { keccak256 } from './keccak.js'
 import { signer } from './secp256k1.js'
@@ -15,8 +16,12 @@ const WHO_COULD_READ =
   'Whoever has enough of the trustees’ keys could read this ballot, and one computer may have them all.'
 const KINDS = ['open', 'sealed', 'secret', 'signed']
 const [ELECTIONS, ANCHORS, TRUSTEES] = [1, 2, 4] // the last byte of each contract's address
-const ORDER = 2n ** 252n + 27742317777372353535851937790883648493n // of the group in which secret ballots are encrypted
 const FIELDS = 16
+const SECRET_TEXT_START = textBytes('{"election_uuid":"')
+const SIGNED_OVERHEAD_BYTES = 144 // all of a signed ballot but its marks
+
+/** Nothing in a document is false, but it lacks a part without which it proves nothing. */
+export class NoVerdict extends Error {}
 
 /**
  * @typedef {{ hash: Uint8Array, miner: string, stateRoot: Uint8Array, number: number, time: number, next: Uint8Array }}
@@ -246,6 +251,27 @@ const answersText = (answers) =>
     ),
   )
 
+/** Whether some bytes are a voter's signed ballot, of any election (`chain/election/signed.py`).
+ * @param {Uint8Array} bytes */
+function isSignedBallot(bytes) {
+  const [credential, challenge, response] = [bytes.slice(32, 64), bytes.slice(-64, -32), bytes.slice(-32)].map((part) =>
+    numberOf(part.reverse()),
+  )
+  const prefix = `open|${hexOf(sha256(bytes.subarray(0, -64))).slice(2)}|`
+  return bytes.length > SIGNED_OVERHEAD_BYTES && provesKnowledge(prefix, { challenge, response }, credential)
+}
+
+/** Check that an open or sealed ballot does not have the tracker of a signed or secret one. A gateway chooses all bytes
+ * of which such a tracker is the hash, so it could take those of a ballot that it has dropped.
+ * @param {Uint8Array} tracked */
+function checkOwnTracker(tracked) {
+  must(
+    !same(tracked.subarray(0, SECRET_TEXT_START.length), SECRET_TEXT_START) && !isSignedBallot(tracked),
+    'this ballot was made to show the tracker of a voter’s signed or secret ballot, and is not that ballot. ' +
+      'The voter’s ballot may have been dropped: tell the election’s organiser',
+  )
+}
+
 /** Check the election's definition and key against the block's state, and yield what they show of the ballot.
  * @param {any} receipt @param {Header} block @returns {Generator<string>} */
 function* ballotSteps({ log, record }, block) {
@@ -258,6 +284,7 @@ function* ballotSteps({ log, record }, block) {
   must(same(sha256(textBytes(written)), word(digest)), 'the election is not the one in the block’s state')
   must((kind === 'secret') === (trustees !== null), 'only a secret ballot has, and needs, a trustees’ key')
   const definition = JSON.parse(written)
+  must((kind === 'secret') === (definition.kinds === 'secret'), 'the election takes no ballot of this kind')
   /** @type {{ title: string, type: string, blank: boolean, options: { name: string }[] }[]} */
   const questions = definition.questions
   const marks = [...content.slice(kind === 'signed' ? 64 : 0)]
@@ -282,6 +309,7 @@ function* ballotSteps({ log, record }, block) {
     if (secrecy >> 232n) definition.description += `\n\nDefinition: ${hexOf(word(digest))}` // since version 2
     tracked = textBytes(beleniosText(definition, hexOf(word(key)), record.content))
   }
+  if (kind === 'open' || kind === 'sealed') checkOwnTracker(tracked)
   must(record.tracker === fingerprint(tracked), 'the tracker is not that of this ballot')
   must(answersText(record.answers) === answersText(answers), 'the answers are not those of this ballot')
   const where = `in “${definition.title}”, dated ${new Date(record.castAt).toLocaleString()}`
@@ -292,7 +320,7 @@ function* ballotSteps({ log, record }, block) {
         : 'The count opens its rankings and scores only after they are shuffled. ' +
           'A receipt does not show that they are valid.'
     } ${WHO_COULD_READ}`
-  else yield `It is ${kind === 'sealed' ? 'the sealed ballot in this file,' : 'an open ballot'} ${where}.`
+  else yield `It is the ${kind === 'signed' ? 'signed open' : kind} ballot in this file, ${where}.`
   for (const [at, answer] of (answers ?? []).entries()) {
     const { title, type, options } = questions[at]
     const parts = Array.isArray(answer)
@@ -333,17 +361,36 @@ function checkNotLost(receipt, recoveries) {
   }
 }
 
+/** Check a product's proof, which leads only to the root that it names itself.
+ * @param {any} proof @returns {Generator<string>} */
+function* proofSteps(proof) {
+  checkProduct(proof)
+  yield `The product is number ${proof.index + 1} of a batch of ${proof.tree_size}.`
+  if (proof.algorithm !== SAFE) yield 'Beware: the batch was built in an old way that can be deceived.'
+}
+
+/** A sentence that says what a valid document is about. @param {any} document */
+export function subjectOf({ proof, log, record }) {
+  if (proof?.leaf === null) return 'It names no product, so it could have come with any.'
+  if (proof) return `It is about the product “${proof.leaf}”. Compare that with your product: a receipt can be copied.`
+  if (log.of === 'anchors') return 'It is about anchored batches, and names no product.'
+  if (!record) return `It is about election ${log.election}, and shows no ballot.`
+  return `It is about a ballot in election ${log.election}. The ballot’s kind is: ${record.kind}.`
+}
+
 /** Verify a document, and yield a description of each step that passes. Throws an Error at the first failure.
+ * For a product's true proof without its anchor's receipt, that error is a NoVerdict.
  * @param {any} document as `readDocument` gives it
  * @param {string} genesisHash the trusted hash of block 0
  * @param {RecoveryPoint[]} recoveries the network's recovery points
  * @returns {Generator<string>} */
 export function* steps(document, genesisHash, recoveries) {
   if (document.format === 'psephos-tree-proof') {
-    checkProduct(document)
-    yield `The product is number ${document.index + 1} of a batch of ${document.tree_size}.`
-    if (document.algorithm !== SAFE) yield 'Beware: the batch was built in an old way that can be deceived.'
-    return
+    yield* proofSteps(document)
+    throw new NoVerdict(
+      'the receipt of the batch’s anchor is missing, and anybody can make up a batch and a proof for it. ' +
+        'Ask for the product’s whole receipt',
+    )
   }
   if (document.format === 'psephos-product-receipt') {
     const { proof, anchor } = document
@@ -351,7 +398,7 @@ export function* steps(document, genesisHash, recoveries) {
       anchor.format === 'psephos-receipt' && anchor.log.of === 'anchors' && anchor.record !== null,
       'it has no receipt of an anchor',
     )
-    yield* steps(proof, genesisHash, recoveries)
+    yield* proofSteps(proof)
     yield* steps(anchor, genesisHash, recoveries)
     const { merkleRoot, leafCount, algorithm } = anchor.record
     must(

@@ -118,3 +118,12 @@ export function sumsOf({ questions, revote, roll }, ballots, weights) {
   }
   return sums
 }
+
+/** What two results must agree in, as a text that does not depend on the order of an object's fields.
+ * @param {{ total: number, total_weight: number, quorum_met: boolean | null, questions: object[] }} result */
+export const essence = ({ total, total_weight: weight, quorum_met: met, questions }) =>
+  JSON.stringify([total, weight, met, questions], (_, value) =>
+    value && typeof value === 'object' && !Array.isArray(value)
+      ? Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))
+      : value,
+  )

@@ -4,9 +4,19 @@ import { ask } from '../lib/api.js'
 import { button, byId, h, say, show } from '../lib/dom.js'
 import { BYTES_MAX, readDocument } from '../lib/form.js'
 import { allSteps } from '../lib/publication.js'
-import { checkTracker } from '../lib/receipt.js'
+import { NoVerdict, checkTracker, subjectOf } from '../lib/receipt.js'
 
 /** @typedef {{ hash: string, recoveries: import('../lib/receipt.js').RecoveryPoint[] }} Genesis */
+
+const VALID = { tone: 'good', title: 'Valid' }
+const NOT_VALID = { tone: 'bad', title: 'Not valid' }
+const NO_VERDICT = { tone: 'warn', title: 'No verdict' }
+const UNREADABLE =
+  'The file is incomplete or damaged, so it cannot be checked. This says nothing about the record itself.'
+const MAKER_CAVEAT = 'This alone does not prove who made the products: whoever may use a gateway can anchor any number.'
+const COLLUSION_CAVEAT =
+  'One risk remains: enough former validators together could forge a receipt. ' +
+  'To rule that out, choose the file of its block’s publication with it.'
 
 const input = /** @type {HTMLInputElement} */ (byId('file'))
 const trackerBox = /** @type {HTMLInputElement} */ (byId('tracker'))
@@ -60,43 +70,44 @@ async function update() {
   }
 }
 
+/** What a valid receipt is about, and what it does not prove. @param {any[]} documents */
+function notesOn(documents) {
+  const receipt = documents.find(({ format }) => format !== 'psephos-publication')
+  return [
+    h('p', {}, h('strong', {}, subjectOf(receipt))),
+    (receipt.anchor ?? receipt).log.of === 'anchors' && h('p', {}, MAKER_CAVEAT),
+    documents.length === 1 && h('p', {}, COLLUSION_CAVEAT),
+  ]
+}
+
 /** @param {File[]} files - A receipt and, optionally, the publication of its block.
  * @param {ArrayBuffer[]} contents @param {Genesis} genesis */
 function judge(files, contents, { hash, recoveries }) {
   /** @type {HTMLLIElement[]} */
   const lines = []
-  let errorText = ''
   /** @type {any[]} */
   const documents = []
+  let verdict = VALID
   try {
     for (const content of contents) documents.push(readDocument(new Uint8Array(content)))
     for (const words of allSteps(documents, hash, recoveries)) lines.push(h('li', {}, words))
     const tracker = trackerBox.value.trim()
     if (tracker) lines.push(h('li', {}, checkTracker(documents, tracker)))
   } catch (error) {
-    errorText = /** @type {Error} */ (error).message
-    lines.push(h('li', { class: 'bad' }, `${errorText.charAt(0).toUpperCase()}${errorText.slice(1)}.`))
-    if (documents.length < files.length)
-      lines.push(
-        h(
-          'li',
-          { class: 'bad' },
-          'The file is incomplete or damaged, so it cannot be checked. This says nothing about the record itself.',
-        ),
-      )
+    verdict = error instanceof NoVerdict ? NO_VERDICT : NOT_VALID
+    const { message } = /** @type {Error} */ (error)
+    lines.push(h('li', { class: verdict.tone }, `${message.charAt(0).toUpperCase()}${message.slice(1)}.`))
+    if (documents.length < files.length) lines.push(h('li', { class: 'bad' }, UNREADABLE))
   }
-  const [tone, verdict] = errorText ? ['bad', 'Not valid'] : ['good', 'Valid']
   show(
     'verdict',
     h(
       'div',
-      { class: `notice ${tone}` },
-      h('h2', { class: 'verdict' }, verdict),
+      { class: `notice ${verdict.tone}` },
+      h('h2', { class: 'verdict' }, verdict.title),
       h('p', {}, Array.from(files, ({ name }) => name).join(', ')),
+      verdict === VALID && notesOn(documents),
       h('ol', { class: 'steps' }, lines),
-      !errorText &&
-        documents.some((one) => (one.anchor ?? one).log?.of === 'anchors') &&
-        h('p', {}, 'This alone does not prove who made the products: whoever may use a gateway can anchor any number.'),
     ),
   )
 }

@@ -23,7 +23,7 @@ import { ownLink } from '../lib/links.js'
 import { follow, throttle } from '../lib/live.js'
 import { awaitsKey, isShuffled, paperOf, pathOf } from '../lib/paper.js'
 import { decidedBy, warningOf } from '../lib/questions.js'
-import { BALLOTS_CLOSED, ballotReader, sumsOf } from '../lib/recount.js'
+import { BALLOTS_CLOSED, ballotReader, essence, sumsOf } from '../lib/recount.js'
 import { percentage, resultOf } from '../lib/result.js'
 import { TABLE_KEPT, differences, entriesOf, keptTable, weightsOf } from '../lib/roll.js'
 import { networkMark } from '../lib/slips.js'
@@ -425,15 +425,6 @@ function showTools() {
     copyable(`psephos election verify ${name}`),
   )
 }
-
-/** What two results must agree in, as a text that does not depend on the order of an object's fields.
- * @param {{ total: number, total_weight: number, quorum_met: boolean | null, questions: object[] }} result */
-const essence = ({ total, total_weight: weight, quorum_met: met, questions }) =>
-  JSON.stringify([total, weight, met, questions], (_, value) =>
-    value && typeof value === 'object' && !Array.isArray(value)
-      ? Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))
-      : value,
-  )
 
 /** @param {HTMLButtonElement} pressed @param {HTMLElement} said */
 async function countAgain(pressed, said) {

@@ -4,6 +4,7 @@
 import { Refusal, ask } from '../lib/api.js'
 import { proofLength, provenProduct, readFragment } from '../lib/batch.js'
 import { fullDate, h, link, show } from '../lib/dom.js'
+import { checkForm } from '../lib/form.js'
 import { ownLink } from '../lib/links.js'
 import { steps } from '../lib/receipt.js'
 import { SAFE } from '../lib/tree.js'
@@ -68,6 +69,7 @@ async function judge() {
       'The batch of this product was handed in a moment ago, and is not final.',
       again(),
     )
+  checkForm(receipt)
   for (const _ of steps(receipt, network.genesis_hash, network.recoveries)); // throws if the receipt is invalid
   const { batchId, merkleRoot, leafCount, algorithm } = receipt.record,
     size = Number(leafCount)

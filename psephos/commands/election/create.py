@@ -17,7 +17,6 @@ from psephos.helpers.gatewayclient import GatewayClient, GatewayError, add_gatew
 from psephos.helpers.options import add_data_dir, same_network
 from serving.text.encoding import as_utf8
 from serving.text.plural import counted
-from serving.text.terminal import printable
 
 _TYPES = {method: type_ for type_, methods in rules(NEWEST).methods.items() for method in methods if method}
 FILE_BYTES_MAX = 1 << 20
@@ -72,11 +71,11 @@ def run(options: argparse.Namespace) -> int:
             _require_trustees(gateway)
         made = gateway.post("/api/elections", body)
     id_ = made["election_id"]
-    print(f"✓ election {id_} is created: {printable(made['title'])}")
+    print(f"✓ election {id_} is created: {made['title']}")
     if made.get("repeated"):
         print("  It existed already, so this command has changed nothing. A further election needs another ID.")
     if made.get("warning"):
-        print(f"  Warning: {printable(made['warning'])}")
+        print(f"  Warning: {made['warning']}")
     if made["opens_at"]:
         print(f"  Its opening: {date_text(made['opens_at'])}")
     print(f"  Its end: {date_text(made['closes_at'])}")
@@ -85,6 +84,8 @@ def run(options: argparse.Namespace) -> int:
         print(f"  Its voters need codes: psephos election codes {words}")
     if made["kinds"] in ("open", "both"):
         print("  Its ballots are open: everybody can read them.")
+    if made["kinds"] == "secret":
+        print("  Nobody outside this project has audited the cryptography of secret ballots.")
     if made["kinds"] == "secret" and any("method" in question for question in made["questions"]):
         print("  After the count, all ranks and scores are public, without their voters. Rare ones can identify them.")
     if made["kinds"] == "secret" and made["encryption"] is None:

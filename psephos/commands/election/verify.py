@@ -17,6 +17,7 @@ from typing import Any
 from rich.text import Text
 
 from chain.contracts.elections.storage import Flag
+from chain.election.content import kinds_taken
 from chain.election.definition import Definition, question_document
 from chain.election.question import Question
 from chain.election.result import QuestionResult, Result, result_of
@@ -30,6 +31,7 @@ from chain.secret.codes import code_in
 from chain.secret.group import multiply_base
 from cluster.console import make_console
 from light.checking.completeness import TIMEOUT_REASON, TIMEOUT_WARNING, delivery_outcome
+from light.checking.receipt import RECEIPT_KINDS
 from light.checking.record_check import CheckedRecord, check_record
 from light.following.overrides import load_overrides
 from psephos.commands.election.working import rows_beside_options, rule_lines, seat_lines, working_lines
@@ -177,7 +179,8 @@ def _report_record(checked: CheckedRecord, tracker: str | None, *, is_trusted: b
         f"These are the definition, the roll and all ballots of election {facts.stored.id} on network {network}, "
         f"{'which you named, ' * is_trusted}as of its final block {header.number} ({when})."
     )
-    _report_ballots(report, box, tracker, is_last=facts.is_closed)
+    kind = "sealed" if tracker in box.sealed else RECEIPT_KINDS[kinds_taken(definition)[0]]
+    _report_ballots(report, box, tracker, kind, is_last=facts.is_closed)
     _report_ending(report, checked)
     report.about["delivery"] = delivery_outcome(facts.stored, definition, facts.state)
     if report.about["delivery"] == "timed-out":
@@ -290,7 +293,7 @@ def _report_archive(audited: AuditResult, tracker: str | None) -> _Findings:
         ]
         report.shown.append("The ballots that rank or score were shuffled by enough trustees, with valid proofs.")
         report.notes.append("An archive does not say by which method those are counted. --json lists their marks.")
-    _report_ballots(report, box, tracker, is_last=audited.has_ended)
+    _report_ballots(report, box, tracker, "secret", is_last=audited.has_ended)
     if sums.marks is None:
         report.missing.append("There is no result yet in this archive.")
     else:
@@ -304,8 +307,8 @@ def _report_archive(audited: AuditResult, tracker: str | None) -> _Findings:
     return report
 
 
-def _report_ballots(report: _Findings, box: BallotBox, tracker: str | None, *, is_last: bool) -> None:
-    """`is_last` says whether no more ballots can come."""
+def _report_ballots(report: _Findings, box: BallotBox, tracker: str | None, kind: str, *, is_last: bool) -> None:
+    """`kind` is that of the ballot with the tracker. `is_last` says whether no more ballots can come."""
     ballots = len(box.trackers)
     voters = len(box.voters)
     report.about |= {"ballots": ballots, "counted": voters}
@@ -317,7 +320,7 @@ def _report_ballots(report: _Findings, box: BallotBox, tracker: str | None, *, i
     counts = box.trackers.get(tracker)
     report.about["tracker"] = {None: "absent", False: "replaced", True: "counts"}[counts]
     if counts:
-        report.shown.append(f"The ballot with the tracker {tracker} is among those{'' if is_last else ' so far'}.")
+        report.shown.append(f"The {kind} ballot with the tracker {tracker} is among those{' so far' * (not is_last)}.")
     elif counts is None:
         later = "" if is_last else ". The file is from before the end: fetch the election's record again"
         report.error = f"no ballot has the tracker {tracker}{later}"
