@@ -26,7 +26,7 @@ help:
 	@echo "make test-long     kill a validator at each disk sync, and kill processes 200 times (up to 45 minutes)"
 	@echo "make sim      simulate whole networks with faults, from new seeds (or ARGS='--seeds 1000 --from 0')"
 	@echo "make search   try every order of messages, timeouts and restarts at one height (ARGS=--short: about a minute)"
-	@echo "make mutants  put bugs into the code, and check that the simulator finds them"
+	@echo "make mutants  disable each refusal of the checkers, and put bugs into the code: vectors and simulator must notice"
 	@echo "make fuzz     fuzz framing, codecs and JSON-RPC, guided by coverage, and run the property tests, from a new seed (ARGS='--seconds 600')"
 	@echo "make bench-targets  run each benchmark of bench/targets.md five times (80 minutes, on a quiet machine)"
 	@echo "make bench-peers    send the same transactions and reads to psephos and to anvil (needs Node.js 20)"
@@ -106,6 +106,7 @@ search: environment-dev
 	.venv/bin/python -m tests.search.run $(ARGS)
 
 mutants: environment-dev
+	.venv/bin/python -m tests.vectors.mutants
 	.venv/bin/python -m tests.laboratory.sim.mutants
 
 fuzz: environment-dev

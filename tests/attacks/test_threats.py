@@ -1,6 +1,6 @@
 """Plays each attack that the table of threats in docs/concepts/secrecy.md says cannot succeed.
 
-A quorum of dishonest validators is a node from which a rule of the contract is taken out: it seals whatever it likes.
+Attacks that end in a forged file are test vectors, which every checker runs: see tests/vectors.
 """
 
 import io
@@ -14,9 +14,8 @@ from typing import TypeVar
 
 import pytest
 
-from chain.contracts.elections import ballots as contract_ballots
-from chain.contracts.elections import counting, roll, storage, voters
-from chain.contracts.elections.records import Outcome, Record, pack_record
+from chain.contracts.elections import roll, storage
+from chain.contracts.elections.records import Outcome, Record
 from chain.contracts.trustees import RECENT_CEREMONIES, is_trustee
 from chain.election.content import KIND_OPEN, paper_of
 from chain.election.definition import TIME_MAX, write_definition
@@ -24,14 +23,12 @@ from chain.election.signed import sign_ballot
 from chain.errors import CommandError, InvalidTransaction
 from chain.secret import ballot as encrypting
 from chain.secret import factors, group, points, trustees
-from chain.secret.archive import Event, setup_of, write_archive
 from chain.secret.ballot import Ciphertext, check_signature
 from chain.secret.codes import write_code
 from chain.secret.packed import encrypt_and_pack, shape_of, unpack_ballot
 from chain.signing import SigningKey
 from gateway.config import LimitsConfig
 from psephos.commands.election import encrypt as encryption
-from tests.support.chain.belenios import events_of
 from tests.support.chain.boards import ORDER, Ranking
 from tests.support.chain.meeting import (
     BLANK,
@@ -41,6 +38,7 @@ from tests.support.chain.meeting import (
     YES,
     Meeting,
     entries_of,
+    forged_decryption,
     run_helper,
     verify,
     with_entry,
@@ -52,10 +50,46 @@ from tests.support.gateway.fixtures import *  # noqa: F403  # pytest finds fixtu
 from tests.support.gateway.meetings import MEETING, answer, change, create, send_ballot, signed_age
 from tests.support.gateway.network import Network, key_for, until
 from tests.support.node.lone_node import ALICE, VALIDATOR_KEYS, LoneNode
+from tests.vectors.archive import NOT_VALID, read_archive
 
 DOCUMENT = Path(__file__).parents[2] / "docs/concepts/secrecy.md"
 PLAYED = {  # this one needs a browser: `test_a_link_tells_in_our_words_what_became_of_its_code` in tests/pages
     ("an organiser", "replace what the page says on secrecy or a ballot's fate"),
+}
+VECTORS = {  # the beginnings of the vectors' names
+    ("any gateway", "leave out, add or reorder ballots in a record"): ("records/ballot", "secret-records/ballots"),
+    ("any gateway", "swap the definition, the key, the roll, a weight, a decryption or the archive in a record"): (
+        "records/renamed-option",
+        "records/swapped-weights",
+        "secret-records/another-",
+        "secret-records/archive-with",
+    ),
+    ("any gateway", "pass off another ballot as the signed or secret one of a voter who knows its tracker"): (
+        "ballots/another-voters",
+        "trackers/signed-as",
+        "trackers/secret-as",
+        "open-records/dropped-ballot",
+        "open-records/signed-as-sealed-tracker-named",
+        "secret-records/dropped-ballot",
+    ),
+    ("a quorum of validators", "make a valid record with a forged, repeated or unlisted ballot"): (
+        "open-records/forged-ballot",
+        "open-records/repeated-ballot",
+        "open-records/unlisted-voter",
+        "secret-records/forged-ballot",
+    ),
+    ("a quorum of validators", "make a valid record with false sums"): (
+        "records/false-sums",
+        "secret-records/false-encrypted-sums",
+    ),
+    ("a quorum of validators", "make a valid record with a false decryption, even with all trustees"): (
+        "secret-records/forged-decryption",
+        "secret-records/false-counts",
+    ),
+    ("enough trustees to decrypt, on the board", "make that count verify"): (
+        "shuffled-records/ballot-replaced",
+        "shuffled-records/another-attested-count",
+    ),
 }
 FIVE = (1,) * 5
 both_kinds = pytest.mark.parametrize("kinds", ["secret", "open"])
@@ -71,7 +105,13 @@ def cannot(who: str, what: str) -> Callable[[Test], Test]:
 def test_each_cannot_of_the_table_is_played_here() -> None:
     table = DOCUMENT.read_text(encoding="utf-8").partition("| who | can | cannot | who notices |\n")[2]
     rows = [[cell.strip() for cell in line.split("|")[1:-1]] for line in table.partition("\n\n")[0].splitlines()[1:]]
-    assert {(who, what) for who, _, cannots, _ in rows for what in cannots.split("; ") if what} == PLAYED
+    assert {(who, what) for who, _, cannots, _ in rows for what in cannots.split("; ") if what} == PLAYED | {*VECTORS}
+
+
+def test_the_attacks_with_forged_files_are_vectors_that_are_not_valid() -> None:
+    vectors = read_archive()
+    for beginning in itertools.chain(*VECTORS.values()):
+        assert {vector.verdict for vector in vectors if vector.name.startswith(beginning)} == {NOT_VALID}, beginning
 
 
 def assert_no_block_takes(meeting: Meeting, ballot: Record, why: str = "invalid (secret|signed) ballot") -> None:
@@ -302,47 +342,6 @@ def test_a_ballot_from_the_future_does_not_block_its_voter() -> None:
     assert meeting.cast(ahead, meeting.ballot(0, NO)) == [Outcome.DEFERRED, Outcome.ACCEPTED]
 
 
-@pytest.mark.slow
-@cannot("any gateway", "leave out, add or reorder ballots in a record")
-@both_kinds
-async def test_a_record_has_exactly_the_chains_ballots(kinds: str, tmp_path: Path) -> None:
-    meeting = Meeting().create(kinds, (1,) * 7, revote=True)
-    cast = [pack_record(*one) for one in meeting.vote(YES, YES, NO, NO, YES, YES)]
-    extra, again = (pack_record(*meeting.ballot(voter, YES)) for voter in (6, 5))
-    meeting.finish()
-    record = await meeting.record()
-    for shown in (cast[:-1], cast[1:], [*cast, extra], [*cast[:-1], again], [cast[1], cast[0], *cast[2:]], []):
-        forged = with_entry(record, "ballots", b"".join(shown))
-        assert "the chain's log" in error_in(tmp_path, meeting, forged)
-
-
-@pytest.mark.slow
-@cannot("any gateway", "swap the definition, the key, the roll, a weight, a decryption or the archive in a record")
-async def test_no_part_of_a_record_can_be_swapped(tmp_path: Path) -> None:
-    """The other election has the same network, id, definition and voters, but other trustees, weights and votes."""
-    meeting, other = Meeting().create(weights=FIVE), Meeting(seed=6).create(weights=(1, 1, 1, 1, 9))
-    for one, answers in ((meeting, YES), (other, NO)):
-        one.vote(*[answers] * 5)
-        one.finish()
-    record, theirs = await meeting.record(), entries_of(await other.record())
-    name = f"{meeting.paper.definition.uuid}.bel"
-    theirs["definition.json"] = theirs["definition.json"].replace(b'"2/3"', b'"1/3"')
-    for entry, words in (
-        ("definition.json", "the definition is not"),
-        ("storage.rlp", "not proven"),
-        ("roll", "the roll is not"),
-        ("decryptions", "the decryptions are not"),
-        (name, "is not the chain's"),
-    ):
-        assert words in error_in(tmp_path, meeting, with_entry(record, entry, theirs[entry]))
-    (setup, *rest), others = events_of(entries_of(record)[name]), events_of(theirs[name])
-    mixed = [[setup_of(*[(others[0] if n == at else setup).texts[n] for n in range(3)]), *rest] for at in range(3)]
-    cut = [[setup, *rest[:-1]], [setup, *rest[1:]], [setup], [setup, rest[1], rest[0], *rest[2:]], []]
-    for events in (*mixed, *cut, [setup, *rest[:-1], others[-1]], [setup, *rest, Event("EndBallots")]):
-        archive = b"".join(write_archive(meeting.stored.closes_at, events))
-        assert "archive" in error_in(tmp_path, meeting, with_entry(record, name, archive))
-
-
 @cannot("any gateway", "pass off an old state as final")
 async def test_an_old_record_is_never_valid(tmp_path: Path) -> None:
     meeting = Meeting().create("open", closes_at=1_700_000_100, delivery_grace_s=0)
@@ -373,35 +372,7 @@ async def test_encrypt_takes_only_the_networks_key(tmp_path: Path, monkeypatch: 
             run_helper(encryption, tmp_path / "record", *meeting.genesis_option(tmp_path))
 
 
-@pytest.mark.slow
-@cannot("any gateway", "pass off another's ballot as that of a voter who knows the tracker")
-@both_kinds
-async def test_a_tracker_finds_only_its_own_ballot(kinds: str, tmp_path: Path) -> None:
-    meeting = Meeting().create(kinds, (1,) * 6)
-    meeting.vote(*[YES] * 5)
-    dropped = meeting.ballot(5, YES)
-    meeting.finish()
-    error = error_in(tmp_path, meeting, await meeting.record(), "--tracker", meeting.tracker(dropped))
-    assert "no ballot has the tracker" in error
-
-
 # --- trustees ----------------------------------------------------------------------------------------------------
-
-
-def forged_decryption(meeting: Meeting, place: int) -> tuple[trustees.Decryption, group.Proof]:
-    """A decryption with a false first factor, for which Belenios' proof holds. The second proof is the best attempt."""
-    form, share, sums = meeting.paper.form, meeting.shares[place], meeting.sums
-    assert form is not None
-    public, (honest, _) = group.multiply_base(share), meeting.decryption(place)
-    commitments = [group.multiply_base(7), group.multiply_base(1234)]
-    prefix = f"decrypt|{form.fingerprint}|{group.point_text(public)}|"
-    challenge = group.hash_to_scalar(prefix + ",".join(map(group.point_text, commitments)))
-    proof = group.Proof(challenge, (7 - share * challenge) % group.ORDER)
-    rest = group.subtract(commitments[1], group.multiply(proof.response, sums[0].alpha))
-    false = group.multiply(pow(challenge, -1, group.ORDER), rest)
-    forged = trustees.Decryption((false, *honest.factors[1:]), (proof, *honest.proofs[1:]))
-    trustees.check_decryption(form, public, sums, forged)
-    return forged, trustees.prove_factors(form, share, public, sums, forged.factors, meeting.draw)
 
 
 @cannot("fewer trustees than are needed", "open a ballot")
@@ -458,64 +429,6 @@ def test_an_election_belongs_to_its_registrars(key: SigningKey) -> None:
         assert not meeting.send(str(name), 1, *arguments, key=key).succeeded
     meeting.do("close")
     assert not meeting.send("delivered", 1, meeting.stored.closes_at, key=key).succeeded
-
-
-@pytest.mark.slow
-@cannot("a quorum of validators", "make a valid record with a forged, repeated or unlisted ballot")
-@both_kinds
-@pytest.mark.parametrize("attack", ["forged", "repeated", "unlisted"])
-async def test_sealed_blocks_do_not_make_a_false_ballot_valid(
-    kinds: str, attack: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    meeting = Meeting().create(kinds, FIVE, revote=True)
-    (first,) = meeting.vote(YES)
-    true = meeting.ballot(1)
-    false = {
-        "forged": true._replace(content=true.content[:-32] + first.content[-32:]),
-        "repeated": meeting.anew(first),
-        "unlisted": meeting.ballot(9),
-    }[attack]
-    with monkeypatch.context() as patch:
-        patch.setattr("chain.processing.check_signed_ballots", lambda *_: None)
-        patch.setattr(voters.Voters, "seen_from", lambda *_: None)
-        patch.setattr(roll, "weight_of", lambda *_: 1)
-        assert meeting.cast(false) == [Outcome.ACCEPTED]
-    words = {"forged": "signature", "repeated": "repeats", "unlisted": "may not vote"}[attack]
-    error = error_in(tmp_path, meeting, await meeting.record())
-    assert error.startswith("ballot 2")
-    assert words in error
-
-
-@cannot("a quorum of validators", "make a valid record with false sums")
-@both_kinds
-async def test_sealed_blocks_do_not_make_false_sums_valid(
-    kinds: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    meeting = Meeting().create(kinds)
-    meeting.vote(YES)
-    monkeypatch.setattr(
-        contract_ballots._BallotBox, "_add_encrypted" if kinds == "secret" else "_add_plain", lambda *_: None
-    )
-    assert meeting.cast(meeting.ballot(1, NO)) == [Outcome.ACCEPTED]
-    assert "not the sums" in error_in(tmp_path, meeting, await meeting.record())
-
-
-@pytest.mark.slow
-@cannot("a quorum of validators", "make a valid record with a false decryption, even with all trustees")
-@pytest.mark.parametrize("forges", [False, True])
-async def test_sealed_blocks_do_not_make_a_false_count_valid(
-    forges: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    meeting = Meeting().create()
-    meeting.vote(YES, YES, YES, NO, NO)
-    meeting.close()
-    monkeypatch.setattr(counting, "check_factors", lambda *_: None)
-    monkeypatch.setattr(counting, "_hash", lambda _: bytes(32))
-    assert meeting.decrypt(0, forged_decryption(meeting, 0) if forges else None)
-    assert meeting.decrypt(1)
-    meeting.do("count", [2, 3, 2, 0, 3, 2])
-    words = "trustee 1: the decryption factors do not match" if forges else "do not give the counts"
-    assert words in error_in(tmp_path, meeting, await meeting.record())
 
 
 # --- time, room and organisers -----------------------------------------------------------------------------------
@@ -671,14 +584,3 @@ async def test_a_trustee_who_lies_in_every_step_changes_nothing(tmp_path: Path) 
     ranking.attest()
     verdict = verify(tmp_path, await ranking.record())
     assert (verdict["exit"], verdict["questions"][0]["order"], len(ranking.count.refused)) == (0, ORDER, 3)
-
-
-@cannot("enough trustees to decrypt, on the board", "make that count verify")
-async def test_trustees_who_agree_on_other_ballots_make_no_valid_record(tmp_path: Path) -> None:
-    ranking = Ranking()
-    ranking.count = ranking.count._replace(tally=(ranking.count.tally[1], *ranking.count.tally[1:]))
-    for trustee in (1, 2, 1, 2):
-        ranking.upload(trustee)
-    ranking.attest()
-    assert ranking.stored.flags & storage.Flag.COUNTED
-    assert "0 valid shuffles" in error_in(tmp_path, ranking, await ranking.record())

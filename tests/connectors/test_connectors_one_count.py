@@ -22,11 +22,11 @@ from tests.support.chain.meeting import Meeting, verify
 from tests.support.gateway.meetings import results
 from tests.support.gateway.network import Network
 from tests.support.node.lone_node import LoneNode
-from tests.support.pages.scripts import NEEDS_NODE, run
+from tests.support.pages.scripts import run
 from tests.support.readers.databases import Database
 from tests.support.readers.held_meeting import served
 
-pytestmark = [NEEDS_NODE, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 
 def any_question(chance: random.Random, version: int) -> Question:

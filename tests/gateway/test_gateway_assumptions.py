@@ -24,7 +24,7 @@ from light.checking.records import create_call
 from psephos.commands.election.working import rows_beside_options
 from tests.support.gateway.meetings import answer, final_results
 from tests.support.gateway.network import Network, until
-from tests.support.pages.scripts import NEEDS_NODE, run
+from tests.support.pages.scripts import run
 
 SETTINGS: dict[str, list[Any]] = {
     "unranked": ["last", "ignored"],
@@ -193,7 +193,6 @@ def test_every_setting_is_generated() -> None:
     assert {one.get("method") for one in COUNTS} == {None, *METHODS}
 
 
-@NEEDS_NODE
 @pytest.mark.slow
 def test_where_each_ticks_at_most_one_the_rows_of_both_sheets_add_up() -> None:
     jobs, expected = [], []

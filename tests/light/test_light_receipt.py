@@ -24,8 +24,8 @@ from light.checking.receipt import (
     without_record,
 )
 from light.checking.receipt_check import iter_head_steps, iter_receipt_steps, verify_head, verify_receipt
-from tests.support.readers.forgeries import EVERYBODY, FORGERIES, forged, receipts, world
-from tests.support.readers.receipt_world import FIRST, World, encode, make_ballot
+from tests.support.readers.receipt_world import KEYS, World, encode, make_ballot
+from tests.support.readers.small_receipts import receipts, world
 
 SCHEMA = json.loads((Path(light.__path__[0]) / "checking" / "schemas" / "receipt-v1.schema.json").read_text())
 VALIDATOR = jsonschema_rs.validator_for(SCHEMA)
@@ -91,42 +91,6 @@ def test_a_receipt_without_the_record_shows_nothing_of_it() -> None:
     VALIDATOR.validate(json.loads(hidden))
 
 
-def test_another_choice_has_another_fingerprint() -> None:
-    receipt = receipts()["before any change"]
-    assert receipt.record is not None
-    lie = replace(receipt, record=make_ballot(1, 3, content=b"\1\0"))
-    with pytest.raises(InvalidReceipt, match="the record: its fingerprint"):
-        verify_receipt(lie, world().domain)
-
-
-def test_receipt_of_another_network_is_refused_regardless_of_its_sealers() -> None:
-    receipt = receipts()["before any change"]
-    for domain in (Domain(7771, world().domain.genesis_hash), Domain(7770, bytes(32))):
-        with pytest.raises(InvalidReceipt, match="the network"):
-            verify_receipt(receipt, domain)
-        moved = replace(receipt, head=replace(receipt.head, chain_id=domain.chain_id, genesis_hash=domain.genesis_hash))
-        with pytest.raises(InvalidReceipt):
-            verify_receipt(moved, domain)
-
-
-@pytest.mark.parametrize("name", FORGERIES)
-def test_each_forgery_is_refused_for_its_own_reason(name: str) -> None:
-    words, change = FORGERIES[name]
-    one, receipt = forged(change)
-    with pytest.raises(InvalidReceipt, match=words):
-        verify_receipt(receipt, one.domain)
-
-
-def test_seals_cover_the_network() -> None:
-    """Seals by the same validators on another network prove nothing here."""
-    one = world()
-    receipt = receipts()["before any change"]
-    elsewhere = World(replace(one.genesis, timestamp=1))
-    lie = replace(receipt, head=replace(receipt.head, certificate=elsewhere.seal(receipt.head.header, FIRST[:2])))
-    with pytest.raises(InvalidReceipt, match="the seals of the block"):
-        verify_receipt(lie, one.domain)
-
-
 def test_receipt_is_checked_against_a_checkpoint() -> None:
     one = world()
     receipt = receipts()["an old ballot later"]
@@ -141,33 +105,6 @@ def test_receipt_is_checked_against_a_checkpoint() -> None:
             verify_receipt(receipt, one.domain, checkpoint=other)
 
 
-def test_checkpoint_exposes_a_forgery_by_former_validators() -> None:
-    """A quorum of former validators can forge later blocks. A checkpoint from another source exposes the forgery."""
-    one = world()
-    branch = World(one.genesis)
-    branch.create(1)
-    branch.cast(*(make_ballot(1, number, content=b"\1\0") for number in range(5)))
-    branch.block()
-    forgery = branch.receipt(make_ballot(1, 3, content=b"\1\0"), 3)
-    verify_receipt(forgery, one.domain)  # passes: two of the three initial validators sealed the forgery
-    with pytest.raises(InvalidReceipt, match="the checkpoint"):
-        verify_receipt(forgery, one.domain, checkpoint=one.headers[6].hash)
-    verify_receipt(one.receipt(make_ballot(1, 3), 3), one.domain, checkpoint=one.headers[6].hash)
-
-
-def test_a_re_proposed_block_is_final_in_its_later_round() -> None:
-    one = World()
-    one.create(1)
-    one.cast(make_ballot(1, 1))
-    header = one.block(round_=0)
-    later = replace(one.head(1), certificate=one.seal(header, FIRST[1:], 5))
-    assert verify_head(later, one.domain)
-    one.block(round_=2)
-    early = replace(one.head(1), certificate=one.seal(one.headers[-1], FIRST[1:], 1))
-    with pytest.raises(InvalidReceipt, match="not a proposer"):
-        verify_head(early, one.domain)
-
-
 def test_receipt_verifies_after_a_long_chain() -> None:
     """The chain's length does not matter: a receipt holds only its own block and the validator set changes."""
     one = World()
@@ -175,7 +112,7 @@ def test_receipt_verifies_after_a_long_chain() -> None:
     one.cast(make_ballot(1, 1))
     receipt = one.receipt(make_ballot(1, 1), 0)
     for number in range(40):
-        one.block(change_to=[address for at, address in enumerate(EVERYBODY) if at != number % 8])
+        one.block(change_to=[address for at, address in enumerate(sorted(KEYS)) if at != number % 8])
     one.cast(make_ballot(1, 2))
     verify_receipt(receipt, one.domain)
     late = one.receipt(make_ballot(1, 1), 0)
@@ -308,14 +245,3 @@ def test_check_yields_the_passed_steps_before_it_fails() -> None:
         assert next(steps) == held
     with pytest.raises(InvalidReceipt, match="the place in the log"):
         next(steps)
-
-
-def test_a_seal_with_a_high_s_is_refused() -> None:
-    """Every ECDSA signature has an equivalent with a high s. Accepting it would give one receipt two encodings."""
-    receipt = receipts()["before any change"]
-    order = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141
-    seal, *others = receipt.head.certificate.seals
-    high = seal[:32] + (order - int.from_bytes(seal[32:64], "big")).to_bytes(32, "big") + bytes([1 - seal[64]])
-    certificate = replace(receipt.head.certificate, seals=(high, *others))
-    with pytest.raises(InvalidReceipt, match="the seals of the block"):
-        verify_receipt(replace(receipt, head=replace(receipt.head, certificate=certificate)), world().domain)

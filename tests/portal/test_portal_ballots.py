@@ -21,9 +21,7 @@ from chain.secret.ballot import derive_credential
 from chain.secret.group import ORDER, multiply_base, point_text
 from chain.secret.packed import encrypt_and_pack
 from serving.text import csv_escaping
-from tests.support.pages.scripts import NEEDS_NODE, run
-
-pytestmark = NEEDS_NODE
+from tests.support.pages.scripts import run
 
 CODE = "ABCDE-FGHJKL-MNPQR-STUVWX"
 ODD_TEXT = 'é "x" \\ \n\t\x01\x7f\u2028 😀 %s'

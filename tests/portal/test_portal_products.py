@@ -16,9 +16,7 @@ from psephos.helpers.damage import damage_of
 from psephos.helpers.labels import batch_id_of, labels_of
 from psephos.helpers.leaffile import LeafFile
 from psephos.helpers.treefile import TreeFile
-from tests.support.pages.scripts import NEEDS_NODE, run
-
-pytestmark = NEEDS_NODE
+from tests.support.pages.scripts import run
 
 AWKWARD = [
     "serial,colour\r\nSN-1,blue\r\nSN-1,red\r\n\r\n,\r\n",

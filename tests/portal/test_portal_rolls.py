@@ -8,9 +8,7 @@ import pytest
 
 from psephos.commands.election.voterlist import mail_notes, parse_voters
 from psephos.commands.election.votertable import Slip, read_table, write_table
-from tests.support.pages.scripts import NEEDS_NODE, run
-
-pytestmark = NEEDS_NODE
+from tests.support.pages.scripts import run
 
 READ = {
     "Lee, Ann\n\n Flat 12 \nBo, 3\r\nCy\t40": [("Lee, Ann", 1, {}), ("Flat 12", 1, {}), ("Bo", 3, {}), ("Cy", 40, {})],

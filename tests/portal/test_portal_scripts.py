@@ -12,11 +12,10 @@ from chain.secret.ballot import check_proofs, check_signature, read_ballot, read
 from chain.secret.codes import read_code
 from chain.secret.group import compact_json, point_text
 from tests.support.chain.belenios import events_of, sample_bytes, sample_document, sample_names
-from tests.support.pages.scripts import NEEDS_NODE, run
+from tests.support.pages.scripts import run
 
 DATA = Path(__file__).parent.parent / "data"
 VECTORS = json.loads((DATA / "ballot-vectors.json").read_text(encoding="utf-8"))
-pytestmark = NEEDS_NODE
 
 
 def test_the_test_vectors_give_the_same_ballots_and_codes() -> None:

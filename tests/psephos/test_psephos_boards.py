@@ -91,23 +91,6 @@ def test_a_change_of_the_board_or_of_its_order_is_false(record: bytes, tmp_path:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("lie", ["another hash", "one shuffle", "nothing"])
-async def test_a_count_that_the_trustees_only_attest_is_false(lie: str, tmp_path: Path) -> None:
-    ranking = Ranking()
-    if lie == "another hash":
-        ranking.shuffle_and_decrypt()
-    elif lie == "one shuffle":
-        ranking.upload(1)
-        once = ranking.count._replace(accepted=ranking.count.accepted * 2)
-        for trustee in (1, 2):
-            ranking.upload(trustee, once.make_upload(ranking.shares[trustee - 1]), step=3)
-    ranking.attest(b"\1" * 32)
-    verdict = verify(tmp_path, await ranking.record())
-    words = {"another hash": "another count", "one shuffle": "1 valid shuffles", "nothing": "0 valid shuffles"}[lie]
-    assert (verdict["exit"], words in verdict["fault"], "questions" in verdict) == (1, True, False)
-
-
-@pytest.mark.slow
 def test_an_archive_needs_enough_shufflers_and_its_own_result(record: bytes, tmp_path: Path) -> None:
     events = events_of(archive_in(record))
     before, (first, second, end), result = events[:9], events[9:12], json.loads(events[-1].texts[0])

@@ -35,9 +35,9 @@ from tests.support.cluster.processes import ENVIRONMENT, command
 from tests.support.docs.documents import section
 from tests.support.node.disk_chain import Chain, number
 from tests.support.node.lone_node import LoneNode
-from tests.support.readers.forgeries import receipts, world
 from tests.support.readers.outside_checkers import ask_pages
 from tests.support.readers.receipt_world import encode
+from tests.support.readers.small_receipts import receipts, world
 
 
 def declare(*files: Path, height: int, timestamp: int, code: int = 0) -> str:

@@ -16,7 +16,6 @@ from gateway.config import CallbacksConfig, load_config
 from psephos.cli import main
 from serving.settings import ConfigError
 from tests.support.gateway.network import Caller, Network, until
-from tests.support.readers.outside_checkers import ask_javascript, ask_pages, ask_python
 
 SECRET = "only-the-factory-knows"
 PIPE = "sha256-hex-pipe"
@@ -161,7 +160,7 @@ async def test_the_factorys_tree_is_tried_only_if_nothing_names_an_algorithm(net
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_product", [True, False])
-def test_no_checker_takes_an_interior_node_for_a_product(tmp_path: Path, is_product: bool) -> None:
+def test_merkle_verify_takes_no_interior_node_for_a_product(tmp_path: Path, is_product: bool) -> None:
     """A proof that claims a smaller tree has the right length for an interior node."""
     leaf, size, steps = ("a", 5, PROOFS[0]) if is_product else (INNER, 3, PROOFS[0][1:])
     document = {"format": "psephos-tree-proof", "version": 1, "algorithm": PIPE, "leaf": leaf, "index": 0}
@@ -169,11 +168,8 @@ def test_no_checker_takes_an_interior_node_for_a_product(tmp_path: Path, is_prod
     named, bare = tmp_path / "named.json", tmp_path / "bare.json"
     named.write_text(json.dumps(document))
     bare.write_text(json.dumps(document | {"leaf": None}))
-    for command in (["verify", named], ["merkle", "verify", named], ["merkle", "verify", bare, "--leaf", leaf]):
-        assert (main(list(map(str, command))) == 0) is is_product
-    case = (str(named), ZEROS)
-    for holds, said in (ask_python(case), ask_pages([case])[case], ask_javascript([case])[case]):
-        assert holds if is_product else not holds and "interior node" in said, said
+    for arguments in ([str(named)], [str(bare), "--leaf", leaf]):
+        assert (main(["merkle", "verify", *arguments]) == 0) is is_product
 
 
 @pytest.mark.slow
@@ -221,19 +217,3 @@ async def test_a_recount_takes_its_election_from_the_query_or_the_body(network: 
         for query, sent in (("", None), ("?election_id=x", None), ("?election_id=1", {"election_id": 2})):
             response = await api.post(path + query, sent)
             assert (response.status_code, "election_id" in response.json()["detail"]) == (422, True)
-
-
-@pytest.mark.slow
-def test_every_checker_knows_the_tree_of_blockcerts(tmp_path: Path) -> None:
-    pair = sha256(bytes.fromhex(digest("a") + digest("b"))).hexdigest()
-    tree = {"format": "psephos-tree-proof", "version": 1, "algorithm": "sha256-promoted-last", "tree_size": 3}
-    tree["root"] = sha256(bytes.fromhex(pair + digest("c"))).hexdigest()
-    product = {"leaf": "c", "leaf_hash": digest("c"), "index": 2, "proof": [pair]}
-    interior = {"leaf": None, "leaf_hash": pair, "index": 0, "proof": [digest("c")]}
-    path = tmp_path / "proof.json"
-    case = (str(path), ZEROS)
-    for proof, is_valid in ((product, True), (interior, False)):
-        path.write_text(json.dumps({**tree, **proof}))
-        assert (main(["verify", str(path)]) == 0) is is_valid
-        for holds, said in (ask_python(case), ask_pages([case])[case], ask_javascript([case])[case]):
-            assert holds is is_valid, said

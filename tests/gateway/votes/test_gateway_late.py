@@ -11,9 +11,9 @@ from tests.support.gateway.network import Caller, Network, until
 ENDED = {"close": "The election has closed.", "cancel": "The election was cancelled."}
 
 
-async def ended(api: Caller, how: str) -> dict[str, Any]:
+async def ended(api: Caller, how: str, **fields: object) -> dict[str, Any]:
     """Cast one ballot, then close or cancel the election, as `how` says. Return the response to the ballot."""
-    election = {"election_id": 1, "title": "t", "options": ["a", "b"], "delivery_grace_s": 0}
+    election = {"election_id": 1, "title": "t", "options": ["a", "b"], "delivery_grace_s": 0, **fields}
     assert (await api.post("/api/elections", election, Prefer="wait=20")).status_code == 201
     first = await api.vote("ann", 1, transaction_id="ann's", wait=20)
     assert first.status_code == 200
@@ -46,6 +46,14 @@ async def test_vote_resent_after_the_election_ends_gets_its_original_record(netw
         assert gateway.outbox.pending_count == 0
         network.kill_all()
         assert (await api.vote("ann", 1)).status_code == 503, "nobody can say that it does not stand"
+
+
+async def test_a_late_vote_is_not_confirmed_by_another_voters_transaction_id(network: Network) -> None:
+    async with network.gateway() as (_, api):
+        await ended(api, "close", revote=True)
+    async with network.gateway("without that disk") as (_, api):
+        late = await api.vote("bob", 1, transaction_id="ann's")
+        assert (late.status_code, late.json().get("code")) == (409, "election-not-open")
 
 
 @pytest.mark.slow

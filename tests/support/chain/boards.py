@@ -1,5 +1,7 @@
 """A secret election that ranks and scores on a lone node, with trustees who may lie on its board."""
 
+from collections.abc import Sequence
+
 from chain.contracts.elections import board, records, storage
 from chain.contracts.elections.records import Outcome
 from chain.election.question import Answer
@@ -24,9 +26,9 @@ ORDER, SCORES = [["Bo"], ["Ada"], ["Cy"]], {"Ada": 12, "Bo": 8, "Cy": 2}
 class Ranking(Meeting):
     """Five have voted, one of them twice, and the election is closed. Trustees are numbers from 1."""
 
-    def __init__(self, node: LoneNode | None = None) -> None:
+    def __init__(self, node: LoneNode | None = None, weights: Sequence[int] = ()) -> None:
         super().__init__(node)
-        self.create(questions=(SCHULZE, MOTION, STAR), revote=True)
+        self.create(weights=weights, questions=(SCHULZE, MOTION, STAR), revote=True)
         self.vote(_REGRETTED, *_ANSWERS[1:])
         self.last = self.ballot(0, _ANSWERS[0])
         assert self.cast(self.last) == [Outcome.ACCEPTED]

@@ -214,6 +214,22 @@ class Meeting:
         return ["--genesis", str(folder / "genesis.json")]
 
 
+def forged_decryption(meeting: Meeting, place: int) -> tuple[trustees.Decryption, group.Proof]:
+    """A decryption with a false first factor, for which Belenios' proof holds. The second proof is the best attempt."""
+    form, share, sums = meeting.paper.form, meeting.shares[place], meeting.sums
+    assert form is not None
+    public, (honest, _) = group.multiply_base(share), meeting.decryption(place)
+    commitments = [group.multiply_base(7), group.multiply_base(1234)]
+    prefix = f"decrypt|{form.fingerprint}|{group.point_text(public)}|"
+    challenge = group.hash_to_scalar(prefix + ",".join(map(group.point_text, commitments)))
+    proof = group.Proof(challenge, (7 - share * challenge) % group.ORDER)
+    rest = group.subtract(commitments[1], group.multiply(proof.response, sums[0].alpha))
+    false = group.multiply(pow(challenge, -1, group.ORDER), rest)
+    forged = trustees.Decryption((false, *honest.factors[1:]), (proof, *honest.proofs[1:]))
+    trustees.check_decryption(form, public, sums, forged)
+    return forged, trustees.prove_factors(form, share, public, sums, forged.factors, meeting.draw)
+
+
 def entries_of(record: bytes) -> dict[str, bytes]:
     """A record's entries, as Python's own tar reader finds them."""
     with tarfile.open(fileobj=io.BytesIO(record)) as tar:

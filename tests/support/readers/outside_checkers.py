@@ -8,7 +8,7 @@ import runpy
 import shutil
 import subprocess
 import warnings
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from chain.domain import RecoveryPoint
+from tests.support.pages.scripts import NODE
 
 ROOT = Path(__file__).resolve().parents[3]
 FOLDER = ROOT / "docs" / "verify"
@@ -37,12 +38,10 @@ for (const [number, arguments_] of cases.entries()) {
   const lines = []
   console.log = (...words) => lines.push(words.join(' '))
   process.argv = ['node', 'verify.mjs', ...arguments_]
-  try {
-    await import(`./verify.mjs?${number}`)
-    answers.push([true, lines.join('\\n')])
-  } catch (error) {
-    answers.push([false, String(error.message)])
-  }
+  console.error = console.log
+  await import(`./verify.mjs?${number}`)
+  answers.push([process.exitCode ?? 0, lines.join('\\n')])
+  process.exitCode = 0
 }
 print(JSON.stringify(answers))
 """
@@ -68,12 +67,10 @@ console.log(JSON.stringify(answers))
 
 
 def ask_pages(cases: Iterable[Case], recoveries: Iterable[RecoveryPoint] = ()) -> dict[Case, CheckerResponse]:
-    """Return the verdict of the web page /check for each case. Skips the test if Node.js is missing."""
-    node, asked = shutil.which("node"), list(cases)
-    if node is None:
-        pytest.skip("NOT RUN: Node.js is not installed")
+    """Return the verdict of the web page /check for each case."""
+    asked = list(cases)
     points = json.dumps([point._asdict() for point in recoveries])
-    command = [node, "--input-type=module", "-e", PAGES_DRIVER, str(PAGES), points]
+    command = [NODE, "--input-type=module", "-e", PAGES_DRIVER, str(PAGES), points]
     done = subprocess.run(command, input=json.dumps(asked), capture_output=True, text=True, timeout=480, check=True)
     return {case: (holds, said) for case, (holds, said) in zip(asked, json.loads(done.stdout), strict=True)}
 
@@ -94,19 +91,24 @@ def install_javascript() -> str:
     return node
 
 
-def ask_javascript(cases: Iterable[Case]) -> dict[Case, CheckerResponse]:
-    """Run docs/verify/javascript on each case. Skips if Node.js is missing."""
-    asked = list(cases)
+def run_javascript(cases: Sequence[Case]) -> list[tuple[int, str]]:
+    """The exit code and the output of docs/verify/javascript for each case. Skips if npm is missing."""
     done = subprocess.run(
         [install_javascript(), "--input-type=module", "-e", DRIVER],
-        input=json.dumps(asked),
+        input=json.dumps(cases),
         cwd=FOLDER / "javascript",
         capture_output=True,
         text=True,
         timeout=480,
         check=True,
     )
-    return {case: (holds, said) for case, (holds, said) in zip(asked, json.loads(done.stdout), strict=True)}
+    return [(code, said) for code, said in json.loads(done.stdout)]
+
+
+def ask_javascript(cases: Iterable[Case]) -> dict[Case, CheckerResponse]:
+    """The verdict of docs/verify/javascript on each case."""
+    asked = list(cases)
+    return {case: (code == 0, said) for case, (code, said) in zip(asked, run_javascript(asked), strict=True)}
 
 
 @cache
@@ -116,12 +118,18 @@ def _python_main() -> Any:
         return runpy.run_path(str(FOLDER / "python" / "verify_receipt.py"))["main"]
 
 
-def ask_python(case: Case) -> CheckerResponse:
-    """The verdict of docs/verify/python on a case."""
+def run_python(case: Case) -> tuple[int, str]:
+    """The exit code and the output of docs/verify/python for a case."""
     said = io.StringIO()
     try:
-        with contextlib.redirect_stdout(said):
+        with contextlib.redirect_stdout(said), contextlib.redirect_stderr(said):
             _python_main()(*case)
-    except (SystemExit, Exception) as refusal:
-        return False, str(refusal)
-    return True, said.getvalue().strip()
+    except SystemExit as ending:
+        return int(ending.code or 0), said.getvalue().strip()
+    return 0, said.getvalue().strip()
+
+
+def ask_python(case: Case) -> CheckerResponse:
+    """The verdict of docs/verify/python on a case."""
+    code, said = run_python(case)
+    return code == 0, said
