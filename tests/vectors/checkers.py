@@ -118,8 +118,8 @@ def run_command(checker: Checker, vector: Vector, vectors: Path) -> Outcome:
         options.append(f"--genesis-hash={named['genesis_hash']}")
     if checker is MONITOR:
         return _monitor(vector, options)
-    file = folder / ("record" if checker is ELECTION_VERIFY else "document.json")
-    return _run([*checker.name.split()[1:], str(file), *options])
+    checked = folder / ("record" if checker is ELECTION_VERIFY else "document.json")
+    return _run([*checker.name.split()[1:], str(checked), *options])
 
 
 def _run(words: Sequence[str]) -> Outcome:
@@ -178,7 +178,7 @@ def run_pages(
         files = [name for name in vector.files if name != "genesis.json"]
         job = {"page": pages[checker.name], "name": vector.name, "named": vector.named, "files": files}
         lines.append(json.dumps(job | {"disabled": disabled}))
-    command = [NODE, Path(__file__).with_name("pages.mjs"), scripts, vectors]
+    command: list[str | Path] = [NODE, Path(__file__).with_name("pages.mjs"), scripts, vectors]
     done = subprocess.run(command, input="\n".join(lines), capture_output=True, encoding="utf-8", check=False)
     assert not done.returncode, done.stderr
     return [Outcome(**json.loads(line)) for line in done.stdout.split("\n")[:-1]]

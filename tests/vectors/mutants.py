@@ -28,7 +28,7 @@ def noticed_by_commands(vectors: Sequence[Vector], folder: Path) -> set[str]:
     """The Python refusals without which a command fails a vector."""
     from tests.vectors.checkers import COMMANDS, fault_in, run_command
 
-    noticed = set()
+    noticed = set[str]()
     for checker in COMMANDS:
         print(f"{checker.name} …", flush=True)
         for vector in checker.runs(vectors):

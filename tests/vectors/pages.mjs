@@ -40,11 +40,12 @@ globalThis.addEventListener = () => {}
 const load = (path) => import(`${pathToFileURL(`${scripts}/${path}`)}?${loads++}`)
 
 function serve({ name, named }) {
+  globalThis.location = new URL(named.link ?? '/', 'http://gateway')
   const file = `${vectors}/${name}/responses.json`
   const responses = existsSync(file) ? JSON.parse(readFileSync(file)) : {}
   responses['/api/network'] = { genesis_hash: named.genesis_hash, recoveries: named.recoveries ?? [] }
   globalThis.fetch = async (url) => {
-    const { pathname, searchParams } = new URL(url, 'http://gateway')
+    const { pathname, searchParams } = new URL(url, location)
     const body = { ...responses[pathname] }
     for (const list of ['leaves', 'entries']) body[list] &&= body[list].slice(Number(searchParams.get('from')))
     const status = typeof body.status === 'number' ? body.status : 200
@@ -72,8 +73,7 @@ const pages = {
     return shown()
   },
 
-  async label({ named }) {
-    globalThis.location = new URL(named.link, 'http://gateway')
+  async label() {
     await load('pages/product.js')
     return shown()
   },

@@ -43,8 +43,9 @@ def _forced(meeting: Meeting, ballot: Record) -> Receipt:
     """The receipt of a ballot that the rules refuse, but that a quorum has put into the log."""
     world = NodeWorld(meeting.node)
     (leaf_hash,) = leaf_hashes(world, meeting.id, [ballot])
-    head = (world := with_log(world, meeting.id, 1, leaf_hash)).head(meeting.id)
-    paper = world.paper_proof(head.header, meeting.stored)
+    fork = with_log(world, meeting.id, 1, leaf_hash)
+    head = fork.head(meeting.id)
+    paper = fork.paper_proof(head.header, meeting.stored)
     return Receipt(head, 0, leaf_hash, (), _as_ballot(meeting.id, ballot), paper)
 
 
@@ -111,6 +112,7 @@ def _true_receipts(group: Group) -> dict[str, tuple[Meeting, Receipt]]:
     """Add a valid receipt of each kind of ballot, and return some of them by their kinds."""
     found = {}
     ranked: dict[str, Any] = {"questions": (SCHULZE, MOTION, STAR)}
+    answers: Any
     marks = [{"Bo": 1, "Ada": 2}, [], {"Cy": 5}]
     for why, kind, meeting, answers in (
         ("Open: cast by a voting service.", "open", new_meeting().create("open"), [[0, 2], [1]]),

@@ -272,8 +272,9 @@ def trust() -> Group:
 
 def _with_state_root(world: World, node: bytes) -> Any:
     """A log head whose sealed state has this root node."""
-    head = replace(world.head(1), header=(fork := forked(world, state_root=keccak256(node))).headers[-1])
-    return changed(replace(head, certificate=fork.certificates[-1]), "state.accountProof", [data(node)])
+    header = forked(world, state_root=keccak256(node)).headers[-1]
+    head = replace(world.head(1), header=header, certificate=world.seal(header, FIRST[:2]))
+    return changed(head, "state.accountProof", [data(node)])
 
 
 def heads() -> Group:
@@ -318,7 +319,7 @@ def heads() -> Group:
     leaf = [b"\x20" + keccak256(ELECTIONS), world.state().account(ELECTIONS).encoded()]
     group.valid("Only one account: the state's root node is a leaf.", _with_state_root(world, rlp.encode(leaf)))
     group.invalid("Malformed node: a leaf has two items.", _with_state_root(world, rlp.encode([*leaf, b""])))
-    _, nodes = patricia.update({}.get, patricia.EMPTY_ROOT, {bytes(32): b"a" * 40})
+    _, nodes = patricia.update(lambda _: None, patricia.EMPTY_ROOT, {bytes(32): b"a" * 40})
     group.invalid("No contract: the sealed state lacks it.", _with_state_root(world, *nodes.values()))
     return group
 

@@ -202,7 +202,7 @@ def _publish(head: LogHead, raw: bytes = b"", *, late_s: int = 600, index: int =
     """The publication of a public block whose transaction 1 is `raw`. By default, it names the block of `head`."""
     transactions = [_typed(b"something else"), raw or _typed(_name_of(head).encoded())]
     keyed = {rlp.encode(rlp.encode_int(at)): one for at, one in enumerate(transactions)}
-    root, nodes = patricia.update({}.get, patricia.EMPTY_ROOT, keyed)
+    root, nodes = patricia.update(lambda _: None, patricia.EMPTY_ROOT, keyed)
     public = replace(head.header, transactions_root=root, number=5_000_000, timestamp=head.header.timestamp + late_s)
     header = rlp.encode(rlp.decode(public.encoded)[:fields])
     proof = patricia.prove(nodes.get, root, rlp.encode(rlp.encode_int(index)))

@@ -137,7 +137,7 @@ class Draft:
         document = write_definition(replace(meeting.paper.definition, **fields))
         return self.with_election(definition_hash=sha256(document).digest()).having("definition.json", document)
 
-    def with_roll(self, entries: Iterable[tuple[bytes, int]], /, **fields: int) -> "Draft":
+    def with_roll(self, entries: Iterable[tuple[bytes, int]], /, **fields: Any) -> "Draft":
         listed = list(entries)
         packed = roll.pack_entries(listed)
         weights = [weight for weight in dict(listed).values() if weight]
@@ -237,7 +237,7 @@ def record_files() -> Group:
     valid("Override: the user accepts the new validators.", true.on(recovered), override=override)
     invalid("No override: nobody has elected the sealers.", true.on(recovered))
 
-    nodes = list(rlp.decode(true["storage.rlp"]))
+    nodes: Any = list(rlp.decode(true["storage.rlp"]))
     all_nodes = rlp.encode(true.nodes)
     invalid("Missing node: a slot is not proven.", true.having("storage.rlp", rlp.encode(nodes[1:])))
     invalid("Spare nodes: they prove nothing.", true.having("storage.rlp", all_nodes))
@@ -562,6 +562,7 @@ def _served(draft: Draft, meeting: Meeting) -> dict[str, Any]:
 def recounts() -> Group:
     """The result page counts again. It trusts the gateway for the log's root, but not for the result."""
     group = Group("recounts", new_meeting().node.chain.genesis)
+    fields: Any
     for name, fields in (("Codes", {"weights": (1,) * 6, "revote": True}), ("No roll", {})):
         meeting, ballots = _held("open", **fields)
         true = Draft.of(meeting)
