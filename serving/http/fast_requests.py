@@ -273,6 +273,7 @@ class FastHandler(ConnectionHandler):
         later_bytes = _later_bytes(self, pending.connection, pending.message.raw_headers, self._body_bytes)
         self.guard.end_request(pending.connection, later_bytes)
         if self.transport is not None:
+            headers += "Cache-Control: no-store\r\n"
             if status != web.HTTPNoContent.status_code:
                 headers = f"Content-Type: {media_type}\r\n{headers}Content-Length: {len(body)}\r\n"
             head = f"HTTP/1.1 {status} {_REASONS[status]}\r\n{headers}{_final_headers(int(time.time()))}"

@@ -2,7 +2,7 @@
 
 from itertools import chain
 
-from aiohttp import web
+from aiohttp import hdrs, web
 from aiohttp.typedefs import RawHeaders
 
 KEPT_HEADER_BYTES_MAX = 8 << 10
@@ -14,6 +14,11 @@ HEADER_BYTES_MAX = 32 << 10
 def header_bytes(headers: RawHeaders) -> int:
     """The length of a request's header lines, each with its ": " and CRLF."""
     return sum(map(len, chain.from_iterable(headers))) + 4 * len(headers)
+
+
+async def forbid_caching(_request: web.BaseRequest, response: web.StreamResponse) -> None:
+    """Unless a response says otherwise, let no cache keep it. It would be served out of date, or without an API key."""
+    response.headers.setdefault(hdrs.CACHE_CONTROL, "no-store")
 
 
 class ConnectionHandler(web.RequestHandler):
@@ -30,6 +35,7 @@ class ConnectionHandler(web.RequestHandler):
     ) -> tuple[web.StreamResponse, bool]:
         if header_bytes(request.raw_headers) > KEPT_HEADER_BYTES_MAX:
             resp.force_close()
+        await forbid_caching(request, resp)  # for an unreadable request, the application sends no signal
         response, is_reset = await super().finish_response(request, resp, start_time)
         if isinstance(response, web.Response):
             response.body = None

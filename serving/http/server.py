@@ -11,7 +11,7 @@ from aiohttp import web
 from serving.http.accepting import Acceptor
 from serving.http.connections import ConnectionGuard
 from serving.http.fast_requests import FastHandler, feed_handler, missing_names
-from serving.http.handler import HEADER_BYTES_MAX, ConnectionHandler, header_bytes
+from serving.http.handler import HEADER_BYTES_MAX, ConnectionHandler, forbid_caching, header_bytes
 
 log = logging.getLogger(__name__)
 
@@ -52,6 +52,7 @@ class HttpServer:
         self._backlog = backlog
         self._handler = handler
         self._fast_lane = fast_lane
+        app.on_response_prepare.append(forbid_caching)
         self._runner = web.AppRunner(app, shutdown_timeout=shutdown_s)
         self._server: Acceptor | None = None
 
