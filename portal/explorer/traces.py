@@ -79,13 +79,15 @@ async def trace(request: web.Request) -> Json[responses.ShownTrace]:
     It is made from `poa_getTrace` of each validator that answers. That is their own word, which nobody can check.
     """
     text = request.match_info["height"]
-    pending = request.app[GATEWAY].follower.head.header.number + 1
+    gateway = request.app[GATEWAY]
+    pending = gateway.follower.head.header.number + 1
     if not re.fullmatch(_PATTERN, text):
         raise not_valid("height", text, _HEIGHT.text)
     height = pending if text == "pending" else int(text)
-    if not 1 <= height <= pending:
-        raise Problem(404, "unknown-block", f"There is no height {height}: expected 1 to {pending}, or pending.")
     request.app[EXPLORER].charge(request, TRANSACTION_PRICE)
+    # This gateway may be behind, so only a quorum can say that a later height has not begun.
+    if height < 1 or (height > pending and await gateway.chain.find_block_at(height - 1) is None):
+        raise Problem(404, "unknown-block", f"There is no height {height}: expected 1 to {pending}, or pending.")
     if height < pending - HEIGHTS_KEPT:
         body = _encode(height, {}, {})
     else:

@@ -85,3 +85,14 @@ async def test_callers_share_drawings_and_their_number_is_limited(
         assert calls.count("poa_getTrace") == 1
         codes = [(await api.get(f"/api/traces/{one}")).status_code for one in ("pending", 3, 0, 6, "x")]
         assert codes == [200, 429, 404, 404, 422]
+
+
+@pytest.mark.slow
+async def test_a_gateway_that_is_cut_off_does_not_deny_a_final_block(network: Network) -> None:
+    async with network.gateway() as (running, api):
+        network.kill_all()
+        height = running.follower.head.header.number + 3
+        for _ in range(3):
+            network.node.mine()
+        for path in ("blocks", "traces"):
+            assert (await api.get(f"/api/{path}/{height}")).status_code == 503
