@@ -91,7 +91,12 @@ RPC = Metric(
     "Time to answer a JSON-RPC call. For poa_getBlocks, this includes the wait for new blocks.",
     ("method",),
 )
-RPC_FAILED = Metric("psephos_rpc_failed_total", "counter", "JSON-RPC calls answered with an error.", ("method",))
+RPC_FAILED = Metric(
+    "psephos_rpc_failed_total",
+    "counter",
+    "JSON-RPC calls answered with an error, except `already known` and `nonce too low`.",
+    ("method",),
+)
 
 METRICS = (
     *COMMON, HEIGHT, HEAD_TIME, ROUND, ROUNDS, STEPS, FINALITY, TRANSACTIONS, BALLOTS, STORED_BALLOTS, STORED_ANCHORS,

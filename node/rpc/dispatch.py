@@ -26,6 +26,8 @@ from serving.text.bounded_json import count_values, too_many_values
 
 logger = logging.getLogger(__name__)
 
+_TOO_LATE = ({"reason": NotAdmitted.ALREADY_KNOWN.name}, {"reason": NotAdmitted.NONCE_TOO_LOW.name})
+
 
 # Messages above this size are queued like long reads, because parsing 16 MiB of JSON stalls the event loop for 0.1 s.
 LARGE_BYTES = 256 << 10
@@ -246,7 +248,7 @@ class Dispatcher:
         began_s = time.perf_counter()
         outcome = await self._call(item, deadline_s)
         name = item.method if item.method in self._methods else UNKNOWN
-        self._record_metrics(name, began_s, int(isinstance(outcome, RpcError)), 1)
+        self._record_metrics(name, began_s, int(_is_failure(outcome)), 1)
         response = _write(item, outcome, bytes_max)
         self._memory.note_built(len(response or b""))
         return response
@@ -323,9 +325,7 @@ class Dispatcher:
                 results = await self._call_bulk(self._methods[name], [arguments for _, arguments in calls], deadline_s)
             except Exception as error:
                 results = [_as_rpc_error(error, name)] * len(calls)
-            self._record_metrics(
-                name, began_s, sum(isinstance(result, RpcError) for result in results), len(results), is_batch
-            )
+            self._record_metrics(name, began_s, sum(map(_is_failure, results)), len(results), is_batch)
             outcomes.update({position: result for (position, _), result in zip(calls, results, strict=True)})
         return outcomes
 
@@ -362,6 +362,11 @@ def _write(request: Request | Invalid, outcome: object, bytes_max: int) -> bytes
     if len(response) > bytes_max:
         return jsonrpc.write_error(request.id, jsonrpc.response_too_large(bytes_max))
     return response
+
+
+def _is_failure(outcome: object) -> bool:
+    """Whether a call has failed. It is normal that another node was faster with a transaction, or with its block."""
+    return isinstance(outcome, RpcError) and outcome.data not in _TOO_LATE
 
 
 def _as_rpc_error(error: Exception, method: str) -> RpcError:

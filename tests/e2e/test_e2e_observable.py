@@ -136,6 +136,13 @@ def test_metric_values_match_the_networks_activity(observed: ObservedCluster) ->
     assert "made_up_by_an_untrusted_client" not in observed.metrics("validator-1")
 
 
+def test_a_healthy_network_counts_no_failed_sends(observed: ObservedCluster) -> None:
+    for number in range(20):
+        assert observed.vote(f"voter-{secrets.token_hex(8)}", number % 3).json()["status"] == "confirmed"
+    for name in NODES:
+        assert not observed.value(name, "psephos_rpc_failed_total", method="eth_sendRawTransaction")
+
+
 def test_a_request_is_found_in_the_logs_of_gateway_and_validators(observed: ObservedCluster) -> None:
     asked = [entry for name in NODES for entry in observed.log(name) if entry.get("request_id") == "trace-e2e-1"]
     assert asked, "no validator has logged the caller's request id"
