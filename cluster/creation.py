@@ -145,7 +145,7 @@ def create(
     `evm` and `alloc` are written into the genesis.
 
     cluster.json is written last, so its presence shows that the network is complete. The caller must first check that
-    `data_dir` holds no network (`cluster.network.load`).
+    `data_dir` holds no network (`cluster.network.load_before_creating`).
     """
     make_folder(data_dir, mode=SHARED)
     unfinished = data_dir / f"{FILE}.new"

@@ -259,15 +259,15 @@ def parse(text: str, source: Path) -> NetworkLayout:
 
 
 def load(data_dir: Path) -> NetworkLayout | None:
-    """Return the network in `data_dir`, or None if that folder holds no network yet.
-
-    Raises CommandError if the folder holds other files, since a network must not be written among them.
-    """
+    """Return the network in `data_dir`, or None if that folder holds no network. Raises like `parse`."""
     source = data_dir / FILE
-    if exists(source):
-        return parse(as_utf8(source.read_bytes()).decode(), source)
-    if not data_dir.exists():
-        return None
+    return parse(as_utf8(source.read_bytes()).decode(), source) if exists(source) else None
+
+
+def load_before_creating(data_dir: Path) -> NetworkLayout | None:
+    """Like `load`, but raises CommandError if the folder holds other files, among which no network may be written."""
+    if (network := load(data_dir)) is not None or not data_dir.exists():
+        return network
     if not data_dir.is_dir():
         raise CommandError(f"{data_dir} is not a folder: choose another --data-dir")
     if (data_dir / f"{FILE}.new").is_file():  # left by a killed `init`; no process has used its keys
@@ -277,7 +277,7 @@ def load(data_dir: Path) -> NetworkLayout | None:
     if other_files:
         raise CommandError(
             f"{data_dir} holds other files ({', '.join(other_files[:3])}{', …' if other_files[3:] else ''}): "
-            "choose another --data-dir, or empty it"
+            "a new network needs a new or empty folder as its --data-dir"
         )
     return None
 

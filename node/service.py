@@ -120,7 +120,7 @@ def run(config_path: Path, log_format: Format | None = None) -> int:
 def _open_database(data: Path) -> LevelDB:
     """Open the chain, or the restored one that waits to take its place."""
     if (replaced := finish_restore(data)) is not None:
-        log.warning("took the restored chain; delete the earlier one, %s, once this node has caught up", replaced)
+        log.warning("took the restored chain; keep the earlier one, %s, until this node has its last block", replaced)
     return LevelDB(data)
 
 

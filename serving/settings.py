@@ -31,10 +31,7 @@ log = logging.getLogger(__name__)
 
 NAME_CHARACTERS_MAX = 64
 _SECRET_TABLES = frozenset(("api_keys", "headers"))  # error messages never show values from these tables
-LOST_VOLUME = (
-    "If the volume was lost, restore it from a backup (docs/guides/compose.md#a-lost-volume). Under compose, "
-    "`docker compose down -v` deletes the rest of the network with all its records, and the next `up` makes a new one"
-)
+LOST_VOLUME = "If the volume was lost, restore it from a backup (docs/guides/compose.md#a-lost-volume)"
 
 BLOCK_TIME_S_MAX = 3_600  # the longest fixed time between blocks that a validator may be set to
 

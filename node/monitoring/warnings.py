@@ -173,7 +173,7 @@ def describe_doubters(peers: Sequence[bytes]) -> str:
     return (
         f"a statement that this validator signed, and that its sign guard lacks, was sent back by {names}. It may stem "
         "from before a restore or a recovery, so this validator goes on signing. If its guard was restored from a "
-        "copy, stop it and delete the guard. Otherwise, examine those peers"
+        "copy, stop it and move the guard away. Otherwise, examine those peers"
     )
 
 

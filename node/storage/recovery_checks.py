@@ -53,6 +53,6 @@ def refuse_lost_guard(guard: GuardState, path: Path) -> None:
     header = guard.prepared.block.header
     if (point := guard.domain.lost_by(header.number, header.timestamp)) is not None:
         raise OperatorError(
-            f"the sign guard {path} holds {Loss(header, point)}. Delete the guard, and run "
+            f"the sign guard {path} holds {Loss(header, point)}. Move the guard away, and run "
             f"`psephos guard resume {shell_word(path.parent)} --above {point.height} --yes` ({MANUAL})"
         )

@@ -7,7 +7,7 @@ from typing import Any
 
 from chain.address import parse_address
 from chain.errors import CommandError, as_command_error
-from cluster.network import ANYWHERE, ANYWHERE_IPV6, NetworkLayout, Ports, Process, ProcessKind, load
+from cluster.network import ANYWHERE, ANYWHERE_IPV6, NetworkLayout, Ports, Process, ProcessKind, load_before_creating
 from cluster.production import NGINX_FILE, PROMETHEUS_FILE
 from gateway.config import parse_callback_host
 from psephos.commands.init import write_network
@@ -68,7 +68,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Make a network from addresses whose keys were made elsewhere."""
-    if load(options.data_dir) is not None:
+    if load_before_creating(options.data_dir) is not None:
         raise CommandError(f"{options.data_dir} already holds a network: choose another --data-dir")
     ports = Ports()
     groups: list[tuple[ProcessKind, list[str], int]] = [

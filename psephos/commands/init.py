@@ -7,7 +7,7 @@ from pathlib import Path
 from chain.errors import CommandError
 from cluster.configs import secrets_folder
 from cluster.creation import create, hide_client_key
-from cluster.network import FILE, NetworkLayout, load, require
+from cluster.network import FILE, NetworkLayout, load_before_creating, require
 from node.rpc.methods.common.dev_accounts import MNEMONIC
 from psephos.helpers.newnetwork import (
     add_closed_options,
@@ -45,7 +45,7 @@ def run(options: argparse.Namespace) -> int:
     options.evm = options.evm or (options.containers and _is_evm_wanted())
     if options.containers:
         _check_list_is_not_lost(options.data_dir)
-    existing = load(options.data_dir)
+    existing = load_before_creating(options.data_dir)
     if existing is None:
         network = read_new_network(options, dev=options.dev, containers=options.containers)
         for process in write_network(options, network, keys=True):
@@ -55,7 +55,7 @@ def run(options: argparse.Namespace) -> int:
         print(f"{options.data_dir} holds chain {existing.chain_id} already")
         if options.evm and load_genesis(options.data_dir / "genesis.json").evm is None:
             print("warning: it was made without the EVM, and that cannot change. For contracts, make a new network;")
-            print("under compose, `docker compose down -v` deletes this one with all its records")
+            print("under compose, set another COMPOSE_PROJECT_NAME")
         for folder in _lost_folders(options.data_dir, existing) if existing.containers else ():
             print(f"warning: {folder} is empty, so its process cannot start. {LOST_VOLUME}")
     else:
@@ -82,7 +82,7 @@ def _check_size(options: argparse.Namespace, existing: NetworkLayout) -> None:
     if existing.containers:
         advice = (
             "Under compose, start it with the files that made it (deploy/compose/four.yml is for 4 and 2), or set "
-            "another COMPOSE_PROJECT_NAME. `docker compose down -v` with those files deletes it with all its records"
+            "another COMPOSE_PROJECT_NAME for another network"
         )
     raise CommandError(
         f"the network in {options.data_dir} has {_size(*has)}, but {_size(*wanted)} were asked for. {advice}"

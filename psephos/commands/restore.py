@@ -56,7 +56,7 @@ def run(options: argparse.Namespace) -> int:
     print(f"✓ restored {data} up to block {manifest.height}")
     print(f"If another node has newer blocks, start {config.name}: it fetches them. {_IF_LOST}")
     if replaced is not None:
-        print(f"The earlier chain is now {replaced}. Delete it once the node has caught up")
+        print(f"The earlier chain is now {replaced}. Keep it until the node has caught up with its last block")
     return 0
 
 

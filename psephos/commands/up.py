@@ -8,7 +8,7 @@ from chain.errors import CommandError, as_command_error
 from cluster.console import make_console
 from cluster.creation import check_formats, create, reconfigure
 from cluster.lan import close_gateway, open_gateway
-from cluster.network import COMMANDS, NODES, NetworkLayout, Ports, Process, load
+from cluster.network import COMMANDS, NODES, NetworkLayout, Ports, Process, load_before_creating
 from cluster.ports import port_is_free, reserved_ports
 from cluster.processes import ProcessTable, environment, stop_all
 from cluster.supervisor import DONE, Supervisor, sole_supervisor
@@ -49,7 +49,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Make the network on first use, start it, and watch it until Ctrl-C."""
     table = ProcessTable(options.data_dir)
-    network = load(options.data_dir)
+    network = load_before_creating(options.data_dir)
     ports = asdict(read_ports(options, network.ports if network else Ports()))
     if all(ports.values()):
         return _run(options, table, network)

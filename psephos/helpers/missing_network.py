@@ -6,15 +6,19 @@ from pathlib import Path
 
 from chain.errors import CommandError
 from cluster.compose import ROOT, VERBS, ComposeProject
-from cluster.network import NetworkLayout
+from cluster.network import FILE, NetworkLayout
 from psephos.helpers.target import find_configs
 from serving.text.shell import shell_word
+
+_WAYS = {"gateway": "URL", "rpc": "URL", "genesis": "FILE"}  # the options that name a network elsewhere
 
 
 def advice_without_network(options: argparse.Namespace) -> str:
     """Say what to do instead, with options of this command. It never advises a second network beside compose's."""
     missing = f"{options.data_dir} holds no network"
-    ways = " or ".join(f"--{name} URL" for name in ("gateway", "rpc") if name in options)
+    ways = " ".join(f"--{name} {value}" for name, value in _WAYS.items() if _lacks(options, name))
+    if options.command == "api-key":
+        return f"{missing}: leave --data-dir out, and add the lines that the command then prints to each gateway.toml"
     if Path.cwd() == Path(ROOT):  # the image's working directory
         outside = (
             "use `kubectl`" if "KUBERNETES_SERVICE_HOST" in os.environ else "run it in the folder of the compose file"
@@ -32,7 +36,14 @@ def advice_without_network(options: argparse.Namespace) -> str:
         except CommandError:
             pass  # no Docker, or no project
     remote = f". For a network that runs elsewhere, give {ways}" if ways else ""
+    if options.data_dir.is_file() or any(options.data_dir.glob("*")):  # `up` would refuse it
+        return f"{missing}, but other files. A network's folder has {FILE}{remote}"
     return f"{missing} yet: `psephos up --data-dir {shell_word(options.data_dir)}` makes one{remote}"
+
+
+def _lacks(options: argparse.Namespace, name: str) -> bool:
+    """Whether the command has this option, and it was not given."""
+    return name in options and not getattr(options, name)
 
 
 def _under_compose(options: argparse.Namespace, project: ComposeProject, network: NetworkLayout) -> str:
@@ -43,7 +54,7 @@ def _under_compose(options: argparse.Namespace, project: ComposeProject, network
     gateway = network.of_kind("gateway")[0]
     node = network.of_kind("validator")[0]
     values = {"gateway": gateway.url, "rpc": node.url, "genesis": f"FILE (save {gateway.url}/genesis.json)"}
-    if given := [f"--{name} {value}" for name, value in values.items() if name in options]:
+    if given := [f"--{name} {value}" for name, value in values.items() if _lacks(options, name)]:
         return "add " + " ".join(given)
     name = getattr(options, "name", None) or node.name
     return (

@@ -15,7 +15,7 @@ from chain.evm.settings import EvmSettings
 from chain.genesis import domain_of, parse_genesis
 from cluster.configs import render
 from cluster.creation import DEV_BALANCE_WEI, create, new_keys, reconfigure
-from cluster.network import FILE, NetworkLayout, Ports, dump, load, local_network, parse
+from cluster.network import FILE, NetworkLayout, Ports, dump, load, load_before_creating, local_network, parse
 from gateway.config import GatewayConfig
 from gateway.config import load_config as load_gateway
 from node.config import load_config
@@ -152,7 +152,7 @@ def test_a_closed_network_lists_who_may_send(tmp_path: Path, capsys: pytest.Capt
 def test_interrupted_creation_can_be_repeated(tmp_path: Path) -> None:
     first = create(tmp_path, blank())
     (tmp_path / FILE).rename(tmp_path / f"{FILE}.new")  # as if the process was killed before it renamed the file
-    assert load(tmp_path) is None
+    assert load_before_creating(tmp_path) is None
     second = create(tmp_path, blank())
     assert load(tmp_path) == second
     assert second.genesis_hash != first.genesis_hash

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from chain.errors import CommandError
 from chain.formats import FORMAT, FormatError
-from cluster.network import FILE, NetworkLayout, Ports, dump, load, local_network, parse, require
+from cluster.network import FILE, NetworkLayout, Ports, dump, load, load_before_creating, local_network, parse, require
 
 ports = st.integers(-5, 70_000)
 
@@ -80,7 +80,7 @@ def test_missing_or_empty_folder_holds_no_network(tmp_path: Path) -> None:
     assert load(tmp_path / "absent") is None
     assert load(tmp_path) is None
     (tmp_path / "validator-1").mkdir()  # a volume's empty mount point does not count as a network
-    assert load(tmp_path) is None
+    assert load_before_creating(tmp_path) is None
     with pytest.raises(CommandError, match="holds no network"):
         require(tmp_path)
 
@@ -88,11 +88,11 @@ def test_missing_or_empty_folder_holds_no_network(tmp_path: Path) -> None:
 def test_folder_with_unrelated_files_is_refused(tmp_path: Path) -> None:
     (tmp_path / "photos").mkdir()
     (tmp_path / "photos" / "cat.png").write_bytes(b"")
-    with pytest.raises(CommandError, match=r"photos/cat\.png.*another --data-dir"):
-        load(tmp_path)
+    with pytest.raises(CommandError, match=r"photos/cat\.png.*a new or empty folder"):
+        load_before_creating(tmp_path)
     (tmp_path / "file").write_text("")
     with pytest.raises(CommandError, match="not a folder"):
-        load(tmp_path / "file")
+        load_before_creating(tmp_path / "file")
 
 
 def test_interrupted_init_counts_as_no_network(tmp_path: Path) -> None:

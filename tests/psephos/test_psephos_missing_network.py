@@ -1,5 +1,6 @@
 """Advice fits how the network was started. scripts/compose_check.py tries it with real containers."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -8,6 +9,7 @@ from cluster.network import Ports, local_network
 from cluster.processes import ProcessTable
 from psephos.cli import main
 from psephos.helpers import missing_network
+from tests.support.cluster.organiser import in_process
 
 
 @pytest.mark.parametrize(
@@ -39,6 +41,33 @@ def test_command_without_a_network(
         monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
     assert main(words.split()) == 1
     assert advice in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("file", "words", "advice"),
+    [
+        ("gateway.toml", "election list", "give --gateway URL\n"),
+        ("gateway.toml", "election codes 1 --count 1 --out slips.csv", "give --gateway URL --rpc URL --genesis FILE"),
+        ("gateway.toml", "election codes 1 --count 1 --out slips.csv --gateway http://x", "give --rpc URL --genesis"),
+        ("gateway.toml", "api-key shop --scope vote", "leave --data-dir out"),
+        ("gateway.toml", "validators list", "give --rpc URL"),
+        ("gateway.toml", "validators list --rpc http://127.0.0.1:1", "check the URL, and that the node runs"),
+        ("gateway.toml", "down", "use `systemctl`"),
+        ("gateway.toml", "inspect", "it has no node.toml"),
+        ("gateway.toml", "up", "needs a new or empty folder"),
+        ("gateway.toml", "init", "needs a new or empty folder"),
+        ("cat.png", "logs", "A network's folder has cluster.json"),
+    ],
+)
+def test_a_folder_with_other_files_gets_advice_that_is_safe_and_can_work(
+    file: str, words: str, advice: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "folder").mkdir()
+    (tmp_path / "folder" / file).touch()
+    printed = in_process(None, *words.split(), "--data-dir", "folder", code=1)
+    assert advice in printed
+    assert not re.search("empty it|delete|psephos up", printed)
 
 
 def test_network_of_other_hosts_is_not_told_to_come_up_here(tmp_path: Path) -> None:

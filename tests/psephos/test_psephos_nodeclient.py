@@ -58,7 +58,7 @@ def test_a_response_may_take_long_but_not_trickle(
         httpx.Client(transport=transport, timeout=10) as client,
         nullcontext() if is_read else pytest.raises(httpx.ReadTimeout, match="less than 3906 bytes/s"),
     ):
-        assert fetch(client, "GET", "http://127.0.0.1:8001", 10**7) == (200, bytes(sum(parts)))
+        assert fetch(client, "GET", "http://127.0.0.1:8001", 10**7)[:2] == (200, bytes(sum(parts)))
 
 
 def test_a_change_is_awaited_while_the_network_works(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -117,7 +117,7 @@ def test_a_guard_with_a_lost_block_does_not_start(tmp_path: Path) -> None:
         file.state.note_signed([Statement(MessageKind.COMMIT, 1, 0, lost.hash)], Prepared(0, lost, ()))
         file.append(file.state.flush())
     declare(config.genesis, height=0, timestamp=100)
-    with pytest.raises(OperatorError, match=r"Delete the guard, and run `psephos guard resume .* --above 0 --yes`"):
+    with pytest.raises(OperatorError, match=r"Move the guard away, and run `psephos guard resume .* --above 0 --yes`"):
         Service(config)
 
 

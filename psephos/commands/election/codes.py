@@ -195,7 +195,10 @@ async def proven_roll(options: argparse.Namespace, id_: int) -> AsyncIterator[Pr
             await roll.read_until(lambda: True)
             yield roll
     except NoValidator as error:
-        raise CommandError(f"the roll cannot be checked now ({error}): repeat the command") from None
+        raise CommandError(
+            f"the roll cannot be checked ({error}). If a firewall closes the nodes' JSON-RPC to this computer, see "
+            "docs/guides/election-commands.md#on-production-hosts. Otherwise, repeat the command once they answer"
+        ) from None
 
 
 def require_equal(table: dict[str, Slip], weights: dict[str, int], path: Path) -> None:
@@ -437,7 +440,7 @@ class _Clerk:
         print(f"  Whoever has a code can {may} its ballot. Hand the slips out, then destroy the file.")
         named = [slip.voter for slip in slips if slip.name]
         for note in mail_notes(named) if named else ():
-            print(printable(f"  {note}"))
+            print(f"  {note}")
 
     async def _show_missing(self) -> list[Document]:
         voted = await self._roll.voted()
