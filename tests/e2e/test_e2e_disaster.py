@@ -77,7 +77,7 @@ class Disaster:
                 self.processes[host, verb] = process
             case ["psephos", *words]:
                 return in_process(None, *words)
-            case ["systemctl", "start", unit]:
+            case ["systemctl", "enable", "--now", unit]:
                 name = unit.removeprefix("psephos-")
                 verb = UNITS.get(name, name)
                 self._run(host, f"psephos {verb} --config {name}/{verb}.toml &")

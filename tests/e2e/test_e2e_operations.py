@@ -315,7 +315,7 @@ def test_a_whole_network_is_restored(hosts: Hosts) -> None:
         restore(host)
     (hosts.folder_of("host-1") / "validator" / "guard").unlink()
     for host, line in lines[4:]:
-        if (host, line.split()[1]) == ("host-1", "start"):
+        if (host, line.split()[1]) == ("host-1", "enable"):
             until(lambda: "which may have newer blocks" in hosts.log("host-2"), 60, "host-2 waits for host-1")
         hosts.run(host, line)
     for address in hosts.addresses[:4]:

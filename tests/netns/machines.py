@@ -61,9 +61,22 @@ exec chroot "$root" sh -ec '
 class Machines:
     """The running machines. `folder` has the `ssh` that enters them, and their certificate `chain.pem`."""
 
-    def __init__(self, folder: Path, addresses: dict[str, str]) -> None:
+    def __init__(self, folder: Path, addresses: dict[str, str], stack: ExitStack) -> None:
         self.folder = folder
         self.addresses = addresses
+        self._stack = stack
+
+    def boot(self, name: str) -> None:
+        """Start a machine with a new disk. It runs until `stack` closes."""
+        tool("ip", "-n", space(name), "link", "set", "eth0", "up")
+        line = ["ip", "netns", "exec", space(name), "unshare", "--mount", "--uts", "sh", "-ec", _BOOT, "boot"]
+        line += [name, str(self.folder), str(ROOT), sys.base_prefix, ssl.get_default_verify_paths().openssl_cafile]
+        init = subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, umask=0o022)
+        self._stack.enter_context(init)
+        self._stack.callback(self.destroy, name)
+        assert init.stdout is not None
+        assert init.stdout.readline() == b"booted\n", f"{name} does not boot: it needs overlayfs"
+        (self.folder / f"{name}.pid").write_text(str(init.pid))
 
     def run(self, name: str, script: str, code: int = 0) -> str:
         """Run commands as root, up to the first that fails. Checks the exit code, and returns their standard output."""
@@ -86,7 +99,6 @@ class Machines:
 def running_machines(folder: Path) -> Iterator[Machines]:
     """Boot all machines, with their names, the checkout, and a certificate that they trust."""
     namespaces = Namespaces(NAMES)
-    machines = Machines(folder, namespaces.addresses)
     shutil.copytree(Path(__file__).with_name("bin"), folder, dirs_exist_ok=True)
     (folder / "disk").mkdir()
     public = {name: namespaces.addresses[host] for name, host in PUBLIC.items()}
@@ -101,15 +113,9 @@ def running_machines(folder: Path) -> Iterator[Machines]:
     with ExitStack() as stack:
         stack.callback(namespaces.destroy)
         namespaces.build()
+        machines = Machines(folder, namespaces.addresses, stack)
         for name in NAMES:
-            line = ["ip", "netns", "exec", space(name), "unshare", "--mount", "--uts", "sh", "-ec", _BOOT, "boot"]
-            line += [name, str(folder), str(ROOT), sys.base_prefix, ssl.get_default_verify_paths().openssl_cafile]
-            init = subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, umask=0o022)
-            stack.enter_context(init)
-            stack.callback(machines.destroy, name)
-            assert init.stdout is not None
-            assert init.stdout.readline() == b"booted\n", f"{name} does not boot: it needs overlayfs"
-            (folder / f"{name}.pid").write_text(str(init.pid))
+            machines.boot(name)
         yield machines
 
 

@@ -1,7 +1,7 @@
 """Runs the commands of "Going to production" unchanged, behind firewalls, with real nginx and Prometheus.
 
 One test then rotates the API key and replaces a host by their guides, while votes arrive. The other stops the
-proxies during a secret election, and restores the network from its archives.
+proxies during a secret election, and restores the network from its archives onto new disks.
 """
 
 import json
@@ -348,6 +348,19 @@ def hold_a_secret_election(machines: Machines, browser: Browser) -> None:
     assert (result["delivery"], [row["count"] for row in result["results"]]) == ("complete", [0, 5])
 
 
+def make_slips_and_find_their_election(machines: Machines) -> None:
+    """The firewalls hide the validators from `admin`. A new master secret would stop this election."""
+    call(
+        machines, "/api/elections", {"election_id": 42, "title": "Slips", "options": ["a", "b"], "credentials": "codes"}
+    )
+    machines.run("admin", "printf 'Ann\\nBo\\n' > members.csv; scp members.csv api.key host-5:")
+    on_admin = "psephos election codes 42 --count 1 --out slips.csv --data-dir network 2>&1"
+    assert "election-commands.md#on-production-hosts" in machines.run("admin", on_admin, code=1)
+    assert "slips.csv holds 2 slips" in machines.run("host-5", script("On production hosts")[0])
+    listed = machines.run("admin", script("A leaked master secret")[0])
+    assert [line.split()[0] for line in listed.splitlines()] == ["ID", "42"]
+
+
 def restore_from_archives_alone(machines: Machines) -> None:
     election = {"election_id": ELECTION, "title": "Restore", "options": ["yes", "no"], "voter_key": "random"}
     ballot = {"election_id": ELECTION, "voter_id": "ada", "choice": "yes", "transaction_id": "first"}
@@ -358,26 +371,20 @@ def restore_from_archives_alone(machines: Machines) -> None:
     prometheus_finds(machines, 'ALERTS{alertname="PsephosNobodyCanVote",alertstate="firing",severity="critical"}')
 
     machines.destroy("host-7")
-    kinds = dict.fromkeys(VALIDATORS, "validator") | dict.fromkeys(GATEWAYS, "gateway")
-    for host, kind in kinds.items():
-        machines.run(host, f"systemctl stop psephos-{kind}; rm -r /srv/psephos/{kind}")
-        for archive in (f"{kind}s/{host}", "chain"):
-            machines.run("admin", f"ssh {host} tar -xzC /srv/psephos < {ARCHIVES}/{archive}.tgz")
-    height = json.loads(machines.run("host-1", "cat /srv/psephos/backups/latest/backup.json"))["height"]
-    point = f"--height {height} --timestamp {int(machines.run('admin', 'date +%s')) + 1}"
-    for host, kind in kinds.items():
-        machines.run(host, f"psephos recovery /srv/psephos/{kind}/genesis.json {point} --yes")
-    resume = f"psephos restore backups/latest --node validator; psephos guard resume validator --above {height} --yes"
-    for host in VALIDATORS:
-        machines.run(host, f"cd /srv/psephos; {resume}; systemctl start psephos-validator")
-    ready = "curl -fs --retry 90 --retry-delay 2 --retry-all-errors"
-    for host in VALIDATORS:
-        assert "share-missing" not in machines.run(host, f"{ready} http://127.0.0.1:8001/ready")
+    enabled = {host: machines.run(host, "ls /etc/systemd/system/*.enabled") for host in VALIDATORS + GATEWAYS}
+    for host in enabled:
+        machines.destroy(host)
+        machines.boot(host)
+    machines.run("admin", "".join(script("2. Install Psephos")))
+    printed = "".join(
+        machines.run("admin", block) for block in script("When all hosts are lost")
+    )  # each in a new shell
+    assert enabled == {host: machines.run(host, "ls /etc/systemd/system/*.enabled") for host in enabled}
+    assert "share-missing" not in printed
+    height = json.loads(machines.run("admin", f"tar -xzOf {ARCHIVES}/chain.tgz backups/latest/backup.json"))["height"]
     advice = f"every record that was not confirmed at or below block {height}, in the original order"
-    for host in GATEWAYS:
-        assert advice in machines.run(host, "psephos rewind /srv/psephos/gateway --yes")
-        machines.run(host, "systemctl start psephos-gateway nginx")
-    until(lambda: advice in machines.run("admin", f"{ready} https://vote-2.example/ready"), WITHIN_S, advice)
+    assert advice in printed
+    until(lambda: advice in json.dumps(call(machines, "/ready")), WITHIN_S, advice)
     results = f"/api/votes/results?election_id={ELECTION}"
     assert call(machines, results)["total"] == 0
     assert call(machines, "/api/votes/submit", ballot)["status"] == "confirmed"
@@ -389,6 +396,9 @@ def test_outages_raise_alarms_slips_outlive_a_host_and_archives_restore(machines
     go_live(machines)
     machines.run("host-1", next(line for _, line in commands("On plain hosts") if line.startswith("cp ")))
     machines.run("admin", script("Alerts, backup and proxy")[0])
+    machines.run("admin", script("New files for nginx and Prometheus")[0])
+    machines.run("admin", "for file in prometheus.yml gateway-{1,2}/nginx.conf; do cmp {network,scratch}/$file; done")
+    make_slips_and_find_their_election(machines)
     flood_a_site(machines)
     with voters_browser(machines) as browser:
         hold_a_secret_election(machines, browser)

@@ -3,7 +3,6 @@
 import contextlib
 import re
 import shlex
-import shutil
 import ssl
 import subprocess
 import tomllib
@@ -21,16 +20,10 @@ from serving.http.connections import ConnectionGuard, GuardedConnection
 from tests.support.cluster.processes import ROOT, free_ports, until
 from tests.support.gateway.fixtures import network  # noqa: F401
 from tests.support.gateway.network import Network, key_for
-from tests.support.harness.system import needs_loopback_addresses
+from tests.support.harness.system import needs_loopback_addresses, tool
 
 UNITS = sorted((ROOT / "deploy" / "systemd").glob("*.service"))
 RECIPE = (ROOT / "docs/reference/hosts.md").read_text()
-
-
-def tool(name: str) -> str:
-    return (
-        shutil.which(name) or shutil.which(name, path="/usr/sbin") or pytest.skip(f"NOT RUN: {name} is not installed")
-    )
 
 
 def test_every_process_has_a_unit_that_restarts_it_after_any_end() -> None:
@@ -65,6 +58,12 @@ def test_systemd_finds_the_units_of_backup_and_proxy_correct() -> None:
 
 def test_the_page_stays_short() -> None:
     assert len((ROOT / "docs/guides/production.md").read_text().split()) <= 2000
+
+
+def test_each_curl_of_a_guide_or_runbook_has_a_time_limit() -> None:
+    for page in (*ROOT.glob("docs/guides/*.md"), ROOT / "docs/reference/alerts.md", ROOT / "docs/reference/hosts.md"):
+        for line in re.findall(r"\bcurl [^`\n]*http.*", page.read_text()):
+            assert re.search(r" -m \d+ ", line), f"{page.name}: {line}"
 
 
 def block(language: str) -> str:

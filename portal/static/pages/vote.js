@@ -380,7 +380,7 @@ async function cast(paper, code, ballot, { isResent, voteAgain } = {}) {
  */
 function fate({ election }, standing) {
   if (standing === undefined) return [said('cannot_tell')]
-  if (!standing && election.state === 'open') return [said('no_ballot_yet')]
+  if (!standing && election.state === 'open' && election.voter_key !== 'elsewhere') return [said('no_ballot_yet')]
   if (!standing) return [said(election.state === 'delivering' ? 'not_arrived' : 'no_ballot')]
   return [said('counts'), said('used_other'), h('code', { class: 'tracker', dir: 'ltr' }, standing)]
 }

@@ -12,3 +12,10 @@ needs_linux = pytest.mark.skipif(not Path("/proc/self/stat").exists(), reason="t
 needs_loopback_addresses = pytest.mark.skipif(
     not port_is_free("127.0.0.2", 0), reason="this system has no loopback address 127.0.0.2"
 )
+
+
+def tool(name: str) -> str:
+    """The path of a program. Skips the test if it is not installed."""
+    return (
+        shutil.which(name) or shutil.which(name, path="/usr/sbin") or pytest.skip(f"NOT RUN: {name} is not installed")
+    )
