@@ -8,6 +8,7 @@ from cluster.network import NODES
 from cluster.probe import Health
 from cluster.survey import Survey
 from serving.monitoring.conditions import Code
+from serving.text.urls import without_password
 
 _WAITING = "See docs/guides/troubleshooting.md#why-records-wait"
 # For the conditions whose messages do not say what to do.
@@ -70,7 +71,9 @@ def list_unreachable(survey: Survey) -> list[Finding]:
         if told.healthy or is_excused or survey.reached_by(process):
             continue
         message = (
-            f"unreachable at {process.url} ({told.detail})" if process.host else "no responding process reaches it"
+            f"unreachable at {without_password(process.url)} ({told.detail})"
+            if process.host
+            else "no responding process reaches it"
         )
         remedy = f"Check its host, its firewall, and `systemctl status psephos-{process.kind}` there. "
         if not process.is_ipv6:

@@ -17,7 +17,7 @@ from cluster.network import NODES, NetworkLayout, Process, ProcessKind
 from cluster.processes import POLL_S, ProcessTable
 from serving.experiments.link_faults import delay_ms
 from serving.monitoring.conditions import Code, Condition, has_code, read_conditions
-from serving.network.fetching import CONNECTING_S, client_for, fetch
+from serving.network.fetching import CONNECTING_S, Fetched, client_for, fetch
 from serving.network.link_estimate import SLOWEST_ROUND_TRIP_S
 from serving.network.proxies import naming_proxy, proxy_for
 from serving.text.bounded_json import parse_json
@@ -144,18 +144,18 @@ class Prober:
 
     def _ask(self, client: httpx.Client, process: Process) -> Health:
         try:
-            code, about = _request(client, f"{process.url}/health")
-            if code != httpx.codes.OK:
-                return Health(detail=f"GET /health answers {code}")
+            response, about = _request(client, f"{process.url}/health")
+            if response.status != httpx.codes.OK:
+                return Health(detail=f"GET /health answers with {response.summary}")
             if about.get("status") != "ok":
                 return Health(detail="a server other than Psephos answers")
-            code, told = _request(client, f"{process.url}/ready")
+            response, told = _request(client, f"{process.url}/ready")
             status = _call(client, process, "poa_status") if process.kind in NODES else {}
         except httpx.TimeoutException:
             return Health(detail=naming_proxy("no answer in time", proxy_for(process.url)))
         except httpx.HTTPError as error:
             return Health(detail=describe(error) if "SSL" in str(error) or proxy_for(process.url) else "no connection")
-        return _health(process.kind, about, told, status, is_ready=code == httpx.codes.OK)
+        return _health(process.kind, about, told, status, is_ready=response.status == httpx.codes.OK)
 
 
 def _health(
@@ -228,15 +228,15 @@ def wait_for_start(
             time.sleep(POLL_S)
 
 
-def _request(client: httpx.Client, url: str, body: object = None) -> tuple[int, dict[str, Any]]:
-    """The status and the JSON object of the response to a GET, or to a POST of `body`. Raises httpx.HTTPError."""
+def _request(client: httpx.Client, url: str, body: object = None) -> tuple[Fetched, dict[str, Any]]:
+    """The response to a GET, or to a POST of `body`, and its JSON object. Raises httpx.HTTPError."""
     try:
-        code, content = fetch(client, "GET" if body is None else "POST", url, RESPONSE_BYTES_MAX, body)
+        response = fetch(client, "GET" if body is None else "POST", url, RESPONSE_BYTES_MAX, body)
     except (UnicodeError, OverflowError) as error:  # a peer has named an impossible host or port
         raise httpx.ConnectError(str(error)) from None
     with suppress(ValueError):
-        return code, _object(parse_json(content, RESPONSE_VALUES_MAX))
-    return code, {}
+        return response, _object(parse_json(response.content, RESPONSE_VALUES_MAX))
+    return response, {}
 
 
 def _call(client: httpx.Client, node: Process, method: str) -> dict[str, Any]:

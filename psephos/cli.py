@@ -23,6 +23,7 @@ from serving.process.interrupts import run_interruptibly
 from serving.process.logs import EARLY_WARNINGS
 from serving.process.outputs import outlive_outputs
 from serving.text.terminal import filtered_output, printable
+from serving.text.urls import without_passwords
 from serving.version import VERSION
 
 DESCRIPTION = "Psephos: a proof-of-authority validator network for ballots and Merkle anchors, and its gateway."
@@ -191,7 +192,8 @@ def _report_errors(command: str, words: Sequence[str], loading: AbstractContextM
         return 1
     except (OperatorError, OSError) as error:
         first, *others = error.args if isinstance(error, CommandError) else [describe(error)]
-        print(*map(printable, [f"psephos: {first}", *others]), sep="\n", file=sys.stderr)
+        for line in (f"psephos: {first}", *others):
+            print(printable(without_passwords(line)), file=sys.stderr)
         return getattr(error, "exit_code", 1)
     except KeyboardInterrupt:
         return 130

@@ -7,6 +7,8 @@ import sys
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NoReturn, cast
 
+from serving.text.urls import without_passwords
+
 # Words that other programs have taught people, and that no spelling check would find.
 _MEANT = {"stop": "down", "ps": "status", "ls": "list", "help": "--help", "version": "--version", "v": "--version"}
 
@@ -84,7 +86,7 @@ class Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Print the mistake and where to find help. The usage of most commands would bury the message."""
-        self.exit(2, f"{self.prog}: error: {message}\nSee `{self.prog} --help`.\n")
+        self.exit(2, f"{self.prog}: error: {without_passwords(message)}\nSee `{self.prog} --help`.\n")
 
 
 def suggest(word: str, known: Collection[str]) -> str:

@@ -80,7 +80,8 @@ class _Base:
             timeout_s: the deadline of each call, with all its attempts.
             verify: the TLS settings; by default httpx's, which obey SSL_CERT_FILE. False only causes a warning:
                 certificates are always verified.
-            headers: sent with every request. `api_key` replaces an `Authorization` among them.
+            headers: sent with every request. `api_key` replaces an `Authorization` among them, unless that is a proxy's
+                password (`Basic …`).
             proxy: the URL of an HTTP proxy, like "http://user:password@proxy:3128". The environment's is never used.
         """
         if verify is False:
@@ -100,7 +101,10 @@ class _Base:
         if api_key:
             if not re.fullmatch(r"[!-~]+", api_key.strip()):
                 raise ValueError("api_key: has spaces or unusual characters, expected what `psephos api-key` prints")
-            self._headers["Authorization"] = f"Bearer {api_key.strip()}"
+            if self._headers.get("Authorization", "").lower().startswith("basic "):  # a proxy's password
+                self._headers["X-API-Key"] = api_key.strip()
+            else:
+                self._headers["Authorization"] = f"Bearer {api_key.strip()}"
         needs_authorities = any(url.startswith("https:") for url in urls)  # loading them takes longer than a vote
         self._tls = (None if isinstance(verify, bool) else verify) or (
             httpx.create_ssl_context() if needs_authorities else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -212,7 +216,10 @@ def _response(response: httpx.Response, content: bytes) -> Response:
     with contextlib.suppress(ValueError, OverflowError):
         seconds = float(text) if text[:1].isdigit() else parsedate_to_datetime(text).timestamp() - time.time()
     media_type = response.headers.get("Content-Type", "").partition(";")[0]
-    return Response(response.status_code, content, max(seconds, 0), media_type)
+    location = (
+        re.sub(r"(?<=//)[^/]*@|\?.*|[^ -~]", "", response.headers["Location"]) if response.has_redirect_location else ""
+    )
+    return Response(response.status_code, content, max(seconds, 0), media_type, location[:200])
 
 
 def _no_response(error: Exception) -> NoResponse:

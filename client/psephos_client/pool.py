@@ -183,6 +183,7 @@ class Response(NamedTuple):
     content: bytes
     retry_after_s: float = 0.0
     media_type: str = ""
+    location: str = ""  # where a redirect leads, without password and query
     waited_until_s: float = -math.inf  # for a free connection
 
 
@@ -360,6 +361,7 @@ def _read(response: Response, request: Request) -> GatewayResponse | NoResponse:
             else NoResponse("its answer is no gateway's JSON", was_sent=True)
         )
     if not shapes.problem(status, document):
-        detail = f"A server that is no gateway, perhaps a proxy, answers {status}."
+        redirect = f", a redirect to {response.location}" if response.location else ""
+        detail = f"A server that is no gateway, perhaps a proxy, answers {status}{redirect}."
         document = {"status": status, "code": f"http-{status}", "detail": detail}
     return GatewayResponse(status, document, response.retry_after_s)

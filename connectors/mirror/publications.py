@@ -45,9 +45,9 @@ class PublicationReader:
         url = f"{self._url}?after={self._after}"
         try:
             async with asyncio.timeout(PAGE_WITHIN_S):
-                status, content = await fetch_async(self._http, "GET", url, PAGE_BYTES_MAX)
+                status, content, summary = await fetch_async(self._http, "GET", url, PAGE_BYTES_MAX)
             if status != 200:
-                raise ValueError(f"status {status}: {content[:200].decode(errors='replace')}")
+                raise ValueError(f"{summary}: {content[:200].decode(errors='replace')}")
             documents = parse_json(content, PAGE_VALUES_MAX)["publications"]
             found = [check_publication(parse_publication(json.dumps(one).encode()), self._domain) for one in documents]
         except (httpx.HTTPError, TimeoutError, InvalidReceipt, ValueError, KeyError, TypeError) as error:

@@ -76,8 +76,8 @@ class Deliveries:
 
     async def _ask(self, gateway: str, method: str, url: str, body: object = None) -> bytes:
         """The body of a successful response. Raises httpx.HTTPError, TimeoutError or ValueError."""
-        status, content = await fetch_async(self._clients[gateway], method, url, RESPONSE_BYTES_MAX, body)
+        status, content, summary = await fetch_async(self._clients[gateway], method, url, RESPONSE_BYTES_MAX, body)
         if not 200 <= status < 300:
             error = Refused if status in FOR_GOOD else ValueError
-            raise error(f"status {status}: {content[:200].decode(errors='replace')}")
+            raise error(f"{summary}: {content[:200].decode(errors='replace')}")
         return content

@@ -23,6 +23,7 @@ from serving.disk.keyfiles import read_or_make_secret
 from serving.network.authorities import HTTPS
 from serving.network.endpoint import Endpoint
 from serving.process.tasks import BackgroundTasks, in_thread
+from serving.text.urls import describe_status
 
 if TYPE_CHECKING:
     import httpx
@@ -328,7 +329,8 @@ class Callbacks:
                     "POST", target, content=data, headers=headers, timeout=None, follow_redirects=False
                 ) as response,
             ):  # the response's body is not needed, and may be long
-                return None if response.is_success else f"answered {response.status_code}"
+                summary = describe_status(response.status_code, response.headers.get("Location"))
+                return None if response.is_success else f"answered with {summary}"
         except TimeoutError:
             return f"no answer within {self._config.timeout_ms} ms (setting `callbacks.timeout_ms`)"
         except httpx.RemoteProtocolError:  # its text quotes the response, which may repeat the secret headers

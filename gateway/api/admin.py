@@ -9,6 +9,7 @@ from gateway.api.operations import Admission, operation
 from gateway.messages import responses
 from gateway.messages.timestamps import format_time
 from light.following.pool import Pool, Validator, ValidatorStatus
+from serving.text.urls import without_password
 
 
 @operation("GET /api/admin/validators/health", "admin", "admin", responses.ValidatorsHealth, admission=Admission.READ)
@@ -44,7 +45,7 @@ def _validator(validator: Validator, best_height: int) -> responses.ValidatorHea
     seen = validator.height >= 0
     return {
         "node_id": validator.node.node_id,
-        "rpc_url": validator.node.rpc_url,
+        "rpc_url": without_password(validator.node.rpc_url),
         "p2p_url": validator.node.p2p_url,
         "status": validator.status.value,
         "height": validator.height if seen else None,

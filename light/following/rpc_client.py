@@ -26,6 +26,7 @@ from serving.network.authorities import HTTPS
 from serving.network.proxies import naming_proxy, proxy_for
 from serving.process.logs import REQUEST_ID, REQUEST_ID_HEADER
 from serving.text.bounded_json import BadDocument, parse_json
+from serving.text.urls import describe_status
 
 
 class RpcFailure(RuntimeError):
@@ -256,7 +257,11 @@ class RpcClient:
         if status == 413:
             raise RequestTooLarge(f"refused a request of {len(body)} bytes as too large (status 413)", status)
         if status != 200:
-            raise RpcFailure(f"returned status {status}", status)
+            # A gateway, which uses no proxy, shows failures to any caller. And a provider's path often holds a secret.
+            location = response.headers.get("Location", "") if self._uses_proxy else ""
+            if path := urlsplit(url).path.strip("/"):
+                location = location.replace(path, "…")
+            raise RpcFailure(f"returned {describe_status(status, location)}", status)
         if len(content) > self._response_bytes_max // 4 and not _is_plain(content):
             raise RpcFailure(f"answered with {len(content)} bytes that are not plain ASCII")
         try:

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import random
-import re
 import time
 from collections.abc import Callable, Sequence
 
@@ -27,6 +26,7 @@ from serving.network.authorities import HTTPS
 from serving.network.link_estimate import SLOWEST_BYTES_PER_S
 from serving.process.tasks import wait_at_most
 from serving.text.bounded_json import BadDocument, parse_json
+from serving.text.urls import describe_status, without_password
 
 RECORDS_MAX = 1024
 RESPONSE_BYTES_MAX = RECORDS_MAX * RECORD_DOCUMENT_BYTES_MAX  # the longest valid response of a bootnode
@@ -75,7 +75,7 @@ class Discovery:
 
     def bootnodes(self) -> dict[str, bool]:
         """For each bootnode's URL, without any password in it: False if the last request has failed."""
-        return {re.sub("//[^/]*@", "//", url): url not in self._failing for url in self._bootnodes}
+        return {without_password(url): url not in self._failing for url in self._bootnodes}
 
     def wake(self) -> None:
         """Query the bootnodes again soon, because a peer has disconnected and may return at another endpoint."""
@@ -166,7 +166,8 @@ class Discovery:
     async def _fetch(self, client: aiohttp.ClientSession, url: str) -> None:
         async with client.get(f"{url}/records", allow_redirects=False) as response:
             if response.status != 200:
-                raise BadBootnode(f"answered GET /records with status {response.status}")
+                summary = describe_status(response.status, response.headers.get("Location"))
+                raise BadBootnode(f"answered GET /records with {summary}")
             body = await _read_json(response)
         documents = body.get("records") if isinstance(body, dict) else None
         if not isinstance(documents, list):

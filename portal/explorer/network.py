@@ -18,6 +18,7 @@ from portal.explorer.live import Live, network_view
 from serving.admission.fairness import CLIENT
 from serving.http.fast_requests import bytes_after_upgrade
 from serving.process.tasks import cancel_and_wait, spawn
+from serving.text.urls import without_password
 
 LIVE: web.AppKey[Live] = web.AppKey("live", Live)
 SOCKETS: web.AppKey[set[web.WebSocketResponse]] = web.AppKey("sockets", set)
@@ -44,7 +45,7 @@ async def network(request: web.Request) -> Json[responses.NetworkResponse]:
     if gateway.gatekeeper.requires_keys:
         shown["closed_downloads"] = [name for name, path in DOWNLOADS.items() if not pages.is_public(path)]
     if demo:
-        rpc_url = pages.rpc_url or gateway.config.validators[0].rpc_url
+        rpc_url = pages.rpc_url or without_password(gateway.config.validators[0].rpc_url)
         shown["developers"] = {"rpc_url": rpc_url, "kill_command": pages.kill_command or None}
     return respond(shown)
 

@@ -26,6 +26,7 @@ from serving.disk.files import write_atomically
 from serving.network.fetching import client_for, fetch
 from serving.text.bounded_json import parse_json
 from serving.text.plural import counted
+from serving.text.urls import without_password
 
 PROOF_VALUES_MAX = 256  # a consistency proof has at most 65 hashes
 TIMEOUT_S = 20.0
@@ -104,11 +105,11 @@ def _check_log(client: httpx.Client, url: str, state: Path, options: argparse.Na
         if last is not None:
             _check_extends(client, url, last, seen, state)
     except (InvalidReceipt, InvalidProof) as error:
-        print(f"✗ {url} is not honest: {error}", file=sys.stderr)
+        print(f"✗ {without_password(url)} is not honest: {error}", file=sys.stderr)
         document |= {"valid": False, "fault": str(error), "head": None}
         return DISHONEST
     except Unavailable as error:
-        print(f"? {url}: {error}", file=sys.stderr)
+        print(f"? {without_password(url)}: {error}", file=sys.stderr)
         document |= {"valid": None, "fault": str(error), "head": None}
         return UNKNOWN
     _save(state, seen)
@@ -148,7 +149,8 @@ def _check_extends(client: httpx.Client, url: str, last: SeenHead, seen: SeenHea
 def _block_hash(client: httpx.Client, url: str, height: int) -> str | None:
     """The hash in hex that the server now gives for a height. None if it lacks the block, or wants an API key."""
     if not (body := _get(client, f"{url}/block?height={height}", optional=True)):
-        print(f"? {url} does not say whether block {height} still stands: only the log is checked", file=sys.stderr)
+        doubt = f"does not say whether block {height} still stands: only the log is checked"
+        print(f"? {without_password(url)} {doubt}", file=sys.stderr)
         return None
     try:
         return parse_hash(parse_json(body, PROOF_VALUES_MAX)["block_hash"]).hex()
@@ -165,13 +167,13 @@ def _consistency(body: bytes) -> list[bytes]:
 
 def _get(client: httpx.Client, url: str, *, optional: bool = False) -> bytes:
     try:
-        status, content = fetch(client, "GET", url, DOCUMENT_BYTES_MAX)
+        status, content, summary = fetch(client, "GET", url, DOCUMENT_BYTES_MAX)
     except (httpx.HTTPError, httpx.InvalidURL) as error:
         raise Unavailable(f"no answer: {describe(error)}") from None
     if optional and status in (401, 404):
         return b""
     if status != 200:
-        raise Unavailable(f"status {status}: {content[:200].decode(errors='replace')}")
+        raise Unavailable(f"{summary}: {content[:200].decode(errors='replace')}")
     if not content.lstrip().startswith((b"{", b"[")):  # such as a proxy's page, which says nothing about the log
         raise Unavailable(f"the answer is not JSON: {content[:200]!r}")
     return content

@@ -27,6 +27,7 @@ from cluster.survey import Survey, process_at
 from psephos.helpers.output import add_json, print_data
 from psephos.helpers.target import add_target, find_configs, open_target
 from serving.monitoring.conditions import Code, Condition
+from serving.text.urls import without_password
 
 Row = dict[str, object]
 _NUMBERS = ("height", "behind", "blocks/s", "round", "peers", "mempool", "ballots", "ballots/s", "anchors", "pid")
@@ -125,7 +126,7 @@ def _open(options: argparse.Namespace) -> tuple[Path, NetworkLayout, Control | N
             if options.more_gateways:
                 raise CommandError(f"--gateway is for a network on other hosts, but {folder} is run from here")
             return folder, network, table, own
-    more = [process_at(url, "gateway", url) for url in options.more_gateways]
+    more = [process_at(without_password(url), "gateway", url) for url in options.more_gateways]
     for gateway in more:
         if not gateway.host:
             raise CommandError(f"--gateway {gateway.name}: expected a URL like https://vote.example")
@@ -272,7 +273,7 @@ def _row(process: Process, state: State, survey: Survey) -> Row:
         "kind": process.kind,
         "state": state,
         "address": process.address or None,
-        "url": process.url if process.host else None,
+        "url": without_password(process.url) if process.host else None,
         "p2p": process.p2p_endpoint if process.p2p_port else None,
         **dict.fromkeys(("pid", "data_dir", "config", "log", "metrics")),
         "release": health.release if health.is_serving and health.release else None,

@@ -11,6 +11,7 @@ from light.following.pool import ValidatorNode
 from light.source import Source
 from psephos.helpers.options import add_data_dir
 from serving.settings import ConfigError, load_genesis
+from serving.text.urls import without_password
 
 
 def add_source_options(parser: argparse.ArgumentParser) -> None:
@@ -32,14 +33,15 @@ def add_source_options(parser: argparse.ArgumentParser) -> None:
 def open_source(options: argparse.Namespace) -> Source:
     """Create a light client for the network that the options name, without starting it. Raises OperatorError."""
     if options.rpc:
-        nodes = [ValidatorNode(url, url, "") for url in options.rpc]
+        nodes = [ValidatorNode(without_password(url), url, "") for url in options.rpc]
     else:
         network = require(options.data_dir)
         nodes = [ValidatorNode(process.name, process.url, "") for process in network.of_kind(*NODES)]
     try:
         genesis = load_genesis(options.genesis or options.data_dir / "genesis.json")
     except ConfigError as error:
-        raise CommandError(f"{error}: give the network's genesis with --genesis") from None
+        advice = "" if options.genesis else ": give the network's genesis with --genesis"
+        raise CommandError(f"{error}{advice}") from None
     return Source(genesis, nodes, load_overrides(options.override, domain_of(genesis).genesis_hash))
 
 

@@ -14,9 +14,10 @@ from chain.errors import CommandError, as_command_error, describe
 from cluster.network import require
 from cluster.probe import REMOTE_TIMEOUT_S, Prober
 from cluster.processes import ProcessTable
-from serving.network.fetching import client_for, fetch
+from serving.network.fetching import Fetched, client_for, fetch
 from serving.text.bounded_json import parse_json
 from serving.text.encoding import as_utf8
+from serving.text.urls import proxy_advice, without_password
 
 WAIT_S = 30
 FINAL_WITHIN_S = 600  # while the network works, a change may wait so long behind a backlog on slow links
@@ -42,9 +43,12 @@ def add_gateway_options(parser: argparse.ArgumentParser, scope: str = "organise"
 class GatewayClient:
     """One gateway's API. Every failure raises a CommandError that says what to do."""
 
-    def __init__(self, url: str, api_key: str | None = None, advice: str = "name a gateway with --gateway") -> None:
+    def __init__(
+        self, url: str, api_key: str | None = None, advice: str = "check the URL, and that the gateway runs"
+    ) -> None:
         """`advice` is shown if the gateway does not answer."""
-        self.url = url.rstrip("/")
+        self._url = url.rstrip("/")
+        self.url = without_password(self._url)  # for messages and links
         self._advice = advice
         headers = {"Prefer": f"wait={WAIT_S}"}
         if api_key is not None:
@@ -81,30 +85,33 @@ class GatewayClient:
             response["repeated"] = False  # we have repeated it, not the user
         return response
 
-    def _fetch(self, method: str, path: str, body: dict[str, Any] | None) -> tuple[int, bytes]:
+    def _fetch(self, method: str, path: str, body: dict[str, Any] | None) -> Fetched:
         """Wait out the gateway's rate limit. Otherwise a command with more requests than a burst could never finish."""
         end_s = time.monotonic() + WAIT_S
         while True:
-            status, content = fetch(self._http, method, self.url + path, RESPONSE_BYTES_MAX, body)
-            if status != HTTPStatus.TOO_MANY_REQUESTS or time.monotonic() >= end_s:
-                return status, content
+            fetched = fetch(self._http, method, self._url + path, RESPONSE_BYTES_MAX, body)
+            if fetched.status != HTTPStatus.TOO_MANY_REQUESTS or time.monotonic() >= end_s:
+                return fetched
             time.sleep(AGAIN_S)
 
     def _ask(self, method: str, path: str, body: dict[str, Any] | None) -> dict[str, Any]:
         try:
-            status, content = self._fetch(method, path, body)
+            status, content, summary = self._fetch(method, path, body)
             response = parse_json(content, RESPONSE_VALUES_MAX)
         except httpx.HTTPError as error:
             raise GatewayError(f"no answer from {self.url} ({describe(error)}): {self._advice}", 0) from None
         except ValueError:
             response = None
-        if not isinstance(response, dict):
+        if not isinstance(response, dict) or (status >= 300 and "detail" not in response):
             if status >= 500:  # a proxy's page, while its gateway is down
-                raise GatewayError(f"no gateway answers behind {self.url} (status {status}): {self._advice}", status)
-            raise CommandError(f"{self.url} is not a gateway: name one with --gateway")
-        if status >= 400:
-            hint = " Pass an API key with --api-key-file." if status == 401 else ""
-            raise GatewayError(f"{self.url} refuses: {response.get('detail', status)}{hint}", status)
+                raise GatewayError(f"no gateway answers behind {self.url} ({summary}): {self._advice}", status)
+            raise CommandError(f"{self.url} answers with {summary}, and not as a gateway does: {proxy_advice(status)}")
+        if status == HTTPStatus.UNAUTHORIZED:
+            has_key = "X-API-Key" in self._http.headers
+            problem = "does not know this API key" if has_key else "needs an API key: pass one with --api-key-file"
+            raise GatewayError(f"{self.url} {problem}", status)
+        if status >= 300:
+            raise GatewayError(f"{self.url} refuses: {response['detail']}", status)
         return response
 
 

@@ -20,6 +20,7 @@ from light.following.rpc_client import RESPONSE_BYTES_MAX, RESPONSE_VALUES_MAX
 from serving.monitoring.conditions import Condition, read_conditions
 from serving.network.fetching import client_for, fetch
 from serving.text.bounded_json import parse_json
+from serving.text.urls import proxy_advice, without_password
 
 GAS = 5_000_000
 TIMEOUT_S = 10.0
@@ -39,7 +40,8 @@ class NodeClient:
 
     def __init__(self, url: str, network: NetworkLayout | None = None) -> None:
         """`network` supplies the names of accounts."""
-        self.url = url
+        self._url = url
+        self.url = without_password(url)  # for messages
         self._names = {process.address: process.name for process in network or ()}
         self._http = client_for(url, TIMEOUT_S)
 
@@ -65,7 +67,7 @@ class NodeClient:
     def conditions(self) -> tuple[Condition, ...]:
         """The problems that the node names in `GET /ready`."""
         try:
-            _, content = fetch(self._http, "GET", f"{self.url}/ready", RESPONSE_BYTES_MAX)
+            content = fetch(self._http, "GET", f"{self._url}/ready", RESPONSE_BYTES_MAX).content
             return read_conditions(parse_json(content, RESPONSE_VALUES_MAX))
         except (httpx.HTTPError, ValueError) as error:
             raise CommandError(f"{self.url}/ready cannot be read ({describe(error)}): read the node's log") from None
@@ -142,14 +144,16 @@ class NodeClient:
     def _post(self, method: str, parameters: tuple[object, ...]) -> dict[str, Any]:
         body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": list(parameters)}
         try:
-            _, content = fetch(self._http, "POST", self.url, RESPONSE_BYTES_MAX, body)
+            status, content, summary = fetch(self._http, "POST", self._url, RESPONSE_BYTES_MAX, body)
             response = parse_json(content, RESPONSE_VALUES_MAX)
         except httpx.HTTPError as error:
-            raise CommandError(f"no answer from {self.url} ({describe(error)}): name another node with --rpc") from None
+            raise CommandError(
+                f"no answer from {self.url} ({describe(error)}): check the URL, and that the node runs"
+            ) from None
         except ValueError:
             response = None
-        if not isinstance(response, dict) or not response.keys() & {"result", "error"}:
-            raise CommandError(f"{self.url} does not speak JSON-RPC: name a node with --rpc")
+        if not isinstance(response, dict) or not ("result" in response or isinstance(response.get("error"), dict)):
+            raise CommandError(f"{self.url} answers with {summary}, and not by JSON-RPC: {proxy_advice(status)}")
         return response
 
 

@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import NamedTuple
 
 import httpx
 
@@ -14,8 +15,17 @@ from chain.errors import describe
 from serving.network.authorities import HTTPS
 from serving.network.link_estimate import LEAST_BYTES_PER_S, SLOWEST_ROUND_TRIP_S, UPLOAD_BYTES_PER_S, idle_since
 from serving.network.proxies import naming_proxy, proxy_for
+from serving.text.urls import describe_status
 
 CONNECTING_S = 3 * SLOWEST_ROUND_TRIP_S  # TCP and TLS 1.2
+
+
+class Fetched(NamedTuple):
+    """A response's status and body. `summary` has the status in words, and where a redirect leads."""
+
+    status: int
+    content: bytes
+    summary: str
 
 
 def client_for(url: str, timeout_s: float, headers: dict[str, str] | None = None) -> httpx.Client:
@@ -37,15 +47,15 @@ def _errors_name_proxy(url: str) -> Iterator[None]:
         raise
 
 
-def fetch(client: httpx.Client, method: str, url: str, bytes_max: int, body: object = None) -> tuple[int, bytes]:
-    """Send a request, with `body` as JSON unless it is None. Returns the response's status and body.
+def fetch(client: httpx.Client, method: str, url: str, bytes_max: int, body: object = None) -> Fetched:
+    """Send a request, with `body` as JSON unless it is None. It follows no redirect.
 
     The client's timeout is an idle timeout. A response may take longer while it keeps the least rate.
     Raises httpx.HTTPError, also if `url` is malformed, or the response exceeds `bytes_max` or is compressed.
     """
     sent = _encoded(body)
     limit_s = _idle_timeout_s(client, sent)
-    outcomes = queue.SimpleQueue[tuple[int, bytes] | BaseException | None]()  # None reports progress
+    outcomes = queue.SimpleQueue[Fetched | BaseException | None]()  # None reports progress
 
     def receive() -> None:
         try:
@@ -55,7 +65,7 @@ def fetch(client: httpx.Client, method: str, url: str, bytes_max: int, body: obj
                 for part in response.iter_bytes():
                     download.append(part)
                     outcomes.put(None)
-            outcomes.put((response.status_code, bytes(download.content)))
+            outcomes.put(download.fetched())
         except BaseException as error:  # the caller's thread raises it
             outcomes.put(error)
 
@@ -74,9 +84,7 @@ def fetch(client: httpx.Client, method: str, url: str, bytes_max: int, body: obj
     return outcome
 
 
-async def fetch_async(
-    client: httpx.AsyncClient, method: str, url: str, bytes_max: int, body: object = None
-) -> tuple[int, bytes]:
+async def fetch_async(client: httpx.AsyncClient, method: str, url: str, bytes_max: int, body: object = None) -> Fetched:
     """Like `fetch`, on the event loop. Also raises TimeoutError, if headers trickle, such as a chunk's."""
     sent = _encoded(body)
     limit_s = _idle_timeout_s(client, sent)
@@ -91,7 +99,7 @@ async def fetch_async(
             async for part in response.aiter_bytes():
                 download.append(part)
                 for_progress.reschedule(loop.time() + CONNECTING_S + limit_s)
-    return response.status_code, bytes(download.content)
+    return download.fetched()
 
 
 class _Download:
@@ -100,6 +108,7 @@ class _Download:
     def __init__(self, response: httpx.Response, bytes_max: int, idle_timeout_s: float) -> None:
         if response.headers.get("Content-Encoding", "identity") != "identity":
             raise httpx.ReadError("the answer is compressed, which was not asked for")
+        self._response = response
         self.content = bytearray()
         self._bytes_max = bytes_max
         self._idle_timeout_s = idle_timeout_s
@@ -114,6 +123,10 @@ class _Download:
         if now_s - self._since_s > self._idle_timeout_s:
             raise httpx.ReadTimeout(f"timed out: the answer comes at less than {LEAST_BYTES_PER_S} bytes/s")
 
+    def fetched(self) -> Fetched:
+        status = self._response.status_code
+        return Fetched(status, bytes(self.content), describe_status(status, self._response.headers.get("Location")))
+
 
 def _idle_timeout_s(client: httpx.Client | httpx.AsyncClient, sent: str | None) -> float:
     if client.timeout.read is None:
@@ -124,8 +137,9 @@ def _idle_timeout_s(client: httpx.Client | httpx.AsyncClient, sent: str | None) 
 def _parsed(url: str) -> httpx.URL:
     try:
         return httpx.URL(url)
-    except httpx.InvalidURL as error:  # which is no HTTPError
-        raise httpx.UnsupportedProtocol(f"not a valid URL: {error}") from None
+    except httpx.InvalidURL as error:  # which is no HTTPError, and may quote a part of the password
+        reason = "in a password, write / ? # as %2F %3F %23" if "@" in url else error
+        raise httpx.UnsupportedProtocol(f"not a valid URL: {reason}") from None
 
 
 def _encoded(body: object) -> str | None:

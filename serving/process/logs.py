@@ -11,6 +11,7 @@ from contextvars import ContextVar
 from typing import Literal
 
 from serving.text.terminal import CONTROL, unfiltered
+from serving.text.urls import without_passwords
 
 Format = Literal["text", "json"]
 Level = Literal["DEBUG", "INFO", "WARNING", "ERROR"]
@@ -66,7 +67,7 @@ class TextFormatter(logging.Formatter):
         lines = [f"{moment},{record.msecs:03.0f} {record.levelname:<7} {self._name} {record.getMessage()}{asked}"]
         if record.exc_info:
             lines += self.formatException(record.exc_info).split("\n")
-        return "\n".join(CONTROL.sub(_escape_control, line) for line in lines)
+        return "\n".join(CONTROL.sub(_escape_control, without_passwords(line)) for line in lines)
 
 
 class JsonFormatter(logging.Formatter):
@@ -84,14 +85,14 @@ class JsonFormatter(logging.Formatter):
             "level": record.levelname,
             "process": self._name,
             "logger": record.name,
-            "message": record.getMessage(),
+            "message": without_passwords(record.getMessage()),
         }
         if request_id := REQUEST_ID.get():
             document["request_id"] = request_id
         for name, value in getattr(record, "fields", {}).items():
             document.setdefault(name, value)
         if record.exc_info:
-            document["exception"] = self.formatException(record.exc_info)
+            document["exception"] = without_passwords(self.formatException(record.exc_info))
         return json.dumps(document, default=str)
 
 

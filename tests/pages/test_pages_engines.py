@@ -1,5 +1,7 @@
 """In WebKit and Firefox, printed slips and labels scan, a secret vote counts, and its receipt is valid."""
 
+import re
+import secrets
 import shutil
 import subprocess
 from collections.abc import Callable
@@ -8,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.cluster.organiser import Organiser
 from tests.support.cluster.processes import Cluster
 from tests.support.pages.engines import Window, firefox, webkit
 
@@ -47,6 +50,32 @@ def fill(window: Window, label: str, text: object) -> None:
     box = f"[...document.querySelectorAll('input')].find((one) => {names}.includes({label!r}))"
     window.wait_for(box)
     window.run(f"{box}.value = '{text}', {box}.dispatchEvent(new Event('input', {{ bubbles: true }}))")
+
+
+@pytest.mark.parametrize("engine", [webkit, firefox])
+def test_a_count_of_21_rounds_is_printed_whole_and_legibly(
+    network: Cluster, tmp_path: Path, engine: Callable[[Path], AbstractContextManager[Window]]
+) -> None:
+    names = [f"Candidate with a long name {number}" for number in range(22)]
+    organiser = Organiser(network, secrets.randbelow(1 << 40))
+    questions = [{"title": method, "type": "rank", "method": method, "options": names} for method in ("stv", "schulze")]
+    body = {"title": "Long", "questions": questions, "kinds": "open", "roll": True}
+    organiser.post("/api/elections", election_id=organiser.id, **body).raise_for_status()
+    voters = [{"voter_id": name, "weight": 100_000 + at} for at, name in enumerate(names)]
+    organiser.post(f"{organiser.path}/roll", add=voters).raise_for_status()
+    for name in names:
+        organiser.vote(voter_id=name, answers=[{name: 1}] * 2).raise_for_status()
+    rounds = len(organiser.final()["questions"][0]["rounds"])
+    assert rounds >= 21
+    with engine(tmp_path) as window:
+        window.visit(f"{network.gateway_url}/elections/{organiser.id}")
+        window.wait_for("$('.figures')")
+        window.print(tmp_path / "sheet.pdf", *PAPERS_CM["A4"])
+    boxes = subprocess.check_output(["pdftotext", "-bbox", tmp_path / "sheet.pdf", "-"], text=True)
+    words = re.findall(r'yMin="(.*?)".*yMax="(.*?)">(.*)</word>', boxes)
+    heights_pt = [float(bottom) - float(top) for top, bottom, word in words if word == "100,021"]
+    assert len(heights_pt) >= rounds + len(names) - 1, "the winner's votes, in each round and each pair"
+    assert min(heights_pt) > 7
 
 
 @pytest.mark.parametrize("engine", [webkit, firefox])

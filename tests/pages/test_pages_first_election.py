@@ -10,8 +10,20 @@ from playwright.sync_api import Page, expect
 
 from tests.support.cluster.organiser import in_process
 from tests.support.cluster.processes import ENVIRONMENT, Cluster
+from tests.support.cluster.proxies import PASSWORD, USER, nginx_with_password
 from tests.support.pages.browser import OpenPage
-from tests.support.pages.election_pages import confirm, fill_question, links_of, submit
+from tests.support.pages.election_pages import (
+    COUNTED,
+    confirm,
+    downloaded,
+    fill_question,
+    links_of,
+    page_of,
+    rows_of,
+    submit,
+    unfold,
+    vote,
+)
 
 pytestmark = pytest.mark.pages
 
@@ -89,6 +101,33 @@ def test_the_form_creates_nothing_with_a_key_that_cannot_list_voters(fresh: Clus
     form.get_by_role("button", name="Create the slips").click()
     assert links_of(form, 1)[0].startswith(f"{SHARED}/v/")
     assert count_of(fresh) == before + 1
+
+
+def test_organiser_and_voter_pass_a_proxy_that_asks_for_a_password(
+    fresh: Cluster, open_page: OpenPage, tmp_path: Path
+) -> None:
+    with nginx_with_password(fresh.gateway_url, tmp_path) as site:
+        form = open_page(f"{site}/elections/new", http_credentials={"username": USER, "password": PASSWORD})
+        unfold(form)
+        form.get_by_label("Names, one on each line").fill("Name,Votes,Email Address\nAnn,2,ann@x.example\nBo,1,")
+        expect(form.locator("#understood")).to_contain_text("the column 'email address'")
+        submit(form, "Which?", ["ash", "elm"], 2, secret=False)
+        form.get_by_label("API key").fill(key_file(fresh).read_text())
+        form.get_by_role("button", name="Create the election").click()
+        link = links_of(form, 2)[0].replace(SHARED, site)
+        expect(form.locator("#done")).to_contain_text("No mail can go to 1 voter")
+
+        form.goto(page_of(link, "/manage"))
+        expect(form.locator("#compared")).to_contain_text("the result alone can reveal")
+        form.get_by_role("button", name="Add a voter").click()
+        form.get_by_label("Email (column “email address”)").fill("cy@x.example")
+        form.get_by_role("button", name="Yes, ").click()
+        assert rows_of(downloaded(form, "Save the links"))[0]["email address"] == "cy@x.example"
+
+        form.goto(link)
+        vote(form, "elm")
+        expect(form.get_by_text(COUNTED)).to_be_visible()
+        form.goto("about:blank")  # before the proxy ends
 
 
 def test_an_election_that_not_all_gateways_serve_keeps_the_own_url(

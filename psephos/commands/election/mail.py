@@ -32,6 +32,7 @@ from serving.disk.files import appending
 from serving.http.hosts import LOCAL, is_address
 from serving.text.plural import counted
 from serving.text.terminal import printable
+from serving.text.urls import without_passwords
 
 Compose = Callable[[Letter], EmailMessage]
 
@@ -92,7 +93,7 @@ def run(options: argparse.Namespace) -> int:
     letters = list({letter.mark: letter for letter in _with_address(letters)}.values())
     warnings = list(_warnings(letters, election))
     for warning in warnings:
-        print(printable(f"! Warning: {warning}"), flush=True)
+        print(f"! Warning: {without_passwords(warning)}", flush=True)
     compose = partial(message_of, election=election, sender=sender)
     if options.dry_run:
         is_complete = _show(letters, compose)
@@ -140,7 +141,7 @@ def _addresses(path: Path, voters: Sequence[Row]) -> list[str]:
     if len(columns) != 1 or not any(voter.get(columns[0]) for voter in voters):
         raise CommandError(f"{path}: {notes}")
     if notes:
-        print(printable(notes), flush=True)
+        print(notes, flush=True)
     (column,) = columns
     return [voter[column] if column != "name" or "@" in voter[column] else "" for voter in voters]
 

@@ -195,7 +195,7 @@ async def ask_for_publications() -> None:
 async def ask_for_status() -> None:
     with closing(Prober(60)) as prober:
         detail = (await asyncio.to_thread(prober.ask, [process_at("one", "gateway", OUTSIDE)]))["one"].detail
-    if "answers 404" not in detail:
+    if "status 404" not in detail:
         raise CommandError(detail)
 
 
