@@ -66,29 +66,14 @@ class ReadingBudget(Budget):
     A transaction needs several passes from its socket to the mempool, and only then counts as urgent work.
     """
 
-    _needs_rest = False
-
-    def spend_on_request(self) -> None:
-        """Charge one slice for a short read's request and response, unless readers may use a whole core.
-
-        While nothing competes, the next holder sleeps that long. A stream of short reads keeps its client busy, too, so
-        on a shared host, a gateway would otherwise find no free core for a new vote.
-        """
-        if self._share < 1:
-            self.spend(READ_SLICE_S)
-            self._needs_rest = True
-
     async def _pause(self) -> None:
         if self._since_yield_s >= READ_SLICE_S and not self._is_contended():
             end_s = time.monotonic() + READ_SLICE_S
-            if self._needs_rest:
-                await asyncio.sleep(READ_SLICE_S)
             for _ in range(PAUSE_PASSES):
                 if time.monotonic() < end_s:
                     await asyncio.sleep(0)
             if self._is_contended():
                 self.spend(min(self._since_yield_s, SLICE_S))  # the slice during which the urgent work has arrived
-        self._needs_rest = False
         await super()._pause()
 
 

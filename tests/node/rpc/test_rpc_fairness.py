@@ -220,24 +220,23 @@ async def test_a_request_of_several_passes_waits_for_one_slice_of_an_unthrottled
     await reader
 
 
-@pytest.mark.parametrize(("share", "rest_s"), [(0.2, READ_SLICE_S), (1, 0)])
 @on_fake_time
-async def test_an_idle_node_rests_once_after_a_request(share: float, rest_s: float) -> None:
-    budget = ReadingBudget(share, is_contended=lambda: False)
-    budget.spend_on_request()
-    began_s = time.monotonic()
-    for _ in range(3):
-        async with budget:
-            budget.spend(READ_SLICE_S)
-    assert time.monotonic() - began_s == pytest.approx(rest_s, abs=1e-4)
-
-
-@on_fake_time
-async def test_a_vote_that_arrives_during_a_rest_delays_the_next_slice() -> None:
+async def test_a_vote_that_arrives_during_a_pause_delays_the_next_slice() -> None:
     has_vote = asyncio.Event()
     budget = ReadingBudget(0.2, burst_s=0, is_contended=has_vote.is_set)
-    budget.spend_on_request()
+    async with budget:
+        budget.spend(READ_SLICE_S)
     asyncio.get_running_loop().call_soon(has_vote.set)
     began_s = time.monotonic()
     async with budget:
-        assert time.monotonic() - began_s > READ_SLICE_S / 0.2
+        assert time.monotonic() - began_s > READ_SLICE_S
+
+
+@on_fake_time
+async def test_a_cold_read_pays_only_for_its_work(node: LoneNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.rpc.methods.common.blocks.INLINE_BYTES_MAX", 0)
+    blocks = Blocks(node.chain, Limits(cached_bytes_max=1))
+    began_s = time.monotonic()
+    for _ in range(200):
+        await blocks.load(0)
+    assert time.monotonic() - began_s < READ_SLICE_S  # on fake time, work takes none

@@ -171,8 +171,6 @@ class Blocks:
         attempt_s = time.monotonic() - began_s
         async with self.turns.take() as turn:
             self.budget.spend(attempt_s)  # not earlier: other clients would wait for the debt of all queued calls
-            if height not in self._cache:
-                self.budget.spend_on_request()
             return await self.load_in_turn(height, needs, turn)
 
     def _load_inline(self, height: int, needs: Needs) -> LoadedBlock | None:
