@@ -82,9 +82,8 @@ class CurrentRound:
     """One round, as this node sees it. Times are monotonic milliseconds."""
 
     number: int
-    # When this round's messages were last broadcast. The initial value is the start of the round.
-    sent_ms: int
     retry_ms: int  # no new block is requested before this time
+    sent_ms: int = 0  # when this node sent its first message of the round, or last resent them all
     sent_times: int = 0
     has_failed: bool = False
     timer_ms: int | None = None  # when the round's timer started
@@ -105,10 +104,12 @@ class CurrentRound:
         """The time since the round's timer first started; 0 if it has not."""
         return now_ms - min(at_ms for at_ms in (self.first_timer_ms, self.timer_ms, now_ms) if at_ms is not None)
 
-    def keep_own(self, message: Message) -> None:
+    def keep_own(self, message: Message, now_ms: int) -> None:
         """Keep one of this node's messages for resending. A stored message that has attachments is never replaced."""
         kind = message.statement.kind
         held = self.own.get(kind)
+        if not self.own:
+            self.sent_ms = now_ms
         if message.statement.round == self.number and (held is None or held.attachments is NOTHING_ATTACHED):
             self.own[kind] = message
 
@@ -155,7 +156,7 @@ class Agreement:
         guard = signer.guard
         resumed = guard is not None and guard.height == self.height
         round_ = guard.round if guard is not None and resumed else 0
-        self._now = CurrentRound(round_, sent_ms=now_ms, retry_ms=now_ms)
+        self._now = CurrentRound(round_, retry_ms=now_ms)
         # If this node signed a PROPOSAL and then lost the block in a restart, it cannot propose again in that round.
         self._lost_proposal_round = -1
         if guard is not None and resumed:
@@ -237,7 +238,7 @@ class Agreement:
         if evidence is not None:
             out.evidence.append(evidence)
         if sender == self._signer.address:
-            self._now.keep_own(message)
+            self._now.keep_own(message, now_ms)
         else:
             self._timing.note_message(sender)
         if message.statement.kind is MessageKind.PROPOSAL:
@@ -510,7 +511,7 @@ class Agreement:
 
     def _begin_round(self, round_: int, now_ms: int) -> None:
         self._note_failure(now_ms)
-        self._now = CurrentRound(round_, sent_ms=now_ms, retry_ms=now_ms)
+        self._now = CurrentRound(round_, retry_ms=now_ms)
 
     def _note_failure(self, now_ms: int) -> None:
         """Report the round that this node leaves to `RoundTiming`, once.

@@ -472,6 +472,18 @@ def test_own_messages_are_resent_on_reconnect_and_when_the_round_is_slow(signers
     assert [(each.message.statement.kind, each.to) for each in again] == [(MessageKind.ROUND_CHANGE, None)]
 
 
+def test_the_time_until_a_resend_counts_from_the_first_sending(signers: Signers) -> None:
+    bench = EngineHarness(signers, 0)
+    bench.hear(1, signers.proposal(0, signers.block(0)))
+    (unsigned,) = bench.engine.step(Tick(), now_ms=POLICY.round_timeout_ms).sign
+    bench.now_ms = POLICY.round_timeout_ms + 300  # the guard's sync was slow
+    bench.hear(0, unsigned.signed(signers.keys[0].sign(unsigned.digest(signers.domain))))
+    bench.now_ms += POLICY.round_timeout_ms - 1
+    assert bench.step(Tick()).send == []
+    bench.now_ms += 1
+    assert [each.message.statement.kind for each in bench.step(Tick()).send] == [MessageKind.ROUND_CHANGE]
+
+
 def test_non_validator_signs_nothing(signers: Signers) -> None:
     bench = EngineHarness(signers, 0)
     others = Head(signers.block(0).header, signers.validators[1:])
