@@ -13,7 +13,7 @@ from serving.network.endpoint import Endpoint
 from serving.text.encoding import as_utf8
 
 FILE = "cluster.json"
-VALIDATORS_MAX = 7
+VALIDATORS_MAX = 31
 GATEWAYS_MAX = 3
 LOCAL = "127.0.0.1"
 ANYWHERE = "0.0.0.0"  # nosec B104 # only for a process on its own host, behind its operator's firewall

@@ -8,9 +8,9 @@ from collections.abc import Collection, Iterator
 import psutil
 
 from chain.errors import CommandError
-from cluster.network import LOCAL, Ports
+from cluster.network import GATEWAYS_MAX, LOCAL, VALIDATORS_MAX, Ports
 
-BLOCK = 20  # ports: enough for the largest network
+BLOCK = 80  # ports: enough for the largest network, as `ports_from` lays it out
 # Below the ports that the system gives to outgoing connections, which could take that of a killed process.
 FIRST_PORTS = range(10_000, 30_000, BLOCK)
 
@@ -28,6 +28,12 @@ def port_is_free(bind: str, port: int) -> bool:
     return True
 
 
+def ports_from(first: int) -> Ports:
+    """Ranges for any network, within BLOCK ports. An observer and further gateways follow the validators' JSON-RPC."""
+    bootnode = first + 1 + VALIDATORS_MAX + GATEWAYS_MAX
+    return Ports(gateway=first, rpc=first + 1, p2p=bootnode + 1, bootnode=bootnode)
+
+
 @contextlib.contextmanager
 def reserved_ports(count: int = BLOCK, avoid: Collection[int] = ()) -> Iterator[Ports]:
     """Ports for a network, in a free run of `count` that begins with the gateway's and is far from `avoid`.
@@ -43,7 +49,7 @@ def reserved_ports(count: int = BLOCK, avoid: Collection[int] = ()) -> Iterator[
                 continue
             is_apart = all(abs(port - first) >= count for port in avoid)
             if is_apart and all(port_is_free(LOCAL, port) for port in range(first, first + count)):
-                yield Ports(gateway=first, rpc=first + 1, p2p=first + 11, bootnode=first + 10)
+                yield ports_from(first)
                 return
     raise CommandError(f"no {count} ports in a row are free from {FIRST_PORTS.start} to {FIRST_PORTS.stop}")
 

@@ -69,7 +69,7 @@ class Network:
 
     Args:
         data_dir: the network's folder, which is kept. By default, a temporary one.
-        validators: from 1 to 7. Three go on without one of them.
+        validators: from 1 to 31, each with about 120 MiB of memory. Three go on without one of them.
         options: more options of `psephos up`, such as `["--evm"]` or `["--gateways", "2"]`.
         environment: more variables for all processes, such as `{"PSEPHOS_GATEWAY_LIMITS__WAIT_S": "5"}`.
     """

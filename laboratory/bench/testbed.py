@@ -13,8 +13,8 @@ from typing import Any
 from chain.errors import CommandError
 from chain.evm.settings import EvmSettings
 from cluster.creation import create
-from cluster.network import NetworkLayout, Ports, ProcessKind, local_network
-from cluster.ports import free_ports
+from cluster.network import NetworkLayout, ProcessKind, local_network
+from cluster.ports import free_ports, ports_from
 from cluster.probe import Health, wait_for_start
 from cluster.processes import ProcessTable, stop_all
 from laboratory.bench.machine import folder_bytes
@@ -118,8 +118,7 @@ async def fresh_network(
     The network's files go into a temporary directory, which is created inside `folder` and deleted afterwards.
     `configure` gets the network and its data directory before any process starts.
     """
-    first = free_ports() if first_port is None else first_port
-    ports = Ports(gateway=first, rpc=first + 1, p2p=first + 8, bootnode=first + 15)
+    ports = ports_from(free_ports() if first_port is None else first_port)
     planned = local_network(
         validators,
         ports,
@@ -127,7 +126,7 @@ async def fresh_network(
         dev=True,
         block_interval_ms=block_interval_ms,
         gateways=gateways,
-        gateways_max=ports.p2p - ports.rpc - validators + 1,  # all but the first follow the JSON-RPC ports
+        gateways_max=ports.bootnode - ports.rpc - validators + 1,  # all but the first follow the JSON-RPC ports
     )
     with tempfile.TemporaryDirectory(prefix="psephos-bench-", dir=folder, ignore_cleanup_errors=True) as place:
         data_dir = Path(place) / "data"

@@ -38,7 +38,7 @@ def add_common_options(parser: argparse.ArgumentParser, *, records: bool = True)
         "--scratch", type=Path, metavar="DIR", help="the parent of the network's folder (default: a temporary one)"
     )
     parser.add_argument(
-        "--port", type=int, metavar="PORT", help="first of 20 ports; choose them below 32768 (default: any free range)"
+        "--port", type=int, metavar="PORT", help="first of 80 ports; choose them below 32768 (default: any free range)"
     )
 
 

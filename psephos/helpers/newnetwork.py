@@ -53,7 +53,10 @@ def add_local_options(parser: argparse.ArgumentParser) -> None:
     An existing network keeps its value for any omitted option.
     """
     parser.add_argument(
-        "--validators", type=int, metavar="N", help=f"how many validators, 1 to {VALIDATORS_MAX} (default: 3)"
+        "--validators",
+        type=int,
+        metavar="N",
+        help=f"how many validators, 1 to {VALIDATORS_MAX}; each takes about 120 MiB of memory (default: 3)",
     )
     parser.add_argument(
         "--gateways", type=int, metavar="N", help="how many gateways; the others follow the JSON-RPC ports (default: 1)"

@@ -65,9 +65,9 @@ def test_separate_hosts_may_use_the_same_port() -> None:
         Ports(rpc=9000, p2p=9000).check(3, hosts_apart=True)
 
 
-@pytest.mark.parametrize("validators", [0, 8, -1])
-def test_validator_count_outside_one_to_seven_is_refused(validators: int) -> None:
-    with pytest.raises(CommandError, match="from 1 to 7"):
+@pytest.mark.parametrize("validators", [0, 32, -1])
+def test_validator_count_outside_its_range_is_refused(validators: int) -> None:
+    with pytest.raises(CommandError, match="from 1 to 31"):
         local_network(validators, Ports(), chain_id=1, dev=False, block_interval_ms=1)
 
 

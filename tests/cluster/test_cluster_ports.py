@@ -15,7 +15,7 @@ from tests.support.cluster.processes import free_ports
 def test_reserved_used_and_avoided_ports_are_not_given_out(monkeypatch: pytest.MonkeyPatch) -> None:
     with ports.reserved_ports() as mine:
         monkeypatch.setattr(ports, "FIRST_PORTS", range(mine.gateway, mine.gateway + 1))
-        with pytest.raises(CommandError, match="no 20 ports in a row"):
+        with pytest.raises(CommandError, match="no 80 ports in a row"):
             ports.free_ports()
     with socket.create_server((LOCAL, mine.bootnode)), pytest.raises(CommandError):
         ports.free_ports()
@@ -26,8 +26,11 @@ def test_reserved_used_and_avoided_ports_are_not_given_out(monkeypatch: pytest.M
 
 def test_largest_network_fits_into_its_ports() -> None:
     with ports.reserved_ports() as mine:
-        network = local_network(VALIDATORS_MAX, mine, chain_id=1, dev=True, block_interval_ms=1, gateways=GATEWAYS_MAX)
-    assert {port - mine.gateway for process in network for port in process.ports} <= set(range(ports.BLOCK))
+        network = local_network(
+            VALIDATORS_MAX, mine, chain_id=1, dev=True, block_interval_ms=1, observer=True, gateways=GATEWAYS_MAX
+        )
+    used = [port - mine.gateway for process in network for port in process.ports]
+    assert len(used) == len(set(used) & set(range(ports.BLOCK))) == 2 * (31 + 1) + 3 + 1
 
 
 @pytest.mark.parametrize("is_list_denied", [False, True], ids=["Linux", "macOS"])
