@@ -94,25 +94,15 @@ by_age() {
     done | sort -sn | cut -d ' ' -f 2
 }
 
-# The most that a chain may take: then there is room for a copy from each validator, and for one that is arriving.
-share_kib() {
-    local host room_kib shares=1
-    room_kib=$(($(df -k --output=avail . | tail -n 1) - RESERVE_KIB))
-    for host in $VALIDATORS; do
-        if [ -f "chains/$host.tgz" ]; then room_kib=$((room_kib + $(du -k "chains/$host.tgz" | cut -f 1))); fi
-        shares=$((shares + 1))
-    done
-    echo $((room_kib / shares))
-}
-
 # save_chain HOST: replaces that host's copy, and no other.
 save_chain() {
-    local needed_kib free_kib most_kib listed found height last_height copy=chains/$1.tgz
+    local needed_kib free_kib room_kib most_kib listed found height last_height copy=chains/$1.tgz
     needed_kib=$(on "$1" 'du -sk validator/chain/ || true' | grep -oE '^[0-9]+') # files may vanish while du counts
     needed_kib=$((needed_kib + RESERVE_KIB))
     free_kib=$(on "$1" 'df -k --output=avail .' | tail -n 1)
     [ "$free_kib" -gt "$needed_kib" ] || fail "$1 has $free_kib KiB free, and a copy needs $needed_kib. Free some space"
-    most_kib=$(share_kib)
+    room_kib=$(($(df -k --output=avail . | tail -n 1) + $(du -sk chains | cut -f 1) - RESERVE_KIB))
+    most_kib=$((room_kib / ($(wc -w <<< "$VALIDATORS") + 1))) # a share for each copy, and one for the copy that arrives
     ((most_kib > 0)) || fail "$PWD has less than $RESERVE_KIB KiB free, and so no room for a chain. Free some space"
     on "$1" 'trap "rm -rf .backup" EXIT
         psephos backup .backup/backups/latest --node validator >&2

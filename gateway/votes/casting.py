@@ -53,7 +53,7 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from chain.contracts.elections.records import Outcome
-from chain.election.content import KIND_SECRET, KIND_SIGNED
+from chain.election.content import KIND_SECRET, KIND_SIGNED, Paper
 from chain.election.definition import Definition
 from chain.election.state import ElectionState
 from gateway.config import ApiKeyConfig
@@ -167,7 +167,8 @@ async def _cast(
         return box.store(box.plain(vote), is_keyless)
     async with gateway.overload.threads(box.weight(vote), is_batch=False):
         made = await box.signed(vote)
-        return box.store(made, is_keyless, await box.age_ms(vote, made))
+        age_ms = None if vote.signed_age is None else await compute(checked_age_ms, box.paper, made, vote.signed_age)
+        return box.store(made, is_keyless, age_ms)
 
 
 def cast_at_once(gateway: Gateway, vote: VoteRequest, caller: ApiKeyConfig | None = None) -> Cast | None:
@@ -291,27 +292,24 @@ class _BallotBox:
             _check_own_definition(gateway, self._key, own.definition)
             self._note = digest_of(own.definition)
 
+    @property
+    def paper(self) -> Paper:
+        """The ballot paper of an election that `is_signed`."""
+        assert self._election is not None
+        return self._election.paper
+
     def plain(self, vote: VoteRequest) -> Content:
         """The content of a vote in an election that is not `is_signed`. Raises Problem."""
         return self._plain.make(vote, self._admit if self._voters is None else partial(self._admit_listed, vote))
 
     async def signed(self, vote: VoteRequest) -> Content:
         """The content of a vote in an election that `is_signed`. Raises Problem."""
-        assert self._election is not None
         checks = self._gateway.elections.packed_checks
-        return await signed_content(self._key, self._election.paper, checks, vote, partial(self._admit_listed, vote))
-
-    async def age_ms(self, vote: VoteRequest, made: Content) -> int | None:
-        """The age that the voter has signed for the result of `signed`, if any. Raises Invalid."""
-        assert self._election is not None
-        if vote.signed_age is None:
-            return None
-        return await compute(checked_age_ms, self._election.paper, made, vote.signed_age)
+        return await signed_content(self._key, self.paper, checks, vote, partial(self._admit_listed, vote))
 
     def weight(self, vote: VoteRequest) -> int:
         """The work that `signed` gives the worker threads, as `weight_of` counts it."""
-        assert self._election is not None
-        return weight_of(self._election.paper, vote)
+        return weight_of(self.paper, vote)
 
     def _admit_listed(self, vote: VoteRequest, key: bytes, signature: bytes) -> None:
         if self._voters is not None and not self._voters.weight_of(key):

@@ -250,9 +250,12 @@ export function signBallot({ uuid, hash, questions }, code, chosen, draw = drawn
   return { signed: base64Of(ballot), tracker: base64Of(sha256(ballot)).replace('=', '') }
 }
 
-/** The header Ballot-Age for a retry: see docs/reference/protocol.md#the-age-of-a-retry.
- * @param {string} uuid @param {string} code @param {string} tracker the ballot's @param {number} ageMs */
-export function signAge(uuid, code, tracker, ageMs) {
+/** The header Ballot-Age, which keeps a late retry from replacing a newer ballot. A ballot without a time has none.
+ * @param {string} uuid @param {string} code @param {{ tracker: string, clickedAtMs?: number }} ballot */
+export function signAge(uuid, code, { tracker, clickedAtMs }) {
+  if (clickedAtMs === undefined) return undefined
+  // Other clocks may stop while the device sleeps. If this one was set back, an age of 0 would let an old ballot win.
+  const ageMs = Math.abs(Date.now() - clickedAtMs)
   const { challenge, response } = sign(`age|${ageMs}|${tracker}|`, deriveCredential(uuid, code), drawn)
   return `${ageMs} ${challenge} ${response}`
 }

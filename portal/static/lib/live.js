@@ -36,7 +36,7 @@ function showNoNews() {
 }
 
 /** Take that notice away, since the gateway has responded. */
-export function noteNews() {
+function noteNews() {
   heardAtMs = Date.now()
   document.getElementById('no-news')?.remove()
 }

@@ -124,9 +124,6 @@ function typedCode() {
   })
 }
 
-/** What the gateway knows of a code; null if it cannot tell now. @param {string} uuid @param {string} code */
-const voterOf = (uuid, code) => optional(ask(`${path}/voters/${publicCredentials(uuid, [code])[0]}`))
-
 /**
  * Get a code that is on the roll. `standing` is the tracker of its ballot that counts, null if there is none, and
  * undefined if that cannot be read just now. Then the voter goes on: the gateway takes ballots in an outage.
@@ -140,7 +137,7 @@ async function admitted({ uuid }, given) {
       tell('bad', said('code_wrong'), said('compare'))
       continue
     }
-    const voter = await voterOf(uuid, code)
+    const voter = await optional(ask(`${path}/voters/${publicCredentials(uuid, [code])[0]}`))
     if (!voter || voter.weight) return { code, standing: voter?.tracker, weight: voter?.weight ?? 1 }
     if (voter.revoked) tell('bad', said('code_void'))
     else tell('bad', said('code_unknown'), said('compare'))
@@ -242,7 +239,7 @@ async function ballotOf(paper, code, answers) {
  * Tell the voter that the ballot counts, and offer its receipt.
  * @param {Ballot} ballot
  * @param {any} found the gateway's response
- * @param {() => string | undefined} age see `ageOf`: asking for the receipt sends the ballot again
+ * @param {() => string | undefined} age see `signAge`: asking for the receipt sends the ballot again
  */
 async function showCounted({ body, tracker }, found, age) {
   const keep = button(
@@ -320,16 +317,6 @@ function keepBallot(name, ballot) {
 }
 
 /**
- * The signed age for a retry. With `revote`, a late copy would otherwise replace what the voter has cast since.
- * The time is that of `Date`, since other clocks may stop while the device sleeps.
- * @param {Paper} paper @param {string} code @param {Ballot} ballot
- */
-function ageOf({ uuid, definition }, code, { tracker, clickedAtMs }) {
-  if (!definition.revote || clickedAtMs === undefined) return undefined
-  return signAge(uuid, code, tracker, Math.abs(Date.now() - clickedAtMs)) // 0 would win if the clock was set back
-}
-
-/**
  * Send a ballot until it is final or refused, and say which.
  * @param {Paper} paper @param {string} code @param {Ballot} ballot
  * @param {{ isResent?: boolean, voteAgain?: () => Promise<void> }} [options] `isResent`: this tab has sent it before a
@@ -347,7 +334,7 @@ async function cast(paper, code, ballot, { isResent, voteAgain } = {}) {
     state = error?.isOverloaded ? state || 'busy' : error ? 'not_sent' : 'kept'
     tell('warn', said(state), said('keep_open'))
   }
-  const age = () => ageOf(paper, code, ballot)
+  const age = () => (paper.definition.revote ? signAge(paper.uuid, code, ballot) : undefined)
   const ageAt = (/** @type {number} */ attempt) => (attempt || isResent ? age() : undefined)
   let isReplaced = false
   try {

@@ -237,6 +237,6 @@ async def test_a_cold_read_pays_only_for_its_work(node: LoneNode, monkeypatch: p
     monkeypatch.setattr("node.rpc.methods.common.blocks.INLINE_BYTES_MAX", 0)
     blocks = Blocks(node.chain, Limits(cached_bytes_max=1))
     began_s = time.monotonic()
-    for _ in range(200):
+    for _ in range(1000):  # a slice for each would be more than the budget's burst
         await blocks.load(0)
     assert time.monotonic() - began_s < READ_SLICE_S  # on fake time, work takes none
