@@ -20,6 +20,13 @@ log = logging.getLogger(__name__)
 # The scope that a call requires. The scopes `open` (monitoring) and `code` (voters with a code) need no API key.
 Need = Literal["vote", "organise", "manage", "anchor", "read", "admin", "code", "open"]
 _EITHER = {"manage": ("organise", "vote"), "read": ("read", "organise")}  # the needs that several scopes meet
+# The routes that the voter's page needs to cast a ballot.
+_VOTERS_PATHS = (
+    "/api/elections/{election_id}",
+    "/api/trustees",
+    "/api/elections/{election_id}/voters/{credential}",
+    "/api/elections/{election_id}/ballot",
+)
 
 KEY_PREFIX = "psk_"
 CALLER: ContextVar[str] = ContextVar("caller", default="")  # the caller: its API key's name, or its address
@@ -36,9 +43,12 @@ def hash_api_key(key: str) -> str:
     return hashlib.sha256(key.encode(errors="replace")).hexdigest()
 
 
-def charge(limiter: RateLimiter, key: object, detail: str, price: float = 1) -> None:
-    """Take `price` tokens from the bucket of `key`. If there are too few, raise RateLimited with this `detail`."""
-    if wait_s := limiter.take(key, price):
+def charge(limiter: RateLimiter, key: object, detail: str, price: float = 1, *, is_voter: bool = False) -> None:
+    """Take `price` tokens from the bucket of `key`. If there are too few, raise RateLimited with this `detail`.
+
+    A voter may overdraw the bucket, since viewers at the same address may keep it empty.
+    """
+    if wait_s := limiter.take(key, price, may_overdraw=is_voter):
         raise RateLimited("too-many-requests", detail, retry_after_s=round(wait_s, 3))
 
 
@@ -87,10 +97,11 @@ class Gatekeeper:
         self.has_rate_limits = rates.client_per_s > 0 or rates.voter_per_minute > 0
         self.can_refuse = self.requires_keys or rates.client_per_s > 0  # whether `admit` can refuse a request
 
-    def admit(self, presented: str | None, address: str, need: Need, *, public: bool = False) -> None:
+    def admit(self, presented: str | None, address: str, need: Need, *, public: bool = False, path: str = "") -> None:
         """Check a request's API key, the key's scope and the client's rate.
 
-        A `public` call needs no key, and so no scope. A key that is sent with it must still be one of ours.
+        A `public` call needs no key, and so no scope. A key that is sent with it must still be one of ours. `path` is
+        the call's route.
         Raises Unauthenticated, Forbidden or RateLimited.
         """
         if need == "open":
@@ -105,7 +116,8 @@ class Gatekeeper:
                 raise Forbidden("scope-missing", f"This API key lacks the scope {scopes}.")
             client = key.name
         CALLER.set(client)
-        charge(self._clients, client, "This client has sent too many requests (setting `rates.client_per_s`).")
+        detail = "This client has sent too many requests (setting `rates.client_per_s`)."
+        charge(self._clients, client, detail, is_voter=client == address and path in _VOTERS_PATHS)
 
     def permits(self, presented: str | None, need: Need) -> bool:
         """Whether this API key has a scope, or the gateway asks for no keys. Charges no rate limit."""

@@ -209,7 +209,7 @@ class RatesConfig(Table):
     """Rate limits. The default is 0 (no limit), because a backend sends all its users' requests as one caller."""
 
     client_per_s: float = Field(default=0.0, ge=0, description="requests per second for each API key or IP address")
-    client_burst: int = Field(default=100, ge=1, description="maximum number of requests in a burst")
+    client_burst: int = Field(default=100, ge=1, description="requests in a burst; twice as many for a voter's page")
     voter_per_minute: float = Field(
         default=0.0,
         ge=0,

@@ -309,7 +309,8 @@ def _admit(request: web.Request) -> None:
         if gatekeeper.can_refuse:
             # Only reading is public: a POST to the same path may create records.
             public = operation.need == "read" and request.app[GATEWAY].config.pages.is_public(operation.path)
-            gatekeeper.admit(api_key_of(request.headers, gatekeeper), CLIENT.get(), operation.need, public=public)
+            key = api_key_of(request.headers, gatekeeper)
+            gatekeeper.admit(key, CLIENT.get(), operation.need, public=public, path=operation.path)
         if request.method == hdrs.METH_POST:
             require_json(request)
         if request.query_string:

@@ -56,9 +56,10 @@ class ExplorerState:
         self._lines: OrderedDict[int, responses.BlockLine] = OrderedDict()
         self._prices = RateLimiter(PRICE_PER_S, PRICE_BURST)
 
-    def charge(self, request: web.Request, price: int) -> None:
-        """Charge a request to its caller's budget. Raises Problem 429."""
-        charge(self._prices, CLIENT.get(), "This caller has made too many lookups in a short time.", price)
+    def charge(self, request: web.Request, price: int, *, is_voter: bool = False) -> None:
+        """Charge a request to its caller's budget, which a voter may overdraw. Raises Problem 429."""
+        detail = "This caller has made too many lookups in a short time."
+        charge(self._prices, CLIENT.get(), detail, price, is_voter=is_voter)
 
     def cached(self, heights: Iterable[int]) -> dict[int, responses.BlockLine]:
         """Return the cached summaries of these blocks, keyed by height. Uncached blocks are left out."""

@@ -157,6 +157,12 @@ def test_rate_limit_allows_a_burst_and_then_a_steady_rate() -> None:
     assert not any(RateLimiter(0.0, 1, lambda: now).take("a") for _ in range(100)), "off"
 
 
+def test_an_overdraft_is_one_burst_and_others_wait_until_it_is_paid() -> None:
+    rate = RateLimiter(2.0, 3, lambda: 0.0)
+    assert [rate.take("a", may_overdraw=True) for _ in range(7)] == [0, 0, 0, 0, 0, 0, 0.5]
+    assert rate.take("a") == 2.0
+
+
 async def test_clients_and_voters_are_rate_limited(network: Network) -> None:
     rates = {"client_per_s": 0.01, "client_burst": 6, "voter_per_minute": 0.01, "voter_burst": 2}
     async with network.gateway(rates=rates) as (_, api):

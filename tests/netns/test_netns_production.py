@@ -247,12 +247,12 @@ def test_a_network_goes_live_rotates_its_key_and_replaces_a_host(machines: Machi
     avoid_the_traps(machines)
 
 
-# It prints how many of 2,100 idle connections it could open, and whether another address is served meanwhile.
+# It prints how many of 3,100 idle connections it could open, and whether another address is served meanwhile.
 FLOOD = """ulimit -n 4096; /opt/psephos/.venv/bin/python - <<END
 import contextlib, os, socket
 held = []
 with contextlib.suppress(ConnectionRefusedError):
-    while len(held) < 2100:
+    while len(held) < 3100:
         held.append(socket.create_connection(("host-5", 443)))
 print(len(held), flush=True)
 os.system("ssh admin curl -sm 30 -o /dev/null -w %{http_code}/%{http_version} https://vote-1.example/ready")
@@ -262,10 +262,10 @@ END"""
 def flood_a_site(machines: Machines) -> None:
     machines.run("host-5", "iptables -A INPUT -p tcp --dport 443 -j ACCEPT")
     held, other = machines.run("host-8", FLOOD).split()
-    assert 1980 <= int(held) <= 2020
+    assert 2980 <= int(held) <= 3020
     assert other == "200/2"
     machines.run("admin", script("A load balancer")[0].replace("10.0.0.9", machines.addresses["host-8"]))
-    assert machines.run("host-8", FLOOD).split() == ["2100", "200/2"]
+    assert machines.run("host-8", FLOOD).split() == ["3100", "200/2"]
 
 
 @contextmanager
