@@ -228,6 +228,9 @@ class ShownElection(_ShownElection):
 
     definition: str
     texts: dict[str, str]
+    opens_in_s: int
+    roll_entries: int
+    roll_hash: str
 
 
 class _ChangedElection(ElectionResponse, _BlockPlace, total=False):

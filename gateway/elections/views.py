@@ -1,5 +1,6 @@
 """Formats a proven election for callers."""
 
+import math
 from typing import cast
 
 from chain.contracts.elections.storage import Flag, Roll
@@ -55,9 +56,14 @@ def election_view(elections: Elections, election: ProvenElection, now_s: float) 
 
 def shown_election(elections: Elections, election: ProvenElection, now_s: float) -> responses.ShownElection:
     """An election with its canonical document, and the texts that voters read."""
-    document = write_definition(election.definition).decode()
-    texts = known_texts(election.definition.texts)
-    return {**election_view(elections, election, now_s), "definition": document, "texts": texts}
+    return {
+        **election_view(elections, election, now_s),
+        "definition": write_definition(election.definition).decode(),
+        "texts": known_texts(election.definition.texts),
+        "opens_in_s": max(0, math.ceil(election.stored.opens_at - now_s)),
+        "roll_entries": election.roll.entries,
+        "roll_hash": "0x" + election.roll.hash.hex(),
+    }
 
 
 def _question_view(question: Question) -> responses.QuestionResponse:

@@ -241,6 +241,11 @@ class ShownElection(ElectionResponse):
         ),
     ]
     texts: Annotated[dict[str, str], Field(description="translations of the texts that voters read", examples=[{}])]
+    opens_in_s: Annotated[
+        int, Field(description="seconds until `opens_at` by the gateway's clock; 0 once it has come", examples=[0])
+    ]
+    roll_entries: Annotated[int, Field(description="the roll's entries, which add or revoke a voter", examples=[40])]
+    roll_hash: Annotated[Hash, Field(description="the hash over these entries")]
     own_url: NotRequired[
         Annotated[
             str | None,

@@ -1,5 +1,6 @@
 """An election's roll as a reader knows it: the entries, and the weight that they give each voter."""
 
+from bisect import bisect_left
 from collections.abc import Iterator
 
 from chain.contracts.elections.roll import ENTRY, unpack_entries
@@ -15,6 +16,7 @@ class Voters:
         self.hash = bytes(32)
         self._packed = bytearray()
         self._weights: dict[bytes, int] = {}  # 0 for a revoked key
+        self._revocations: list[int] = []  # the positions of the entries that revoke
 
     def __len__(self) -> int:
         """The number of entries, revocations included."""
@@ -22,7 +24,10 @@ class Voters:
 
     def extend(self, packed: bytes, hash_: bytes) -> None:
         """Add packed entries that were checked. `hash_` is the roll's hash after them."""
-        self._weights.update(unpack_entries(packed))
+        for position, (key, weight) in enumerate(unpack_entries(packed), len(self)):
+            self._weights[key] = weight
+            if not weight:
+                self._revocations.append(position)
         self._packed += packed
         self.hash = hash_
 
@@ -33,6 +38,10 @@ class Voters:
     def is_revoked(self, key: bytes) -> bool:
         """Whether a key was listed and then revoked. It can never return."""
         return self._weights.get(key) == 0
+
+    def count_revocations(self, first: int, end: int) -> int:
+        """How many entries revoke a voter, from position `first` up to but not including `end`."""
+        return bisect_left(self._revocations, end) - bisect_left(self._revocations, first)
 
     def packed(self, entries: int, first: int = 0) -> bytes:
         """The roll as it was when `Roll.entries` had the value `entries`, packed, from the entry `first` on."""

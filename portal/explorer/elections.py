@@ -15,7 +15,7 @@ from gateway.api.common import GATEWAY, Json, election_id_of, number_of, respond
 from gateway.api.elections import ELECTION_PARAMETER, election_for_voter, roll_for
 from gateway.api.operations import Admission, election_in, in_path, number, operation
 from gateway.messages.problems import Problem, not_valid
-from gateway.messages.responses import Response
+from gateway.messages.responses import Hash, Response
 from gateway.service import Gateway
 from light.checking.records import Ballot
 from light.reading.definitions import ProvenElection
@@ -25,6 +25,7 @@ from serving.admission.reads import take_slot, take_small_slot
 from serving.http.hosts import is_loopback
 
 ENTRIES_AT_ONCE = 5_000
+ENTRIES_PER_TOKEN = 1_000  # of the caller's budget for lookups
 _POINT = "6666666666666666666666666666666666666666666666666666666666666658"
 _FIRST = number("from", (0, 9_999_999), 0, "the position of the first entry, from 0")
 _CREDENTIAL = in_path("credential", "^[0-9a-f]{64}$", _POINT, "the public credential of a code, in Belenios' format")
@@ -53,6 +54,10 @@ class RollPage(Response):
 
     entries: list[RollEntry]
     total: Annotated[int, Field(description="the number of all entries", examples=[1])]
+    hash: Annotated[Hash, Field(description="the roll's hash, over all `total` entries")]
+    revoked_after_opening: Annotated[
+        int, Field(description="how many of the election's `roll_changes` revoke a voter", examples=[0])
+    ]
 
 
 class VoterResponse(Response):
@@ -116,15 +121,18 @@ async def trustees_of(request: web.Request) -> Json[TrusteesResponse]:
 async def voters(request: web.Request) -> Json[RollPage]:
     """Up to 5,000 entries of an election's roll, in the chain's order. They hold public keys, and no names."""
     first = number_of(request, _FIRST, 0)
-    request.app[EXPLORER].charge(request, 5)
     election = await _election(request)
-    total = election.roll.entries
-    listed = await request.app[GATEWAY].chain.voters(election.id, election.roll)
-    part = listed.packed(min(first + ENTRIES_AT_ONCE, total), first)
+    roll = election.roll
+    end = min(first + ENTRIES_AT_ONCE, roll.entries)
+    request.app[EXPLORER].charge(request, max(1, (end - first) // ENTRIES_PER_TOKEN))
+    listed = await request.app[GATEWAY].chain.voters(election.id, roll)
     entries: list[RollEntry] = [
-        {"credential": point_text(key), "weight": weight} for key, weight in unpack_entries(part)
+        {"credential": point_text(key), "weight": weight} for key, weight in unpack_entries(listed.packed(end, first))
     ]
-    return respond({"entries": entries, "total": total})
+    revoked = listed.count_revocations(roll.entries - roll.changes, roll.entries)
+    return respond(
+        {"entries": entries, "total": roll.entries, "hash": "0x" + roll.hash.hex(), "revoked_after_opening": revoked}
+    )
 
 
 @operation(
@@ -150,7 +158,7 @@ async def voter(request: web.Request) -> Json[VoterResponse]:
     except ValueError:
         raise not_valid("credential", text, "64 lower-case hex digits") from None
     await take_small_slot()
-    request.app[EXPLORER].charge(request, 1)
+    request.app[EXPLORER].charge(request, 1, is_voter=True)
     election = await _election(request)
     if not election.definition.has_codes:
         raise Problem(409, "no-codes", "The voters of this election have no codes.")

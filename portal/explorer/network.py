@@ -74,7 +74,7 @@ async def live(request: web.Request) -> web.StreamResponse:
     slots = request.app[LIVE].viewer_slots
     client = CLIENT.get()
     if not slots.take(client):
-        raise Problem(503, "too-many-viewers", "Too many viewers are receiving live updates. Reload this page later.")
+        raise Problem(503, "too-many-viewers", "Too many viewers are receiving live updates. Poll /api/network.")
     try:
         request.app[GUARD].mark_websocket(request, bytes_after_upgrade(request))
         await socket.prepare(request)
