@@ -11,7 +11,7 @@ import psutil
 import uvloop
 
 from bench import tables
-from bench.limits import combined, floods, gateway_memory, validator
+from bench.limits import combined, floods, gateway_memory, hall, validator
 from bench.limits.trial import Figures, Row, Trial
 from chain.errors import CommandError, describe
 from cluster.compose import ComposeProject
@@ -25,6 +25,7 @@ ROWS: dict[str, Row] = {
     **floods.ROWS,
     **validator.ROWS,
     **combined.ROWS,
+    **hall.ROWS,
 }
 
 

@@ -21,6 +21,7 @@ from serving.process.tasks import cancel_and_wait
 RESIDENT_BYTES_MAX = 768 << 20  # three quarters of what compose and Helm give a process
 HEALTH_S_MAX = 2.0
 ACCEPTED_SHARE_MIN = 0.99
+RESULT_S_MAX = 30.0
 VOTER_ADDRESS = "127.0.0.2"  # loads must come from other addresses
 POLL_S = 0.2
 CALL_TIMEOUT_S = 60.0
@@ -42,6 +43,7 @@ class Figures:
     health_s: dict[str, float] = field(default_factory=dict)
     votes_sent: int = 0
     votes_accepted: int = 0
+    result_s: float = 0.0  # from the count of an election until its last viewer has the result
     notes: list[str] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
 
@@ -56,6 +58,8 @@ class Figures:
                 found.append(f"{name} did not answer /health for {seconds:.1f} s")
         if self.votes_accepted < ACCEPTED_SHARE_MIN * self.votes_sent:
             found.append(f"only {self.votes_accepted} of {self.votes_sent} votes were accepted")
+        if self.result_s > RESULT_S_MAX:
+            found.append(f"a viewer had the result only {self.result_s:.0f} s after the count")
         return found
 
 

@@ -18,6 +18,8 @@ def test_each_limit_is_judged_at_its_documented_value() -> None:
         "| **gateway took 769 MiB, more than 768**; **validator-1 did not answer /health for 2.1 s**; "
         "**only 98 of 100 votes were accepted** |"
     )
+    assert not Figures("hall", result_s=30.0).misses()
+    assert Figures("hall", result_s=31.0).misses() == ["a viewer had the result only 31 s after the count"]
 
 
 def test_a_row_that_restarts_processes_is_refused_under_compose(capsys: pytest.CaptureFixture[str]) -> None:
