@@ -1,4 +1,4 @@
-"""In WebKit and Firefox, printed slips and labels scan, a secret vote counts, and its receipt is valid."""
+"""In Chromium, WebKit and Firefox, printed slips and labels scan, a secret vote counts, and its receipt is valid."""
 
 import re
 import secrets
@@ -9,10 +9,11 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 
 import pytest
+from playwright.sync_api import Browser
 
 from tests.support.cluster.organiser import Organiser
 from tests.support.cluster.processes import Cluster
-from tests.support.pages.engines import Window, firefox, webkit
+from tests.support.pages.engines import Window, chromium, firefox, webkit
 
 HAS_SCANNER = shutil.which("pdftoppm") and shutil.which("zbarimg")
 pytestmark = [
@@ -21,8 +22,10 @@ pytestmark = [
     pytest.mark.skipif(not HAS_SCANNER, reason="NOT RUN: no scanner (Debian: apt install poppler-utils zbar-tools)"),
 ]
 
-COUNT = 50
+COUNT = 110  # more than the 100 that are shown on the screen
+SCANNED = 30  # the last ones
 PAPERS_CM = {"A4": (21.0, 29.7), "Letter": (21.59, 27.94)}
+SHOWN = "[...document.querySelectorAll('{}')].filter((one) => one.offsetParent).length"
 KEEP_DOWNLOADS = """
 URL.createObjectURL = (blob) => void blob.text().then((text) => (window.saved = text)),
 HTMLAnchorElement.prototype.click = () => {}
@@ -30,19 +33,24 @@ HTMLAnchorElement.prototype.click = () => {}
 
 
 def print_and_scan(window: Window, folder: Path) -> str:
-    """Check that all QR codes of the page scan on each paper. Returns the link in one of them."""
+    """Check that the last of the links that the page has saved scan on each paper. Returns the very last."""
     folder.mkdir()
+    window.wait_for("window.saved")
+    wanted: list[str] = re.findall(r"http[^,\s]+", window.run("window.saved"))[COUNT - SCANNED :]
+    assert len(wanted) == SCANNED
     for paper, size in PAPERS_CM.items():
         window.print(folder / f"{paper}.pdf", *size)
+        facts = subprocess.check_output(["pdfinfo", f"{paper}.pdf"], cwd=folder, text=True)
+        first = str(int(re.findall(r"Pages: +(\d+)", facts)[0]) * 2 // 3)
         links: set[str] = set()
         for dpi in ("200", "240", "300"):  # among many whole codes on a page, zbar sometimes overlooks one
-            subprocess.run(["pdftoppm", "-gray", "-r", dpi, f"{paper}.pdf", paper], cwd=folder, check=True)
+            subprocess.run(["pdftoppm", "-gray", "-r", dpi, "-f", first, f"{paper}.pdf", paper], cwd=folder, check=True)
             scan = ["zbarimg", "-q", "--raw", "-Sdisable", "-Sqrcode.enable", *map(str, folder.glob(f"{paper}-*"))]
             links.update(subprocess.run(scan, capture_output=True, text=True, check=False).stdout.split())
-            if len(links) == COUNT:
+            if links.issuperset(wanted):
                 break
-        assert len(links) == COUNT, f"{folder.name} on {paper}"
-    return links.pop()
+        assert links.issuperset(wanted), f"{folder.name} on {paper}"
+    return wanted[-1]
 
 
 def fill(window: Window, label: str, text: object) -> None:
@@ -78,17 +86,20 @@ def test_a_count_of_21_rounds_is_printed_whole_and_legibly(
     assert min(heights_pt) > 7
 
 
-@pytest.mark.parametrize("engine", [webkit, firefox])
-def test_printing_voting_and_checking(
-    network: Cluster, tmp_path: Path, engine: Callable[[Path], AbstractContextManager[Window]]
-) -> None:
-    with engine(tmp_path) as window:
+@pytest.mark.parametrize("engine", ["chromium", "webkit", "firefox"])
+def test_printing_voting_and_checking(network: Cluster, tmp_path: Path, browser: Browser, engine: str) -> None:
+    with (
+        chromium(browser)
+        if engine == "chromium"
+        else {"webkit": webkit, "firefox": firefox}[engine](tmp_path) as window
+    ):
         window.visit(f"{network.gateway_url}/elections/new")
         for label, text in {"Question": "Which?", "Option 1": "ash", "Option 2": "elm", "Codes": COUNT}.items():
             fill(window, label, text)
         window.press("Review")
         window.press("Create the election")
-        window.wait_for(f"$('#slips').children.length === {COUNT}")
+        window.wait_for(f"document.querySelectorAll('.slip').length === {COUNT}")
+        assert window.run(SHOWN.format(".slip")) == 100
         window.run(KEEP_DOWNLOADS)
         window.press("Save the links")  # else the page asks before it is left
 
@@ -110,6 +121,9 @@ def test_printing_voting_and_checking(
         window.choose_file("products.txt", "".join(f"SN-{number}\n" for number in range(COUNT)))
         window.wait_for("$('#preview.good')")
         window.press("Anchor the batch")
-        window.wait_for("$('.label')")
+        window.wait_for("$('.label')")  # the browser's own menu may print before all are drawn
+        assert window.run(SHOWN.format(".label")) == 100
+        window.run(KEEP_DOWNLOADS)
+        window.run("$('#made a').dispatchEvent(new Event('click'))")  # "Save all links"
         window.visit(print_and_scan(window, tmp_path / "labels"))
         window.wait_for("$('#verdict h1')?.innerText === 'GENUINE'")

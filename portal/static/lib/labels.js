@@ -5,10 +5,11 @@ import { ask } from './api.js'
 import { LINK_CHARS_MAX, fragmentOf } from './batch.js'
 import { writeCsv } from './csv.js'
 import { button, count, h, save, show } from './dom.js'
+import { drawForPrint } from './printing.js'
 import { qr } from './qr.js'
 
 const MODULE_CM = 0.04 // size of a QR module: the smallest that a phone's camera reads from about 10 cm
-const AT_ONCE = 60 // the most labels shown and printed at once
+const AT_ONCE = 1000 // the most labels that are printed at once: a batch may have too many for a browser
 
 /** Show the first labels. Throws Refusal.
  * @param {string} batch its id @param {import('./batch.js').Tree} tree @param {string} name printed on each label */
@@ -25,25 +26,23 @@ export async function showLabels(batch, tree, name) {
       writeCsv([['number', 'product', 'link'], ...products.map((product, i) => [i + 1, product, linkOf(i)])]),
     )
   }
+  /** @param {{ product: string, link: string }} one */
+  const label = ({ product, link }) =>
+    h(
+      'article',
+      { class: 'label' },
+      link.length > LINK_CHARS_MAX ? h('em', {}, 'Too long for a QR code') : qr(link),
+      h('strong', { dir: 'auto' }, product),
+      name && h('span', { dir: 'auto' }, name),
+      h('span', {}, 'Genuine? Scan it.'),
+    )
   /** @param {number} first */
   function draw(first) {
-    const shown = products.slice(first, first + AT_ONCE),
+    const shown = products.slice(first, first + AT_ONCE).map((product, i) => ({ product, link: linkOf(first + i) })),
       last = first + shown.length
-    const codes = shown.map((_, i) => linkOf(first + i)).map((link) => (link.length > LINK_CHARS_MAX ? null : qr(link)))
-    const width = (Math.max(...codes.map((code) => code?.viewBox.baseVal.width ?? 0)) * MODULE_CM).toFixed(1)
-    show(
-      'labels',
-      shown.map((product, i) =>
-        h(
-          'article',
-          { class: 'label' },
-          codes[i] ?? h('em', {}, 'Too long for a QR code'),
-          h('strong', { dir: 'auto' }, product),
-          name && h('span', { dir: 'auto' }, name),
-          h('span', {}, 'Genuine? Scan it.'),
-        ),
-      ),
-    )
+    const longest = Math.max(0, ...shown.map(({ link }) => link.length).filter((length) => length <= LINK_CHARS_MAX))
+    const width = (qr('x'.repeat(longest)).viewBox.baseVal.width * MODULE_CM).toFixed(1)
+    const printButton = button('Print these labels', () => print(), {})
     show(
       'made',
       h(
@@ -61,7 +60,7 @@ export async function showLabels(batch, tree, name) {
       h(
         'div',
         { class: 'row' },
-        button('Print these labels', () => print(), {}),
+        printButton,
         first > 0 && button('Earlier labels', () => draw(first - AT_ONCE)),
         last < products.length && button('Next labels', () => draw(last)),
         h('a', { class: 'button quiet', href: '#', onclick: saveLinks }, 'Save all links'),
@@ -72,6 +71,7 @@ export async function showLabels(batch, tree, name) {
         ),
       ),
     )
+    drawForPrint('labels', shown, label, printButton)
   }
   draw(0)
 }

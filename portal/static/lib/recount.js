@@ -53,13 +53,17 @@ export const BALLOTS_CLOSED = 'This gateway gives the ballots only to callers wi
 /**
  * Follow an election's log. The returned function fetches the new ballots, and returns all, oldest first.
  * It throws an Error if their root differs from the reported root. Only one call may be under way.
+ * After a failed request, the next call goes on where it stopped. It begins anew if the kept ballots are no longer in
+ * the log, as after a recovery that has lost blocks.
  * @param {string | number} id
  */
 export function ballotReader(id) {
   /** @type {Cast[]} */
-  const ballots = [],
-    checked = new Log()
-  return async (/** @type {(done: number, all: number) => void} */ progress = () => {}) => {
+  let ballots = []
+  let checked = new Log()
+  /** @param {(done: number, all: number) => void} progress @returns {Promise<Cast[]>} */
+  return async function read(progress) {
+    const isFromStart = !ballots.length
     const { log } = await ask(`/log/${id}/head`),
       all = log.size
     while (ballots.length < all) {
@@ -76,9 +80,11 @@ export function ballotReader(id) {
       }
       progress(ballots.length, all)
     }
-    if (checked.root() !== log.root)
-      throw new Error('the ballots do not match the Merkle root that this gateway reports')
-    return ballots
+    if (checked.root() === log.root) return ballots
+    ballots = []
+    checked = new Log()
+    if (isFromStart) throw new Error('the ballots do not match the Merkle root that this gateway reports')
+    return read(progress)
   }
 }
 

@@ -1,8 +1,10 @@
 // The roll on the chain, and the organiser's own table of it. The table has names and public credentials, and never a
 // code.
 
-import { ask } from './api.js'
+import { Refusal, ask } from './api.js'
+import { bytesOf, hexOf, joined, word } from './bytes.js'
 import { readCsv, writeCsv } from './csv.js'
+import { sha256 } from './hashes.js'
 import { pathOf } from './paper.js'
 import { browserStore } from './storage.js'
 import { OUR_COLUMNS, withColumns } from './voterlist.js'
@@ -13,15 +15,39 @@ import { OUR_COLUMNS, withColumns } from './voterlist.js'
 
 const COLUMNS = ['number', 'name', 'weight', 'credential', 'revoked']
 
-/** All entries of an election's roll, as the gateway has proven them. Throws Refusal. @param {string | number} id */
-export async function entriesOf(id) {
-  /** @type {Entry[]} */
-  const all = []
+const NOTHING_READ = { entries: /** @type {Entry[]} */ ([]), hash: word(0) }
+let kept = NOTHING_READ // what this page has read of its election's roll
+/** @type {Promise<unknown>} */
+let reading = Promise.resolve()
+
+/** A roll's hash after one more entry, as in `chain/contracts/elections/roll.py`.
+ * @param {Uint8Array} hash @param {Entry} entry */
+const nextHash = (hash, { credential, weight }) => sha256(joined(hash, bytesOf(credential).reverse(), word(weight, 8)))
+
+/** @param {string | number} id @returns {Promise<Entry[]>} */
+async function readOn(id) {
+  const isFromStart = kept === NOTHING_READ
   for (;;) {
-    const { entries, total } = await ask(`${pathOf(id)}/voters?from=${all.length}`)
-    all.push(...entries)
-    if (all.length >= total || !entries.length) return all
+    const { entries, total, hash } = await ask(`${pathOf(id)}/voters?from=${kept.entries.length}`)
+    kept = { entries: kept.entries.concat(entries), hash: entries.reduce(nextHash, kept.hash) }
+    if (entries.length && kept.entries.length < total) continue
+    if (!hash || hash === hexOf(kept.hash)) return kept.entries // a gateway of release 2.2 names no hash
+    kept = NOTHING_READ
+    if (!isFromStart) return readOn(id)
+    throw new Refusal('The roll has changed while it was read.', 503, 'other-roll', {})
   }
+}
+
+/**
+ * All entries of an election's roll, as the gateway has proven them. Throws Refusal.
+ * Each call reads only what the page lacks, also after a failure. It begins anew if the roll's hash shows that the kept
+ * entries are no longer true, as after a recovery that has lost blocks.
+ * @param {string | number} id
+ */
+export function entriesOf(id) {
+  const entries = reading.then(() => readOn(id))
+  reading = entries.catch(() => {})
+  return entries
 }
 
 /** The weight of each credential; 0 if it is revoked. @param {Entry[]} entries */

@@ -7,6 +7,7 @@ import { askBeforeLeaving, button, byId, count, counted, fullDate, h, save, show
 import { settle } from './live.js'
 import { pathOf } from './paper.js'
 import { forPhones, isLocal } from './advice.js'
+import { drawForPrint } from './printing.js'
 import { qr } from './qr.js'
 import { TABLE_NOT_KEPT, entriesOf, isTableUnsaved, linksCsv, tableCsv, weightsOf } from './roll.js'
 import { browserStore } from './storage.js'
@@ -17,7 +18,7 @@ import { mailNotes } from './voterlist.js'
 /** @import { Row } from './roll.js' */
 /** @typedef {{ row: Row, code: string }} Slip */
 
-const AT_ONCE = 20 // codes are made, and slips drawn, in small batches to keep the page responsive
+const AT_ONCE = 20 // codes are made in small batches to keep the page responsive
 const LISTED_AT_ONCE = 1000
 
 /** A short fingerprint of the network. Voters can check that their slip and the page show the same value.
@@ -193,7 +194,6 @@ export async function handOut(heading, paper, slips, table) {
   const print = button(
     slips.length > 1 ? 'Print the slips' : 'Print the slip',
     taken('codes', () => window.print()),
-    { disabled: true },
   )
   askBeforeLeaving(true)
   byId('notice').hidden = true
@@ -239,11 +239,10 @@ export async function handOut(heading, paper, slips, table) {
   const warning = reachWarning(network)
   if (warning) tell('warn', ...warning)
   byId('done').querySelector('h2')?.focus()
-  const all = show('slips'),
-    draw = slipDrawer(paper, site, networkMark(network), election.closes_at, isUnequal)
-  for (let at = 0; at < slips.length; at += AT_ONCE) {
-    all.append(...slips.slice(at, at + AT_ONCE).map(draw))
-    await pause(0)
-  }
-  print.disabled = false
+  await drawForPrint(
+    'slips',
+    slips,
+    slipDrawer(paper, site, networkMark(network), election.closes_at, isUnequal),
+    print,
+  )
 }

@@ -28,3 +28,14 @@ export const deliveryTag = ({ delivery }) =>
  */
 export const turnoutOf = ({ roll }, { total }) =>
   roll ? `${count(total)} of ${counted(roll.voters, 'voter')}` : counted(total, 'ballot')
+
+/**
+ * Whether nothing but a recovery can change an election's result any more. A secret election with too few ballots is
+ * never counted, and has a `reason`. A busy gateway may give an election that is some seconds older than its results.
+ * @param {{ state: string }} election
+ * @param {import('./api.js').Got<'/api/votes/results'>} results
+ */
+export function isSettled(election, { state, preliminary, stale, verified, disputed, reason }) {
+  if (election.state !== state) return false
+  return state === 'cancelled' || (!preliminary && !stale && Boolean(verified || disputed || reason))
+}

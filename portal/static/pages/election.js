@@ -27,7 +27,7 @@ import { BALLOTS_CLOSED, ballotReader, essence, sumsOf } from '../lib/recount.js
 import { percentage, resultOf } from '../lib/result.js'
 import { TABLE_KEPT, differences, entriesOf, keptTable, weightsOf } from '../lib/roll.js'
 import { networkMark } from '../lib/slips.js'
-import { stateTag, turnoutOf } from '../lib/turnout.js'
+import { isSettled, stateTag, turnoutOf } from '../lib/turnout.js'
 import { ABSTENTIONS, bars, workingOf } from '../lib/working.js'
 
 /** @import { Paper, Question } from '../lib/paper.js' */
@@ -44,35 +44,53 @@ const TIMEOUT_WARNING = 'Delivery timed out: votes may be missing.'
 const id = decodeURIComponent(ownLink().id),
   path = pathOf(id)
 const askResults = () => ask(`/api/votes/results?election_id=${encodeURIComponent(id)}`)
+const readBallots = ballotReader(id)
 /** @type {Paper} */
 let paper
-/** @type {import('../lib/roll.js').Entry[]} */
-let entries = []
+/** @type {{ election: Election, results: Results } | undefined} the gateway's last responses */
+let latest
+// The details, for which the result does not wait: see `loadDetails`.
+/** @type {{ hash: string, revoked_after_opening: number } | undefined} */
+let rollSummary
+/** @type {import('../lib/roll.js').Entry[] | undefined} */
+let entries
+/** @type {{ step: number }[] | undefined} */
+let uploads
 /** @type {(string | number)[][]} */
 let csv = []
 /** @type {string[]} */
 let closedDownloads = [] // a link cannot send an API key
 let mark = '',
-  rollRead = '',
   drawn = '',
   isAway = false
 
+/** How many voters were struck off after the opening; undefined until that is known. The roll's sums tell, unless some
+ * may have been struck off before. @param {Election} election */
+function struckOff({ roll, roll_changes: changes, roll_entries: all, roll_hash: hash }) {
+  const ever = (all - (roll?.voters ?? 0)) / 2 // each has two entries, and every other voter has one
+  if (ever === 0 || changes === all) return ever
+  return rollSummary?.hash === hash ? rollSummary?.revoked_after_opening : undefined
+}
+
 /** The changes to the roll, in words. An election that opens as it is created has its first slips among them, too.
- * @param {number} changes how many entries came after the opening */
-function changesInWords(changes) {
+ * @param {Election} election */
+function changesInWords(election) {
+  const changes = election.roll_changes,
+    voided = struckOff(election)
   if (!changes) return 'None since voting began.'
-  const late = entries.slice(-changes),
-    voided = late.filter((entry) => !entry.weight).length
-  const what = `${counted(late.length - voided, 'voter')} listed, ${voided ? count(voided) : 'none'} struck off`
-  return changes < entries.length
+  if (voided === undefined) return `${count(changes)} since voting began.`
+  const what = `${counted(changes - voided, 'voter')} listed, ${voided ? count(voided) : 'none'} struck off`
+  return changes < election.roll_entries
     ? `${count(changes)} since voting began: ${what}.`
     : `${what}. This includes the first list, since voting was already open when it was made.`
 }
 
-/** How the roll compares with the organiser's table, if this browser has it. @returns {[string, string][]} */
-function comparison() {
+/** How the roll compares with the organiser's table, if this browser has it.
+ * @param {Election} election @returns {[string, string][]} */
+function comparison(election) {
   const table = keptTable(paper.uuid)
   if (!table) return []
+  if (entries?.length !== election.roll_entries) return [['Organiser’s table', 'Not compared with the roll yet.']]
   const found = differences(table, entries),
     more = found.length > DIFFERENCES_SHOWN ? ` And ${count(found.length - DIFFERENCES_SHOWN)} more.` : ''
   return [
@@ -136,8 +154,8 @@ function factsOf(election, results) {
     ],
     ['Ballots', `${kind}. Each voter’s ${definition.revote ? 'last' : 'first'} ballot counts.`],
     ['Trustees', trustees ? `${trustees.names.join(', ')}. Any ${trustees.needed} can decrypt together.` : ''],
-    ['Changes to the roll', roll ? changesInWords(results.roll_changes ?? 0) : ''],
-    ...comparison(),
+    ['Changes to the roll', roll ? changesInWords(election) : ''],
+    ...comparison(election),
     ['Election', `Number ${id} on the network ${mark}`],
     ['Fingerprint', awaitsKey(paper) ? '' : fingerprint],
   ]
@@ -324,8 +342,13 @@ function showDetails(facts) {
   byId('details').hidden = false
 }
 
-/** @param {Election} election @param {Results} results @param {[string, boolean][]} steps see `stepsOf` */
-function showSheet(election, results, steps) {
+/** Whether the trustees are shuffling and opening the ballots. @param {Election} election @param {Results} results */
+const isShuffling = ({ state }, { preliminary }) => isShuffled(paper.definition) && state === 'closed' && preliminary
+
+function showSheet() {
+  if (!latest) return
+  const { election, results } = latest
+  const steps = uploads && isShuffling(election, results) ? stepsOf(election, uploads) : []
   const isHidden =
     election.kinds === 'sealed' ||
     Boolean(results.disputed) ||
@@ -430,7 +453,7 @@ function showTools() {
 async function countAgain(pressed, said) {
   pressed.disabled = true
   try {
-    const ballots = await ballotReader(id)((done, all) => {
+    const ballots = await readBallots((done, all) => {
       said.textContent = `${count(done)} of ${counted(all, 'ballot')} …`
     })
     const weights = weightsOf(paper.definition.roll ? await entriesOf(id) : []),
@@ -465,27 +488,44 @@ async function countAgain(pressed, said) {
   pressed.disabled = false
 }
 
+/** Read what only some lines of the sheet need. Only the organiser's table needs the roll's entries. */
+async function loadDetails() {
+  if (!latest) return
+  const { election, results } = latest
+  try {
+    if (isShuffling(election, results)) uploads = (await ask(`${path}/board`)).uploads
+    if (election.roll_changes && struckOff(election) === undefined)
+      rollSummary = await ask(`${path}/voters?from=${election.roll_entries}`)
+    if (keptTable(paper.uuid)) entries = await entriesOf(id)
+  } catch (error) {
+    if (!(error instanceof Refusal)) throw error
+    entries = undefined
+    if (error.isPassing) detailsAgain()
+  }
+  showSheet()
+}
+
 async function load() {
   try {
-    const [election, results] = await Promise.all([ask(path), askResults()]),
-      roll = JSON.stringify([election.roll, results.roll_changes, keptTable(paper?.uuid)?.length])
+    // The results come first. A rate limit refuses them sooner than the election, which voters need, too.
+    const results = await askResults(),
+      election = await ask(path)
     if (!paper || awaitsKey(paper)) paper = await paperOf(id)
     if (!mark) {
       const network = await ask('/api/network')
       mark = networkMark(network)
       closedDownloads = network.closed_downloads ?? []
     }
-    if (election.roll && roll !== rollRead && (results.roll_changes || keptTable(paper.uuid)))
-      entries = await entriesOf(id)
-    rollRead = roll
     if (isAway) byId('notice').hidden = true
     isAway = false
     say('title', election.title)
     if (!drawn) showTools()
-    const isCounting = isShuffled(paper.definition) && election.state === 'closed' && results.preliminary
-    showSheet(election, results, isCounting ? stepsOf(election, (await ask(`${path}/board`)).uploads) : [])
+    latest = { election, results }
+    showSheet()
+    detailsAgain()
     // no block tells when the gateway is done
-    if (results.stale || (election.counted && !results.verified && !results.disputed)) again()
+    const isChecking = election.counted && !results.verified && !results.disputed
+    if (results.stale || isChecking || election.state !== results.state) again()
   } catch (error) {
     if (!(error instanceof Refusal)) throw error
     const isUnknown = error.code === 'unknown-election'
@@ -498,7 +538,8 @@ async function load() {
 
 addEventListener('beforeprint', () => byId('details').setAttribute('open', '')) // the minutes need all facts
 const again = throttle(load)
+const detailsAgain = throttle(loadDetails)
 again()
 // Reload when the network's state changes: with each block, but also when the gateway loses the validators.
 // All open pages then ask at the same time, so the gateway reads the chain only once.
-follow({ network: again })
+follow({ network: again, isSettled: () => Boolean(latest && !isAway && isSettled(latest.election, latest.results)) })

@@ -106,7 +106,12 @@ ask('/api/network').then(
 newRecords()
 newStates()
 follow({
-  network: showState,
+  network(state, isPolled) {
+    showState(state)
+    if (!isPolled) return
+    newRecords()
+    newStates()
+  },
   away: showUnreachable,
   blocks(news) {
     if (news.some((one) => !one.empty) || news.length > 1) newRecords()

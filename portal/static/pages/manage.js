@@ -41,7 +41,7 @@ import {
 } from '../lib/roll.js'
 import { handOut, listSlips, makeSlips, sent } from '../lib/slips.js'
 import { UNEQUAL_WEIGHTS, areUnequal } from '../lib/texts.js'
-import { deliveryTag, stateTag, turnoutOf } from '../lib/turnout.js'
+import { deliveryTag, isSettled, stateTag, turnoutOf } from '../lib/turnout.js'
 import { addressColumns, addressesIn, addressesOf, nameKey, withColumns } from '../lib/voterlist.js'
 
 /** @import { Entry, Row } from '../lib/roll.js' */
@@ -60,8 +60,12 @@ let table = null
 let entries = []
 /** @type {import('../lib/slips.js').Slip[]} */
 let slips = [] // made on this page
-let voted = new Set(),
+/** @type {Set<string> | null} who has voted; null until the organiser has asked for that, and it has been read */
+let voted = null
+let wantsVoted = false,
+  notVoted = 0,
   end = 0,
+  isFinal = false,
   mayChange = false,
   drawn = '',
   isAway = false,
@@ -170,7 +174,7 @@ async function changeRoll(lost, voter) {
 /** One line of the table. @param {Row} row @param {boolean} isListed */
 function line(row, isListed) {
   const name = row.number ? slipName(row) : `the voter ${row.credential.slice(0, 12)}…`,
-    hasVoted = voted.has(row.credential)
+    hasVoted = voted?.has(row.credential)
   const act = (/** @type {string} */ verb, /** @type {string} */ consequence, /** @type {Row | null} */ voter) =>
     button(
       `${verb} …`,
@@ -190,11 +194,8 @@ function line(row, isListed) {
     h(
       'span',
       { class: 'row' },
-      h(
-        'span',
-        { class: `tag ${hasVoted ? 'good' : isListed ? '' : 'bad'}` },
-        hasVoted ? 'voted' : isListed ? 'not voted' : 'void',
-      ),
+      !isListed && h('span', { class: 'tag bad' }, 'void'),
+      isListed && voted && h('span', { class: hasVoted ? 'tag good' : 'tag' }, hasVoted ? 'voted' : 'not voted'),
       mayChange &&
         !hasVoted &&
         (isListed || !row.revoked) && [
@@ -205,15 +206,15 @@ function line(row, isListed) {
   )
 }
 
-/** The slips that can still vote. */
+/** The slips that can still vote; none until it is known who has voted. */
 function missing() {
   const weights = weightsOf(entries)
-  return (table ?? []).filter((row) => weights.get(row.credential) && !voted.has(row.credential))
+  return (table ?? []).filter((row) => weights.get(row.credential) && voted && !voted.has(row.credential))
 }
 
 function showTable() {
   const wanted = box('find').value.trim().toLowerCase(),
-    state = JSON.stringify([table, entries.length, voted.size, mayChange, wanted, box('only').checked])
+    state = JSON.stringify([table, entries, voted && [...voted], notVoted, mayChange, wanted, box('only').checked])
   if (isChanging) return // table and roll differ until the change is final
   if (state === drawn) return // drawing again would take the keyboard's focus away
   drawn = state
@@ -248,7 +249,7 @@ function showTable() {
             found.slice(0, ROWS_SHOWN).map((one) => h('li', {}, one)),
           ),
         )
-      : h('p', {}, `✓ The roll agrees with your table. Not voted: ${count(missing().length)}.`),
+      : h('p', {}, `✓ The roll agrees with your table. Not voted: ${count(notVoted)}.`),
     mayChange && areUnequal(weights) && h('p', { class: 'notice warn' }, h('span', {}, UNEQUAL_WEIGHTS)),
   )
   const unlisted = [...weights]
@@ -269,6 +270,15 @@ function showTable() {
     rows.length > ROWS_SHOWN &&
       h('li', { class: 'soft' }, `${count(rows.length - ROWS_SHOWN)} more: find them by name or number.`),
   )
+}
+
+async function readVoted() {
+  const ballots = await readBallots((done, all) =>
+    say('progress', done < all ? `Reading who has voted: ${count(done)} of ${counted(all, 'ballot')} …` : ''),
+  )
+  voted = new Set(ballots.map((ballot) => ballot.voter))
+  say('progress', '')
+  showTable()
 }
 
 async function read() {
@@ -292,20 +302,31 @@ async function read() {
     say('keeps', isVoting ? TABLE_KEPT : `Voting has ended. ${TABLE_KEPT}`)
     if (paper.definition.credentials === 'codes') {
       mayChange = isVoting && !election.roll?.frozen
-      entries = await entriesOf(id)
-      table = keptTable(paper.uuid) ?? (entries.length ? null : [])
-      if (table) voted = new Set((await readBallots()).map((ballot) => ballot.voter))
+      notVoted = (results.roll?.voters ?? 0) - results.total
+      entries = keptTable(paper.uuid) ? await entriesOf(id) : []
+      table = keptTable(paper.uuid) ?? (election.roll_entries === 0 ? [] : null)
       showTable()
+      if (wantsVoted) await readVoted()
     }
+    isFinal = isSettled(election, results)
     if (isAway) byId('notice').hidden = true
     isAway = false
   } catch (error) {
     isAway = true
     tell('warn', /** @type {Error} */ (error).message)
+    if (error instanceof Refusal && error.isPassing) again()
   }
 }
 
 const load = () => (loading = loading.then(read))
+
+/** Read who has voted, and keep that up to date from now on. It takes all ballots, so the organiser has to ask. */
+async function askWhoVoted() {
+  wantsVoted = true
+  byId('who').hidden = true
+  if (!voted) say('progress', 'Reading who has voted …')
+  await load()
+}
 
 byId('result').setAttribute('href', `/elections/${encodeURIComponent(id)}`)
 byId('extend').onclick = () => {
@@ -395,8 +416,12 @@ byId('forget').onclick = () =>
     },
   )
 byId('save').onclick = () => save(`table-${id}.csv`, tableCsv(table ?? []))
-byId('missing').onclick = () =>
+byId('missing').onclick = async () => {
+  await askWhoVoted()
+  if (isAway) return byId('notice').scrollIntoView()
   save(`not-voted-${id}.csv`, writeCsv(withColumns(['number', 'name'], missing(), (row) => [row.number, row.name])))
+}
+byId('who').onclick = byId('only').onchange = askWhoVoted
 for (const name of ['find', 'only']) byId(name).oninput = showTable
 byId('file').onchange = async () => {
   const [file] = box('file').files ?? []
@@ -404,7 +429,7 @@ byId('file').onchange = async () => {
   try {
     const bytes = new Uint8Array(await file.arrayBuffer())
     const rows = readTable(textOf(bytes) ?? westernTextOf(bytes)),
-      weights = weightsOf(entries)
+      weights = weightsOf(await entriesOf(id))
     if (!rows.some((row) => weights.has(row.credential)))
       throw new Error('None of its slips is on this roll: it belongs to another election.')
     const own = new Set(rows.map((row) => row.credential))
@@ -420,4 +445,4 @@ byId('file').onchange = async () => {
 
 const again = throttle(load)
 again()
-follow({ network: again })
+follow({ network: again, isSettled: () => isFinal && !isAway })

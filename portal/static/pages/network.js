@@ -1,5 +1,6 @@
 // The operators' page: problems, commands that solve them, the last five minutes, and what each validator did.
 
+import { ask } from '../lib/api.js'
 import { byId, copyable, count, fact, h, moment, s, show } from '../lib/dom.js'
 import { follow } from '../lib/live.js'
 import { addressLink } from '../lib/names.js'
@@ -10,6 +11,7 @@ import { showTrace } from '../lib/trace.js'
 const CELL = 14 // the width of one block in a validator's row of recent blocks, in pixels
 const PLOT_WIDTH_MIN = 200 // pixels
 const BLOCKS_MAX = 120 // fewer than the 256 heights of which validators keep traces
+const BLOCKS_POLLED = 60 // the most that one request gets
 const STANDS_AFTER_MS = 2000 // if records have waited for so long without a block, the chain is stalled
 const LOOK_EVERY_MS = 1000
 let movedAt = 0 // when the last block came, or records began to wait
@@ -143,9 +145,23 @@ function onDashboard(update) {
   drawPlots()
 }
 
-/** @param {import('../lib/api.js').Network} news */
-function onNetwork(news) {
+/** @param {import('../lib/live.js').LiveBlock[]} news oldest first */
+function onBlocks(news) {
+  blocks = [...blocks.filter((one) => one.height < news[0]?.height), ...news].slice(-BLOCKS_MAX)
+  draw()
+}
+
+/** @param {import('../lib/api.js').Network} news @param {boolean} isPolled */
+function onNetwork(news, isPolled) {
   hasNews = true
+  byId('polled').hidden = !isPolled
+  if (isPolled) {
+    probes = []
+    ask(`/api/blocks?limit=${BLOCKS_POLLED}`).then(
+      (page) => onBlocks(page.blocks.reverse()),
+      () => {}, // the next poll asks again
+    )
+  }
   if (network?.genesis_hash !== news.genesis_hash) {
     blocks = []
     samples = []
@@ -184,10 +200,7 @@ watchStanding()
 follow({
   network: onNetwork,
   dashboard: onDashboard,
-  blocks(news) {
-    blocks = [...blocks.filter((one) => one.height < news[0].height), ...news].slice(-BLOCKS_MAX)
-    draw()
-  },
+  blocks: onBlocks,
   away() {
     hasNews = false
     showUnreachable()

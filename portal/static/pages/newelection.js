@@ -29,6 +29,7 @@ import { listWarnings, voterBox } from '../lib/voterbox.js'
 import { WEIGHT_MAX } from '../lib/voterlist.js'
 
 const QUESTIONS_MAX = 32
+const SLIPS_MAX = 10_000
 const SHUFFLED_MAX = 10_000 // voters times the questions that rank or score, in a secret election
 const MADE_PUBLIC =
   'After the count, every ranking and every list of scores is public, without its voter. ' +
@@ -131,16 +132,22 @@ function update() {
     end <= Math.max(begin, Date.now() / 1000) ? 'The end must be in the future, and after the beginning.' : '',
   )
   field('quorum').setCustomValidity(above > below ? 'A quorum is at most 1/1.' : '')
-  const shuffled = isShuffled(one) ? one.questions.filter((question) => question.method).length : 0,
-    most = Math.floor(SHUFFLED_MAX / shuffled)
+  const shuffled = isShuffled(one) ? one.questions.filter((question) => question.method).length : 0
   byId('shuffled').hidden = !shuffled
-  field('codes').setCustomValidity(
-    field('codes').valueAsNumber > most
-      ? `A secret election with ${counted(shuffled, 'question')} to rank or score can have at most ` +
-          `${count(most)} voters.`
-      : '',
-  )
+  field('codes').setCustomValidity(sizeError(Math.max(field('codes').valueAsNumber || 0, named.length), shuffled))
   field('names').setCustomValidity(listed().error || weightsError(named, shuffled > 0))
+}
+
+/** Why there cannot be so many voters, or "". @param {number} size @param {number} shuffled the shuffled questions */
+function sizeError(size, shuffled) {
+  const most = Math.floor(SHUFFLED_MAX / shuffled)
+  if (size > most)
+    return `A secret election with ${counted(shuffled, 'question')} to rank or score can have at most ${count(most)} voters.`
+  if (size <= SLIPS_MAX) return ''
+  return (
+    `This form makes at most ${count(SLIPS_MAX)} slips, not ${count(size)}. For more, use the commands ` +
+    '“psephos election create” and “psephos election codes”.'
+  )
 }
 
 /**

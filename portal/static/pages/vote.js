@@ -22,7 +22,7 @@ import {
   tell,
 } from '../lib/dom.js'
 import { ownLink } from '../lib/links.js'
-import { polled, posted, settle, useNoNewsWords } from '../lib/live.js'
+import { pauseForOpening, polled, posted, settle, useNoNewsWords } from '../lib/live.js'
 import { awaitsKey, paperOf, pathOf } from '../lib/paper.js'
 import { qr } from '../lib/qr.js'
 import { answerLines, questionBox } from '../lib/questions.js'
@@ -37,7 +37,6 @@ import { areUnequal, reader, secrecy } from '../lib/texts.js'
  * request, which retries send again. `clickedAtMs` is when the voter cast it; release 2.2 did not keep that.
  */
 
-const AGAIN_MS = 2000
 const WAIT_S = 10
 const id = decodeURIComponent(ownLink().id),
   path = pathOf(id)
@@ -65,6 +64,7 @@ function startAnew() {
 async function begun(hasCode) {
   const tellNoAnswer = () => tell('warn', said('no_answer'), hasCode && said('cannot_tell'), said('keep_open'))
   for (;;) {
+    let opensInS = 0
     try {
       const paper = await polled(paperOf(id), { late: tellNoAnswer }),
         { election } = paper,
@@ -75,6 +75,7 @@ async function begun(hasCode) {
       document.title = title
       const isPlanned = election.state === 'scheduled'
       if (!isPlanned && !(election.state === 'open' && awaitsKey(paper))) return paper
+      opensInS = election.opens_in_s
       tell(
         '',
         said('not_begun'),
@@ -89,7 +90,7 @@ async function begun(hasCode) {
       }
       tellNoAnswer()
     }
-    await pause(AGAIN_MS)
+    await pauseForOpening(opensInS)
   }
 }
 

@@ -1,4 +1,4 @@
-"""Drives the system's WebKit and Firefox. Playwright can drive only its own builds of them."""
+"""Drives the system's WebKit and Firefox, which Playwright cannot, and Chromium in the same way."""
 
 import base64
 import json
@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
+from playwright.sync_api import Browser
 from websockets.sync.client import connect
 
 from tests.support.cluster.processes import until
@@ -61,6 +62,18 @@ def _running(line: list[str], home: Path) -> Iterator["subprocess.Popen[str]"]:
             yield process
         finally:
             os.killpg(process.pid, signal.SIGTERM)
+
+
+@contextmanager
+def chromium(browser: Browser) -> Iterator[Window]:
+    """A window of Playwright's browser."""
+    with browser.new_page() as page:
+        margin: Any = dict.fromkeys(("top", "right", "bottom", "left"), "1cm")
+        yield Window(
+            page.goto,
+            lambda script: json.loads(page.evaluate(script)),
+            lambda path, width, height: page.pdf(path=path, width=f"{width}cm", height=f"{height}cm", margin=margin),
+        )
 
 
 @contextmanager
