@@ -34,6 +34,11 @@ def api_key_of(headers: CIMultiDictProxy[str], gatekeeper: Gatekeeper) -> str | 
     return password if gatekeeper.find(password) is not None else None
 
 
+def has_proxys_password(headers: CIMultiDictProxy[str]) -> bool:
+    """Whether a browser has added a password to a web page's request. Only a proxy can have asked for it."""
+    return headers.get(hdrs.AUTHORIZATION, "").startswith("Basic ") and is_from_web_page(headers)
+
+
 def key_settings_of(headers: CIMultiDictProxy[str], gatekeeper: Gatekeeper) -> ApiKeyConfig | None:
     """The settings of a request's API key; None if it has none of ours."""
     return gatekeeper.find(api_key_of(headers, gatekeeper)) if gatekeeper.requires_keys else None

@@ -16,12 +16,20 @@ from aiohttp import hdrs, web
 from multidict import CIMultiDictProxy, istr
 
 from gateway.access import Need
-from gateway.api.callers import address_of, api_key_of, key_settings_of, subscriber_of
+from gateway.api.callers import address_of, api_key_of, has_proxys_password, key_settings_of, subscriber_of
 from gateway.api.csrf import CORS, refuse_cross_site, require_json
 from gateway.api.operations import Admission, Handler, Operation, Parameter
 from gateway.config import ApiKeyConfig
 from gateway.messages.bodies import Body
-from gateway.messages.problems import SHOWN_MAX, Problem, Unavailable, not_valid, unknown_name
+from gateway.messages.problems import (
+    SHOWN_MAX,
+    Forbidden,
+    Problem,
+    Unauthenticated,
+    Unavailable,
+    not_valid,
+    unknown_name,
+)
 from gateway.service import Gateway
 from light.checking.identifiers import ELECTION_ID_EXPECTED, HASH_EXPECTED, election_id_of_text, parse_hash
 from light.following.pool import NoValidator
@@ -310,7 +318,12 @@ def _admit(request: web.Request) -> None:
             # Only reading is public: a POST to the same path may create records.
             public = operation.need == "read" and request.app[GATEWAY].config.pages.is_public(operation.path)
             key = api_key_of(request.headers, gatekeeper)
-            gatekeeper.admit(key, CLIENT.get(), operation.need, public=public, path=operation.path)
+            try:
+                gatekeeper.admit(key, CLIENT.get(), operation.need, public=public, path=operation.path)
+            except Unauthenticated as problem:
+                if has_proxys_password(request.headers):  # after a 401, the browser would forget that password
+                    raise Forbidden(problem.code, problem.detail) from None
+                raise
         if request.method == hdrs.METH_POST:
             require_json(request)
         if request.query_string:

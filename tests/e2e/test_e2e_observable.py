@@ -136,9 +136,13 @@ def test_metric_values_match_the_networks_activity(observed: ObservedCluster) ->
     assert "made_up_by_an_untrusted_client" not in observed.metrics("validator-1")
 
 
-def test_a_healthy_network_counts_no_failed_sends(observed: ObservedCluster) -> None:
-    for number in range(20):
-        assert observed.vote(f"voter-{secrets.token_hex(8)}", number % 3).json()["status"] == "confirmed"
+def test_a_transaction_that_a_node_has_already_is_no_failed_send(observed: ObservedCluster) -> None:
+    cluster = observed.cluster
+    digest = observed.vote(f"voter-{secrets.token_hex(8)}").json()["transaction_hash"]
+    until(lambda: bool(cluster.call(1, "eth_getTransactionReceipt", digest)), 30, "validator-1 has the block")
+    raw = cluster.call(1, "eth_getRawTransactionByHash", digest)
+    call = {"jsonrpc": "2.0", "id": 1, "method": "eth_sendRawTransaction", "params": [raw]}
+    assert "error" in cluster.http.post(cluster.rpc_url(1), json=call).json()
     for name in NODES:
         assert not observed.value(name, "psephos_rpc_failed_total", method="eth_sendRawTransaction")
 

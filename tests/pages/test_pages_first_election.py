@@ -108,6 +108,8 @@ def test_organiser_and_voter_pass_a_proxy_that_asks_for_a_password(
 ) -> None:
     with nginx_with_password(fresh.gateway_url, tmp_path) as site:
         form = open_page(f"{site}/elections/new", http_credentials={"username": USER, "password": PASSWORD})
+        statuses: set[int] = set()
+        form.on("response", lambda response: statuses.add(response.status))
         unfold(form)
         form.get_by_label("Names, one on each line").fill("Name,Votes,Email Address\nAnn,2,ann@x.example\nBo,1,")
         expect(form.locator("#understood")).to_contain_text("the column 'email address'")
@@ -128,6 +130,7 @@ def test_organiser_and_voter_pass_a_proxy_that_asks_for_a_password(
         vote(form, "elm")
         expect(form.get_by_text(COUNTED)).to_be_visible()
         form.goto("about:blank")  # before the proxy ends
+    assert 401 not in statuses, "the browser would ask for the password again"
 
 
 def test_an_election_that_not_all_gateways_serve_keeps_the_own_url(

@@ -14,6 +14,7 @@ import { tabStore } from './storage.js'
 /** @typedef {Got<'/v1/anchor/id'>} Anchor */
 
 const KEY = 'psephos-api-key'
+const KEY_REFUSALS = [401, 403] // beside a proxy's password, a missing key gets 403
 
 /** The gateway refused a request, or did not answer. `code` and `status` are those of the problem document. */
 export class Refusal extends Error {
@@ -38,7 +39,7 @@ export class Refusal extends Error {
 
   /** Whether the request lacks an API key that permits it. */
   get needsKey() {
-    return this.status === 401 || this.status === 403
+    return KEY_REFUSALS.includes(this.status)
   }
 }
 
@@ -69,10 +70,10 @@ export async function ask(path, { body, wait, age } = {}) {
   let response, document
   try {
     response = await fetch(url, body ? { method: 'POST', headers, body: JSON.stringify(body) } : { headers })
-    if (key && !body && response.status === 401) {
+    if (key && !body && KEY_REFUSALS.includes(response.status)) {
       // what is public needs no key, but refuses one that the gateway does not know
       const plain = await fetch(url)
-      if (plain.status !== 401) response = plain
+      if (!KEY_REFUSALS.includes(plain.status)) response = plain
     }
     document = await response.json()
   } catch {

@@ -52,7 +52,7 @@ function again() {
       await ask(`/v1/anchor/${batch}/retry`, { body: {} })
       await watch()
     } catch (error) {
-      const isKeyWanted = error instanceof Refusal && (error.status === 401 || error.status === 403)
+      const isKeyWanted = error instanceof Refusal && error.needsKey
       key.hidden = !isKeyWanted
       said.textContent = isKeyWanted
         ? 'Enter the API key that the operator of this gateway gave you.'

@@ -100,7 +100,7 @@ function confirmed(question, consequence, label, change, fields = []) {
       errorLine.hidden = false
       keyed.hidden = !error.needsKey
       errorLine.textContent =
-        error.status === 401
+        error.code === 'no-api-key'
           ? 'Enter the API key that the operator of this gateway gave you.'
           : `That did not work. ${error.message}`
       dialog.showModal()

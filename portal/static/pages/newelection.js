@@ -390,7 +390,7 @@ onPress('create', async () => {
     byId('key').hidden = false
     tell(
       'bad',
-      error.status === 403 ? error.message : 'This gateway lets only organisers create elections.',
+      error.code === 'no-api-key' ? 'This gateway lets only organisers create elections.' : error.message,
       'Enter the API key that its operator gave you, at the end of this page, and press Create again.',
     )
   }

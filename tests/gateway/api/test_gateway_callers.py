@@ -28,12 +28,15 @@ async def test_a_key_is_accepted_as_the_password_of_a_url(network: Network) -> N
         assert (await api.post("/api/elections/1/close", **right)).json()["code"] == "scope-missing"
         assert (await api.get("/v1/anchors", headers=right)).status_code == 200, "public, as without the password"
         for headers in (
-            *(right | {name: "none"} for name in ("X-API-Key", "Origin", "Sec-Fetch-Site")),
+            right | {"X-API-Key": "none"},
             *map(basic, (key, f"{key}:", "factory:ÿ")),
             {"Authorization": "Basic ?"},
         ):
             refused = await api.post("/v1/anchor", anchor, **headers)
             assert (refused.status_code, refused.headers["WWW-Authenticate"]) == (401, "Bearer"), headers
+        for name in ("Origin", "Sec-Fetch-Site"):  # after a 401, a browser would forget a proxy's password
+            refused = await api.post("/v1/anchor", anchor, **right, **{name: "none"})
+            assert (refused.status_code, refused.json()["code"]) == (403, "no-api-key")
         of_a_proxy = basic("staff:password")
         assert (await api.get("/api/elections", headers=of_a_proxy)).status_code == 200
         assert (await api.post("/v1/anchor", anchor, **of_a_proxy, **{"X-API-Key": key})).status_code == 200
