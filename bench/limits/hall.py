@@ -28,6 +28,7 @@ from chain.secret.group import ORDER, point_text
 from chain.secret.packed import encrypt_and_pack
 from laboratory.bench.machine import process_usage
 from laboratory.bench.votes import create_election
+from serving.http.connections import raise_file_limit
 from serving.process.tasks import cancel_and_wait
 
 HALL_ADDRESS = "127.0.0.3"
@@ -244,6 +245,7 @@ class _Meeting:
 
 async def _hall(trial: Trial) -> None:
     """1,000 voters vote within three minutes. No ballot may be refused, and all must soon have the result."""
+    raise_file_limit()  # each phone has two connections
     election, ballots = await _prepare(trial)
     figures = trial.figures
     hall = Hall(trial.bed.gateway_url, election)

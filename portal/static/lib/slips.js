@@ -194,6 +194,7 @@ export async function handOut(heading, paper, slips, table) {
   const print = button(
     slips.length > 1 ? 'Print the slips' : 'Print the slip',
     taken('codes', () => window.print()),
+    {},
   )
   askBeforeLeaving(true)
   byId('notice').hidden = true
