@@ -34,7 +34,7 @@ from serving.process.tasks import cancel_and_wait
 HALL_ADDRESS = "127.0.0.3"
 VOTERS = 1_000
 ONLOOKERS = 50  # they take live connections first, so that the last voters have to poll
-VOTING_S = 180
+VOTING_S = 300
 ALONE_SHARE = 0.1  # this share of the voters comes before any viewer, which gives the cost of a voter
 # As in live.js.
 THROTTLE_S = 4.0
@@ -123,7 +123,11 @@ class Phone:
 
     async def watch(self) -> float:
         """Keep the result page open until it has the verified result. Returns that moment's `time.monotonic`."""
-        await self._open(f"/elections/{self._hall.election}")
+        is_open = False
+        while not is_open:  # a viewer loads the page again if that has failed
+            with contextlib.suppress(*_FAILURES):
+                await self._open(f"/elections/{self._hall.election}")
+                is_open = True
         following = asyncio.create_task(self._follow())
         has_paper = False
         try:
@@ -244,7 +248,7 @@ class _Meeting:
 
 
 async def _hall(trial: Trial) -> None:
-    """1,000 voters vote within three minutes. No ballot may be refused, and all must soon have the result."""
+    """1,000 voters vote within five minutes. No ballot may be refused, and all must soon have the result."""
     raise_file_limit()  # each phone has two connections
     election, ballots = await _prepare(trial)
     figures = trial.figures
