@@ -19,7 +19,11 @@ from uuid import UUID, uuid4
 
 import httpx
 import pytest
+from playwright.sync_api import expect, sync_playwright
 
+from chain.secret.ballot import derive_credential
+from chain.secret.codes import write_code
+from chain.secret.group import multiply_base, point_text
 from cluster.network import require
 from light.checking.records import election_call
 from serving.version import VERSION
@@ -28,15 +32,19 @@ from tests.support.cluster.kept_network import CHOOSE, TREES, done
 from tests.support.cluster.organiser import Organiser, in_process
 from tests.support.cluster.processes import Cluster, until
 from tests.support.cluster.releases import CHECKOUT, WITHIN_S, Release, Services, install_last_release
+from tests.support.pages.browser import chromium, launch_chromium
+from tests.support.pages.election_pages import COUNTED, SLOW_MS, cast
 from tests.support.readers.publishing import KEY
 
 pytestmark = [pytest.mark.upgrade, pytest.mark.timeout(1200)]
 
-LOAD, RANKED, EARLIER, LATER, LARGE = range(11, 16)
+CODES, LOAD, RANKED, EARLIER, LATER, LARGE = range(10, 16)
+VOTERS_WITH_CODES = 3
 SEALED_BYTES, SEALED_AT_ONCE = 4_000, 1_000
 LARGE_BLOCK_BYTES = 1 << 20
 VALIDATORS = ("validator-1", "validator-2", "validator-3")
-SCOPES = {"backend": ("vote", "anchor", "read"), "secretary": ("organise",), "publisher": ("admin",)}  # by key's name
+# by key's name
+SCOPES = {"backend": ("vote", "anchor", "read", "organise"), "secretary": ("organise",), "publisher": ("admin",)}
 # No option makes a network with older rules. This one is like a network of 2.0.0 whose validators have not voted yet.
 WITH_RULES_2 = "import sys, cluster.creation, psephos.cli; cluster.creation.NEWEST = 2; sys.exit(psephos.cli.main())"
 
@@ -79,6 +87,12 @@ def wait(what: str, condition: Callable[[], object]) -> None:
     until(holds, WITHIN_S, what)
 
 
+def roll_of(election: Organiser, voters: int) -> list[dict[str, str]]:
+    """The entries of a roll whose codes are `write_code` of 0, 1, …"""
+    secrets_ = (derive_credential(election.show()["uuid"], write_code(voter)) for voter in range(voters))
+    return [{"credential": point_text(multiply_base(secret))} for secret in secrets_]
+
+
 class Upgrade:
     """A network with every kind of process, and all that it has acknowledged."""
 
@@ -87,6 +101,7 @@ class Upgrade:
         self.services, self.api = Services(self.data / "logs"), Organiser(cluster, LOAD)
         self.votes = self.anchors = self.rankings = 0
         self.small_elections: dict[int, int] = {}  # the number of ballots in each, by its id
+        self.choices_with_codes: list[int] = []  # in the order of their casting, by voters who take turns
         self.delivering: list[int] = []  # those of them that wait for the other registrar
         self.other_anchors = 0  # those that the load has not sent
         self.keys: dict[str, str] = {}  # by name
@@ -128,13 +143,15 @@ class Upgrade:
         done(self.api.post("/api/elections", election_id=LOAD, **CHOOSE), 201)
         question = CHOOSE | {"type": "rank", "method": "schulze"}
         Organiser(self.cluster, RANKED).create(options=None, questions=[question])
+        with_codes = Organiser(self.cluster, CODES).create(credentials="codes", revote=True)
+        done(with_codes.post(f"{with_codes.path}/roll", add=roll_of(with_codes, VOTERS_WITH_CODES)))
 
     def configure_gateway(self) -> None:
         """Allow callbacks, and add API keys as the old release writes them. Requests use the backend's by default."""
         with self.gateway_settings.open("a") as settings:
             settings.write(f'\n[callbacks]\nhosts = ["127.0.0.1:{self.callback_port}"]\n')
         for name, scopes in SCOPES.items():
-            options = [f"--scope={scope}" for scope in scopes]
+            options = [*(f"--scope={scope}" for scope in scopes), *["--for=*"] * (name == "backend")]
             self.keys[name] = self.old.run("api-key", name, *options, "--data-dir", self.data).split()[0]
         self.cluster.http.headers["X-API-Key"] = self.keys["backend"]
         (self.folder / "api.key").touch(0o600)
@@ -144,22 +161,6 @@ class Upgrade:
         headers = {"X-API-Key": self.keys["secretary"], "Prefer": f"wait={wait_s}"}
         method = "GET" if body is None else "POST"
         return self.cluster.http.request(method, self.cluster.gateway_url + path, json=body, headers=headers)
-
-    def narrow_keys(self) -> None:
-        """Follow "Narrowing older keys" in docs/guides/api-keys.md. The backend serves all organisers so far."""
-        say("the API keys get their lists")
-        backends_vote = f"/api/votes/transaction-status?election_id={LOAD}&transaction_id=t1"
-        assert done(self.as_secretary(backends_vote))["status"] == "confirmed"
-        assert "every organiser: 'backend', 'secretary'." in (self.data / "logs" / "gateway.log").read_text()
-        elections = done(self.api.get("/api/elections?limit=100"))["elections"]
-        served = sorted({one["organiser"] for one in elections if one["organiser"]})
-        text = self.gateway_settings.read_text()
-        for name, organisers in (("backend", served), ("secretary", ["secretary"])):
-            text = text.replace(f'name = "{name}"\n', f'name = "{name}"\norganisers = {json.dumps(organisers)}\n')
-        self.gateway_settings.write_text(text)
-        assert "organisers" in self.old.run("gateway", "--config", self.gateway_settings, code=1)
-        self.replace(CHECKOUT, "gateway")
-        assert done(self.as_secretary(backends_vote), 403)["code"] == "not-organiser"
 
     def acknowledge(self, path: str, **body: Any) -> httpx.Response:
         """Send a record until a gateway answers. It is never sent again, so nothing hides its loss."""
@@ -182,6 +183,14 @@ class Upgrade:
         self.rankings += 1
         ranks = (2, 3, 1) if self.rankings % 3 else (1, 2, 3)
         return self.vote(RANKED, self.rankings, answers=[dict(zip(TREES, ranks, strict=True))])
+
+    def vote_again(self) -> httpx.Response:
+        """Cast a secret ballot with the next code. It replaces that code's last ballot, which had another choice."""
+        number = len(self.choices_with_codes)
+        turn, voter = divmod(number, VOTERS_WITH_CODES)
+        self.choices_with_codes.append((turn + voter // 2) % len(TREES))
+        ballot = {"code": write_code(voter), "answers": [self.choices_with_codes[-1:]], "transaction_id": f"c{number}"}
+        return self.acknowledge(f"/api/elections/{CODES}/ballot", **ballot)
 
     @contextmanager
     def load(self) -> Iterator[None]:
@@ -229,7 +238,7 @@ class Upgrade:
             wait("the bootnode answers", lambda: http.get(f"{self.cluster.rpc_url(15)}/health").is_success)
 
     def replace(self, release: Release, *names: str) -> None:
-        """Replace processes one at a time, each followed by a ranked ballot."""
+        """Replace processes one at a time, each followed by a ranked ballot and one with a code."""
         for name in names:
             say(f"{name} goes to {release.name}")
             if name == "gateway":
@@ -239,6 +248,7 @@ class Upgrade:
                 self.services.start(name, release)
             self.await_work(name, release)
             self.rank()
+            self.vote_again()
 
     def replace_gateway(self, release: Release) -> None:
         """Hand a journal with pending records to `release`. Two elections also end meanwhile.
@@ -272,8 +282,7 @@ class Upgrade:
         with callback_receiver(self.callback_port) as completed:
             self.services.start("gateway", release)
             wait("the waiting callback is made", lambda: batch in completed)
-        # The old release does not recognise a roll call that this one has sorted.
-        done(self.as_secretary(f"{with_roll.path}/roll", roll), 200 if release is CHECKOUT else 409)
+        done(self.as_secretary(f"{with_roll.path}/roll", roll))
         confirm(with_roll, "member 3")
         wait("the pending `close` ends its election", lambda: closing_here.results().get("state") == "closed")
         for id_ in self.delivering:
@@ -340,6 +349,7 @@ class Upgrade:
         add_records()
         anchors = self.anchors
         assert done(self.rank(), 202)["status"] == "pending"
+        assert done(self.vote_again(), 202)["status"] == "pending"
         wait("more records are pending", lambda: self.anchors > anchors + 1)
         self.services.stop("gateway")
         for name in VALIDATORS:
@@ -371,7 +381,7 @@ class Upgrade:
 
     def check_counts(self) -> None:
         """Each acknowledged record counts once, on the chain and in the mirror."""
-        totals = {LOAD: self.votes, RANKED: self.rankings, EARLIER: 1, LATER: 1}
+        totals = {LOAD: self.votes, RANKED: self.rankings, EARLIER: 1, LATER: 1, CODES: VOTERS_WITH_CODES}
         totals |= self.small_elections
         anchors = self.anchors + self.other_anchors
         self.cluster.http.headers["X-API-Key"] = self.keys["publisher"]  # it may close everybody's elections
@@ -381,6 +391,10 @@ class Upgrade:
             assert (result["total"], result["verified"], result["delivery"]) == (total, True, "complete"), result
             self.keep(f"{election.path}/record", "election", "verify")
         assert [row["count"] for row in self.api.results()["results"]] == [self.votes // 3] * 3
+        last = self.choices_with_codes[-VOTERS_WITH_CODES:]
+        counts = [row["count"] for row in Organiser(self.cluster, CODES).results()["results"]]
+        assert counts == [last.count(choice) for choice in range(len(TREES))]
+        totals[CODES] = len(self.choices_with_codes)  # the mirror also has the replaced ballots
         (question,) = Organiser(self.cluster, RANKED).results()["questions"]
         assert (question["order"], question["invalid_count"]) == ([["elm"], ["ash"], ["birch"]], 0)
         wait("all anchors are final", lambda: self.mirrored("SELECT count(*) FROM anchors") == [(anchors,)])
@@ -409,7 +423,6 @@ def test_a_running_network_is_upgraded_and_loses_nothing(cluster: Cluster, tmp_p
             network.replace(old, *readers, *nodes)  # the whole network goes back
             network.use_client(CHECKOUT)
             network.replace(CHECKOUT, *nodes, *readers)  # in the order of docs/guides/upgrades.md
-            network.narrow_keys()
             network.change_rules()
             network.use_client(old)
             network.end_delivery()
@@ -420,6 +433,36 @@ def test_a_running_network_is_upgraded_and_loses_nothing(cluster: Cluster, tmp_p
         assert [name for name, one in network.services.running.items() if one.poll() is not None] == []
     for command in network.documents:
         in_process(None, *command)
+
+
+@pytest.mark.skipif(chromium() is None, reason="NOT RUN: chromium is not installed (Debian: apt install chromium)")
+def test_each_releases_page_works_with_the_others_gateway(cluster: Cluster) -> None:
+    """Voters have the page open while its gateway is replaced. Their first request is lost, so each sends a retry."""
+    old, where = install_last_release(), ("--data-dir", cluster.data_dir)
+    old.run(*cluster.up_arguments, "--detach")
+    secret = Organiser(cluster, CODES).create(credentials="codes", revote=True)
+    signed = Organiser(cluster, LOAD)
+    done(signed.post("/api/elections", election_id=LOAD, credentials="codes", revote=True, kinds="open", **CHOOSE), 201)
+    for election in (secret, signed):
+        done(election.post(f"{election.path}/roll", add=roll_of(election, 2)))
+    with sync_playwright() as playwright, launch_chromium(playwright) as browser:
+        for voter, release in enumerate((CHECKOUT, old)):
+            say(f"the gateway goes to {release.name}, while the other release's pages are open")
+            pages = [browser.new_page() for _ in range(2)]
+            for page, election in zip(pages, (secret, signed), strict=True):
+                page.goto(f"{cluster.gateway_url}/v/{election.id}#{write_code(voter)}")
+                page.get_by_role("radio", name=TREES[voter], exact=True).check()
+            release.run("kill", "gateway", *where)
+            release.run("start", "gateway", *where)
+            for page in pages:
+                page.route("**/ballot", lambda route: route.abort(), times=1)
+                with page.expect_response("**/ballot", timeout=SLOW_MS) as retry:
+                    cast(page)
+                assert ("ballot-age" in retry.value.request.headers) == (release is old)
+                expect(page.get_by_text(COUNTED)).to_be_visible(timeout=SLOW_MS)
+                page.close()
+    for election in (secret, signed):
+        assert [row["count"] for row in election.final()["results"]] == [1, 1, 0]
 
 
 def cast_sealed(network: Upgrade, first: int) -> None:

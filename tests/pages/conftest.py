@@ -7,7 +7,7 @@ import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Page, Request, expect, sync_playwright
 
 from tests.support.cluster.processes import Cluster
-from tests.support.pages.browser import WITHIN_MS, OpenPage, chromium
+from tests.support.pages.browser import WITHIN_MS, OpenPage, chromium, launch_chromium
 from tests.support.pages.overflow import OverflowWatch
 
 OWN_NOTES = (  # errors that the browser itself logs for a 4xx or 5xx response, or when the gateway is down
@@ -31,13 +31,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def browser() -> Iterator[Browser]:
     """One browser for all tests."""
     expect.set_options(timeout=WITHIN_MS)
-    with sync_playwright() as playwright:
-        # Chromium's sandbox does not work as root, and our own pages do not need it.
-        # Chromium must also avoid /dev/shm, which is too small in containers.
-        options = ["--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"]
-        one = playwright.chromium.launch(executable_path=chromium(), args=options)
+    with sync_playwright() as playwright, launch_chromium(playwright) as one:
         yield one
-        one.close()
 
 
 @pytest.fixture(scope="session")

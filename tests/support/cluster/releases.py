@@ -12,8 +12,8 @@ import pytest
 from tests.support.cluster.processes import ENVIRONMENT, ROOT
 from tests.support.harness.environments import BUILD, install
 
-LAST_RELEASE = "2.1.0"
-LAST_COMMIT = "c4d07d0471a07f3bd5563ca332481d2f92381012"
+LAST_RELEASE = "2.2.0"
+LAST_COMMIT = "f2361a8730947c5854142668b5364602ccfb44e6"
 WITHIN_S = 180
 
 

@@ -4,7 +4,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from playwright.sync_api import FilePayload, Locator, Page
+from playwright.sync_api import Browser, FilePayload, Locator, Page, Playwright
 
 NAMES = ("chromium", "chromium-browser", "google-chrome")
 WITHIN_MS = 20_000  # long enough for a busy machine
@@ -35,3 +35,11 @@ def choose_file(field: Locator, file: Path | FilePayload) -> None:
 def chromium() -> str | None:
     """The path of the installed browser, or None."""
     return next((path for name in NAMES if (path := shutil.which(name))), None)
+
+
+def launch_chromium(playwright: Playwright) -> Browser:
+    """Start the installed browser."""
+    # Chromium's sandbox does not work as root, and our own pages do not need it.
+    # Chromium must also avoid /dev/shm, which is too small in containers.
+    options = ["--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"]
+    return playwright.chromium.launch(executable_path=chromium(), args=options)
