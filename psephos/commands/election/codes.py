@@ -52,7 +52,6 @@ from psephos.helpers.output import Document, add_json, result
 from psephos.helpers.progress import progress
 from serving.disk.files import rename
 from serving.text.plural import counted
-from serving.text.terminal import printable
 
 PROVEN_WITHIN_S = 30.0
 POLL_INTERVAL_S = 0.2
@@ -368,7 +367,7 @@ class _Clerk:
 
     def _warn(self, warning: str) -> None:
         self._has_warned = True
-        print(printable(f"Warning: {warning}."), flush=True)
+        print(f"Warning: {warning}.", flush=True)
 
     def _make_slips(self, voters: Sequence[Row]) -> dict[str, Row]:
         """Write the voters' codes to disk, if the roll equals the table."""

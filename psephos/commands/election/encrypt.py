@@ -22,7 +22,6 @@ from light.reading.definitions import option_number
 from psephos.commands.election.verify import ask_credential, check_with_options, network_mark, opened
 from psephos.helpers.trust import add_trust_options
 from serving.disk.keyfiles import random_scalar
-from serving.text.terminal import printable
 
 _MARKED = re.compile(r"(.+)=(\d{1,9})", re.ASCII | re.DOTALL)
 
@@ -128,7 +127,7 @@ def _answers(questions: Sequence[Question], choices: Sequence[str]) -> list[Answ
 
 def _option(question: Question, text: str) -> int:
     if (found := option_number(question.names, text)) is None:
-        raise CommandError(printable(f"{text!r} is not one of the options: {', '.join(question.names)}"))
+        raise CommandError(f"{text!r} is not one of the options: {', '.join(question.names)}")
     return found
 
 
@@ -146,7 +145,7 @@ def _marks(question: Question, texts: Sequence[str]) -> dict[str, int]:
         else:
             raise CommandError(f"--choice {text!r}: expected OPTION=SCORE, with a score from 0 to {question.max}")
         if (name := question.names[_option(question, option)]) in marks:
-            raise CommandError(printable(f"--choice {text!r}: {name!r} has a {question.type} already"))
+            raise CommandError(f"--choice {text!r}: {name!r} has a {question.type} already")
         marks[name] = mark
     return marks
 
@@ -160,4 +159,4 @@ def _check_voter(checked: CheckedRecord, public: bytes) -> None:
 
 
 def _say(text: str) -> None:
-    print(printable(text), file=sys.stderr)
+    print(text, file=sys.stderr)

@@ -31,7 +31,6 @@ from psephos.helpers.progress import progress
 from serving.disk.files import appending
 from serving.http.hosts import LOCAL, is_address
 from serving.text.plural import counted
-from serving.text.terminal import printable
 from serving.text.urls import without_passwords
 
 Compose = Callable[[Letter], EmailMessage]
@@ -166,7 +165,7 @@ def _require_network(gateway: GatewayClient, id_: int, path: Path, named: set[st
     mark = network_mark(bytes.fromhex(gateway.get(f"/log/{id_}/head")["genesisHash"][2:]))
     if others := named - {mark}:
         raise CommandError(
-            f"{path} is for the network {printable(min(others))}, but {gateway.url} serves {mark}. Nothing is sent: "
+            f"{path} is for the network {min(others)}, but {gateway.url} serves {mark}. Nothing is sent: "
             "name a gateway of the file's network with --gateway"
         )
 
@@ -264,7 +263,7 @@ def _warnings(letters: Sequence[Letter], election: dict[str, Any]) -> Iterator[s
 
 def _limited_reach(site: str) -> str:
     """The only place where a site can be opened, in words; "" if its address does not show a limit."""
-    with as_command_error(ValueError, prefix=f"the links' site {printable(site)} is no address: "):
+    with as_command_error(ValueError, prefix=f"the links' site {site} is no address: "):
         host = urlsplit(site).hostname or ""
     address = ipaddress.ip_address(host) if is_address(host) else None
     if host.rpartition(".")[2] == LOCAL or (address and (address.is_loopback or address.is_unspecified)):
@@ -276,11 +275,11 @@ def _limited_reach(site: str) -> str:
 
 
 def _named(letter: Letter) -> str:
-    return printable(letter.name) or "A voter without a name"
+    return letter.name or "A voter without a name"
 
 
 def _print_refusal(letter: Letter, reason: object) -> None:
-    print(printable(f"✗ {letter.name} <{letter.email}>: {reason}"), flush=True)
+    print(f"✗ {letter.name} <{letter.email}>: {reason}", flush=True)
 
 
 def _show(letters: Sequence[Letter], compose: Compose) -> bool:
@@ -327,17 +326,17 @@ def _send(server: MailServer, letters: Sequence[Letter], compose: Compose, notes
                 put_off_in_a_row = 0
             except QuotaReached as reply:
                 note(_PUT_OFF + letter.mark)
-                print(printable(f"Stopped: you have reached the mail server's quota, which often lasts a day: {reply}"))
+                print(f"Stopped: you have reached the mail server's quota, which often lasts a day: {reply}")
                 break
             except TryLater as reply:
                 note(_PUT_OFF + letter.mark)
-                print(printable(f"! {letter.name} <{letter.email}> is left for the next run: {reply}"), flush=True)
+                print(f"! {letter.name} <{letter.email}> is left for the next run: {reply}", flush=True)
                 put_off_in_a_row += 1
                 continue
             except OSError as error:  # before ValueError, since a bad certificate is that too
                 raise CommandError(
                     f"the mail server failed after {sent:,} of {counted(len(due), 'message')} "
-                    f"({printable(describe(error))}). "
+                    f"({describe(error)}). "
                     "Check --smtp, --from and the password, and repeat the command: it goes on where it was"
                 ) from None
             except ValueError as error:
