@@ -142,7 +142,10 @@ function update() {
 function sizeError(size, shuffled) {
   const most = Math.floor(SHUFFLED_MAX / shuffled)
   if (size > most)
-    return `A secret election with ${counted(shuffled, 'question')} to rank or score can have at most ${count(most)} voters.`
+    return (
+      `A secret election with ${counted(shuffled, 'question')} to rank or score can have at most ` +
+      `${count(most)} voters.`
+    )
   if (size <= SLIPS_MAX) return ''
   return (
     `This form makes at most ${count(SLIPS_MAX)} slips, not ${count(size)}. For more, use the commands ` +
