@@ -372,6 +372,23 @@ async def test_encrypt_takes_only_the_networks_key(tmp_path: Path, monkeypatch: 
             run_helper(encryption, tmp_path / "record", *meeting.genesis_option(tmp_path))
 
 
+@pytest.mark.slow
+@cannot("a gateway, with codes", "pass off a twin election to a command that asks for the code")
+async def test_a_twin_election_without_a_roll_does_not_pass_for_the_codes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    meeting = Meeting().create("secret", FIVE)
+    meeting.id = 2
+    (tmp_path / "record").write_bytes(await meeting.create("secret").record())
+    monkeypatch.setattr("sys.stdin", io.StringIO(f"{write_code(0)}\n" * 2))
+    run_helper(encryption, tmp_path / "record", "--choice", "1:0", "--choice", "2:0")
+    assert "not your election" in capsys.readouterr().err
+    meeting.vote(YES, *[NO] * 4)  # the gateway has made up four voters, so the result shows it the choice of the fifth
+    meeting.finish()
+    verdict = verify(tmp_path, await meeting.record(), "--code", *meeting.genesis_option(tmp_path))
+    assert (verdict["exit"], "not your election" in verdict["not_shown"][0]) == (3, True)
+
+
 # --- trustees ----------------------------------------------------------------------------------------------------
 
 

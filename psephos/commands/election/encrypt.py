@@ -19,7 +19,7 @@ from chain.secret.group import multiply_base
 from chain.secret.packed import encrypt_and_pack
 from light.checking.record_check import CheckedRecord
 from light.reading.definitions import option_number
-from psephos.commands.election.verify import ask_credential, check_with_options, network_mark, opened
+from psephos.commands.election.verify import ANY_CODE_FITS, ask_credential, check_with_options, network_mark, opened
 from psephos.helpers.trust import add_trust_options
 from serving.disk.keyfiles import random_scalar
 
@@ -94,6 +94,8 @@ def _read(options: argparse.Namespace) -> CheckedRecord:
     advice = "the one that you named" if is_trusted else "go on only if your slip shows the same"
     _say(f"Network {network_mark(head.genesis_hash)}: {advice}")
     _say(f"Election {facts.stored.id}: {paper.definition.title}")
+    if not paper.definition.roll:
+        _say(f"Warning: {ANY_CODE_FITS}")
     if facts.trustees is None:
         _say("This election is open: everybody can read your vote.")
     else:

@@ -45,6 +45,8 @@ VALID = 0
 FALSE = 1
 UNPROVEN = 3
 _VERDICTS = {VALID: "valid", FALSE: "false", UNPROVEN: "unproven"}
+# A gateway cannot put a voter's code on the roll of a twin election. But it can create a twin that has no roll.
+ANY_CODE_FITS = "Any code fits, since there is no roll. If yours is from a slip or a mail, this is not your election."
 
 
 @dataclass(slots=True)
@@ -345,6 +347,8 @@ def _report_code(report: _Findings, checked: CheckedRecord, tracker: str | None)
         report.notes.append("If you did not cast that ballot, somebody else has used your code.")
     else:
         report.shown.append("This code has no ballot that counts.")
+    if not definition.roll:
+        report.missing.append(ANY_CODE_FITS)
     if not facts.is_closed and not is_cancelled:
         report.missing.append("This record cannot tell what came later with this code: fetch it again after the end.")
     if tracker not in (None, report.about["code_tracker"]):
