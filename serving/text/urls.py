@@ -5,7 +5,8 @@ from http import HTTPStatus
 
 LOCATION_CHARS_MAX = 200
 # A user with a password, in which somebody may have left a slash; or else a user alone.
-_USER = re.compile(r"://([^\s/:\[]*:(?!\d+/)\S*|[^\s/\[]*)@")
+# The search stops at the next "://". Otherwise a stranger's text with many of those would take quadratic time.
+_USER = re.compile(r"://([^\s/:\[]*:(?!\d+/|//)(?:(?!://)\S)*|[^\s/\[]*)@")
 
 
 def without_password(url: str) -> str:

@@ -20,3 +20,9 @@ def test_a_password_is_left_out(user: str) -> None:
 @pytest.mark.parametrize("text", ["smtps://[USER@]HOST", "https://x.example:8000/@ann", "http://[::1]:80 a@x.example"])
 def test_other_texts_stay(text: str) -> None:
     assert without_passwords(text) == text
+
+
+def test_the_search_for_a_password_ends_at_the_next_url() -> None:
+    assert without_passwords("http://one:80,http://ann:pw@two") == "http://one:80,http://two"
+    for hostile in ("://:" * 100_000, "://" * 100_000):  # a search to the text's end would take many minutes
+        assert without_passwords(hostile) == hostile
