@@ -11,7 +11,10 @@ CHAIN_MEMBER='^[-d](\S+ +){5}backups/latest/(backup\.json|chain(/\w[\w.-]*)*/?)$
 FIND_LEAVING_LINKS='while read -r path; do find -L "$path" -xtype l \
     -exec sh -c "realpath -m --relative-base=\"\$0\" \"\$1\" | grep -q ^/" "${path%%/*}" {} \; -print -quit; done'
 
-fail() { echo "backup: $*" >&2; exit 1; }
+# Passes on a text that may come from a host. With escape codes, the host could hide the errors on a terminal.
+tell() { LC_ALL=C.UTF-8 sed 's/[[:cntrl:]]/ /g' >&2; }
+
+fail() { echo "backup: $*" | tell; exit 1; }
 
 too_large() {
     fail "what $1 has sent is too large: over $(($2 / 1024)) MiB. For a chain, free space in $PWD; else raise FILES_MIB"
@@ -27,7 +30,7 @@ at_most() {
 on() {
     { timeout --foreground --verbose "${3:-10m}" \
         ssh -oBatchMode=yes -oConnectTimeout=20 -oServerAliveInterval=20 "$1" "set -e; cd /srv/psephos; $2" 2>&1 >&3 |
-        at_most "$1" "$files_kib" >&2; } 3>&1 | at_most "$1" "${4:-$files_kib}"
+        at_most "$1" "$files_kib" | tell; } 3>&1 | at_most "$1" "${4:-$files_kib}"
 }
 
 # Runs a step up to its first error, and sets `status`. In a condition, bash would ignore `set -e`.
@@ -99,7 +102,7 @@ save_chain() {
     local needed_kib free_kib room_kib most_kib listed found height last_height copy=chains/$1.tgz
     needed_kib=$(on "$1" 'du -sk validator/chain/ || true' | grep -oE '^[0-9]+') # files may vanish while du counts
     needed_kib=$((needed_kib + RESERVE_KIB))
-    free_kib=$(on "$1" 'df -k --output=avail .' | tail -n 1)
+    free_kib=$(on "$1" 'df -k --output=avail .' | tail -n 1 | tr -cd 0-9)
     [ "$free_kib" -gt "$needed_kib" ] || fail "$1 has $free_kib KiB free, and a copy needs $needed_kib. Free some space"
     room_kib=$(($(df -k --output=avail . | tail -n 1) + $(du -sk chains | cut -f 1) - RESERVE_KIB))
     most_kib=$((room_kib / ($(wc -w <<< "$VALIDATORS") + 1))) # a share for each copy, and one for the copy that arrives

@@ -233,3 +233,10 @@ def test_a_hung_host_does_not_stop_the_others(tmp_path: Path) -> None:
     install(tmp_path / "timeout", impatient)
     back_up(tmp_path, 1, VALIDATORS="hung a", GATEWAYS="")
     assert (tmp_path / "saved/chain.tgz").exists()
+
+
+def test_a_host_cannot_write_escape_codes_on_the_terminal(host: Path, tmp_path: Path) -> None:
+    (host / "validator/node.key").unlink()
+    (host / "validator/\x1b[8m.key").symlink_to("/etc/passwd")
+    told = back_up(tmp_path, 1, **ONLY_A, SEND=r"printf '\033[2Jforged' >&2; false")
+    assert ("leaves its folder" in told, "forged" in told, "\x1b" in told) == (True, True, False)
