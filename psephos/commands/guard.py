@@ -132,7 +132,7 @@ def _resume_guard(options: argparse.Namespace, file: GuardFile) -> int:
     state = file.state
     if state.has_recovered:
         raise CommandError("the sign guard is not lost, so there is no need to resume it")
-    print(_RISK)
+    print(*_RISK.split("\n"), sep="\n")
     if not options.yes:
         print("Nothing was changed. To resume the guard, add --yes")
         return 1

@@ -82,7 +82,7 @@ def _make_override(options: argparse.Namespace) -> Override:
     if validators == ledger.next_validators:
         raise CommandError("these are already the validators of the next height: there is nothing to override")
     made = Override(ledger.domain, ledger.head.number, ledger.head.hash, validators)
-    print(_FORK)
+    print(*_FORK.split("\n"), sep="\n")
     write_atomically(options.out, override_text(made))
     print(
         f"each validator named in {options.out} must now run: "

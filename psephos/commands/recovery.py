@@ -74,7 +74,8 @@ def run(options: argparse.Namespace) -> int:
         else:
             when = f"{datetime.fromtimestamp(point.timestamp, UTC):%Y-%m-%d %H:%M:%S} UTC"
             advice = _NOW_ADVICE if options.timestamp is None else ""
-            print(_MEANING.format(**point._asdict(), when=when, advice=advice, manual=MANUAL))
+            meaning = _MEANING.format(**point._asdict(), when=when, advice=advice, manual=MANUAL)
+            print(*meaning.split("\n"), sep="\n")
             print("Nothing was changed. To add the point, run:", command, sep="\n")
         changed = [str(path) for path in lacking] if options.yes else []
         document |= point._asdict() | {"command": command, "changed": changed}

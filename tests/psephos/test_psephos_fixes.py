@@ -81,6 +81,7 @@ def test_guard_resume_needs_a_lost_guard_and_a_yes(
         assert main([*resume, *missing]) == 1
         told = capsys.readouterr().out
         assert "TWO DIFFERENT BLOCKS CAN BECOME FINAL" in told
+        assert "all of this is true:\n  - no copy" in told
         assert "Nothing was changed" in told
     guard = open_guard(folder)
     assert guard.state.lost
@@ -115,7 +116,9 @@ def test_an_override_is_made_signed_and_shown(folder: Path, tmp_path: Path, caps
     address = "0x" + load_key(folder / "node.key").address.hex()
     make = ["override", "make", str(folder), "--validator", address, "--out", str(file)]
     assert main(make) == 0
-    assert f"{address}  has not signed" in capsys.readouterr().out
+    told = capsys.readouterr().out
+    assert "they may finalise\nother blocks" in told
+    assert f"{address}  has not signed" in told
     assert main(make) == 1
     assert "exists already" in capsys.readouterr().err
     outsider = folder.parent / "validator-2" / "node.key"

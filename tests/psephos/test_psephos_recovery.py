@@ -57,6 +57,7 @@ def test_it_explains_and_prints_a_command_that_can_be_repeated(files: list[Path]
     before, began_s = files[0].read_bytes(), int(time.time())
     told = json.loads(in_process(None, "recovery", *map(str, files), "--height", "7", "--json"))
     assert began_s + 6 <= told["timestamp"] <= time.time() + 6
+    assert "as final.\n\nThe height must" in in_process(None, "recovery", *map(str, files), "--height", "7")
     assert (told["height"], told["changed"], files[0].read_bytes()) == (7, [], before)
     files[0].chmod(0o640)
     in_process(None, *shlex.split(told["command"])[1:])
