@@ -10,7 +10,6 @@ from chain.contracts.elections.roll import WEIGHT_MAX
 from chain.errors import as_command_error
 from psephos.commands.election.votertable import SLIP_COLUMNS, TABLE_COLUMNS, Row, csv_lines, delimiter_of, read_text
 from serving.text.plural import counted
-from serving.text.terminal import printable
 
 SHOWN_MAX = 50
 _HEADING = re.compile(
@@ -201,9 +200,9 @@ def voter_lines(listed: VoterList) -> Iterator[str]:
     yield f"Read {counted(len(voters), 'voter')} with the weight {sum(int(row['weight']) for row in voters):,}:"
     rows = [list(voters[0]), *(list(row.values()) for row in voters[:SHOWN_MAX])]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    yield from (printable("  " + "  ".join(map(str.ljust, row, widths)).rstrip()) for row in rows)
+    yield from ("  " + "  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
     if len(voters) > SHOWN_MAX:
         yield f"  and {len(voters) - SHOWN_MAX:,} more"
-    yield from (printable(f"Warning: {warning}.") for warning in warnings[:SHOWN_MAX])
+    yield from (f"Warning: {warning}." for warning in warnings[:SHOWN_MAX])
     if len(warnings) > SHOWN_MAX:
         yield f"There are {len(warnings) - SHOWN_MAX:,} more warnings."

@@ -16,7 +16,6 @@ from chain.errors import CommandError, as_command_error
 from serving.disk.files import write_atomically
 from serving.text.csv_escaping import inert, plain
 from serving.text.encoding import as_utf8
-from serving.text.terminal import printable
 
 Row = dict[str, str]
 
@@ -43,7 +42,7 @@ class Slip(NamedTuple):
         return {"name": self.name, "weight": str(self.weight), **dict(self.more)}
 
     def __str__(self) -> str:
-        return f"slip {self.number} ({printable(self.name)})" if self.name else f"slip {self.number}"
+        return f"slip {self.number} ({self.name})" if self.name else f"slip {self.number}"
 
 
 def further(row: Row) -> tuple[tuple[str, str], ...]:
