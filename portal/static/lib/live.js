@@ -3,8 +3,8 @@
 import { Refusal, ask, pause } from './api.js'
 import { byId, h, moment } from './dom.js'
 
-const POLL_S = 1 // the first pause of a page without a connection. It doubles with each poll
-const POLL_S_MAX = 8
+export const POLL_S = 1 // the first pause of a page without a connection. It doubles with each poll
+export const POLL_S_MAX = 8
 const RARELY_S = 180 // the pause of a page that expects no change
 const QUIET_S = 3 // a page also polls while its connection has been silent for this long
 // The gateway sends a message each second, even if nothing has changed. So silence means that it is frozen or cut off.
@@ -20,7 +20,7 @@ const THROTTLE_MS = 4000 // mean time between reloads, so that many open pages d
 
 /** A random time from half to one and a half times `mean`, so that many pages do not all ask in the same instant.
  * @param {number} mean */
-const jittered = (mean) => mean * (0.5 + Math.random())
+export const jittered = (mean) => mean * (0.5 + Math.random())
 
 let heardAtMs = Date.now() // at first, the page itself is the latest news
 

@@ -5,11 +5,10 @@ import { treeOf } from '../lib/batch.js'
 import { byId, counted, h, link, moment, pairs, say, copyable, show, tell } from '../lib/dom.js'
 import { showLabels } from '../lib/labels.js'
 import { ownLink } from '../lib/links.js'
-import { polled } from '../lib/live.js'
+import { POLL_S, POLL_S_MAX, jittered, polled } from '../lib/live.js'
 import { addressLink } from '../lib/names.js'
 import { listsIn } from '../lib/products.js'
 
-const AGAIN_MS = 1000
 const SAFE = /^(rfc6962-sha256|unspecified)$/
 const batch = ownLink().id
 /** @type {import('../lib/batch.js').Tree | null} */
@@ -109,7 +108,7 @@ async function load() {
 }
 
 /** Poll the anchor until it is final. */
-async function watch() {
+async function watch(pauseS = POLL_S) {
   clearTimeout(timer)
   try {
     await polled(load())
@@ -118,7 +117,8 @@ async function watch() {
     tell('warn', /** @type {Error} */ (error).message, link('/anchors', 'All anchors'))
     if (error instanceof Refusal && error.status === 404) return
   }
-  if (anchor?.status !== 'completed') timer = setTimeout(watch, AGAIN_MS)
+  if (anchor?.status === 'completed') return
+  timer = setTimeout(watch, 1000 * jittered(pauseS), Math.min(2 * pauseS, POLL_S_MAX))
 }
 
 /** Find the batch's products in a file, in whichever way it was read when they were anchored. @param {File} file */
