@@ -25,7 +25,8 @@ const TOTAL =
   /^((grand|sub)?tota(ls?|le|les|al|ux)|sum|sum(a|me)|somm[ae]|soma|(ins)?gesamt|(gesamt|zwischen)summe|σ|∑)$/
 const BETWEEN_WORDS = /[- .,:=()*_]+/
 const BETWEEN_ADDRESSES = /[ <>,;"]+/
-const ADDRESS = /^([^<>@]*<)?[^ <>@,;:"]+@[^ <>@,;:"]+>?$/ // ann@club.example, or Ann <ann@club.example>
+const DOTTED = '[^ <>@,;:".]+(\\.[^ <>@,;:".]+)*'
+const ADDRESS = new RegExp(`^([^<>@]*<)?${DOTTED}@${DOTTED}>?$`) // ann@club.example, or Ann <ann@club.example>
 
 /** @param {number} line @param {string} words */
 const atLine = (line, words) => `Line ${line}: ${words}.`
@@ -40,7 +41,8 @@ function columnsOf(line, head) {
   const columns = head.map((cell) => COLUMNS.get(cell.toLowerCase()) ?? cell.toLowerCase()),
     twice = columns.find((one, at) => one && columns.includes(one, at + 1))
   const labels = columns.filter((column) => column !== 'weight')
-  if (/^e-?mail( address)?$/.test(labels.join())) columns[columns.indexOf(labels[0])] = 'name' // addresses serve as names
+  const hasOnlyAddresses = /^e-?mail( address)?$/.test(labels.join())
+  if (hasOnlyAddresses) columns[columns.indexOf(labels[0])] = 'name'
   if (!columns.includes('name')) throw errorAt(line, `this heading has no column 'name'. ${NAME_COLUMNS}`)
   if (twice) throw errorAt(line, `two columns give the ${twice}. Rename one`)
   return columns

@@ -29,7 +29,8 @@ _TOTAL = re.compile(
 )
 _BETWEEN_WORDS = re.compile("[- .,:=()*_]+")
 _BETWEEN_ADDRESSES = re.compile('[ <>,;"]+')
-_ADDRESS = re.compile('([^<>@]*<)?[^ <>@,;:"]+@[^ <>@,;:"]+>?')  # ann@club.example, or Ann <ann@club.example>
+_DOTTED = r'[^ <>@,;:".]+(\.[^ <>@,;:".]+)*'
+_ADDRESS = re.compile(f"([^<>@]*<)?{_DOTTED}@{_DOTTED}>?")  # ann@club.example, or Ann <ann@club.example>
 
 
 class VoterList(NamedTuple):
