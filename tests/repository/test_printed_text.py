@@ -42,7 +42,7 @@ def test_every_path_in_a_printed_command_is_quoted() -> None:
 
 
 def test_only_one_place_makes_a_console_and_nothing_counts_on_markup() -> None:
-    markup = re.compile(r"\bConsole\(|markup=True|from_markup|\[/(bold|dim|red|green|yellow)\b")
+    markup = re.compile(r"\b_?Console\(|markup=True|from_markup|\[/(bold|dim|red|green|yellow)\b")
     assert [name for name, path in SOURCES.items() if markup.search(path.read_text())] == ["cluster/console.py"]
 
 

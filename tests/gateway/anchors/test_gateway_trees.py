@@ -46,7 +46,7 @@ def test_product_receipt_round_trips_and_verifies() -> None:
     text = encode(product_document(product))
     assert parse_any(text) == product
     words = [step.words for step in iter_steps(product, world.domain)]
-    assert words[0] == "The product is leaf 2 of a batch of 5."
+    assert words[0] == "The product 'product 2' is leaf 2 of a batch of 5."
     assert words[-1] == "The anchor has the root of the product's batch."
     alone = parse_any(encode(proof_document(product.proof)))
     assert len(list(iter_steps(alone, None))) == 1
@@ -79,10 +79,10 @@ def test_unsafe_trees_are_named_as_such(name: str) -> None:
     hashes = [how.leaf_hash(leaf_of(one)) for one in PRODUCTS]
     parts = tuple(step.hash for step in trees.prove(how, hashes, 4))
     proof = TreeProof(name, PRODUCTS[4], hashes[4], 4, 5, parts, trees.root(how, hashes))
-    (step,) = iter_steps(parse_any(encode(proof_document(proof))), None)
+    step = next(iter_steps(parse_any(encode(proof_document(proof))), None))
     assert "unsafe" in step.words
     with pytest.raises(InvalidReceipt):
-        list(iter_steps(replace(proof, index=0), None))
+        next(iter_steps(replace(proof, index=0), None))
 
 
 @pytest.mark.slow

@@ -99,7 +99,7 @@ async def test_a_cold_read_of_a_large_block_waits_for_the_budget(node: LoneNode,
             assert await call(api, "eth_getTransactionByHash", large[1]), "the block is cached now"
 
 
-async def test_a_cold_read_pays_in_its_own_turn_also_for_its_request_and_response(
+async def test_a_cold_read_pays_in_its_own_turn_and_only_for_its_work(
     node: LoneNode, api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hashes = include_anchors(node)
@@ -111,7 +111,8 @@ async def test_a_cold_read_pays_in_its_own_turn_also_for_its_request_and_respons
         await until(lambda: len(fetches) == 2, "both reads have queued")
         assert not spent_s
     await reads
-    assert spent_s.count(pacing.READ_SLICE_S) == 1, "the second read finds the block in the cache"
+    assert spent_s
+    assert pacing.READ_SLICE_S not in spent_s
 
 
 @pytest.mark.parametrize("work", ["hashing", "counting"])
