@@ -214,29 +214,16 @@ function filled(bytes, version, mask) {
   return /** @type {boolean[][]} */ (rows)
 }
 
-/** Count the single-colour 2×2 squares. Fewer squares make a code easier to scan. @param {boolean[][]} rows */
-const countSolidSquares = (rows) =>
-  rows
-    .slice(1)
-    .reduce(
-      (sum, row, y) =>
-        sum + row.filter((one, x) => x && one === row[x - 1] && one === rows[y][x] && one === rows[y][x - 1]).length,
-      0,
-    )
-
 /** Encode a text as a QR code. Returns rows of modules (dots), where true means dark.
  * Throws an Error if the text is too long.
+ * Choosing the best mask would take most of the time, and scanners read all of them.
  * @param {string} text @param {number} [mask] for tests */
-export function modulesOf(text, mask) {
+export function modulesOf(text, mask = 2) {
   const data = new TextEncoder().encode(text)
   const version =
     BLOCKS.findIndex((blocks, i) => data.length + (i < 9 ? 2 : 3) <= capacity(i + 1) - blocks * BYTES[i]) + 1
   if (!version) throw new Error(`a text of ${data.length} bytes is too long for a QR code`)
-  const bytes = codewords(data, version)
-  if (mask !== undefined) return filled(bytes, version, mask)
-  const pictures = MASKS.map((_, i) => filled(bytes, version, i)),
-    weights = pictures.map(countSolidSquares)
-  return pictures[weights.indexOf(Math.min(...weights))]
+  return filled(codewords(data, version), version, mask)
 }
 
 /** The QR code of a text as a picture that prints sharply. @param {string} text */
