@@ -14,8 +14,12 @@ from playwright.sync_api import Browser, Error, Locator, Page
 from playwright.sync_api._generated import LocatorAssertions
 
 WIDTHS = (375, 1280)
+# A thousand QR codes have 50 MB, so paths are no part of a state. Neither are the items that only paper shows.
 _STATE = """() => {
-  const text = document.body.outerHTML.replace(/0x[0-9a-f]+|[0-9]+/g, '0')
+  const elements = [...document.querySelectorAll('body, body :not(path, .paper article, .paper article *)')]
+  const texts = (one) => [...one.childNodes].filter((child) => child.nodeType === Node.TEXT_NODE)
+  const parts = elements.flatMap((one) => [one, ...one.attributes, ...texts(one)])
+  const text = parts.map((one) => one.nodeName + one.nodeValue).join().replace(/0x[0-9a-f]+|[0-9]+/g, '0')
   let hash = 0
   for (let at = 0; at < text.length; at++) hash = (Math.imul(hash, 31) + text.charCodeAt(at)) | 0
   return `${text.length} ${hash}`
