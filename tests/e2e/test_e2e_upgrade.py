@@ -394,7 +394,6 @@ class Upgrade:
         last = self.choices_with_codes[-VOTERS_WITH_CODES:]
         counts = [row["count"] for row in Organiser(self.cluster, CODES).results()["results"]]
         assert counts == [last.count(choice) for choice in range(len(TREES))]
-        totals[CODES] = len(self.choices_with_codes)  # the mirror also has the replaced ballots
         (question,) = Organiser(self.cluster, RANKED).results()["questions"]
         assert (question["order"], question["invalid_count"]) == ([["elm"], ["ash"], ["birch"]], 0)
         wait("all anchors are final", lambda: self.mirrored("SELECT count(*) FROM anchors") == [(anchors,)])
