@@ -72,4 +72,5 @@ def test_the_estimate_covers_the_memory(ranks: bool, roll: bool) -> None:
         tracemalloc.stop()
     assert result.total == len(voters)
     estimate = recount_bytes(recount.paper.definition, len(voters), roll * len(voters))
-    assert estimate / 3 < peak < estimate * 1.1
+    free_tuples_bytes = 2_000 * 88  # CPython keeps so many for reuse; they count unless an earlier test has left them
+    assert estimate / 3 < peak < estimate * 1.1 + free_tuples_bytes
