@@ -53,7 +53,7 @@ def test_receipts_verify_after_the_network_has_stopped(cluster: Cluster, tmp_pat
     for name, words in (
         ("ballot", "an open ballot with these answers: 'Demo': 'yes'"),
         ("anchor", root),
-        ("product", "The product is leaf 42 of a batch of 100."),
+        ("product", "The product 'serial 42' is leaf 42 of a batch of 100."),
     ):
         said = cluster.psephos("verify", str(tmp_path / f"{name}.json"), *genesis).stdout
         assert words in said

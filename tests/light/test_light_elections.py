@@ -131,7 +131,7 @@ async def test_a_receipt_is_bound_to_its_tracker(kind: str, tmp_path: Path, caps
 
     code, said = verify(document, bobs)
     assert (code, bobs in said, "cannot show that no later ballot replaced" in said) == (0, True, True)
-    assert "at 2023-11-14 22:13:20 UTC" in said
+    assert "dated it 2023-11-14 22:13:20 UTC" in said
     assert ("'Board': 'Ada', 'Bo'" in said) == (kind != "secret")
     for checked, tracker, words in (
         (document, anns, "the receipt of another ballot"),
