@@ -548,6 +548,10 @@ class SimInjector:
                 "a Byzantine validator may be the only one with the newest block, which needs a `restore`",
             )
             return
+        validators = [machine for machine in self._remaining() if machine.key.address in world.checker.validators]
+        if all(one.storage.database.head_height < self._restore.newest_copy().head_height for one in validators):
+            self._skip(order, fault.nodes, "only an observer has the newest block, which needs a `restore`")
+            return
         for_s = self._finite_s(order)
         victims = [self._machines[name] for name in fault.nodes]
 
