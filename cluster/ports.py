@@ -12,7 +12,8 @@ from cluster.network import GATEWAYS_MAX, LOCAL, VALIDATORS_MAX, Ports
 
 BLOCK = 80  # ports: enough for the largest network, as `ports_from` lays it out
 # Below the ports that the system gives to outgoing connections, which could take that of a killed process.
-FIRST_PORTS = range(10_000, 30_000, BLOCK)
+# Above 10080, the highest port to which browsers refuse to connect (Fetch Standard, "Port blocking").
+FIRST_PORTS = range(10_160, 30_000, BLOCK)
 
 
 def port_is_free(bind: str, port: int) -> bool:
