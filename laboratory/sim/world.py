@@ -35,7 +35,8 @@ from node.runtime import signer_cache
 from node.runtime.interfaces import Peers
 
 RECOVERY_US = 60_000_000  # once the faults end, all heads must be equal and advancing within this time
-QUORUM_BACK_US = 8_000_000 + 3_500_000  # deadline for a block after reconnection: the longest timeout plus one round
+BACKOFF_US_MAX = 8_000_000  # the longest timeout that follows from a round's number
+QUORUM_BACK_US = BACKOFF_US_MAX + 3_500_000  # deadline for a block after reconnection: that timeout plus one round
 CONTRACT_CALL_US = 350_000  # time between two calls of a contract
 CHECK_INTERVAL_US = 50_000
 # The longest time that a transaction may wait for a block: half the interval between empty blocks, plus the time
@@ -124,6 +125,7 @@ class World(Stage):
         self._faults_ended_height = 0
         self.reconnected_us: int | None = None  # when all nodes were connected after the faults
         self._reconnected_height = 0
+        self._learned_us = 0  # by how much lost messages had lengthened the longest timeout beyond BACKOFF_US_MAX
         self.next_block_us: int | None = None  # when the first block after the faults came
 
     def _machine(self, index: int, *, of: int, name: str = "") -> Machine:
@@ -275,6 +277,9 @@ class World(Stage):
         if self.reconnected_us is None and len(processes) == everyone and self.network.is_fully_connected():
             self.reconnected_us = now_us
             self._reconnected_height = height
+            if not self.plan.links.keeps_order:  # to a node, lost messages look like a slow network
+                longest_ms = max(process.runtime.engine.round_timeout_ms for process in processes)
+                self._learned_us = max(0, 1000 * longest_ms - BACKOFF_US_MAX)
             self._all_sign = self._do_all_sign(processes)
             self.clients[0].cast_another()
         is_idle = self.reconnected_us is not None and self.clients[0].is_done
@@ -284,9 +289,9 @@ class World(Stage):
         waited_us = 0
         if self.reconnected_us is not None and height <= self._reconnected_height:
             waited_us = now_us - self.reconnected_us
-        if waited_us > QUORUM_BACK_US and self._all_sign:
+        if waited_us > QUORUM_BACK_US + self._learned_us and self._all_sign:
             raise BrokenInvariant(
-                "recovery", f"no block {QUORUM_BACK_US // 1_000_000} s after all reconnected: {self._describe()}"
+                "recovery", f"no block {waited_us // 1_000_000} s after all reconnected: {self._describe()}"
             )
         if not self._is_recovered(processes, everyone):
             self.scheduler.after(CHECK_INTERVAL_US, self._check_recovery)
