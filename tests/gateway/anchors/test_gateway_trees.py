@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from light.checking.product import ProductReceipt, TreeProof, iter_steps, parse_any, product_document, proof_document
-from light.checking.receipt import InvalidReceipt
+from light.checking.receipt import InvalidReceipt, NoVerdict
 from light.checking.receipt_check import verify_receipt
 from light.checking.records import Anchor
 from merkle import trees
@@ -49,7 +49,8 @@ def test_product_receipt_round_trips_and_verifies() -> None:
     assert words[0] == "The product 'product 2' is leaf 2 of a batch of 5."
     assert words[-1] == "The anchor has the root of the product's batch."
     alone = parse_any(encode(proof_document(product.proof)))
-    assert len(list(iter_steps(alone, None))) == 1
+    with pytest.raises(NoVerdict, match="its receipt is missing"):
+        list(iter_steps(alone, None))
     with pytest.raises(InvalidReceipt, match="the network"):
         list(iter_steps(product, None))
 
