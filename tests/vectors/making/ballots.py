@@ -26,6 +26,12 @@ from tests.vectors.making.forging import ESCAPES, Group, NodeWorld, changed, for
 
 AYE = [[0]]
 NAY = [[1]]
+# Each way to borrow a tracker: its name, the `kinds` of the voter's election, and the kind of the borrowing ballot.
+BORROWINGS = (
+    ("Signed as sealed", "open", KIND_SEALED),
+    ("Signed as open", "open", KIND_OPEN),
+    ("Secret as sealed", "secret", KIND_SEALED),
+)
 
 
 def receipt_of(meeting: Meeting, ballot: Record) -> Receipt:
@@ -71,11 +77,7 @@ def borrowing(meeting: Meeting, tracked: bytes, kind: int = KIND_SEALED) -> Reco
 def borrowed_trackers() -> Group:
     """A gateway drops a voter's ballot, and casts its bytes in a second election."""
     group = Group("trackers", new_meeting().node.chain.genesis)
-    for name, kinds, kind in (
-        ("Signed as sealed", "open", KIND_SEALED),
-        ("Signed as open", "open", KIND_OPEN),
-        ("Secret as sealed", "secret", KIND_SEALED),
-    ):
+    for name, kinds, kind in BORROWINGS:
         meeting = new_meeting().create(kinds, (1,) * 5, questions=(MOTION,))
         dropped = meeting.ballot(0, AYE)
         tracker = meeting.tracker(dropped)

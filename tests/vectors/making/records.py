@@ -42,7 +42,7 @@ from tests.support.chain.meeting import MOTION, Meeting, entries_of, forged_decr
 from tests.support.chain.ranked import SCHULZE
 from tests.support.node.lone_node import LoneNode
 from tests.support.readers.receipt_world import World
-from tests.vectors.making.ballots import AYE, NAY, borrowing, receipt_of, tracked_bytes
+from tests.vectors.making.ballots import AYE, BORROWINGS, NAY, borrowing, receipt_of, tracked_bytes
 from tests.vectors.making.blocks import STRANGERS
 from tests.vectors.making.forging import (
     ESCAPES,
@@ -358,11 +358,7 @@ def open_records() -> Group:
     meeting.do("cancel")
     unproven("Cancelled: it has no result.", Draft.of(meeting))
 
-    for name, kinds, kind in (
-        ("Signed as sealed", "open", KIND_SEALED),
-        ("Signed as open", "open", KIND_OPEN),
-        ("Secret as sealed", "secret", KIND_SEALED),
-    ):
+    for name, kinds, kind in BORROWINGS:
         meeting = new_meeting().create(kinds, (1,) * 5, questions=(MOTION,))
         dropped = meeting.ballot(0, AYE)
         tracker = meeting.tracker(dropped)
