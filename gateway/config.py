@@ -254,7 +254,7 @@ DOWNLOADS = {name: f"/api/elections/{{election_id}}/{name}" for name in ("archiv
 def _page_url(text: str) -> str:
     """Check the URL of the pages, and remove a slash at its end. Raises ValueError."""
     if text and not re.fullmatch(r"https?://[^\s/?#@]+/?", text):
-        raise ValueError(f"expected an address like https://vote.example, not '{text}'")
+        raise ValueError("expected an address like https://vote.example, without a user or a path")
     return text.rstrip("/")
 
 

@@ -26,6 +26,7 @@ from serving.http.hosts import parse_host
 from serving.network.endpoint import parse_bind, parse_endpoint
 from serving.process.logs import Format, Level
 from serving.text.encoding import as_utf8
+from serving.text.urls import without_password
 
 log = logging.getLogger(__name__)
 
@@ -286,6 +287,8 @@ def _format_value(detail: Mapping[str, Any]) -> str:
     if detail["type"] == "extra_forbidden":
         return ""
     value = detail.get("input")
+    if isinstance(value, str) and "://" in value:
+        value = without_password(value)
     may_show = isinstance(value, str | int | float) and _SECRET_TABLES.isdisjoint(detail["loc"])
     return f" = {value!r}" if may_show else ""
 

@@ -119,6 +119,13 @@ def test_configuration_errors_never_quote_api_keys(tmp_path: Path) -> None:
         assert "s3cret" not in str(refusal.value)
 
 
+@pytest.mark.parametrize("password", ["s3cret", "top s3cret", "12/s3cret"])
+def test_configuration_errors_never_quote_a_password_in_a_url(tmp_path: Path, password: str) -> None:
+    with pytest.raises(ConfigError, match=r"inner\.count = 'https://x\.example': ") as refusal:
+        load(tmp_path, f'name = "a"\n[inner]\ncount = "https://ann:{password}@x.example"\n')
+    assert "s3cret" not in str(refusal.value)
+
+
 def test_unreadable_configuration_file_is_reported(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"no configuration file .*none\.toml\. If it was lost, restore it"):
         load_settings(Example, tmp_path / "none.toml")
