@@ -5,6 +5,7 @@ import csv
 import io
 import random
 from collections import Counter
+from dataclasses import replace
 from hashlib import sha256
 from typing import Any
 
@@ -92,6 +93,22 @@ def test_a_page_makes_the_same_ballot_and_tracker_from_a_definition(kinds: str) 
         given = [a if q.is_summed else list(q.marks_of(a)) for q, a in zip(questions, answers, strict=True)]
         jobs.append(job | {"version": version, "answers": given, "randomness": list(map(str, numbers))})
     assert run(*jobs) == expected
+
+
+@pytest.mark.parametrize("version", [1, 0, None])
+def test_a_page_refuses_another_motion_that_poses_as_an_old_election(version: int | None) -> None:
+    """Under version 1, the false definition has the fingerprint of the true one, so its ballots would count there."""
+    key = multiply_base(77)
+    motion = Question("Motion 1", (Option("Yes"), Option("No")), description="Sell the clubhouse.")
+    rules: dict[str, Any] = {"credentials": "codes", "roll": True, "closes_at": 9, "ballots_min": 1}
+    true = Definition("uuid", "Meeting", (motion,), "", "secret", version=3, **rules)
+    true_hash = sha256(write_definition(true)).digest()
+    other_motion = motion._replace(description="Keep the clubhouse.")
+    false = replace(true, version=1, description=f"\n\nDefinition: 0x{true_hash.hex()}", questions=(other_motion,))
+    assert paper_of(false, bytes(32), key).fingerprint == paper_of(true, true_hash, key).fingerprint
+    job = {"job": "paper", "definition": write_definition(false).decode(), "key": point_text(key), "version": version}
+    (outcome,) = run(job | {"code": CODE, "answers": [[0]], "randomness": ["1"] * 50})
+    assert "poses as" in outcome.get("refused", "")
 
 
 def leaf(voter: bytes, cast_at: int, kind: int, marks: bytes) -> str:

@@ -22,6 +22,7 @@ export const pathOf = (id) => /** @type {const} */ (`/api/elections/${encodeURIC
 /**
  * Parse a definition. `hash` is its SHA-256, and `fingerprint` the hash that each ballot contains.
  * `encryption` is the election in Belenios' JSON; it is empty without a key.
+ * Throws an Error if the definition poses as another one.
  * @param {string} written the canonical document @param {string | null} key the trustees'
  * @param {number} version of the election's rules
  */
@@ -30,7 +31,11 @@ export function readPaper(written, key, version) {
   const definition = { ...JSON.parse(written), version }
   const { uuid, title: name } = definition
   const hash = sha256(textBytes(written))
-  const description = definition.description + (version > 1 ? `\n\nDefinition: ${hexOf(hash)}` : '')
+  const ending = version > 1 ? `\n\nDefinition: ${hexOf(hash)}` : ''
+  const description = definition.description + ending
+  // A gateway could claim version 1, and write the true definition's ending itself, beside another text of a motion.
+  if (!ending && /\n\nDefinition: 0x[0-9a-f]{64}$/.test(description))
+    throw new Error('The gateway has sent a ballot paper that poses as another one. Tell the election’s organiser.')
   const questions = definition.questions.map(({ type, options, blank, min, max, title: question }) => {
     const answers = options.map((option) => option.name)
     return type === 'choose'
