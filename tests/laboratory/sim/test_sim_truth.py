@@ -326,7 +326,13 @@ def test_generated_plans_reach_every_kind_with_and_without_each_variant() -> Non
 @pytest.mark.slow
 @pytest.mark.parametrize(("kind", "variant"), list(_cases()), ids=str)
 def test_each_kind_does_what_its_history_says(kind: str, variant: dict[str, Any]) -> None:
-    record = play(plan_of(kind, **variant))
+    plan = plan_of(kind, **variant)
+    # A lost quorum leaves a random number of validators, which often is too few for a liar.
+    seeds = range(plan.seed, plan.seed + (30 if kind == "quorum-lost" else 1))
+    for seed in seeds:
+        record = play(replace(plan, seed=seed))
+        if not record.skipped:
+            break
     assert record.skipped == []
     parts = {part for (cause, part), field in PARTS.items() if cause == kind and (not field or field in variant)}
     assert {one.fault.kind for one in record.injected} == {kind, *parts}
