@@ -15,7 +15,7 @@ from playwright.sync_api import Route, expect
 from chain.secret.codes import public_credential, write_code
 from chain.secret.group import point_text
 from gateway.messages.texts import ENGLISH, our_texts
-from tests.support.cluster.processes import Cluster
+from tests.support.cluster.processes import Cluster, until
 from tests.support.pages.browser import PHONE, OpenPage, choose_file
 from tests.support.pages.election_pages import (
     COUNTED,
@@ -272,7 +272,8 @@ def test_voting_page_follows_the_opening_and_closing_of_the_election(network: Cl
     api = create_by_http(network, 9_000, title="Soup?", options=["yes", "no"], opens_at=int(time.time()) + 15)
     voter = open_page(f"{network.gateway_url}/v/9000#{CODE}", viewport=PHONE)
     expect(voter.get_by_text("Voting has not begun yet")).to_be_visible()
-    expect(voter.get_by_role("radio", name="yes")).to_be_visible()
+    until(lambda: network.http.get(api).json()["state"] == "open", 60, "the opening")
+    expect(voter.get_by_role("radio", name="yes")).to_be_visible()  # the page asks some seconds after the opening
     network.http.post(f"{api}/close", json={}, headers=WAIT).raise_for_status()
     vote(voter, "yes")
     expect(voter.get_by_text("came too late and does not count")).to_be_visible()
