@@ -370,6 +370,31 @@ def open_records() -> Group:
     return group
 
 
+def _add_false_archives(group: Group, true: Draft, other: Draft) -> None:
+    """Add copies of a true record in which only the archive is false. `other` is the record of another history."""
+    invalid = _adder(group.invalid)
+    setup, *rest = true.events
+    for at, name in enumerate(("election", "trustees", "credentials")):
+        texts = [(other.events[0] if place == at else setup).texts[place] for place in range(3)]
+        invalid(
+            f"Archive with another history's {name}: the chain has its own.",
+            true.with_events([setup_of(*texts), *rest]),
+        )
+    for why, events in {
+        "Archive without events: it needs its setup.": [],
+        "Archive without ballots: the election is closed.": [setup],
+        "Archive with reordered ballots: the log has the order.": [setup, rest[1], rest[0], *rest[2:]],
+        "Archive with a renamed event: it is a ballot.": [setup, rest[0]._replace(kind="Note"), *rest[1:]],
+        "Archive without a result: the chain has one.": [setup, *rest[:-1]],
+        "Archive with another result: the chain has its own.": [setup, *rest[:-1], other.events[-1]],
+        "Archive with a spare event: the result is the last.": [setup, *rest, Event("EndBallots")],
+    }.items():
+        invalid(why, true.with_events(events))
+    invalid(
+        "Archive of another time: it is that of the end.", true.having(ARCHIVE, b"".join(write_archive(1, true.events)))
+    )
+
+
 def secret_records() -> Group:
     group = Group("secret-records", new_meeting().node.chain.genesis)
     valid, invalid, unproven = map(_adder, (group.valid, group.invalid, group.unproven))
@@ -447,26 +472,7 @@ def secret_records() -> Group:
     few.close()
     invalid("Decrypted for one voter: five are needed.", Draft.of(few).with_decryptions(few, {1: few.decryption(0)}))
 
-    setup, *rest = true.events
-    for at, name in enumerate(("election", "trustees", "credentials")):
-        texts = [(other.events[0] if place == at else setup).texts[place] for place in range(3)]
-        invalid(
-            f"Archive with another history's {name}: the chain has its own.",
-            true.with_events([setup_of(*texts), *rest]),
-        )
-    for why, events in {
-        "Archive without events: it needs its setup.": [],
-        "Archive without ballots: the election is closed.": [setup],
-        "Archive with reordered ballots: the log has the order.": [setup, rest[1], rest[0], *rest[2:]],
-        "Archive with a renamed event: it is a ballot.": [setup, rest[0]._replace(kind="Note"), *rest[1:]],
-        "Archive without a result: the chain has one.": [setup, *rest[:-1]],
-        "Archive with another result: the chain has its own.": [setup, *rest[:-1], other.events[-1]],
-        "Archive with a spare event: the result is the last.": [setup, *rest, Event("EndBallots")],
-    }.items():
-        invalid(why, true.with_events(events))
-    invalid(
-        "Archive of another time: it is that of the end.", true.having(ARCHIVE, b"".join(write_archive(1, true.events)))
-    )
+    _add_false_archives(group, true, other)
     members = trustees_contract._base(true.stored.ceremony) + trustees_contract._MEMBERS
     endless = replace(true, world=forked(true.world, lambda state: state.set_storage(TRUSTEES, members, 5_000)))
     endless = endless.having("storage.rlp", rlp.encode(endless.nodes)).having(
