@@ -60,9 +60,15 @@ class Abi:
         return _decode(self.functions[name].outputs, data)
 
     def encode_error(self, name: str, *arguments: object) -> bytes:
-        """Revert data: the error's selector and arguments."""
+        """Revert data: the error's selector and arguments.
+
+        A text may quote a caller's JSON, which can hold a lone surrogate. UTF-8 cannot encode one, so it is escaped.
+        """
         error = self.errors[name]
-        return error.id + encode(error.inputs, arguments)
+        values = [
+            item.encode(errors="backslashreplace").decode() if isinstance(item, str) else item for item in arguments
+        ]
+        return error.id + encode(error.inputs, values)
 
     def decode_error(self, data: bytes) -> tuple[str, tuple[Any, ...]] | None:
         """The name and arguments of the error in revert data; None if this contract has no such error."""
