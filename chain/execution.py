@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import ParamSpec
+from typing import NoReturn, ParamSpec
 
 from chain.block import DIFFICULTY, EMPTY_UNCLES_HASH, MIX_HASH, NONCE, Block, Header
 from chain.contracts import members, registry, upgrade
@@ -36,6 +36,14 @@ Steps = Generator[SignedBallots | None, None, Executed]
 Each pause yields the secret ballots that the transaction is about to pay for, if they are unchecked. The caller may
 check them in another thread before it goes on. Otherwise, the next step checks them.
 """
+
+OnBug = Callable[[Transaction, Exception], InvalidTransaction]
+"""Gets each exception of a transaction other than InvalidTransaction. Returns the transaction's refusal, or raises."""
+
+
+def reraise(_transaction: Transaction, error: Exception) -> NoReturn:
+    """The `OnBug` that contains nothing."""
+    raise error
 
 
 class NeedsNewerRules(InvalidBlock):
@@ -87,6 +95,7 @@ def apply_in_steps(
     validators: Sequence[bytes],
     override: Sequence[bytes] | None = None,
     known: StateValues | None = None,
+    on_bug: OnBug = reraise,
 ) -> Steps:
     """Execute a block and check everything except its certificate. `parent` must be the head of `reader`'s database.
 
@@ -120,8 +129,9 @@ def apply_in_steps(
         try:
             yield unchecked_ballots(run.context.state, transaction, run.gas_max - run.gas_used)
             run_transaction(run, transaction)
-        except InvalidTransaction as error:
-            raise InvalidBlock(f"block {header.number}: transaction {position}: {error}") from None
+        except Exception as error:
+            refusal = error if isinstance(error, InvalidTransaction) else on_bug(transaction, error)
+            raise InvalidBlock(f"block {header.number}: transaction {position}: {refusal}") from None
     executed = _finish(run, parent, block.transactions, block.transactions_root)
     right = executed.block.header
     if right.hash != header.hash:
@@ -164,6 +174,7 @@ def build_block(
     known: StateValues | None = None,
     upgrade_ready: Callable[[int], bool] = lambda _: True,
     on_tick: Callable[[], None] = lambda: None,
+    on_bug: OnBug = reraise,
 ) -> BuiltBlock:
     """Build a block on `parent`, which must be the head of `reader`'s database.
 
@@ -175,6 +186,10 @@ def build_block(
     empty block that activates the upgrade.
     `on_tick` is called several times per millisecond while EVM code runs. It may raise InvalidTransaction to drop the
     running transaction.
+
+    A transaction that meets a bug may leave changes that cannot be undone (`BlockContext.appended`). So the block is
+    then built again from the others. The first pass goes on after a bug, since a new pass for each would take quadratic
+    time. For the same reason, a later pass ends at its first bug, and leaves the rest for the next block.
     """
     state = State(reader, parent.state_root, known)
     due = None if override is not None else _due_upgrade(state, parent.number + 1)
@@ -185,14 +200,29 @@ def build_block(
         transactions = ()
     if run.evm_budget is not None:
         run.evm_budget.on_tick = on_tick
+    bytes_max = genesis.block_bytes_max - HEADER_BYTES_MAX
+    taken, dropped, has_met_bug = _fill(run, transactions, bytes_max, on_bug, ends_at_bug=False)
+    while has_met_bug:
+        run = _start(State(reader, parent.state_root, known), parent, run.context.timestamp, miner, domain, None)
+        taken, also_dropped, has_met_bug = _fill(run, taken, bytes_max, on_bug, ends_at_bug=True)
+        dropped += also_dropped
+    transactions_root = ordered_root([transaction.raw for transaction in taken])
+    return BuiltBlock(_finish(run, parent, tuple(taken), transactions_root), dropped)
+
+
+def _fill(
+    run: BlockRun, transactions: Iterable[Transaction], bytes_left: int, on_bug: OnBug, *, ends_at_bug: bool
+) -> tuple[list[Transaction], list[tuple[Transaction, InvalidTransaction]], bool]:
+    """One pass of `build_block`. Returns the transactions taken, those dropped, and whether any has met a bug."""
     taken: list[Transaction] = []
     dropped: list[tuple[Transaction, InvalidTransaction]] = []
-    bytes_left = genesis.block_bytes_max - HEADER_BYTES_MAX
+    has_met_bug = False
     skipped = 0
     for transaction in transactions:
         if len(transaction.raw) > bytes_left:
             skipped += 1
         else:
+            before = run.context.state.snapshot()
             try:
                 run_transaction(run, transaction)
             except InvalidTransaction as error:
@@ -200,13 +230,16 @@ def build_block(
                     dropped.append((transaction, error))
                 elif error.reason != NotAdmitted.NONCE_TOO_HIGH:
                     skipped += 1
+            except Exception as error:
+                dropped.append((transaction, on_bug(transaction, error)))
+                run.context.state.revert(before)  # or its half-done changes could get innocent transactions dropped
+                has_met_bug = True
             else:
                 taken.append(transaction)
                 bytes_left -= len(transaction.raw)
-        if skipped > _SKIPPED_MAX:
+        if skipped > _SKIPPED_MAX or (has_met_bug and ends_at_bug):
             break
-    transactions_root = ordered_root([transaction.raw for transaction in taken])
-    return BuiltBlock(_finish(run, parent, tuple(taken), transactions_root), dropped)
+    return taken, dropped, has_met_bug
 
 
 def replay(

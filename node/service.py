@@ -33,7 +33,7 @@ from node.mempool.handover import hand_over
 from node.mempool.intake import SenderRecovery
 from node.monitoring.interfaces import Syncing, Watcher, count_reachable
 from node.monitoring.log_names import NameAccounts
-from node.monitoring.metrics import METRICS, SHARE_MISSING, NodeMetrics
+from node.monitoring.metrics import BUGS, METRICS, SHARE_MISSING, NodeMetrics
 from node.monitoring.trace import Trace
 from node.monitoring.warnings import (
     describe_claims,
@@ -191,6 +191,7 @@ class Service:
             wake=self._inbox.wake,
             listener=self,
             trace=self.trace,
+            contains_bugs=True,
         )
         self.mempool = self._runtime.mempool
         self._reserve = DiskReserve(config.data, config.disk_reserve_bytes, self.mempool, self._runtime.intake.state)
@@ -493,6 +494,7 @@ class Service:
         if sync_s := self.slow_write_s():
             found.append(Condition(Code.SLOW_DISK, describe_slow_disk(sync_s)))
         found += self._reserve.conditions()
+        found += self._runtime.bugs.conditions()
         self._condition_log.update(found)  # forks, and the trustee's conditions, are logged where they are found
         forks = [Condition(Code.FORK, message) for message in self._describe_forks()]
         return [*forks, *found, *self._trustee.conditions]
@@ -556,6 +558,7 @@ class Service:
         self.conditions()
         page.put(FORK_DETECTED, bool(self._forks.open))
         page.put(SHARE_MISSING, has_code(self._trustee.conditions, Code.SHARE_MISSING))
+        page.put(BUGS, self._runtime.bugs.count)
         await self._metrics.fill(page, self, self._database)
 
     def on_fork(self, fork: Fork) -> None:

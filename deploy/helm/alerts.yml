@@ -110,6 +110,12 @@ groups:
         annotations:
           runbook: docs/reference/alerts.md#psephosequivocation
           summary: "{{ $labels.instance }} has caught a validator that signed two conflicting statements"
+      - alert: PsephosBugContained
+        expr: psephos_contained_bugs_total > 0
+        labels: {severity: critical}
+        annotations:
+          runbook: docs/reference/alerts.md#psephosbugcontained
+          summary: "a transaction met a bug at {{ $labels.instance }}: fix all validators, then restart the gateways before the grace ends"
       - alert: PsephosFork
         expr: psephos_fork_detected == 1
         labels: {severity: critical}

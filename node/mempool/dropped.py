@@ -40,10 +40,10 @@ class DroppedTransactions:
         """Note that a block was built without this transaction. Returns whether it must now leave the mempool."""
         if refusal.reason == EXECUTION_TIMEOUT:
             attempts = self._timeouts.get(transaction_hash, 0) + 1
-            _remember(self._timeouts, transaction_hash, attempts)
+            remember(self._timeouts, transaction_hash, attempts)
             if attempts < ATTEMPTS_MAX:
                 return False
-        _remember(self._reasons, transaction_hash, str(refusal))
+        remember(self._reasons, transaction_hash, str(refusal))
         self.count += 1
         if self._now_ms() >= self._log_due_ms:
             self._log_due_ms = self._now_ms() + LOG_EVERY_MS
@@ -58,8 +58,9 @@ class DroppedTransactions:
         return self._reasons.get(transaction_hash)
 
 
-def _remember(table: OrderedDict[bytes, T], transaction_hash: bytes, value: T) -> None:
+def remember(table: OrderedDict[bytes, T], transaction_hash: bytes, value: T, count_max: int = REMEMBERED_MAX) -> None:
+    """Put a value into a table that keeps only the newest `count_max`."""
     table[transaction_hash] = value
     table.move_to_end(transaction_hash)
-    if len(table) > REMEMBERED_MAX:
+    if len(table) > count_max:
         table.popitem(last=False)

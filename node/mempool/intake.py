@@ -10,6 +10,7 @@ from chain.contracts.elections.proofs import SignedBallots, unchecked_ballots
 from chain.errors import InvalidTransaction, NotAdmitted, PeerError
 from chain.state import State
 from chain.transaction import Transaction, decode_transaction, usable_gas
+from node.mempool.bugs import TransactionBugs
 from node.mempool.pool import Mempool
 from node.storage.ledger import Ledger
 from serving.admission.fairness import Budget, FairLock, FairQueue
@@ -188,12 +189,14 @@ class Intake:
         self,
         ledger: Ledger,
         mempool: Mempool,
+        bugs: TransactionBugs,
         recover_senders: RecoverSenders,
         on_added: Callable[[list[Transaction], bool], None],
         check_ballots: CheckBallots = check_no_ballots,
     ) -> None:
         self._ledger = ledger
         self._mempool = mempool
+        self._bugs = bugs
         self.known = KnownTransactions()
         self._decoding = FairLock()
         self._recover_senders = recover_senders
@@ -238,6 +241,8 @@ class Intake:
             structure_bytes -= len(transaction.data)
             if transaction.hash in self._mempool:
                 outcomes.append(InvalidTransaction(NotAdmitted.ALREADY_KNOWN))
+            elif (banned := self._bugs.refusal(transaction.hash)) is not None:
+                outcomes.append(banned)
             else:
                 fresh.append((len(outcomes), transaction))
                 outcomes.append(transaction.hash)
@@ -295,4 +300,6 @@ class Intake:
                 await self._check_ballots(found, queue if from_client else None)
             except InvalidTransaction as refusal:
                 refusals[transaction.hash] = refusal
+            except Exception as error:
+                refusals[transaction.hash] = self._bugs.contain_and_ban(transaction, error)
         return refusals

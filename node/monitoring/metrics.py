@@ -82,6 +82,7 @@ MEMPOOL_BYTES = Metric("psephos_mempool_bytes", "gauge", "Bytes of all waiting t
 MEMPOOL_DROPPED = Metric(
     "psephos_dropped_transactions_total", "counter", "Transactions that this node dropped as a proposer."
 )
+BUGS = Metric("psephos_contained_bugs_total", "counter", "Times that a transaction met a bug, and was refused for it.")
 SYNCS = Metric("psephos_disk_sync_seconds", "histogram", "Time to write and sync to disk.", ("what",))
 DATABASE = Metric("psephos_leveldb_bytes", "gauge", "Bytes on disk by kind of entry, estimated.", ("entries",))
 FILES = Metric("psephos_leveldb_files_bytes", "gauge", "Bytes of all of LevelDB's files.")
@@ -102,7 +103,7 @@ METRICS = (
     *COMMON, HEIGHT, HEAD_TIME, ROUND, ROUNDS, STEPS, FINALITY, TRANSACTIONS, BALLOTS, STORED_BALLOTS, STORED_ANCHORS,
     ANCHORS_FINAL, PROPOSALS, MISSING, SILENT, VALIDATORS, QUORUM, REACH, SIGNS, GUARD_LOST, EVIDENCE, BEHIND, PEERS,
     ROUND_TRIP, PEER_BYTES, DROPPED, MEMPOOL, MEMPOOL_BYTES, SYNCS, DATABASE, FILES, RPC, RPC_FAILED,
-    CLOCK_ERROR, TWINS, OVERDUE, FORK_DETECTED, SHARE_MISSING, MEMPOOL_DROPPED,
+    CLOCK_ERROR, TWINS, OVERDUE, FORK_DETECTED, SHARE_MISSING, MEMPOOL_DROPPED, BUGS,
 )  # fmt: skip
 
 

@@ -3,11 +3,16 @@
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import NoReturn
 
 from chain.block import Block
 from chain.errors import PeerError
 from chain.outcome import Executed
+from chain.transaction import Transaction
 from node.consensus.events import Validated
+from node.consensus.justification import check_body
+from node.mempool.bugs import MACHINE_FAULTS, TransactionBugs
 from node.mempool.intake import CheckBallots, RecoverSenders
 from node.runtime.block_building import CodeThrottle
 from node.storage.ledger import BlockBatch, Ledger
@@ -41,6 +46,7 @@ class BlockChecks:
         self,
         ledger: Ledger,
         throttle: CodeThrottle,
+        bugs: TransactionBugs,
         *,
         now_ms: Callable[[], int],
         recover_senders: RecoverSenders,
@@ -50,6 +56,7 @@ class BlockChecks:
     ) -> None:
         self._ledger = ledger
         self._throttle = throttle
+        self._bugs = bugs
         self._now_ms = now_ms
         self._recover_senders = recover_senders
         self._check_ballots = check_ballots
@@ -59,10 +66,10 @@ class BlockChecks:
         self._verdicts: list[Validated] = []
         self._failure: Exception | None = None
 
-    def begin(self, block: Block) -> None:
-        """Begin to check a block whose parent is the head."""
+    def begin(self, block: Block, *, fresh: bool) -> None:
+        """Begin to check a block whose parent is the head. It is `fresh` unless a quorum has prepared or sealed it."""
         self.abandon(block.hash)
-        self._running[block.hash] = self._spawn(self._judge(block))
+        self._running[block.hash] = self._spawn(self._judge(block, fresh))
 
     def abandon(self, block_hash: bytes) -> None:
         """Stop the check of this block, if there is one."""
@@ -83,26 +90,29 @@ class BlockChecks:
             self._running.pop(verdict.block_hash, None)
         return verdicts
 
-    async def _judge(self, block: Block) -> None:
+    async def _judge(self, block: Block, fresh: bool) -> None:
         try:
-            await self.execute(block)
+            await self.execute(block, fresh=fresh)
         except PeerError as error:
             self._verdicts.append(refuse(block, str(error)))
-        except Exception as error:  # a bad disk or a bug: the runtime's loop raises it, which ends the process
+        except Exception as error:  # not contained: the runtime's loop raises it, which ends the process
             self._failure = error
         else:
             self._verdicts.append(Validated(block.hash, valid=True))
         self._wake()
 
-    async def execute(self, block: Block, batch: BlockBatch | None = None) -> Executed:
+    async def execute(self, block: Block, batch: BlockBatch | None = None, *, fresh: bool = False) -> Executed:
         """Execute the block after the head, or after `batch`, unless its result is known.
 
-        Raises PeerError if the block is invalid.
+        Raises PeerError if the block is invalid, or if it is `fresh` and meets a contained bug. Its transaction is not
+        banned then: a dishonest proposer may have prepared the state in which an innocent one fails.
         """
         if (executed := self._ledger.executed(block.hash)) is not None:
             return executed
+        check_body(block)  # a certificate covers only the header, so one peer could add a transaction that meets a bug
         await self._recover_senders(block.transactions)
-        steps = (batch or self._ledger).execute_in_steps(block)
+        on_bug = self._bugs.contain if fresh else partial(_stop_at_bug, block)
+        steps = (batch or self._ledger).execute_in_steps(block, on_bug)
         spent_ms = 0
         yield_at_ms = SLICE_MS
         while True:
@@ -115,12 +125,25 @@ class BlockChecks:
             finally:
                 spent_ms += self._now_ms() - began_ms
             if ballots is not None:
-                await self._check_ballots(ballots, None)
+                try:
+                    await self._check_ballots(ballots, None)
+                except Exception as error:
+                    steps.throw(error)  # the execution treats it as the transaction's own exception, and raises
             elif spent_ms >= yield_at_ms:
                 yield_at_ms = spent_ms + SLICE_MS
                 await asyncio.sleep(0)
         self._throttle.note_executed(block.transactions, self._ledger.state(), spent_ms)
         return result
+
+
+def _stop_at_bug(block: Block, transaction: Transaction, error: Exception) -> NoReturn:
+    """End the node, which can neither follow nor refuse a block that a quorum has executed."""
+    if isinstance(error, MACHINE_FAULTS):
+        raise error
+    raise RuntimeError(
+        f"a quorum has accepted block {block.number}, but its transaction 0x{transaction.hash.hex()} raises "
+        f"{type(error).__name__} here: see docs/reference/alerts.md#psephosbugcontained"
+    ) from error
 
 
 def refuse(block: Block, reason: str) -> Validated:

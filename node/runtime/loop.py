@@ -29,6 +29,7 @@ from node.consensus.guard import GuardState
 from node.consensus.link_quality import Link, slowest_needed
 from node.consensus.messages import Message, SignedStatement, authenticate
 from node.consensus.sync import Fetched, FetchFailed, Syncer, SyncEvent, SyncPolicy
+from node.mempool.bugs import TransactionBugs
 from node.mempool.dropped import DroppedTransactions
 from node.mempool.gossip import Offers, TransactionFetches, TransactionResponses
 from node.mempool.intake import CheckBallots, Intake, RecoverSenders, check_no_ballots
@@ -79,6 +80,7 @@ class Runtime:
         spawn: runs such a check in the background.
         listener: is told of final blocks, new transactions, evidence, forks and the progress of consensus.
         trace: records the messages, timeouts and final blocks. By default, a new one that tells time by `now_ms`.
+        contains_bugs: whether a transaction that meets a bug is refused. By default, the exception escapes.
     """
 
     def __init__(
@@ -102,13 +104,15 @@ class Runtime:
         spawn: Spawn = spawn_task,
         listener: RuntimeListener,
         trace: Trace | None = None,
+        contains_bugs: bool = False,
     ) -> None:
         self._ledger = ledger
         self.peer_chains = PeerChains(ledger)
         self.mempool = _new_mempool(mempool_limits, ledger.genesis)
         self.dropped = DroppedTransactions(now_ms, log.warning)
+        self.bugs = TransactionBugs(now_ms, are_contained=contains_bugs)
         recover = recover_submitted or recover_senders
-        self.intake = Intake(ledger, self.mempool, recover, self._on_added, check_ballots)
+        self.intake = Intake(ledger, self.mempool, self.bugs, recover, self._on_added, check_ballots)
         self._offers = Offers(self.mempool)
         self._requests = TransactionFetches(peers.link)
         self._responses = TransactionResponses(self.mempool.get, peers.link, peers.send)
@@ -144,8 +148,8 @@ class Runtime:
         self._clocks = Clocks(key.address, clock_drift_max_s)
         self._next_statement = next_statement
         self._checks = BlockChecks(
-            ledger, self._code_throttle, now_ms=now_ms, recover_senders=recover_senders, check_ballots=check_ballots,
-            spawn=spawn, wake=wake,
+            ledger, self._code_throttle, self.bugs, now_ms=now_ms, recover_senders=recover_senders,
+            check_ballots=check_ballots, spawn=spawn, wake=wake,
         )  # fmt: skip
         self._listener = listener
         self._newest_rules = {key.address: NEWEST}  # the newest rules version of this node and of each connected peer
@@ -490,6 +494,7 @@ class Runtime:
             timestamp=timestamp,
             upgrade_ready=ready,
             on_tick=time.refuse_slow_code,
+            on_bug=self.bugs.contain_and_ban,
         )
         self._code_throttle.end(len(self._ledger.next_validators))
         for transaction, refusal in built.dropped:
@@ -509,7 +514,7 @@ class Runtime:
             behind = f"{self._time_s() - block.header.timestamp} s behind this node's clock"
             behind += ". The proposer's disk or link is slow, or its clock is behind"
             return [refuse(block, f"timestamp {block.header.timestamp} is too far in the past: {behind}")]
-        self._checks.begin(block)
+        self._checks.begin(block, fresh=request.fresh)
         return []
 
     def _lags(self, block: Block) -> bool:
@@ -687,7 +692,9 @@ class Runtime:
     # -- transactions --------------------------------------------------------------------------------------------
 
     def _is_unknown(self, transaction_hash: bytes) -> bool:
-        return transaction_hash not in self.mempool and self._ledger.locate(transaction_hash) is None
+        if transaction_hash in self.mempool or self.bugs.refusal(transaction_hash) is not None:
+            return False
+        return self._ledger.locate(transaction_hash) is None
 
     def _on_added(self, transactions: list[Transaction], from_client: bool) -> None:
         self._offers.put(transactions, now_ms=self._now_ms())

@@ -9,7 +9,7 @@ from chain.contracts.elections.records import read_cast_event
 from chain.contracts.upgrade import Upgrade, decided
 from chain.domain import Domain
 from chain.errors import LedgerError
-from chain.execution import Steps, apply_in_steps, build_block, without_pauses
+from chain.execution import OnBug, Steps, apply_in_steps, build_block, reraise, without_pauses
 from chain.finality import Certificate, proposer, quorum
 from chain.genesis import Genesis, build_genesis
 from chain.outcome import BuiltBlock, Executed
@@ -109,10 +109,11 @@ class Ledger(Store):
         timestamp: int,
         upgrade_ready: Callable[[int], bool] = lambda _: True,
         on_tick: Callable[[], None] = lambda: None,
+        on_bug: OnBug = reraise,
     ) -> BuiltBlock:
         """Build a block on top of the head. The result's `dropped` lists the transactions that could not be included.
 
-        See `build_block` for `upgrade_ready` and `on_tick`.
+        See `build_block` for `upgrade_ready`, `on_tick` and `on_bug`.
         """
         built = build_block(
             self,
@@ -126,6 +127,7 @@ class Ledger(Store):
             known=self._values(),
             upgrade_ready=upgrade_ready,
             on_tick=on_tick,
+            on_bug=on_bug,
         )
         self._remember(built.executed)
         return built
@@ -138,7 +140,7 @@ class Ledger(Store):
         """Validate and execute the next block, and cache the result. Raises InvalidBlock or InvalidTransaction."""
         return without_pauses(self.execute_in_steps)(block)
 
-    def execute_in_steps(self, block: Block) -> Steps:
+    def execute_in_steps(self, block: Block, on_bug: OnBug = reraise) -> Steps:
         """Like `execute`, with pauses. Take no further step once the writes of another block have begun."""
         executed = self._executed.get(block.hash)
         if executed is None:
@@ -151,6 +153,7 @@ class Ledger(Store):
                 validators=self.next_validators,
                 override=self.override.validators if self.override else None,
                 known=self._values(),
+                on_bug=on_bug,
             )
             self._remember(executed)
         return executed
@@ -314,7 +317,7 @@ class BlockBatch:
         value = self._writes.get(key)
         return self._ledger.get(key) if value is None else value
 
-    def execute_in_steps(self, block: Block) -> Steps:
+    def execute_in_steps(self, block: Block, on_bug: OnBug = reraise) -> Steps:
         """Like the ledger's method, for the block after `head`."""
         self._settle()
         return apply_in_steps(
@@ -326,6 +329,7 @@ class BlockBatch:
             validators=self.next_validators,
             override=self.override.validators if self.override else None,
             known=self._known,
+            on_bug=on_bug,
         )
 
     def add(self, executed: Executed, certificate: Certificate) -> None:

@@ -35,6 +35,7 @@ class Code(StrEnum):
     NOT_ADMITTED = "not-admitted"
     SHARE_MISSING = "share-missing"
     DECRYPTION_REFUSED = "decryption-refused"
+    BUG_CONTAINED = "bug-contained"
     # Gateways
     OVERLOADED = "overloaded"
     NO_API_KEYS = "no-api-keys"
@@ -43,6 +44,7 @@ class Code(StrEnum):
     VALIDATOR_LISTED_TWICE = "validator-listed-twice"
     DELIVERY_OVERDUE = "delivery-overdue"
     JOURNAL_LOSS = "journal-loss"
+    BALLOTS_KEPT = "ballots-kept"
     CANNOT_WRITE = "cannot-write"
     LAGGING = "lagging"
     VALIDATOR_LIMIT = "validator-limit"

@@ -54,10 +54,10 @@ RUNBOOK = section("Alerts, and what to do")
 
 
 def test_counters_are_queried_as_rates() -> None:
-    """Counters grow with uptime, so queries must use `rate` or `increase`. Only the equivocation counter is exempt."""
+    """Counters grow with uptime, so queries must use `rate` or `increase`. Exempt are those that must stay 0."""
     for where, expression in expressions():
         for name in names_in(expression)[0]:
-            if name.endswith("_total") and name != "psephos_equivocations_total":
+            if name.endswith("_total") and name not in ("psephos_equivocations_total", "psephos_contained_bugs_total"):
                 assert re.search(rf"(rate|increase)\({name}\b", expression), f"{where}: {expression}"
 
 

@@ -10,15 +10,18 @@ import pytest
 
 from chain.contracts.elections.proofs import SignedBallots, unchecked_ballots
 from chain.election import content
-from chain.errors import InvalidTransaction
+from chain.errors import InvalidBlock, InvalidTransaction
 from chain.secret import edwards
 from chain.secret.ballot import BallotForm, InvalidBallot
 from chain.secret.packed import check_and_pack
 from chain.transaction import Transaction, decode_transaction
 from node.mempool import ballot_checks
 from node.mempool.ballot_checks import BallotChecks
-from node.mempool.intake import Intake
+from node.mempool.bugs import TransactionBugs
+from node.mempool.intake import Intake, SenderRecovery
 from node.mempool.pool import Mempool, MempoolLimits
+from node.runtime.block_building import CodeThrottle
+from node.runtime.block_checks import BlockChecks, spawn_task
 from node.storage.ledger import Ledger
 from tests.support.chain.ledgers import certify
 from tests.support.chain.memory_chain import ELECTIONS, GATEWAY, pack, word
@@ -144,13 +147,42 @@ async def test_a_job_is_bounded_in_ballots_and_in_bytes(
     assert sizes == jobs
 
 
-async def test_the_mempool_checks_proofs_last_and_only_so_many_for_one_request(chain: SecretChain) -> None:
+def ledger_of(chain: SecretChain) -> Ledger:
     database = MemoryDatabase()
     ledger = Ledger(database, chain.genesis)
     for block in chain.blocks[1:]:
         executed = ledger.execute(block)
         database.write(ledger.prepare_writes(executed, certify(ledger.domain, block.number, block.hash)))
         ledger.advance(executed)
+    return ledger
+
+
+async def test_a_bug_in_the_check_of_proofs_is_contained(chain: SecretChain, monkeypatch: pytest.MonkeyPatch) -> None:
+    ledger = ledger_of(chain)
+    transaction = batch(chain)
+    block = chain.build([transaction]).block
+    transaction.checked_for = ""
+    monkeypatch.setattr(ballot_checks, "check_ballots", lambda *_: 1 / 0)
+    bugs = TransactionBugs(lambda: 0, are_contained=True)
+    recover = SenderRecovery().of_block
+    check = BallotChecks().check
+    mempool = Mempool(MempoolLimits(), chain_id=chain.genesis.chain_id, gas_max=chain.genesis.gas_limit)
+    intake = Intake(ledger, mempool, bugs, recover, lambda *_: None, check)
+    for from_client in (False, True):
+        (refusal,) = await intake.submit([transaction.raw], from_client=from_client)
+        assert (str(refusal), bugs.count) == ("transaction met a bug in this node: ZeroDivisionError", 1)
+    checks = BlockChecks(
+        ledger, CodeThrottle(lambda: 0), bugs, now_ms=lambda: 0, recover_senders=recover, check_ballots=check,
+        spawn=spawn_task, wake=lambda: None,
+    )  # fmt: skip
+    with pytest.raises(InvalidBlock, match="met a bug"):
+        await checks.execute(block, fresh=True)
+    with pytest.raises(RuntimeError, match=transaction.hash.hex()):
+        await checks.execute(block)
+
+
+async def test_the_mempool_checks_proofs_last_and_only_so_many_for_one_request(chain: SecretChain) -> None:
+    ledger = ledger_of(chain)
     checked: list[SignedBallots] = []
 
     async def check(found: SignedBallots, _queue: bytes | None) -> None:
@@ -161,7 +193,7 @@ async def test_the_mempool_checks_proofs_last_and_only_so_many_for_one_request(c
 
     gas_limit, data = chain.genesis.gas_limit, batch(chain).data
     mempool = Mempool(MempoolLimits(), chain_id=chain.genesis.chain_id, gas_max=gas_limit)
-    intake = Intake(ledger, mempool, recover, lambda *_: None, check)
+    intake = Intake(ledger, mempool, TransactionBugs(lambda: 0), recover, lambda *_: None, check)
     sign = partial(chain.sign, GATEWAY, ELECTIONS, data, gas_limit=900_000_000)
     refused = [sign(ahead=-1), sign(ahead=10**6), sign(gas_limit=gas_limit + 1), sign(max_fee_per_gas=10**18)]
     outcomes = await intake.submit([each.raw for each in refused], from_client=True)

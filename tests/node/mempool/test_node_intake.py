@@ -8,6 +8,7 @@ from chain.errors import InvalidTransaction
 from chain.genesis import Genesis
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
+from node.mempool.bugs import TransactionBugs
 from node.mempool.intake import GarbledTransaction, Intake
 from node.mempool.pool import Mempool, MempoolLimits
 from node.storage.ledger import Ledger
@@ -40,7 +41,7 @@ def ledger(database: LevelDB, genesis: Genesis) -> Ledger:
 def make(ledger: Ledger) -> tuple[Intake, Mempool, Recorder]:
     recorder = Recorder()
     mempool = Mempool(MempoolLimits(), chain_id=CHAIN_ID, gas_max=ledger.genesis.gas_limit)
-    return Intake(ledger, mempool, recorder.recover, recorder.on_added), mempool, recorder
+    return Intake(ledger, mempool, TransactionBugs(lambda: 0), recorder.recover, recorder.on_added), mempool, recorder
 
 
 @pytest.mark.parametrize(

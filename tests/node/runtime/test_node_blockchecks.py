@@ -11,6 +11,7 @@ from chain.finality import MessageKind as Step
 from chain.genesis import Genesis
 from chain.transaction import Transaction
 from node.consensus.events import Validated
+from node.mempool.bugs import TransactionBugs
 from node.mempool.intake import check_no_ballots
 from node.runtime.block_building import CodeThrottle
 from node.runtime.block_checks import SLICE_MS, BlockChecks, spawn_task
@@ -55,8 +56,8 @@ def _checks(ledger: Ledger, ended: asyncio.Event, failure: Exception | None = No
             raise failure
 
     return BlockChecks(
-        ledger, CodeThrottle(now_ms), now_ms=now_ms, recover_senders=recover, check_ballots=check_no_ballots,
-        spawn=spawn_task, wake=ended.set,
+        ledger, CodeThrottle(now_ms), TransactionBugs(now_ms), now_ms=now_ms, recover_senders=recover,
+        check_ballots=check_no_ballots, spawn=spawn_task, wake=ended.set,
     )  # fmt: skip
 
 
@@ -65,7 +66,7 @@ async def test_a_long_execution_lets_the_event_loop_run_between_transactions(gen
     transfers = [transfer(nonce) for nonce in range(10)]
     block = proposer.build(transfers, miner=genesis.validators[0], timestamp=genesis.timestamp).executed.block
     checks = _checks(ledger, ended)
-    checks.begin(block)
+    checks.begin(block, fresh=True)
     for _ in transfers:
         await asyncio.sleep(0)
         assert checks.take_verdicts() == []
@@ -76,7 +77,9 @@ async def test_a_long_execution_lets_the_event_loop_run_between_transactions(gen
 async def test_a_failure_of_the_node_is_raised_and_is_no_verdict(genesis: Genesis) -> None:
     proposer, ended = Ledger(MemoryDatabase(), genesis), asyncio.Event()
     checks = _checks(Ledger(MemoryDatabase(), genesis), ended, LedgerError("a trie node is not stored"))
-    checks.begin(proposer.build([], miner=genesis.validators[0], timestamp=genesis.timestamp).executed.block)
+    checks.begin(
+        proposer.build([], miner=genesis.validators[0], timestamp=genesis.timestamp).executed.block, fresh=True
+    )
     await asyncio.wait_for(ended.wait(), 30)
     with pytest.raises(LedgerError, match="trie node"):
         checks.take_verdicts()

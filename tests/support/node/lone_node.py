@@ -22,6 +22,7 @@ from chain.rules import NEWEST
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from node.consensus.events import EngineStatus
+from node.mempool.bugs import TransactionBugs
 from node.mempool.dropped import DroppedTransactions
 from node.mempool.intake import Intake
 from node.mempool.pool import Mempool, MempoolLimits
@@ -118,7 +119,7 @@ class LoneNode:
         self.polled = asyncio.Event()  # set when a caller begins to wait for a height
         self.polls = 0  # number of callers that have waited for a height
         self._advanced = asyncio.Event()
-        self._intake = Intake(self.chain, self.mempool, self._recover, self._added)
+        self._intake = Intake(self.chain, self.mempool, TransactionBugs(lambda: 0), self._recover, self._added)
         self._nonces: dict[bytes, int] = {}
         self.watchers: set[Watcher] = set()
         self.trace = Trace(self.address, lambda: 1000 * self.chain.head.timestamp)

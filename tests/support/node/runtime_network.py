@@ -84,6 +84,7 @@ class Node:
             recover_senders=_recover_senders,
             wake=lambda: self.inbox.append(WOKEN),
             listener=self,
+            contains_bugs=self.network.contains_bugs,
         )
         self.inbox.append(WOKEN)
         for other in self.network.running():
@@ -158,6 +159,7 @@ class RuntimeNetwork:
     def __init__(self, genesis: Genesis, keys: Sequence[SigningKey]) -> None:
         self.genesis = genesis
         self.policy = POLICY
+        self.contains_bugs = False
         self.now_ms = 0
         self.evidence: list[bytes] = []
         self.drops: list[tuple[bytes, bytes, str]] = []
