@@ -151,9 +151,7 @@ class Gateway:
             self.chain, self.follower, state, self.elections, self.outbox, self.sender, self.known_loss
         )
         self.counts = Counts(self.pool, self.follower, self.chain, self.count_memory)
-        self.ballots = self.outbox.register(
-            BallotKind(self.chain, self.elections, self.membership, self.known_loss, config.batch)
-        )
+        self.ballots = self.outbox.register(BallotKind(self.chain, self.elections, self.membership, config.batch))
         self.overload = Overload(lambda: self.waits.decide_on_hurry())
         self.concerns = Concerns(
             config,
@@ -163,6 +161,7 @@ class Gateway:
             self.overload,
             self.endings,
             self.elections,
+            self.ballots,
             self.known_loss,
             journal,
             state,
@@ -227,7 +226,7 @@ class Gateway:
         self._tasks.spawn(self.endings.run(), forever=True)
         self._tasks.spawn(self.membership.run(), forever=True)
         self.known_loss.hold_sender()
-        self._tasks.spawn(self.known_loss.run(), forever=True)
+        self._tasks.spawn(self.known_loss.run())
         self.outbox.delivery.start()
         self._tasks.spawn(warn_of_shared_key(self.pool, self.sender))
         self._tasks.spawn(clear_client_mark(self.chain, self.follower, self.outbox, self.address))

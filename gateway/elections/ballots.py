@@ -1,6 +1,7 @@
 """Ballots as a kind of record: packs an election's ballots into batches, and reads each ballot's outcome."""
 
 import asyncio
+import logging
 import math
 from collections import Counter, OrderedDict
 from collections.abc import Sequence
@@ -17,7 +18,6 @@ from chain.transaction import TRANSACTION_BYTES_MAX
 from gateway.config import BatchConfig
 from gateway.elections.contents import KIND_CHOICE, completed
 from gateway.elections.creations import DIGEST_BYTES, ID_TAKEN, is_orphan
-from gateway.elections.known_loss import KnownLoss
 from gateway.elections.registry import Elections
 from gateway.elections.secret_pace import SecretPace
 from gateway.messages.problems import refused
@@ -43,6 +43,8 @@ from light.following.pool import NoValidator
 from light.reading.definitions import ProvenElection
 from light.reading.finding import Consistency
 from light.reading.reads import ChainReader, ChainRecord
+
+log = logging.getLogger(__name__)
 
 OPENING_S = 15.0  # tolerated clock skew: even early ballots are retried if their election opens within this time
 DEFERRED_S_MAX = 30.0  # a ballot that is ahead of its block waits at most this long before it is sent again
@@ -74,14 +76,11 @@ class BallotKind(Kind[Ballot]):
     record_type = Ballot
     version = 2
 
-    def __init__(
-        self, chain: ChainReader, elections: Elections, membership: Membership, loss: KnownLoss, config: BatchConfig
-    ) -> None:
+    def __init__(self, chain: ChainReader, elections: Elections, membership: Membership, config: BatchConfig) -> None:
         super().__init__()
         self._chain = chain
         self._elections = elections
         self._membership = membership
-        self._loss = loss
         self._ballots_max = config.ballots_max
         self._bytes_max = config.bytes_max
         self._linger = Linger(config.gather_ms / 1000)
@@ -93,6 +92,7 @@ class BallotKind(Kind[Ballot]):
         self._last: dict[_Voter, Entry[Ballot]] = {}  # each voter's latest entry
         self._earlier: dict[_Voter, dict[bytes, Entry[Ballot]]] = {}  # a voter's other entries, by their keys
         self._later_at: dict[_Voter, int] = {}  # `cast_at` of a ballot on the chain that is later than that entry
+        self.kept: dict[int, list[Entry[Ballot]]] = {}  # by election: see `on_refused`
         self.by_record_id: dict[bytes, Entry[Ballot]] = {}
         # Accepted ballots that this process has rejected, by reason. An alert watches the two that missed the end.
         self.rejected = Counter({"election-closed": 0, "too-late": 0})
@@ -243,9 +243,12 @@ class BallotKind(Kind[Ballot]):
         if self._excludes_this_gateway(election):
             return Reject(entries, Refusal.of_error("NotRegistrar", self._membership.address))
         if self._is_over(election):
-            refusal = Refusal.of_error("ElectionNotOpen", election.id, election.state)
-            return Later([partial(self._settle_or_reject, entry, refusal) for entry in entries])
+            return self._end_too_late(election, entries)
         return Hold(entries, partial(self._await_membership, election))
+
+    def _end_too_late(self, election: ProvenElection, entries: Sequence[Entry[Ballot]]) -> Step:
+        refusal = Refusal.of_error("ElectionNotOpen", election.id, election.state)
+        return Later([partial(self._settle_or_reject, entry, refusal) for entry in entries])
 
     def _excludes_this_gateway(self, election: ProvenElection) -> bool:
         """Whether the election names only other registrars. No vote of the validators can change that."""
@@ -262,17 +265,29 @@ class BallotKind(Kind[Ballot]):
             election = newer or election
 
     def on_refused(self, entry: Entry[Ballot], refusal: Refusal) -> list[Step]:
-        """The election's rules have not judged this ballot, so its result must not say `complete`.
+        """Keep the ballot pending, since no rule of its election has judged it: it may have met a validator's bug.
 
-        No voter can provoke this: the gateway accepts a ballot only after the checks that validators make. But if a
-        network has lowered its gas limit, all ballots of a secret election with many options may exceed it.
+        The refusal's words decide nothing, because one validator can choose them. Only the gateway's next start sends
+        the ballot again, because each attempt delays all later nonces. While it is pending, the gateway does not say
+        `delivered`. So if the election closes first, its result says `timed-out`.
         """
+        entry.queued = False
+        entry.failed = "refused"
+        id_ = entry.record.election
+        kept = self.kept.setdefault(id_, [])
+        kept.append(entry)
+        if len(kept) > 1:
+            return []
+        log.warning("the validators have refused a ballot of election %d; one of them says %.500r", id_, str(refusal))
+        return [Later([partial(self._end_kept, id_)])]
 
-        async def give_up() -> list[Step]:
-            await self._loss.note_refusal(entry.record.election)
-            return [Reject([entry], refusal)]
-
-        return [Later([give_up])]
+    async def _end_kept(self, id_: int) -> list[Step]:
+        """Wait until an election is over, and then end its kept ballots."""
+        while True:
+            election = await self.queries.ask(partial(self._elections.get, id_))
+            if election is not None and self._is_over(election):
+                return [self._end_too_late(election, self.kept.pop(id_))]
+            await asyncio.sleep(ASK_AGAIN_S)
 
     def on_sender_refused(self, entries: list[Entry[Ballot]], refusal: Refusal) -> list[Step]:
         return [Enqueue(entries)]

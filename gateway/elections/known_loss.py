@@ -5,9 +5,6 @@ although its account has sent transactions. Nobody knows what the missing record
 election that is unfinished when the gateway next reaches a quorum, and those that the command has named. They wait out
 their grace, and say `timed-out`. Later elections are not affected.
 
-A ballot that the validators refuse outright is lost, too, since no rule of its election has judged it. That loss
-affects only the ballot's election.
-
 A new journal sends nothing until its account's nonce is proven. Otherwise it could not tell, after a restart, whether
 the account's transactions were its own.
 """
@@ -44,7 +41,7 @@ CAUSES = {
     "replaced": "its journal is new, but its account is not",
     "repair": "its journal was damaged, and has been repaired",
     "rewind": "blocks were lost, and its journal did not hold all their records",
-    "refused": "the validators have refused a ballot that it had accepted",
+    "refused": "the validators have refused a ballot that it had accepted",  # only in marks from before 2.4
     "unknown": "the file LOSS in its journal's folder says so, and is itself damaged",
 }
 
@@ -85,8 +82,6 @@ class KnownLoss:
         self._sender = sender
         self._count: int | None = None  # of the elections at the quorum's head
         self._read_at: dict[int, int] = {}  # the height at which each affected election was read, the oldest first
-        self._changing = asyncio.Lock()  # held from reading the mark until its successor is saved
-        self._has_refusal = asyncio.Event()
 
     @property
     def _mark(self) -> LossMark | None:
@@ -115,38 +110,14 @@ class KnownLoss:
         if self._mark is not None and self._mark.height is None:
             self._sender.may_begin.clear()
 
-    async def note_refusal(self, id_: int) -> None:
-        """Add the election of a refused ballot to the mark. Returns when the disk has taken that, however late."""
-        while True:
-            async with self._changing:
-                await self._journal.refresh_loss()
-                mark = self._mark or LossMark("refused", self._follower.head.header.number)
-                if id_ not in mark.elections:
-                    cause = mark.cause if mark.is_open else "refused"
-                    mark = LossMark(cause, mark.height, (*mark.elections, id_), (*mark.unfinished, id_))
-                    self._journal.loss.mark = mark
-                    self._read_at[id_] = -1
-                    self._has_refusal.set()
-                if await self._journal.refresh_loss():
-                    return
-            await asyncio.sleep(INTERVAL_S)
-
     async def run(self) -> None:
-        """Work until cancelled."""
-        while True:
-            self._has_refusal.clear()
-            await self._follow_mark()
-            await self._has_refusal.wait()
-
-    async def _follow_mark(self) -> None:
         """Work until no loss is known, and the disk says so."""
         self._read_at = dict.fromkeys(self._mark.elections if self._mark else (), -1)
         while True:
             try:
-                async with self._changing:
-                    is_saved = await self._journal.refresh_loss()
-                    if (mark := self._mark) is not None:
-                        await (self._list_elections(mark) if mark.height is None else self._watch_elections())
+                is_saved = await self._journal.refresh_loss()
+                if (mark := self._mark) is not None:
+                    await (self._list_elections(mark) if mark.height is None else self._watch_elections())
             except NoValidator as error:
                 log.debug("the journal's mark will be checked again: %s", error)
                 await wait_at_most(INTERVAL_S, self._pool.changed())

@@ -8,6 +8,7 @@ from chain.contracts.elections.storage import Election
 from chain.election.state import ElectionState
 from chain.finality import quorum
 from gateway.config import GatewayConfig
+from gateway.elections.ballots import BallotKind
 from gateway.elections.deadlines import OverdueGateway, find_overdue, find_own_overdue
 from gateway.elections.endings import Endings
 from gateway.elections.known_loss import KnownLoss
@@ -26,6 +27,11 @@ OVERLOADED = Condition(
     Code.OVERLOADED,
     "this gateway is overloaded: requests come faster than its CPU can take them, so it answers some with "
     "`overloaded`. Add a gateway or CPU, and let callers obey `Retry-After`",
+)
+BALLOTS_KEPT = Condition(
+    Code.BALLOTS_KEPT,
+    "this gateway keeps ballots that the validators have refused, and only its next start sends them again; its log "
+    "names their elections. Fix all validators, then restart this gateway before the grace of those elections ends",
 )
 NO_API_KEYS = Condition(
     Code.NO_API_KEYS,
@@ -46,6 +52,7 @@ class Concerns:
         overload: Overload,
         endings: Endings,
         elections: Elections,
+        ballots: BallotKind,
         loss: KnownLoss,
         journal: Journal,
         state: VerifiedState,
@@ -57,6 +64,7 @@ class Concerns:
         self._membership = membership
         self._endings = endings
         self._elections = elections
+        self._ballots = ballots
         self._loss = loss
         self._journal = journal
         self._state = state
@@ -66,6 +74,8 @@ class Concerns:
         """The conditions that hold now. This asks no validator."""
         found = [OVERLOADED] if self._overload.is_on else []
         found += self._loss.conditions() + self._write_failures()
+        if self._ballots.kept:
+            found.append(BALLOTS_KEPT)
         if self._config.trusted_proxies and not self._config.api_keys:
             found.append(NO_API_KEYS)
         if not self._membership.allows():

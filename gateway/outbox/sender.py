@@ -599,6 +599,10 @@ class Sender:
     def _refuse(self, sent: _Sent, words: str) -> None:
         self._forget(sent)
         heappush(self._holes, sent.transaction.nonce)
+        # Later nonces have waited for this one, and their back-offs have grown. Only a resend shows their own refusals.
+        for queue in self._queues.values():
+            queue.restart(self._in_flight.values())
+            queue.wake.set()
         if sent.pending.entries:
             self._listener.on_refused(sent.pending, Refusal.unnamed(words))
         if self._in_flight and max(self._in_flight) > sent.transaction.nonce:

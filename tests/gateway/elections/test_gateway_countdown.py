@@ -2,18 +2,13 @@
 
 import asyncio
 import itertools
-import json
 import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from chain.contracts.elections.records import CAST_BATCH
-from chain.errors import InvalidTransaction
-from chain.transaction import Transaction
 from gateway.config import LimitsConfig
-from gateway.outbox.marks import LOSS
 from psephos.helpers.rewinding import rewind_gateway
 from tests.support.chain.meeting import Meeting, verify
 from tests.support.gateway.network import Network, gateway_files, until
@@ -210,30 +205,5 @@ def test_a_full_journal_lets_an_election_end(tmp_path: Path, way_out: str) -> No
         assert (await second.api.vote("ann", election_id=2, wait=0)).status_code == 202
         assert (await second.api.vote("bob", election_id=2, wait=0)).json()["code"] == "journal-full"
         assert (await second.api.post(f"/api/elections/2/{way_out}", Prefer="wait=0")).status_code == 202
-
-    play(tmp_path, scene)
-
-
-def test_a_refused_ballot_keeps_only_its_election_from_complete(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def refuse_ballots(transaction: Transaction, **_: object) -> None:
-        if transaction.data.startswith(CAST_BATCH):
-            raise InvalidTransaction("a validator's bug")
-
-    async def scene(network: Network, first: Site, second: Site) -> None:
-        await create(first, 2)
-        await vote_once(second)
-        monkeypatch.setattr("node.mempool.pool.check_static", refuse_ballots)
-        assert (await second.api.vote("refused", election_id=2)).json()["code"] == "refused"
-        await second.kill()
-        await start(second)
-        assert await conditions(second) == ["journal-loss"]
-        written = (network.config(second.name).journal / LOSS).read_text().partition(" ")[2]
-        assert json.loads(written)["cause"] == "unknown", "release 2.0.0 must know the cause"
-        await close(first, 1)
-        await close(first, 2)
-        assert [await outcome(first, id_) for id_ in (1, 2)] == [("complete", 1), ("timed-out", 1)]
-        assert await conditions(second) == []
 
     play(tmp_path, scene)

@@ -55,8 +55,7 @@ async def make_outbox(
     outbox.register(CallKind(chain, lambda: rules(NEWEST), lambda _: None, bytes(20)))
     outbox.register(AnchorKind(chain, member, AnchorsConfig(), lambda _: None))
     config = BatchConfig(gather_ms=gather_ms, ballots_max=ballots_max)
-    loss: Any = SimpleNamespace(note_refusal=lambda _: asyncio.sleep(0))
-    ballots = outbox.register(BallotKind(chain, elections, member, loss, config))
+    ballots = outbox.register(BallotKind(chain, elections, member, config))
     await outbox.recover()
     return outbox, ballots
 
@@ -288,8 +287,7 @@ async def test_records_are_retried_after_a_forged_revert_reason(kind: str) -> No
 async def test_long_refusal_reason_is_truncated() -> None:
     outbox, _ = await make_outbox()
     (entry,) = await add_durably(outbox, make_ballot(1))
-    outbox.delivery.on_refused(PendingTransaction(ELECTIONS, b"", 1, [entry]), Refusal.unnamed("no " * 1_000_000))
-    await until(lambda: not entry.pending, "the rejection")
+    outbox.delivery.reject(entry, Refusal.unnamed("no " * 1_000_000))
     assert entry.refusal is not None
     assert 0 < len(entry.refusal.words) <= 500
 

@@ -57,6 +57,27 @@ async def test_lone_transaction_goes_to_the_next_proposer_and_to_all_if_not_incl
     assert told() == [1, 1, 1], "it is not alone"
 
 
+async def test_only_a_quorums_refusal_resets_the_back_offs() -> None:
+    validators = [Validator(ValidatorNode(str(n), "", "")) for n in range(3)]
+    sender = make_sender(cast(Any, SimpleNamespace(validators=validators, set_size=3)), at_height(0, [bytes(20)]))
+    sender._apply_nonce(0)
+    for _ in range(2):
+        sender.submit(PendingTransaction(bytes(20), b"data", 30_000))
+    first, later = sender._in_flight.values()
+    queue = sender._queues[validators[2]]
+
+    def send(now_s: float) -> bool:
+        due = queue.due(sender._in_flight, now_s, count_max=9, bytes_max=999)
+        queue.schedule_resend(due, now_s)
+        return later in due
+
+    assert all(map(send, range(0, 1_001, 100)))
+    for validator, is_reset in zip(validators, (False, True), strict=False):
+        sender._note_responses(validator, [first], [ValidatorRefusal(-32000, "a bug", None)])
+        assert send(1_000) is is_reset
+    assert send(1_000 + queue._resend_s)
+
+
 @pytest.mark.parametrize("reason", [*NotAdmitted, "insufficient funds"])
 async def test_refusal_is_read_from_its_data_and_never_from_its_message(reason: str) -> None:
     """The transaction is given up only if it is unsound, whatever the message says."""

@@ -70,7 +70,7 @@ async def test_outbox_keeps_a_bounded_number_of_finished_records_and_their_repla
 ) -> None:
     monkeypatch.setattr("gateway.outbox.outbox.RECENT_MAX", 2)
     outbox = idle_outbox()
-    ballots = outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, NOTHING, BatchConfig()))
+    ballots = outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, BatchConfig()))
     await outbox.recover()
     (refused,) = await add_durably(outbox, make_ballot(0))
     outbox.delivery.reject(refused, Refusal.unnamed("no"))

@@ -48,7 +48,7 @@ async def test_restart_remembers_which_duplicate_is_on_the_chain(network: Networ
 async def open_on(disk: FragileDisk) -> tuple[Journal, Outbox, BallotKind]:
     journal = journal_on(disk)
     outbox = idle_outbox(journal)
-    ballots = outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, NOTHING, BatchConfig()))
+    ballots = outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, BatchConfig()))
     await outbox.recover()
     return journal, outbox, ballots
 

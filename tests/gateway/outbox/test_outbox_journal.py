@@ -289,7 +289,7 @@ async def test_record_is_not_hidden_by_an_older_one_with_its_key(
     failing = "spool" if first_is_in == "journal" else "journal"
     disk = FragileDisk(refuse=lambda operation, count, path: path.parts[1] == failing)
     outbox = idle_outbox(journal := journal_on(disk))
-    outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, NOTHING, BatchConfig()))
+    outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, BatchConfig()))
     await outbox.recover()
     first = outbox.add(make_ballot(1, content=b"\x00"))
     await first.durable()

@@ -139,7 +139,7 @@ async def test_a_long_journal_is_read_and_copied_in_little_memory(
 async def test_old_large_ballots_take_little_memory_and_are_still_recognised(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gateway.outbox.outbox.WHOLE_BYTES_MAX", 50_000)
     outbox = idle_outbox()
-    outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, NOTHING, BatchConfig()))
+    outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, BatchConfig()))
     await outbox.recover()
     entries = await add_durably(outbox, *map(sealed, range(100)))
     outbox.delivery.settle(entries[1:], block(1))
@@ -160,7 +160,7 @@ async def test_the_journal_never_gets_a_shrunk_ballot(monkeypatch: pytest.Monkey
     monkeypatch.setattr("gateway.outbox.outbox.WHOLE_BYTES_MAX", 0)
     disk = FragileDisk()
     outbox = idle_outbox(journal := journal_on(disk))
-    outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, NOTHING, BatchConfig()))
+    outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, BatchConfig()))
     await outbox.recover()
     entry = outbox.add(sealed(1))
     await entry.durable()

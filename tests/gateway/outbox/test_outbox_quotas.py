@@ -22,7 +22,7 @@ def test_quotas_match_a_recount_and_leave_no_totals_behind(
     room = max(len(senders) + spare, 1)
     outbox = idle_outbox()
     outbox._bytes_max, outbox._charge_min = room * CHARGE, CHARGE
-    ballots = outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, NOTHING, BatchConfig()))
+    ballots = outbox.register(BallotKind(NOTHING, NOTHING, NOTHING, BatchConfig()))
     pending = {Entry(ballots, make_ballot(n, election=one[0]), n, one[1]): one for n, one in enumerate(senders)}
     for entry in pending:
         outbox._insert(entry)

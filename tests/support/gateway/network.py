@@ -222,6 +222,7 @@ class Network:
     ) -> None:
         self.node = LoneNode(evm=evm, rules=rules, gateways=gateways, closed=closed)
         self.node.is_read_today = True
+        self._gateways = gateways
         self.client = client
         self.folder = folder
         self.proxies: list[ValidatorProxy] = []
@@ -276,7 +277,7 @@ class Network:
 
     async def lose_blocks(self, after: int, validators: Iterable[int] = range(3)) -> None:
         """Replace `node` by one that has only the blocks up to `after`. The other validators keep the old chain."""
-        old, self.node = self.node.chain, LoneNode()
+        old, self.node = self.node.chain, LoneNode(gateways=self._gateways)
         for block in filter(None, map(old.block, range(1, after + 1))):
             self.node._finalise(block.transactions, block.header.timestamp)
         self._restored.append(RpcServer(self.node, ("127.0.0.1", 0)))

@@ -132,7 +132,7 @@ def make_ballot(number: int, *, election: int = 1, kind: int = 0, content: bytes
 
 NOTHING: Any = None  # for a parameter that a test does not use
 JOURNAL, SPOOL = Path("/journal"), Path("/spool")
-BALLOTS = BallotKind(NOTHING, NOTHING, NOTHING, NOTHING, BatchConfig())  # only describes, encodes and decodes ballots
+BALLOTS = BallotKind(NOTHING, NOTHING, NOTHING, BatchConfig())  # only describes, encodes and decodes ballots
 
 
 def ballot_event(ballot: Ballot, received_at_ms: int) -> bytes:

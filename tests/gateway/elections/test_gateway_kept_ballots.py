@@ -1,0 +1,115 @@
+"""A ballot that the validators refuse stays pending until the gateway's next start, or its election's end."""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from chain.errors import InvalidTransaction
+from chain.transaction import Transaction
+from gateway.outbox.disk import Disk
+from gateway.outbox.marks import LossFile, LossMark
+from psephos.helpers.rewinding import rewind_gateway
+from tests.support.chain.planted_bug import MARK
+from tests.support.gateway.network import Network, gateway_files, until
+from tests.support.gateway.scenes import close, conditions, create, on_two_gateways, outcome, play, start
+from tests.support.gateway.two_gateways import WITHIN_S, Site
+
+pytestmark = pytest.mark.slow
+
+
+@contextmanager
+def refusing(words: str = "a bug") -> Iterator[list[Transaction]]:
+    """Let the validators refuse marked transactions meanwhile. Yields those that they have refused."""
+    refused: list[Transaction] = []
+
+    def check(transaction: Transaction, **_: object) -> None:
+        if MARK in transaction.data:
+            refused.append(transaction)
+            raise InvalidTransaction(words)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("node.mempool.pool.check_static", check)
+        yield refused
+
+
+async def vote(site: Site, voter: str, content: bytes) -> Any:
+    ballot: dict[str, Any] = {"election_id": 2, "transaction_id": voter, "encrypted_vote": content.decode()}
+    return (await site.api.vote(voter, None, **ballot)).json()["status"]
+
+
+@pytest.mark.parametrize("words", ["a bug", "invalid secret ballot", "ElectionNotOpen"])
+def test_only_the_next_start_sends_it_again(tmp_path: Path, words: str) -> None:
+    async def scene(network: Network, first: Site, second: Site) -> None:
+        await create(first, 2, kinds="sealed", delivery_grace_s=600)
+        with refusing(words) as refused:
+            assert await vote(first, "ann", MARK) == "pending"
+            refused.clear()
+            assert await vote(first, "ann", MARK) == "pending"
+            assert await vote(first, "bob", b"innocent") == "confirmed"
+            await asyncio.sleep(60)
+            assert (await conditions(first), first.gateway.health.level(), refused) == (["ballots-kept"], 1, [])
+            await close(first, 2)
+        await first.kill()
+        await start(first)
+        assert await outcome(second, 2) == ("complete", 2)
+        assert await conditions(first) == []
+
+    play(tmp_path, scene)
+
+
+@on_two_gateways
+async def test_it_is_rejected_when_its_election_times_out(network: Network, first: Site, second: Site) -> None:
+    await create(first, 2, kinds="sealed")
+    with refusing():
+        assert await vote(first, "ann", MARK) == "pending"
+        await first.kill()
+        await start(first)
+        assert await vote(first, "bob", MARK) == "pending"
+        await close(first, 1)
+        await close(first, 2)
+        assert [await outcome(second, id_) for id_ in (1, 2)] == [("complete", 1), ("timed-out", 0)]
+        await first.catch_up()
+    status = (await first.api.get("/api/votes/transaction-status", election_id=2, transaction_id="ann")).json()
+    assert (status["status"], status["code"]) == ("rejected", "election-not-open")
+    assert (await conditions(first), first.gateway.ballots.rejected["election-closed"]) == ([], 2)
+
+
+@on_two_gateways
+async def test_a_rewind_neither_waits_for_it_nor_says_delivered(network: Network, first: Site, second: Site) -> None:
+    await second.stop()
+    await create(first, 2, kinds="sealed", delivery_grace_s=600, registrars=[first.address])
+    kept_height = network.node.chain.head.number
+    assert [await vote(first, "ann", MARK), await vote(first, "bob", b"innocent")] == ["confirmed"] * 2
+    await close(first, 2)
+    assert await outcome(first, 2) == ("complete", 2)
+    await first.stop()
+    await network.lose_blocks(kept_height)
+    network.go_on(20)
+    await rewind_gateway(network.config(first.name, **gateway_files(network)), apply=True)
+    with refusing():
+        await start(first)
+        await until(lambda: first.gateway.outbox.pending_count == 1, "the other records are final", WITHIN_S)
+        assert (await first.api.vote("newer")).status_code == 200
+        assert "ballots-kept" in await conditions(first)
+        assert (await first.api.get("/api/elections/2")).json()["state"] == "delivering"
+    await first.kill()
+    await start(first)
+    assert await outcome(first, 2) == ("complete", 2)
+
+
+@on_two_gateways
+async def test_an_older_releases_mark_still_counts(network: Network, first: Site, second: Site) -> None:
+    await create(first, 2)
+    await second.stop()
+    file = LossFile(network.config(second.name).journal, Disk())
+    file.mark = LossMark("refused", network.node.chain.head.number, (2,), (2,))
+    file.save()
+    await start(second)
+    assert await conditions(second) == ["journal-loss"]
+    await close(first, 1)
+    await close(first, 2)
+    assert [await outcome(first, id_) for id_ in (1, 2)] == [("complete", 1), ("timed-out", 0)]
