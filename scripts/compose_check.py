@@ -24,6 +24,7 @@ from cluster.compose import ComposeProject, docker
 from cluster.ports import free_ports
 from scripts import compose_guide
 from serving.version import VERSION
+from tests.support.cluster.contained_bugs import check_log
 from tests.support.cluster.processes import command
 from tests.support.cluster.releases import LAST_RELEASE
 from tests.support.docs.witness import witness
@@ -460,6 +461,7 @@ def run_checks(checks: list[Callable[[Project], None]], *profiles: str) -> None:
         project = Project()
         for check in checks:
             check(project)
+            check_log(compose(*profiles, "logs", "--no-color"))
             say(f"{time.monotonic() - began_s:4.0f} s ✓ {check.__doc__}")
     except Exception:
         say(compose(*profiles, "logs", "--no-color", "--tail", "30"))

@@ -132,6 +132,7 @@ class Chaos:
                 await self._create_election(key.election + 1, "sealed")
             await sampler.await_validators()
             await self._play(disturb, injector, sampler, record)
+            await sampler.look_for_bugs()
             await injector.power_off()
             await self._read_disks(key.election, record)
             record.is_interrupted = False
@@ -198,6 +199,8 @@ class Chaos:
             injector.close()
             await sampler.close()
             await record.load.close()
+            for name in sorted(sampler.with_bugs):
+                record.violations.append(Violation("no transaction meets a bug", f"the log of {name} has a traceback"))
             record.conclude(injector.deaths)
 
     async def _await_ready(self) -> list[str]:

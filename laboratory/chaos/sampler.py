@@ -1,20 +1,23 @@
 """Samples a running network several times a second: heights, traces, the tally, and what each process uses."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 
 import psutil
 
 from chain.errors import CommandError
 from cluster.control import Control
-from cluster.network import NetworkLayout, Process
+from cluster.network import NODES, NetworkLayout, Process
+from cluster.probe import Prober
 from laboratory.chaos.load import Load
 from laboratory.heights import TracedHeights
 from laboratory.record import HeightSample
 from light.following.rpc_client import RpcClient, RpcFailure, ValidatorRefusal, hex_int, in_parts
 from light.following.traces import HEIGHTS_KEPT
+from serving.monitoring.conditions import Code, has_code
 from serving.process.interpreter import resident_bytes
+from serving.process.tasks import in_thread
 
 INTERVAL_S = 0.2
 USAGE_INTERVAL_S = 1.0
@@ -54,6 +57,7 @@ class NetworkSampler:
         self._rpc = RpcClient(connections_max=64)
         self.heights: list[HeightSample] = []
         self.usages: list[Usage] = []
+        self.with_bugs: set[str] = set()  # the names of the nodes that have contained a bug
         names = {validator.address.lower(): validator.name for validator in network.of_kind("validator")}
         self.traces = TracedHeights(lambda _: names)
 
@@ -75,6 +79,7 @@ class NetworkSampler:
             for gateway in range(len(self._load.gateway_urls)):
                 tasks.create_task(self._tally(gateway))
             tasks.create_task(self._usage())
+            tasks.create_task(self._bugs())
 
     async def close(self) -> None:
         """Close the connections."""
@@ -86,6 +91,17 @@ class NetworkSampler:
             return hex_int(await self._rpc.call(validator.url, "eth_blockNumber", (), TIMEOUT_S))
         except (RpcFailure, ValidatorRefusal):
             return None
+
+    async def look_for_bugs(self) -> None:
+        """Ask each node whether it has contained a bug since its start."""
+        with closing(Prober()) as prober:
+            healths = await in_thread(prober.ask, self._network.of_kind(*NODES))
+        self.with_bugs |= {name for name, health in healths.items() if has_code(health.conditions, Code.BUG_CONTAINED)}
+
+    async def _bugs(self) -> None:
+        while True:  # a node that is killed forgets them
+            await self.look_for_bugs()
+            await asyncio.sleep(USAGE_INTERVAL_S)
 
     async def _heights(self, validator: Process) -> None:
         traced = self.traces.first

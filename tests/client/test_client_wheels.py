@@ -23,6 +23,7 @@ import pytest
 
 from psephos_client import Client
 from psephos_client.testing import Network
+from tests.support.cluster.contained_bugs import check_logs
 from tests.support.cluster.processes import ROOT, until
 from tests.support.gateway.network import key_for
 
@@ -232,6 +233,7 @@ def test_the_examples_keep_each_acknowledged_record_once_through_faults(
     (voting_key, voting), (factory_key, factory) = key_for("vote", "read"), key_for("anchor", "read")
     keys, load = {"PSEPHOS_GATEWAY_API_KEYS": json.dumps([voting, factory])}, Load(unused_port, tmp_path / "receipts")
     with Network(options=["--gateways", "2"], environment=keys) as network, contextlib.ExitStack() as stack:
+        stack.callback(check_logs, network.data_dir)
         psephos = stack.enter_context(Client(network.gateway_urls, voting_key))
         psephos.create_election({"election_id": 42, "title": "Board", "options": ["Ada", "Bo"]}, wait=True)
         shared = {

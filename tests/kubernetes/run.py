@@ -25,6 +25,7 @@ from pathlib import Path
 from serving.version import VERSION
 from tests.kubernetes.votes import RATE, Voting
 from tests.support.chain.next_rules import NEXT
+from tests.support.cluster.contained_bugs import check_log
 from tests.support.docs import documents
 from tests.support.docs.witness import witness
 
@@ -153,6 +154,8 @@ class KubernetesHarness:
         assert process.returncode == 0, f"{what}: {shown}"
         say(f"| {what} | {shown} |")
         await asyncio.to_thread(self.shell, f"kubectl {place} wait --for=condition=Ready pod --all --timeout=5m")
+        logs = f"kubectl {place} logs --selector app.kubernetes.io/component=node --tail=-1"
+        check_log(await asyncio.to_thread(self.shell, logs))
 
     def scale_observers(self, count: int, calls: int, *, by_load: bool) -> None:
         """Read in batches of `calls` until exactly `count` observers run and are ready."""

@@ -9,6 +9,7 @@ from cluster.creation import create
 from cluster.network import NetworkLayout, Process
 from cluster.processes import ProcessTable, stop_all
 from tests.netns.namespaces import NamespacedTable, Namespaces, missing
+from tests.support.cluster.contained_bugs import check_logs
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -53,3 +54,4 @@ def table(namespaces: Namespaces, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         yield one
     finally:
         stop_all(one, network)
+    check_logs(one.data_dir)

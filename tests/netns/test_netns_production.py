@@ -22,6 +22,7 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 from psephos_client import Client
 from tests.netns.machines import SHARED, TOOLS, Machines, running_machines
 from tests.netns.namespaces import SUBNET
+from tests.support.cluster.contained_bugs import check_log
 from tests.support.cluster.processes import until
 from tests.support.docs.documents import section
 from tests.support.docs.manual import commands, script
@@ -51,6 +52,7 @@ def machines(tmp_path: Path) -> Iterator[Machines]:
         yield running
         for file in sorted(tmp_path.glob("*.pid")):
             print(file.stem, running.run(file.stem, "tail -n 12 /run/*.log || true"))  # noqa: T201 - for a failure
+            check_log(running.run(file.stem, "cat /run/*.log || true"))
 
 
 def set_firewalls(machines: Machines, hosts: tuple[str, ...], validators: tuple[str, ...]) -> None:

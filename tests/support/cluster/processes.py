@@ -14,6 +14,7 @@ import httpx
 
 from psephos_client.testing import Network
 from psephos_client.testing import command as command
+from tests.support.cluster.contained_bugs import check_logs
 from tests.support.cluster.ports import free_ports as free_ports
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -41,6 +42,13 @@ class Cluster(Network):
         self.first_port = first = first_port or free_ports()
         self.ports = {"gateway": first, "rpc": first + 1, "p2p": first + 8, "bootnode": first + 15}
         self.http = self._closing.enter_context(httpx.Client(timeout=30, trust_env=False))
+        self.has_planted_bug = False
+
+    def destroy(self) -> None:
+        """Stop the network. Fail if a node has contained a bug that the test did not plant."""
+        super().destroy()
+        if not self.has_planted_bug:
+            check_logs(self.data_dir)
 
     @property
     def gateway_url(self) -> str:
