@@ -88,6 +88,8 @@ async def test_a_rewind_neither_waits_for_it_nor_says_delivered(network: Network
     assert await outcome(first, 2) == ("complete", 2)
     await first.stop()
     await network.lose_blocks(kept_height)
+    for proxy in first.proxies:
+        proxy.behind = network.proxies[0].behind
     network.go_on(20)
     await rewind_gateway(network.config(first.name, **gateway_files(network)), apply=True)
     with refusing():
