@@ -12,8 +12,8 @@ import pytest
 from tests.support.cluster.processes import ENVIRONMENT, ROOT
 from tests.support.harness.environments import BUILD, install
 
-LAST_RELEASE = "2.2.0"
-LAST_COMMIT = "f2361a8730947c5854142668b5364602ccfb44e6"
+LAST_RELEASE = "2.3.0"
+LAST_COMMIT = "fd49691270c253f7a5249bbd789e498f771102d7"
 WITHIN_S = 180
 
 
